@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use openraft::rt::WatchReceiver as _;
 use swarm_crypto::seal::Sealer;
 use swarm_types::Group;
-use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::disk::Disk;
@@ -21,7 +21,7 @@ use crate::log::{self, Log, StoreOptions};
 use crate::options::Options;
 use crate::proposals::queue::Lane;
 use crate::raft::Raft;
-use crate::types::{Member, MemberId};
+use crate::types::{Member, MemberId, MetricsReceiver};
 
 /// Maximum time to make a new cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -170,11 +170,11 @@ impl Raft {
 /// Completes the store once this member knows that it belongs to the cluster.
 async fn complete(
     member: MemberId,
-    mut metrics: watch::Receiver<openraft::RaftMetrics<MemberId, Member>>,
+    mut metrics: MetricsReceiver,
     log: Log,
     noted: Arc<AtomicBool>,
 ) {
-    let joined = metrics.wait_for(|now| {
+    let joined = metrics.wait_until(|now| {
         let known = &now.membership_config;
         known.membership().get_node(&member).is_some() && now.last_applied >= *known.log_id()
     });

@@ -47,6 +47,12 @@ impl fmt::Debug for EncodedEntry {
     }
 }
 
+impl fmt::Display for EncodedEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -6,13 +6,14 @@
 
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver as _;
 use swarm_crypto::seal::Sealer;
 use tokio::time::timeout;
 
 use crate::error::StopReason;
 use crate::raft::Raft;
 
-/// Time after which a purge is requested again: openraft ignores it for entries that it is sending.
+/// Time after which a purge is requested again: a snapshot that is being sent holds entries back.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Raft {
@@ -38,11 +39,11 @@ impl Raft {
         let last = log.reseal().await?;
         let mut metrics = self.0.raft.metrics();
         let stopped = |_| StopReason::ShutDown;
-        metrics.wait_for(|now| now.last_applied >= last).await.map_err(stopped)?;
+        metrics.wait_until(|now| now.last_applied >= last).await.map_err(stopped)?;
         // This also waits for a snapshot that began with the old key.
         self.0.compactor.ensure_snapshot(last).await?;
         // openraft purges only entries of a snapshot that it knows, and learns of it later.
-        let known = metrics.wait_for(|now| now.snapshot >= last).await.map_err(stopped)?.snapshot;
+        let known = metrics.wait_until(|now| now.snapshot >= last).await.map_err(stopped)?.snapshot;
         loop {
             let purged = log.changed();
             // Not only up to `last`: an entry of an earlier term may have replaced it.

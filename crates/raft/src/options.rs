@@ -89,7 +89,6 @@ impl Options {
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: millis(self.election.0),
             election_timeout_max: millis(self.election.1),
-            install_snapshot_timeout: 10_000,
             // A member that catches up needs a round trip and a sync for each request. The log also
             // limits a request by bytes.
             max_payload_entries: 1_024,
@@ -98,6 +97,12 @@ impl Options {
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             purge_batch_size: 1,
+            enable_pre_vote: Some(true),
+            // A former leader would raise its term at its start, and depose its successor.
+            enable_leader_restore: Some(false),
+            // A follower that was restored from an image gets its lost entries again. Otherwise
+            // it would refuse every append until the next election.
+            allow_log_reversion: Some(true),
             ..openraft::Config::default()
         };
         let config = config.validate().map_err(|why| OpenError::Settings(why.to_string()))?;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::raft::VoteResponse;
+use openraft::rt::WatchReceiver as _;
 use swarm_disk::FreeSpace;
 use swarm_state::Snapshot;
 use swarm_types::{ClusterTime, NodeId};
@@ -24,8 +25,9 @@ use crate::proposals::queue::ProposalQueue;
 use crate::reads::shared::{LeaderContact, PendingRead};
 use crate::rpc::peers::Peers;
 use crate::snapshot::{Compactor, Snapshots};
+use crate::state_machine::OpenRaft;
 use crate::state_machine::publisher::{Publisher, Watch};
-use crate::types::{Member, MemberId, Members, Types};
+use crate::types::{Member, MemberId, Members, Types, Vote};
 
 /// Maximum duration of a shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,7 +40,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Raft(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
-    pub(crate) raft: openraft::Raft<Types>,
+    pub(crate) raft: OpenRaft,
     pub(crate) publisher: Arc<Publisher>,
     pub(crate) queue: Arc<ProposalQueue>,
     pub(crate) reads: mpsc::Sender<PendingRead>,
@@ -165,7 +167,7 @@ impl Raft {
     #[must_use]
     pub fn info(&self) -> Info {
         let metrics = self.0.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let snapshot = self.0.snapshots.get().and_then(|(meta, _)| meta.last_log_id);
         Info {
@@ -214,7 +216,7 @@ impl Raft {
         self.0.complete.clone()
     }
 
-    pub(crate) fn openraft(&self) -> &openraft::Raft<Types> {
+    pub(crate) fn openraft(&self) -> &OpenRaft {
         &self.0.raft
     }
 
@@ -223,9 +225,13 @@ impl Raft {
     }
 
     /// Refuses a vote, because this member has a leader.
-    pub(crate) fn refused_vote(&self) -> VoteResponse<MemberId> {
-        let vote = self.0.raft.metrics().borrow().vote;
-        VoteResponse::new(vote, self.0.log.last(), false)
+    pub(crate) fn refused_vote(&self) -> VoteResponse<Types> {
+        VoteResponse::new(self.present_vote(), self.0.log.last(), false)
+    }
+
+    /// The last vote that this member has synced.
+    pub(crate) fn present_vote(&self) -> Vote {
+        self.0.raft.metrics().borrow_watched().vote
     }
 
     pub(crate) fn peers(&self) -> &Peers {
@@ -278,10 +284,13 @@ impl Inner {
         self.fault.reason().unwrap_or_else(|| StopReason::Raft(error.to_string()))
     }
 
-    /// The leader, if it is another member.
+    /// The leader, if it is another member and has not timed out.
     pub(crate) fn leader(&self) -> Option<(MemberId, Member)> {
+        if *self.granted_lease.timed_out().borrow() {
+            return None;
+        }
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader.filter(|leader| *leader != self.member)?;
         let member = metrics.membership_config.membership().get_node(&leader)?;
         Some((leader, member.clone()))

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use openraft::ServerState;
+use openraft::ReadPolicy;
+use openraft::rt::WatchReceiver as _;
 use swarm_proto::v1;
 use swarm_state::Snapshot;
 use swarm_types::NodeId;
@@ -20,14 +21,15 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::shared::{LeaderContact, PendingRead};
 use crate::error::ReadError;
 use crate::fault::Fault;
-use crate::leadership::{Leadership, TransferState};
+use crate::leadership::Leadership;
 use crate::raft::Raft;
 use crate::records::log_id;
 use crate::rpc::message::millis;
 use crate::rpc::peers::Peers;
 use crate::rpc::{Request, Response};
+use crate::state_machine::OpenRaft;
 use crate::state_machine::publisher::Publisher;
-use crate::types::{LogId, Member, MemberId, Types};
+use crate::types::{LogId, Member, MemberId};
 
 /// Maximum time for a read: then there is no leader. Callers wait for 3 s, so they get the reason.
 const READ_TIMEOUT: Duration = Duration::from_millis(2800);
@@ -54,12 +56,11 @@ pub struct Stale {
 
 /// Answers all waiting reads at once.
 pub(crate) struct ReadIndexBatcher {
-    pub(crate) raft: openraft::Raft<Types>,
+    pub(crate) raft: OpenRaft,
     pub(crate) publisher: Arc<Publisher>,
     pub(crate) fault: Fault,
     pub(crate) reads: mpsc::Receiver<PendingRead>,
     pub(crate) peers: Peers,
-    pub(crate) transfer: watch::Receiver<TransferState>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) leader_contact: LeaderContact,
 }
@@ -122,17 +123,13 @@ impl ReadIndexBatcher {
     }
 
     fn leader(&self) -> Leader {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        if metrics.state == ServerState::Leader {
-            // A new leader may not know yet which entries are committed. One that transfers its
-            // leadership must not send the heartbeats of a read: they would block the election.
-            let is_waiting = *self.transfer.borrow() == TransferState::Waiting;
-            return match self.leadership.borrow().is_leader() && !is_waiting {
-                true => Leader::This,
-                false => Leader::Unknown,
-            };
+        match *self.leadership.borrow() {
+            Leadership::Leader { .. } => return Leader::This,
+            Leadership::NoQuorum | Leadership::Follower { leader: None } => return Leader::Unknown,
+            Leadership::Follower { leader: Some(_) } => {}
         }
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
         let membership = metrics.membership_config.membership();
         leader
@@ -152,7 +149,7 @@ impl ReadIndexBatcher {
             return Err(why_no_leader(&self.raft, &self.peers).await);
         };
         let mut metrics = self.raft.metrics();
-        let applied = metrics.wait_for(|now| now.last_applied >= index);
+        let applied = metrics.wait_until(|now| now.last_applied >= index);
         match timeout_at(deadline, applied).await {
             Ok(Ok(_)) => {
                 self.leader_contact.note();
@@ -172,8 +169,9 @@ impl ReadIndexBatcher {
             }
             let found = match self.leader() {
                 Leader::This => {
-                    let confirmed = timeout_at(deadline, self.raft.get_read_log_id()).await;
-                    confirmed.ok()?.ok().map(|(index, _)| index)
+                    let confirmed = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
+                    let confirmed = timeout_at(deadline, confirmed).await.ok()?;
+                    confirmed.ok().map(|it| Some(*it.read_log_id().log_id()))
                 }
                 Leader::Other(id, member) => {
                     let request = Request::ReadIndex(v1::ReadIndex { timeout_ms: millis(left) });
@@ -257,10 +255,10 @@ impl Raft {
 }
 
 /// Why there is no leader: too few members answer, or they are electing one.
-async fn why_no_leader(raft: &openraft::Raft<Types>, peers: &Peers) -> ReadError {
+async fn why_no_leader(raft: &OpenRaft, peers: &Peers) -> ReadError {
     let answering = answering(raft, peers).await;
     let metrics = raft.metrics();
-    let metrics = metrics.borrow();
+    let metrics = metrics.borrow_watched();
     let answers = |id: &&MemberId| answering.iter().any(|(it, _)| it == *id);
     let configs = metrics.membership_config.membership().get_joint_config();
     if configs.iter().all(|voters| voters.iter().filter(answers).count() > voters.len() / 2) {
@@ -275,8 +273,8 @@ async fn why_no_leader(raft: &openraft::Raft<Types>, peers: &Peers) -> ReadError
     }
 }
 
-async fn answering(raft: &openraft::Raft<Types>, peers: &Peers) -> Vec<(MemberId, NodeId)> {
-    let membership = raft.metrics().borrow().membership_config.membership().clone();
+async fn answering(raft: &OpenRaft, peers: &Peers) -> Vec<(MemberId, NodeId)> {
+    let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
     let members: Vec<_> = membership.nodes().collect();
     let asked = members.into_iter().map(async |(id, member)| {
         let is_this = *id == peers.me();

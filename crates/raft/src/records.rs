@@ -57,7 +57,7 @@ pub(crate) fn put_log_id(id: LogId) -> v1::LogId {
 }
 
 pub(crate) fn log_id(record: v1::LogId) -> LogId {
-    LogId::new(LeaderId::new(record.term, record.member), record.index)
+    LogId::new(LeaderId { term: record.term, node_id: record.member }, record.index)
 }
 
 pub(crate) fn put_vote(vote: Vote) -> v1::Vote {
@@ -91,10 +91,7 @@ fn membership(record: v1::RaftMembership) -> Result<Membership, RecordError> {
     let members = members.collect::<Result<BTreeMap<MemberId, Member>, RecordError>>()?;
     let configs: Vec<BTreeSet<u64>> =
         record.configs.into_iter().map(|voters| voters.members.into_iter().collect()).collect();
-    if configs.iter().flatten().any(|voter| !members.contains_key(voter)) {
-        return Err(RecordError::new("a voter is not a member"));
-    }
-    Ok(Membership::new(configs, members))
+    Membership::new(configs, members).map_err(|_| RecordError::new("a voter is not a member"))
 }
 
 /// Authenticates an entry and all entries before it. Made from the tags of the entry's chunks.

@@ -3,7 +3,7 @@
 //! The state becomes the first snapshot of the store. Then [`Raft::force_new`] makes a cluster with
 //! one member of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use swarm_crypto::seal::Sealer;
 use swarm_state::Snapshot;
@@ -55,10 +55,10 @@ async fn write_snapshot(
     state: Snapshot,
 ) -> Result<(), OpenError> {
     let (snapshots, _) = open_snapshots(store, log.clone(), &manifest).await?;
-    let last = LogId::new(LeaderId::new(1, manifest.member), state.applied());
+    let last = LogId::new(LeaderId { term: 1, node_id: manifest.member }, state.applied());
     let member = Member { node: options.node, addr: options.addr.clone() };
     let members = BTreeMap::from([(manifest.member, member)]);
-    let members = Membership::new(vec![BTreeSet::from([manifest.member])], members);
+    let members = Membership::from(members);
     let meta = SnapshotMeta {
         last_log_id: Some(last),
         last_membership: StoredMembership::new(Some(last), members),

@@ -49,8 +49,6 @@ impl Raft {
     ) -> Result<Self, OpenError> {
         let (limits, fault) = (options.limits, store.fault.clone());
         let (snapshots, restored) = open_snapshots(store, log.clone(), &manifest).await?;
-        let members = restored.as_ref().map(|(meta, _)| meta.last_membership.membership());
-        let led_others = log.open_at(&options.addr, manifest.member, members);
         let state_machine =
             StateMachine::new(restored, snapshots.clone(), limits.watch_backlog, fault.clone());
         let publisher = state_machine.publisher();
@@ -94,7 +92,6 @@ impl Raft {
             fault: fault.clone(),
             reads: pending_reads,
             peers: peers.clone(),
-            transfer: transfer.clone(),
             leadership: leadership.clone(),
             leader_contact: leader_contact.clone(),
         };
@@ -106,28 +103,25 @@ impl Raft {
             limits,
         };
         let incarnation = rand::random();
+        let granted_lease = Arc::new(GrantedLease::new(raft.clone()));
         let watcher = LeadershipWatcher {
             metrics: raft.metrics(),
             leadership: publish_leadership,
             members: publish_members,
-            proposer: proposer.clone(),
+            log: log.clone(),
+            fault: fault.clone(),
+            timed_out: granted_lease.timed_out(),
             peers: peers.clone(),
             lease: lease.clone(),
             incarnation,
             transfer,
             heartbeats: set_heartbeats,
         };
-        let granted_lease = Arc::new(GrantedLease::new(raft.clone()));
         let mut tasks = JoinSet::new();
         tasks.spawn({
             let (granted_lease, heartbeat) = (granted_lease.clone(), options.heartbeat);
             let (shortest, longest) = options.election;
-            async move {
-                if led_others {
-                    granted_lease.wait_for_leader(shortest + longest).await;
-                }
-                granted_lease.run(heartbeat).await;
-            }
+            async move { granted_lease.run(heartbeat, shortest + longest).await }
         });
         tasks.spawn(watcher.run());
         tasks.spawn(proposer.run(queue.clone(), leadership.clone()));

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use openraft::TokioRuntime;
+use openraft::type_config::alias;
 use swarm_state::Accepted;
 use swarm_types::{NodeId, Refusal};
 
 use crate::encoded_entry::EncodedEntry;
-use crate::snapshot::SnapshotFile;
 
 openraft::declare_raft_types!(
     /// One raft group: the managers of one cluster.
@@ -17,10 +16,6 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = MemberId,
         Node = Member,
-        Entry = openraft::Entry<Types>,
-        SnapshotData = SnapshotFile,
-        Responder = openraft::impls::OneshotResponder<Types>,
-        AsyncRuntime = TokioRuntime,
 );
 
 /// The raft id of a member: random, and never used again after its store is deleted.
@@ -53,15 +48,23 @@ pub(crate) struct Reply {
     pub(crate) results: Vec<Result<Accepted, Refusal>>,
 }
 
-pub(crate) type LogEntry = openraft::Entry<Types>;
-pub(crate) type LogId = openraft::LogId<MemberId>;
-pub(crate) type LeaderId = openraft::CommittedLeaderId<MemberId>;
-pub(crate) type Vote = openraft::Vote<MemberId>;
+/// The description of a snapshot: that of openraft, and an id.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct SnapshotMeta {
+    pub(crate) last_log_id: Option<LogId>,
+    pub(crate) last_membership: StoredMembership,
+    /// Random for each file that a member builds. An interrupted transfer continues by it.
+    pub(crate) snapshot_id: String,
+}
+
+pub(crate) type LogEntry = alias::EntryOf<Types>;
+pub(crate) type LogId = alias::LogIdOf<Types>;
+pub(crate) type LeaderId = alias::CommittedLeaderIdOf<Types>;
+pub(crate) type Vote = alias::VoteOf<Types>;
 /// The members by raft id, from the last membership in the log.
 pub type Members = BTreeMap<MemberId, Member>;
 pub(crate) type Membership = openraft::Membership<MemberId, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<MemberId, Member>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<MemberId, Member>;
-pub(crate) type StorageError = openraft::StorageError<MemberId>;
-pub(crate) type StorageIoError = openraft::StorageIOError<MemberId>;
-pub(crate) type LogFlushed = openraft::storage::LogFlushed<Types>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
+pub(crate) type LogFlushed = openraft::storage::IOFlushed<Types>;
+pub(crate) type Metrics = openraft::RaftMetrics<Types>;
+pub(crate) type MetricsReceiver = alias::WatchReceiverOf<Types, Metrics>;

@@ -95,6 +95,12 @@ impl RaftJoin {
     /// Asks to join whenever the store does not seem to be a member. Returns when the cluster has
     /// removed the store permanently, with the manager that reported the removal.
     pub(crate) async fn keep(self) -> String {
+        if self.raft.info().members.len() == 1 {
+            // The only member first elects itself.
+            let mut leadership = self.raft.leadership();
+            let leads = leadership.wait_for(|now| matches!(now, Leadership::Leader { .. }));
+            let _ = timeout_at(Instant::now() + CHECK_INTERVAL, leads).await;
+        }
         loop {
             if self.leads() {
                 self.update_address().await;

@@ -1,51 +1,52 @@
 //! The lease that this follower granted its leader: each append carries it, and within it the
-//! follower starts no election and votes for no other member.
+//! follower starts no election and votes for no other member, unless that leader has resigned.
 //!
 //! openraft has such a lease too, but with a fixed time that also runs while this process is
 //! paused. A follower on a busy host would start an election as soon as it runs again, although
 //! heartbeats of its leader wait in its socket.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Notify, RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::types::Types;
+use crate::state_machine::OpenRaft;
 
 /// The time of the leader's last append with its lease, and whether this member may start an
 /// election.
 pub(crate) struct GrantedLease {
     granted: watch::Sender<Option<(Instant, Duration)>>,
-    /// The new lease ends earlier than the one before, as in a transfer of the leadership.
+    /// The new lease ends earlier than the one before, as after a change of the setting.
     shortened: Notify,
-    raft: openraft::Raft<Types>,
-    reasons: Mutex<Reasons>,
-    /// Shared by answers to appends and to candidates. An early election excludes them.
-    answers: RwLock<()>,
+    raft: OpenRaft,
+    /// The leader has been silent for the election timeout.
+    timed_out: watch::Sender<bool>,
+    /// Cancelled by tests that allow no election after a timeout.
+    #[cfg(test)]
+    pub(crate) timer: tokio_util::sync::CancellationToken,
     /// Time between the end of the lease and an election, as a fraction of the lease. It is random,
     /// because members that start elections at the same time split the votes.
     spread: f64,
 }
 
-/// Reasons against an election by this member.
-#[derive(Default)]
-struct Reasons {
-    has_leader: bool,
-    takes_snapshot: bool,
-}
-
 impl GrantedLease {
-    pub(crate) fn new(raft: openraft::Raft<Types>) -> Self {
+    pub(crate) fn new(raft: OpenRaft) -> Self {
         // If openraft's own lease is longer, openraft waits for it too.
         let spread = rand::random_range(0.33..0.66);
         let (granted, shortened) = (watch::Sender::new(None), Notify::new());
-        let (reasons, answers) = (Mutex::default(), RwLock::new(()));
-        Self { granted, shortened, raft, reasons, answers, spread }
+        Self {
+            granted,
+            shortened,
+            raft,
+            timed_out: watch::Sender::new(false),
+            #[cfg(test)]
+            timer: Default::default(),
+            spread,
+        }
     }
 
     /// Grants the leader a lease from `received_at` on. Replaces the lease of an earlier append, also
-    /// by a shorter one. Appends may be answered in another order than they arrived.
+    /// by a shorter one. Two appends may get here in another order than they arrived.
     pub(crate) fn grant(&self, received_at: Instant, lease: Duration) {
         self.granted.send_if_modified(|granted| {
             if granted.is_some_and(|(before, _)| received_at < before) {
@@ -81,50 +82,31 @@ impl GrantedLease {
         }
     }
 
-    /// Held from the arrival of an append or of a request for a vote until its answer.
-    pub(crate) async fn answering(&self) -> RwLockReadGuard<'_, ()> {
-        self.answers.read().await
+    /// Whether the leader has been silent for the election timeout. openraft names that leader until
+    /// a pre-vote succeeds, which never happens in a minority.
+    pub(crate) fn timed_out(&self) -> watch::Receiver<bool> {
+        self.timed_out.subscribe()
     }
 
-    /// Keeps this member from granting a lease or a vote. `None` while it answers a request.
-    pub(crate) fn stop_answering(&self) -> Option<RwLockWriteGuard<'_, ()>> {
-        self.answers.try_write().ok()
+    fn set_timed_out(&self, timed_out: bool) {
+        #[cfg(test)]
+        let timed_out = timed_out && !self.timer.is_cancelled();
+        self.raft.runtime_config().elect(timed_out);
+        self.timed_out.send_if_modified(|before| std::mem::replace(before, timed_out) != timed_out);
     }
 
-    /// Whether this member takes a snapshot, and therefore gets no appends.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.reasons.lock().unwrap_or_else(PoisonError::into_inner).takes_snapshot
-    }
-
-    /// Keeps this member from starting an election while it takes a snapshot.
-    pub(crate) fn pause_elections(&self, paused: bool) {
-        self.change(|reasons| reasons.takes_snapshot = paused);
-    }
-
-    fn change(&self, change: impl FnOnce(&mut Reasons)) {
-        let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut reasons);
-        self.raft.runtime_config().elect(!reasons.has_leader && !reasons.takes_snapshot);
-    }
-
-    /// Starts no election until a leader sends an append, for `time_limit` at most. Without this, a
-    /// former leader would raise its term soon after its start, and depose its successor.
-    pub(crate) async fn wait_for_leader(&self, time_limit: Duration) {
-        self.change(|reasons| reasons.has_leader = true);
+    /// Allows elections once the lease is over. The leader from before the start of this member
+    /// times out after `grace`. Runs until the owner drops it.
+    pub(crate) async fn run(&self, heartbeat: Duration, grace: Duration) {
         let mut granted = self.granted.subscribe();
-        let _ = timeout(time_limit, granted.wait_for(Option::is_some)).await;
-    }
-
-    /// Allows elections once the lease is over. Runs until the owner drops it.
-    pub(crate) async fn run(&self, heartbeat: Duration) {
-        let mut granted = self.granted.subscribe();
+        let _ = timeout(grace, granted.wait_for(Option::is_some)).await;
         loop {
             let lease = *granted.borrow_and_update();
             let until =
                 lease.map(|(received_at, lease)| received_at + lease.mul_f64(1.0 + self.spread));
             match until.filter(|until| Instant::now() < *until) {
                 Some(until) => {
-                    self.change(|reasons| reasons.has_leader = true);
+                    self.set_timed_out(false);
                     tokio::select! {
                         () = sleep_until(until) => {}
                         () = self.shortened.notified() => continue,
@@ -135,7 +117,7 @@ impl GrantedLease {
                     }
                 }
                 None => {
-                    self.change(|reasons| reasons.has_leader = false);
+                    self.set_timed_out(true);
                     if granted.changed().await.is_err() {
                         return;
                     }

@@ -5,7 +5,6 @@
 
 pub(super) mod backoff;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -38,19 +37,15 @@ pub(crate) fn election_delay(timeout: Duration) -> (Duration, Duration) {
 pub(crate) struct Lease {
     own: Duration,
     publisher: Arc<Publisher>,
-    released: Arc<AtomicBool>,
     backoff: Arc<Mutex<Backoff>>,
 }
 
 impl Lease {
     pub(crate) fn new(own: Duration, publisher: Arc<Publisher>) -> Self {
-        Self { own, publisher, released: Arc::default(), backoff: Arc::default() }
+        Self { own, publisher, backoff: Arc::default() }
     }
 
     pub(crate) fn get(&self) -> Duration {
-        if self.released.load(Ordering::Relaxed) {
-            return self.own;
-        }
         self.configured().max(self.backoff().lease(Instant::now()))
     }
 
@@ -84,7 +79,7 @@ impl Lease {
         self.backoff().inherit(longer, Instant::now());
     }
 
-    /// The lease during a transfer of the leadership.
+    /// The lease without setting and backoff. openraft knows only this one.
     pub(crate) fn shortest(&self) -> Duration {
         self.own
     }
@@ -92,18 +87,5 @@ impl Lease {
     /// The election timeout that belongs to this lease.
     pub(crate) fn timeout(&self) -> Duration {
         self.get() * 5 / 3
-    }
-
-    /// Ignores setting and backoff, so that a transfer of the leadership does not wait for a long
-    /// lease. Returns whether the lease became shorter, which the followers must know.
-    pub(crate) fn release(&self) -> bool {
-        let longer = self.get() > self.own;
-        self.released.store(true, Ordering::Relaxed);
-        longer
-    }
-
-    /// Uses setting and backoff again.
-    pub(crate) fn restore(&self) {
-        self.released.store(false, Ordering::Relaxed);
     }
 }

@@ -1,11 +1,12 @@
 //! Whether this member leads.
 //!
-//! openraft 0.9 keeps a leader in office that has lost its quorum. Here a leader counts as one only
+//! openraft keeps a leader in office that has lost its quorum. Here a leader counts as one only
 //! if a quorum acknowledged it within its lease, and if its replica has everything that was ever
 //! acknowledged.
 //!
 //! A leader that can send but not receive would block elections. So while a leader has no quorum,
-//! it pauses its heartbeats most of the time.
+//! it pauses its heartbeats most of the time. openraft's `quorum_loss_probe_interval` cannot do that:
+//! its times are fixed, and the lease changes.
 
 mod early_election;
 pub(crate) mod granted_lease;
@@ -15,9 +16,10 @@ mod transfer;
 
 use std::time::Duration;
 
-use openraft::{RaftMetrics, ServerState};
+use openraft::rt::WatchReceiver as _;
+use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 pub(crate) use self::early_election::replace_ended_leaders;
 use self::lease::Lease;
@@ -25,18 +27,19 @@ use self::lease::backoff::Tenure;
 pub use self::state::Leadership;
 pub(crate) use self::transfer::leave_full_disk;
 use crate::error::StopReason;
-use crate::proposals::writer::Proposer;
+use crate::fault::Fault;
+use crate::log::Log;
 use crate::rpc::peers::Peers;
-use crate::types::{Member, MemberId, Members};
-
-pub(crate) type Metrics = RaftMetrics<MemberId, Member>;
+use crate::types::{Members, Metrics, MetricsReceiver};
 
 /// Publishes the leadership and the members.
 pub(crate) struct LeadershipWatcher {
-    pub(crate) metrics: watch::Receiver<Metrics>,
+    pub(crate) metrics: MetricsReceiver,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) members: watch::Sender<Members>,
-    pub(crate) proposer: Proposer,
+    pub(crate) log: Log,
+    pub(crate) fault: Fault,
+    pub(crate) timed_out: watch::Receiver<bool>,
     pub(crate) peers: Peers,
     pub(crate) lease: Lease,
     pub(crate) incarnation: u64,
@@ -46,14 +49,11 @@ pub(crate) struct LeadershipWatcher {
 
 /// State of a transfer of the leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum TransferState {
-    /// There is none.
-    #[default]
-    None,
+pub(crate) struct TransferState {
     /// The leader accepts no new proposals and finishes the earlier ones.
-    Draining,
-    /// The old leader waits until another member is elected.
-    Waiting,
+    pub(crate) is_draining: bool,
+    /// The last term in which this member gave up its lease. It never leads again in that term.
+    pub(crate) resigned: Option<u64>,
 }
 
 /// Whether a leader sends heartbeats and entries.
@@ -85,66 +85,39 @@ impl HeartbeatMode {
 impl LeadershipWatcher {
     /// Runs until raft ends or the owner drops it.
     pub(crate) async fn run(mut self) {
-        let (mut confirmed, mut quorum_lost, mut tenure) = (None, None, None);
-        let (mut metrics, mut seen) = (self.metrics.borrow_and_update().clone(), Instant::now());
-        self.publish_members(&metrics);
+        let (mut quorum_lost, mut tenure) = (None, None::<Tenure>);
         loop {
-            // openraft reports the age of the last acknowledgement as of `seen`.
-            let news = self.metrics.has_changed().unwrap_or(false);
-            if news {
-                (metrics, seen) = (self.metrics.borrow_and_update().clone(), Instant::now());
-                self.publish_members(&metrics);
-            }
+            let metrics = self.metrics.borrow_and_update().clone();
+            self.publish_members(&metrics);
             if let Err(fatal) = &metrics.running_state {
-                self.proposer.fault.raise(StopReason::Raft(fatal.to_string()));
+                self.fault.raise(StopReason::Raft(fatal.to_string()));
                 break;
             }
-            let transfer = *self.transfer.borrow_and_update();
-            let lease = self.lease.get();
-            let (found, expires) = assess(&metrics, seen, lease, self.incarnation);
-            tenure = match transfer {
-                TransferState::None => self.track(tenure, found, metrics.current_term),
-                TransferState::Draining | TransferState::Waiting => None,
-            };
-            let (mode, mode_ends) = match found {
-                Leadership::NoQuorum => {
-                    // A member that takes a snapshot acknowledges no heartbeat, but still follows
-                    // this leader. If openraft reports no news, the leader's disk hangs and another
-                    // member must lead.
-                    if news && self.has_followers(&metrics) {
-                        quorum_lost = None;
-                    }
-                    let since = quorum_lost.get_or_insert_with(Instant::now).elapsed();
-                    let (mode, left) = HeartbeatMode::without_quorum(since, lease);
-                    (mode, Some(Instant::now() + left))
-                }
-                Leadership::Leader { .. } | Leadership::Follower { .. } => {
-                    quorum_lost = None;
-                    (HeartbeatMode::Active, expires)
-                }
-            };
-            self.heartbeats.send_if_modified(|before| std::mem::replace(before, mode) != mode);
-            let (found, expires) = match found {
-                Leadership::NoQuorum => (found, mode_ends),
-                Leadership::Leader { .. } if transfer == TransferState::Waiting => {
+            let (resigned, lease) = (self.transfer.borrow_and_update().resigned, self.lease.get());
+            let (found, expires) = match assess(&metrics, lease, self.incarnation) {
+                (Leadership::Leader { term, .. }, _) if resigned == Some(term) => {
                     (Leadership::NoQuorum, None)
                 }
-                Leadership::Leader { term, .. } if confirmed != Some(term) => {
-                    confirmed = self.catch_up(term).await.then_some(term);
-                    if confirmed.is_some() {
-                        // The quorum may be lost since: assess again before the leadership is
-                        // published.
-                        continue;
-                    }
-                    // Try again after a lease, even without news.
-                    (Leadership::NoQuorum, Some(Instant::now() + lease))
+                (Leadership::Follower { .. }, _) if *self.timed_out.borrow() => {
+                    (Leadership::Follower { leader: None }, None)
                 }
-                found => (found, expires),
+                assessed => assessed,
             };
-            if !found.is_leader() {
-                confirmed = None;
-            }
-            self.publish(found);
+            tenure = tenure.filter(|it| resigned != Some(it.term));
+            tenure = self.track(tenure, found, metrics.current_term);
+            let (mode, expires) = if found == Leadership::NoQuorum {
+                let since = quorum_lost.get_or_insert_with(Instant::now).elapsed();
+                let (mode, left) = HeartbeatMode::without_quorum(since, lease);
+                (mode, Some(Instant::now() + left))
+            } else {
+                quorum_lost = None;
+                (HeartbeatMode::Active, expires)
+            };
+            self.heartbeats.send_if_modified(|before| std::mem::replace(before, mode) != mode);
+            // A leader first applies its whole log, which ends with an entry of its term.
+            let begins = found.is_leader() && found != *self.leadership.borrow();
+            let is_behind = metrics.last_applied.map(|it| it.index) < metrics.last_log_index;
+            self.publish(if begins && is_behind { Leadership::NoQuorum } else { found });
             if !self.wait(expires).await {
                 break;
             }
@@ -164,14 +137,6 @@ impl LeadershipWatcher {
         Some(Tenure { term, elected_at: tenure.map_or(now, |it| it.elected_at), confirmed_at: now })
     }
 
-    /// Whether a quorum follows this leader, including members that take a snapshot. An answer to a
-    /// status request does not count: that member may need another leader.
-    fn has_followers(&self, metrics: &Metrics) -> bool {
-        let followers = self.peers.acked_within(self.lease.get());
-        let configs = metrics.membership_config.membership().get_joint_config();
-        configs.iter().all(|voters| voters.intersection(&followers).count() > voters.len() / 2)
-    }
-
     /// Waits for news or for `expires`. Returns false at the end.
     async fn wait(&mut self, expires: Option<Instant>) -> bool {
         let expiry = async {
@@ -181,14 +146,11 @@ impl LeadershipWatcher {
             }
         };
         tokio::select! {
-            changed = self.metrics.changed() => {
-                // `changed` marks the value as seen, but `run` has not read it yet.
-                self.metrics.mark_changed();
-                changed.is_ok()
-            }
+            changed = self.metrics.changed() => changed.is_ok(),
+            changed = self.timed_out.changed() => changed.is_ok(),
             changed = self.transfer.changed() => changed.is_ok(),
             () = expiry => true,
-            _ = self.proposer.fault.raised() => false,
+            _ = self.fault.raised() => false,
         }
     }
 
@@ -206,7 +168,7 @@ impl LeadershipWatcher {
     /// Publishes the members, and counts changes of the leader.
     fn publish_members(&self, metrics: &Metrics) {
         if let Some(leader) = metrics.current_leader {
-            self.proposer.log.metrics().led_by(metrics.current_term, leader);
+            self.log.metrics().led_by(metrics.current_term, leader);
         }
         let membership = metrics.membership_config.membership();
         self.members.send_if_modified(|members| {
@@ -218,34 +180,10 @@ impl LeadershipWatcher {
             changed
         });
     }
-
-    /// Waits until everything that was ever acknowledged is applied here. Returns false if a quorum
-    /// does not agree within a lease.
-    ///
-    /// openraft 0.9 writes no first entry for a single member that leads again after a restart. It takes
-    /// the commit index from the disk, which is older than the last acknowledgement. So the whole
-    /// log has to be committed again, with an entry of this term, before anything is read here.
-    async fn catch_up(&self, term: u64) -> bool {
-        let caught_up = async {
-            let is_of_term = self.proposer.last().is_some_and(|last| last.leader_id.term == term);
-            if !is_of_term && self.proposer.write_blank().await.is_err() {
-                return false;
-            }
-            let (last, mut metrics) = (self.proposer.last(), self.metrics.clone());
-            let applied = metrics.wait_for(|now| now.last_applied >= last);
-            applied.await.is_ok() && self.proposer.raft.ensure_linearizable().await.is_ok()
-        };
-        timeout(self.lease.get(), caught_up).await.unwrap_or(false)
-    }
 }
 
 /// The leadership according to the metrics, and when it expires.
-fn assess(
-    metrics: &Metrics,
-    seen: Instant,
-    lease: Duration,
-    incarnation: u64,
-) -> (Leadership, Option<Instant>) {
+fn assess(metrics: &Metrics, lease: Duration, incarnation: u64) -> (Leadership, Option<Instant>) {
     let membership = metrics.membership_config.membership();
     if metrics.state != ServerState::Leader {
         let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
@@ -260,33 +198,35 @@ fn assess(
     if is_only_voter {
         return (leader, None);
     }
-    let age = metrics.millis_since_quorum_ack.map(Duration::from_millis);
-    match age.and_then(|age| lease.checked_sub(age)) {
-        Some(left) if Instant::now() < seen + left => (leader, Some(seen + left)),
+    // Read first, so that a pause of this process can only shorten the lease.
+    let now = Instant::now();
+    match metrics.last_quorum_acked.map(|at| at.into_inner().elapsed()) {
+        Some(age) if age < lease => (leader, Some(now + (lease - age))),
         _ => (Leadership::NoQuorum, None),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
     use std::sync::Arc;
 
+    use openraft::type_config::TypeConfigExt as _;
+
     use super::*;
-    use crate::types::{Membership, StoredMembership};
+    use crate::types::{Member, StoredMembership, Types};
 
     const LEASE: Duration = Duration::from_millis(900);
 
     fn leader(voters: &[u64], age: Option<u64>) -> Metrics {
         let nodes: BTreeMap<u64, Member> =
             voters.iter().map(|id| (*id, Member::default())).collect();
-        let voters: BTreeSet<u64> = voters.iter().copied().collect();
-        let membership = StoredMembership::new(None, Membership::new(vec![voters], nodes));
+        let membership = StoredMembership::new(None, nodes.into());
         Metrics {
             state: ServerState::Leader,
             current_term: 7,
             current_leader: Some(1),
-            millis_since_quorum_ack: age,
+            last_quorum_acked: age.map(|age| (Types::now() - Duration::from_millis(age)).into()),
             membership_config: Arc::new(membership),
             ..Metrics::new_initial(1)
         }
@@ -305,10 +245,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_leader_whose_last_acknowledgement_is_old_has_no_quorum() {
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_whose_last_acknowledgement_is_old_has_no_quorum() {
         let now = Instant::now();
-        let found = |metrics: &Metrics| assess(metrics, now, LEASE, 3);
+        let found = |metrics: &Metrics| assess(metrics, LEASE, 3);
         let leads = Leadership::Leader { term: 7, incarnation: 3 };
 
         assert_eq!(found(&leader(&[1], None)), (leads, None));

@@ -9,7 +9,7 @@ pub enum Leadership {
     Leader {
         /// Grows with every election.
         term: u64,
-        /// Random for each start of the store. A single member that restarts keeps its term.
+        /// Random for each start of the store. A store that was restored may repeat a term.
         incarnation: u64,
     },
     /// This member follows.
@@ -17,8 +17,8 @@ pub enum Leadership {
         /// The leader, if it is known.
         leader: Option<NodeId>,
     },
-    /// This member was elected, but no quorum acknowledged it within the lease, or the store has
-    /// stopped.
+    /// This member was elected, but no quorum acknowledged it within the lease, it still applies its
+    /// log, or it has resigned. Also the state of a store that has stopped.
     NoQuorum,
 }
 

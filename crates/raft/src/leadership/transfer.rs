@@ -1,27 +1,28 @@
-//! Transfers the leadership to another member. openraft 0.9 cannot do that.
+//! Transfers the leadership to another member.
 //!
-//! The leader accepts no new proposals, finishes the earlier ones, and pauses its heartbeats for a
-//! lease: within it, its followers would vote for no other member. Then the transferee starts an
-//! election. If no other member is elected, this one remains the leader.
+//! The leader accepts no new proposals, and waits until the transferee has its whole log. Then it
+//! resigns, and openraft makes the transferee start an election within the lease. If that fails, a usual
+//! election follows.
 
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use openraft::ServerState;
+use openraft::rt::WatchReceiver as _;
 use swarm_disk::FreeSpace;
 use swarm_types::NodeId;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout_at};
 
-use super::{Leadership, Metrics, TransferState};
+use super::Leadership;
 use crate::error::MembershipError;
 use crate::membership::{Change, PROBE_TIMEOUT, RETRY_AFTER, log_length, matched};
 use crate::raft::{Inner, Raft};
 use crate::rpc::{Request, Response};
-use crate::types::{Member, MemberId};
+use crate::types::MemberId;
 
-/// Maximum duration of a transfer, in leases: one to finish proposals, one without heartbeats, two
-/// for the election, and one to wait for a membership change.
+/// Maximum duration of a transfer, in leases: one to wait for a membership change, one to finish
+/// proposals, and three for the election.
 const TRANSFER_TIMEOUT_LEASES: u32 = 5;
 /// Interval between two checks whether the leader's disk is full.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,13 +37,12 @@ impl Raft {
         TRANSFER_TIMEOUT_LEASES * self.0.lease.shortest()
     }
 
-    /// Transfers the leadership to the voter with the longest log, for a graceful stop. `Ok` if
+    /// Transfers the leadership to a voter with the whole log, for a graceful stop. `Ok` if
     /// another member leads, or if there is no other voter.
     ///
     /// # Errors
     ///
-    /// [`MembershipError::NotLeader`] if no other member was elected by the deadline: this member
-    /// remains the leader.
+    /// [`MembershipError::NotLeader`] if no other member was elected by the deadline.
     pub async fn hand_over(&self, deadline: Instant) -> Result<(), MembershipError> {
         self.transfer_to_member(None, deadline).await
     }
@@ -61,7 +61,7 @@ impl Raft {
         self.change(Change::TransferLeadership(to), deadline).await
     }
 
-    /// Transfers the leadership to that voter, or to the one with the longest log.
+    /// Transfers the leadership to that voter, or to any with the whole log.
     async fn transfer_to_member(
         &self,
         to: Option<MemberId>,
@@ -70,7 +70,7 @@ impl Raft {
         let busy = || MembershipError::Busy { retry_after: RETRY_AFTER };
         let lock = timeout_at(deadline.into(), self.0.membership_lock.lock()).await;
         let _lock = lock.map_err(|_| busy())?;
-        if self.0.raft.metrics().borrow().state != ServerState::Leader
+        if self.0.raft.metrics().borrow_watched().state != ServerState::Leader
             || self.membership().voter_ids().count() == 1
         {
             return Ok(());
@@ -94,7 +94,7 @@ impl Raft {
         }
         self.probe(id, member, deadline).await?;
         self.transfer_locked(Some(id), deadline).await?;
-        match self.0.raft.metrics().borrow().current_leader {
+        match self.0.raft.metrics().borrow_watched().current_leader {
             Some(leader) if leader == id => Ok(()),
             // Another member was elected; it has to transfer the leadership.
             _ => Err(MembershipError::NotLeader { leader: None }),
@@ -108,53 +108,59 @@ impl Raft {
         deadline: Instant,
     ) -> Result<(), MembershipError> {
         let _transfer = Transfer(self);
-        self.0.transfer.send_replace(TransferState::Draining);
-        let Some((transferee, member)) = self.drain(to, deadline).await else {
-            return Err(MembershipError::NotLeader { leader: None });
+        self.0.transfer.send_modify(|it| it.is_draining = true);
+        let failed = || MembershipError::NotLeader { leader: None };
+        let (transferee, term) = self.drain(to, deadline).await.ok_or_else(failed)?;
+        self.0.transfer.send_modify(|it| it.resigned = Some(term));
+        let (raft, mut leadership) = (self.0.raft.clone(), self.leadership());
+        // A task, because openraft must learn of the resignation even if the caller gives up.
+        drop(self.spawn(async move {
+            // The voters will ignore the lease, so this member must not rely on it any more.
+            leadership
+                .wait_for(
+                    |now| !matches!(now, Leadership::Leader { term: led, .. } if *led == term),
+                )
+                .await
+                .ok()?;
+            raft.trigger().transfer_leader(transferee).await.ok()
+        }));
+        let elected = async {
+            let mut metrics = self.0.raft.metrics();
+            let next =
+                metrics.wait_until(|now| now.current_term > term && now.current_leader.is_some());
+            next.await.ok()?.current_leader
         };
-        if self.0.lease.release() {
-            // The followers must know the shorter lease before the heartbeats pause.
-            let _ = self.0.raft.trigger().heartbeat().await;
-            sleep(self.0.heartbeat).await;
+        match timeout_at(deadline.into(), elected).await {
+            Ok(Some(leader)) if leader != self.0.member => Ok(()),
+            _ => Err(failed()),
         }
-        self.0.raft.runtime_config().heartbeat(false);
-        self.0.transfer.send_replace(TransferState::Waiting);
-        sleep(self.0.lease.get() + self.0.heartbeat / 4).await;
-        let mut metrics = self.0.raft.metrics();
-        let end = (Instant::now() + 2 * self.0.lease.get()).min(deadline);
-        while Instant::now() < end {
-            let campaign = Request::Campaign(());
-            let asked = self.0.peers.call((transferee, &member), campaign, self.0.heartbeat).await;
-            if let Err(error) = asked {
-                tracing::warn!(%member, %error, "the next leader does not answer");
-            }
-            let other = metrics.wait_for(|now| is_led_by_another(now, self.0.member));
-            if let Ok(Ok(_)) = timeout(2 * self.0.heartbeat, other).await {
-                return Ok(());
-            }
-        }
-        Err(MembershipError::NotLeader { leader: None })
     }
 
     /// Waits until all proposals are committed and the transferee has them, for a lease at most.
-    /// Returns the transferee: `to`, or the reachable voter with the longest log.
-    async fn drain(&self, to: Option<MemberId>, deadline: Instant) -> Option<(MemberId, Member)> {
+    /// Returns the transferee, which is `to` or any voter that answers, and the term.
+    async fn drain(&self, to: Option<MemberId>, deadline: Instant) -> Option<(MemberId, u64)> {
         let end = (Instant::now() + self.0.lease.get()).min(deadline);
-        loop {
-            let metrics = self.0.raft.metrics().borrow().clone();
+        let mut unfit = vec![self.0.member];
+        while Instant::now() < end {
+            let metrics = self.0.raft.metrics().borrow_watched().clone();
             let membership = metrics.membership_config.membership();
             let reachable = self.0.peers.reachable(self.0.lease.get());
-            let voters = membership.voter_ids().filter(|id| *id != self.0.member);
-            let fit = |id: &MemberId| to.is_none_or(|it| it == *id) && reachable.contains(id);
-            let best = voters.filter(fit).max_by_key(|id| matched(&metrics, *id));
-            let ready = |id: MemberId| {
-                self.0.queue.is_idle() && matched(&metrics, id) >= log_length(&metrics)
+            let voters = membership.voter_ids().filter(|id| to.is_none_or(|it| it == *id));
+            let mut fit = voters.filter(|id| reachable.contains(id) && !unfit.contains(id));
+            let ready = fit.find(|id| matched(&metrics, *id) >= log_length(&metrics));
+            drop(fit);
+            let Some(id) = ready.filter(|_| self.0.queue.is_idle()) else {
+                sleep(self.0.heartbeat / 8).await;
+                continue;
             };
-            if best.is_some_and(ready) || Instant::now() >= end {
-                return best.and_then(|id| Some((id, membership.get_node(&id)?.clone())));
+            // The member may have stopped since its last answer.
+            let soon = Instant::now() + self.0.lease.get() / 2;
+            match self.probe(id, membership.get_node(&id)?, soon.min(deadline)).await {
+                Ok(_) => return Some((id, metrics.current_term)),
+                Err(_) => unfit.push(id),
             }
-            sleep(self.0.heartbeat / 8).await;
         }
+        None
     }
 
     /// If the disk of this leader is full: the voter with the longest log among those whose disk
@@ -196,7 +202,7 @@ pub(crate) async fn leave_full_disk(
         let transferred = raft.transfer_to_member(Some(transferee), deadline).await;
         drop(raft);
         if let Err(error) = transferred {
-            tracing::warn!(%error, "this member remains the leader");
+            tracing::warn!(%error, "the transfer of the leadership failed");
             sleep(DISK_RETRY).await;
         }
     }
@@ -208,12 +214,6 @@ struct Transfer<'a>(&'a Raft);
 impl Drop for Transfer<'_> {
     fn drop(&mut self) {
         let Self(raft) = self;
-        raft.0.lease.restore();
-        raft.0.raft.runtime_config().heartbeat(true);
-        raft.0.transfer.send_replace(TransferState::None);
+        raft.0.transfer.send_modify(|it| it.is_draining = false);
     }
-}
-
-fn is_led_by_another(now: &Metrics, me: MemberId) -> bool {
-    now.current_leader.is_some_and(|leader| leader != me)
 }

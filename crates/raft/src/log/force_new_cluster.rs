@@ -7,7 +7,7 @@
 //! The change itself is an entry in a later term, with this member as the only voter. It commits
 //! all entries before it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use openraft::EntryPayload;
 use prost::Message;
@@ -50,8 +50,8 @@ pub(super) fn finish(opened: Opened) -> Result<Opened, OpenError> {
     let term = 1 + state.last.map_or(0, |last| last.leader_id.term).max(voted);
     let index = state.last.map_or(0, |last| last.index + 1);
     let vote = Vote::new_committed(term, member);
-    let id = LogId::new(LeaderId::new(term, member), index);
-    let only = Membership::new(vec![BTreeSet::from([member])], BTreeMap::from([(member, alone)]));
+    let id = LogId::new(LeaderId { term, node_id: member }, index);
+    let only = Membership::from(BTreeMap::from([(member, alone)]));
     let entry = LogEntry { log_id: id, payload: EntryPayload::Membership(only) };
 
     let mut puts = Vec::new();

@@ -6,11 +6,12 @@
 //! thread that writes, and would delay elections.
 
 use std::collections::VecDeque;
+use std::time::Instant;
 
 use openraft::EntryPayload;
 
-use crate::log::manifest::{Anchor, SnapshotRef};
-use crate::types::{LeaderId, LogEntry, LogId, MemberId, Membership, Vote};
+use crate::log::manifest::Anchor;
+use crate::types::{LeaderId, LogEntry, LogId, Vote};
 
 /// Maximum encoded size of the entries in memory.
 const MAX_CACHE_BYTES: u64 = 8 << 20;
@@ -18,19 +19,13 @@ const MAX_CACHE_BYTES: u64 = 8 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct LogState {
     pub(crate) vote: Option<Vote>,
-    /// The last membership in the log.
-    pub(crate) members: Option<Membership>,
-    /// The raft id of this member.
-    pub(crate) member: Option<MemberId>,
-    /// Whether this member was the leader before its start, and must be elected again.
-    pub(crate) has_resigned: bool,
     /// Known to be committed. Written with the next entries.
     pub(crate) committed: Option<LogId>,
     pub(crate) floor: Option<LogId>,
-    /// A received snapshot that is complete on disk, but not the current one yet.
-    pub(crate) expected: Option<SnapshotRef>,
     /// The last entry, also if it is not written yet.
     pub(crate) last: Option<LogId>,
+    /// Since when entries wait for the disk without progress.
+    pub(crate) waiting_since: Option<Instant>,
     /// Sizes of the written entries after the floor.
     sizes: VecDeque<u32>,
     first: u64,
@@ -47,18 +42,8 @@ impl LogState {
     /// Adds an entry. It can be read before it is written.
     pub(crate) fn push(&mut self, entry: LogEntry) {
         self.extend(entry.log_id);
-        if let EntryPayload::Membership(members) = &entry.payload {
-            self.members = Some(members.clone());
-        }
         self.cache.push_back(entry);
-    }
-
-    /// Whether this member leads, and has made this entry of groups in its present term.
-    pub(crate) fn is_own_proposal(&self, entry: &LogEntry) -> bool {
-        let leader = entry.log_id.leader_id;
-        matches!(entry.payload, EntryPayload::Normal(_))
-            && self.member == Some(leader.node_id)
-            && self.vote == Some(Vote::new_committed(leader.term, leader.node_id))
+        self.waiting_since.get_or_insert_with(Instant::now);
     }
 
     fn extend(&mut self, id: LogId) {
@@ -74,6 +59,8 @@ impl LogState {
     /// Records that the next entry is on disk, and its size.
     pub(crate) fn durable(&mut self, size: u32) {
         self.sizes.push_back(size);
+        let next = self.first + self.sizes.len() as u64;
+        self.waiting_since = self.last.filter(|last| last.index >= next).map(|_| Instant::now());
         self.total += u64::from(size);
         self.since_snapshot += u64::from(size);
         self.cached += u64::from(size);
@@ -86,6 +73,15 @@ impl LogState {
     fn size(&self, index: u64) -> u32 {
         let at = index.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         at.and_then(|at| self.sizes.get(at)).copied().unwrap_or(0)
+    }
+
+    /// Size of the groups of an entry in memory, which may not be on disk yet.
+    fn cached_size(&self, index: u64) -> Option<u64> {
+        let at = index.checked_sub(self.cache.front()?.log_id.index)?;
+        match &self.cache.get(usize::try_from(at).ok()?)?.payload {
+            EntryPayload::Normal(groups) => Some(groups.bytes().len() as u64),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        }
     }
 
     /// Drops the entries from `index` on. `last` is the entry before.
@@ -154,7 +150,7 @@ impl LogState {
     pub(crate) fn limited(&self, from: u64, to: u64, limit: u64) -> u64 {
         let mut bytes = 0;
         let within = |index: &u64| {
-            bytes += u64::from(self.size(*index));
+            bytes += u64::from(self.size(*index)).max(self.cached_size(*index).unwrap_or(0));
             bytes <= limit
         };
         (from..to).take_while(within).last().map_or(to.min(from + 1), |last| last + 1)

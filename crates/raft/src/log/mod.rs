@@ -1,12 +1,12 @@
 //! The raft log.
 //!
-//! One thread ([`writer`]) owns the files; openraft's calls wait for its answers. An append is
+//! One thread ([`writer`]) owns the files and serves requests in order. An append is
 //! acknowledged from the write-ahead log ([`wal`]), and goes to sled ([`sled_store`]) later. The
 //! [`manifest`] records the minimum content of both, which [`open`] checks. [`log_state`] has
 //! recent entries in memory.
 //!
-//! A leader sends an entry while its own disk syncs it. openraft 0.9 cannot do that, so the log
-//! reports the entry as written at once, and delays its commit instead: see [`Log::synced`].
+//! openraft does not wait for the sync of an append. So a member may send an entry, and apply one that
+//! other members have synced, before its own disk has it.
 //!
 //! The thread ends with the first error, and all later calls fail: a failed sync is never retried.
 
@@ -20,12 +20,13 @@ mod wal;
 mod writer;
 
 use std::fmt::Debug;
+use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::storage::RaftLogStorage;
-use openraft::{AnyError, OptionalSend, RaftLogReader};
+use openraft::{OptionalSend, RaftLogReader};
 use swarm_disk::FreeSpace;
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -39,12 +40,9 @@ use self::writer::Request;
 use crate::error::StopReason;
 use crate::fault::Fault;
 use crate::metrics::StoreMetrics;
-use crate::types::{
-    LogEntry, LogFlushed, LogId, MemberId, Membership, StorageError, StorageIoError, Types, Vote,
-};
+use crate::types::{LogEntry, LogFlushed, LogId, Types, Vote};
 
-/// Maximum size of the entries in one request: openraft waits one heartbeat for it, so a larger one
-/// would never arrive over a slow line.
+/// Maximum size of the entries in one request, unless it has only one.
 const MAX_APPEND_BYTES: u64 = 512 << 10;
 
 /// Interval between two checks of the free space on the disk.
@@ -65,8 +63,6 @@ struct Shared {
     free_space: watch::Sender<FreeSpace>,
     /// Notified after entries were written or dropped.
     changed: Notify,
-    /// Index of the first entry that openraft takes as written, although its sync has not ended.
-    unsynced: watch::Sender<Option<u64>>,
 }
 
 impl Shared {
@@ -76,36 +72,6 @@ impl Shared {
 }
 
 impl Log {
-    /// Records this member and its present address; `known` is the membership in the snapshot.
-    /// Returns whether this member was the leader of others.
-    ///
-    /// Such a leader must be elected again. It may have sent an entry that its own disk lost, and
-    /// would give the same id to another entry. So must a leader that restarts at another address:
-    /// it may be a copy, and both would lead in the same term.
-    pub(crate) fn open_at(&self, addr: &str, member: MemberId, known: Option<&Membership>) -> bool {
-        let mut state = self.shared.state();
-        let known = state.members.as_ref().or(known);
-        let has_others = known.is_some_and(|known| known.nodes().any(|(id, _)| *id != member));
-        let has_moved =
-            known.and_then(|known| known.get_node(&member)).is_some_and(|it| it.addr != addr);
-        let led = state.vote.is_some_and(|vote| vote.leader_id.node_id == member);
-        (state.member, state.has_resigned) = (Some(member), led && (has_others || has_moved));
-        led && has_others
-    }
-
-    /// Waits until the entries up to `upto` are on the disk of this leader. openraft counts the
-    /// leader towards the quorum before that, so every use of a commit index must wait here.
-    pub(crate) async fn synced(&self, upto: Option<LogId>) -> Result<(), StopReason> {
-        let is_synced =
-            |first: &Option<u64>| first.zip(upto).is_none_or(|(first, upto)| upto.index < first);
-        let mut unsynced = self.shared.unsynced.subscribe();
-        tokio::select! {
-            biased;
-            _ = unsynced.wait_for(is_synced) => Ok(()),
-            () = self.requests.closed() => Err(self.fault.stopped()),
-        }
-    }
-
     /// Sends a request to the thread and waits for its answer.
     async fn ask<T>(
         &self,
@@ -120,12 +86,6 @@ impl Log {
     /// Makes a snapshot the current one. It must be complete on disk.
     pub(crate) async fn use_snapshot(&self, snapshot: SnapshotRef) -> Result<(), StopReason> {
         self.ask(|answer| Request::UseSnapshot { snapshot, answer }).await
-    }
-
-    /// Announces a received snapshot that is complete on disk. A purge of entries that only this
-    /// snapshot contains makes it the current one in the same step.
-    pub(crate) fn expect_snapshot(&self, snapshot: Option<SnapshotRef>) {
-        self.shared.state().expected = snapshot;
     }
 
     /// Records that the store can be opened again.
@@ -154,6 +114,11 @@ impl Log {
         while self.requests.send(Request::CheckFreeSpace).await.is_ok() {
             sleep(FREE_SPACE_INTERVAL).await;
         }
+    }
+
+    /// Whether entries wait, and the disk has synced none for that long.
+    pub(crate) fn is_stalled(&self, limit: Duration) -> bool {
+        self.shared.state().waiting_since.is_some_and(|since| since.elapsed() > limit)
     }
 
     /// Size of all entries.
@@ -216,19 +181,11 @@ impl Log {
     }
 }
 
-fn write_error(reason: StopReason) -> StorageError {
-    StorageIoError::write_logs(AnyError::new(&reason)).into()
-}
-
-fn read_error(reason: StopReason) -> StorageError {
-    StorageIoError::read_logs(AnyError::new(&reason)).into()
-}
-
 impl RaftLogReader<Types> for Log {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<LogEntry>, StorageError> {
+    ) -> io::Result<Vec<LogEntry>> {
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
             Bound::Excluded(before) => before + 1,
@@ -239,27 +196,27 @@ impl RaftLogReader<Types> for Log {
             Bound::Excluded(to) => *to,
             Bound::Unbounded => u64::MAX,
         };
-        self.read(from, to).await.map_err(read_error)
+        self.read(from, to).await.map_err(io::Error::other)
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<LogEntry>, StorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.shared.state().vote)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         let end = if start < end {
             self.shared.state().limited(start, end, MAX_APPEND_BYTES)
         } else {
             return Ok(Vec::new());
         };
-        self.read(start, end).await.map_err(read_error)
+        self.read(start, end).await.map_err(io::Error::other)
     }
 }
 
 impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<openraft::LogState<Types>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<openraft::LogState<Types>> {
         let state = self.shared.state();
         Ok(openraft::LogState { last_purged_log_id: state.floor, last_log_id: state.last })
     }
@@ -268,60 +225,38 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        let saved = self.ask(|answer| Request::SaveVote { vote, answer }).await;
-        saved.map_err(|reason| StorageIoError::write_vote(AnyError::new(&reason)).into())
+        self.ask(|answer| Request::SaveVote { vote, answer }).await.map_err(io::Error::other)
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let state = self.shared.state();
-        let leads_on = |vote: Vote| vote.committed && !state.has_resigned;
-        Ok(state.vote.map(|vote| Vote { committed: leads_on(vote), ..vote }))
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        // openraft applies entries after this call. It sends no heartbeats while it waits, so a
-        // leader whose disk hangs is replaced.
-        self.synced(committed).await.map_err(write_error)?;
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         // Written with the next entries. After a crash the members commit again.
         self.shared.state().committed = committed;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.shared.state().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: LogFlushed) -> io::Result<()>
     where
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<LogEntry> = entries.into_iter().collect();
-        let are_own = {
-            let mut state = self.shared.state();
-            entries.iter().cloned().for_each(|entry| state.push(entry));
-            entries.iter().all(|entry| state.is_own_proposal(entry))
-        };
-        let first = entries.first().map(|entry| entry.log_id.index);
-        let callback = if are_own && first.is_some() && self.shared.unsynced.borrow().is_none() {
-            self.shared.unsynced.send_replace(first);
-            callback.log_io_completed(Ok(()));
-            None
-        } else {
-            Some(callback)
-        };
+        entries.iter().cloned().for_each(|entry| self.shared.state().push(entry));
         let sent = self.requests.send(Request::Append { entries, callback }).await;
-        sent.map_err(|_| write_error(self.fault.stopped()))
+        sent.map_err(|_| io::Error::other(self.fault.stopped()))
     }
 
-    async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
-        let index = since.index;
-        self.ask(|answer| Request::Truncate { index, answer }).await.map_err(write_error)
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let index = last.map_or(0, |last| last.index + 1);
+        self.ask(|answer| Request::Truncate { index, answer }).await.map_err(io::Error::other)
     }
 
-    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
-        self.ask(|answer| Request::Purge { upto, answer }).await.map_err(write_error)
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        self.ask(|answer| Request::Purge { upto, answer }).await.map_err(io::Error::other)
     }
 }

@@ -33,8 +33,8 @@ use crate::fault::Fault;
 use crate::records::{RecordError, Tag, log_id, stored_entry, vote};
 use crate::types::{LogEntry, LogId, Member, MemberId, Vote};
 
-/// Maximum number of requests that wait for the thread.
-const MAX_QUEUED_REQUESTS: usize = 64;
+/// Maximum number of requests that wait for the disk. Then openraft waits too.
+const MAX_QUEUED_REQUESTS: usize = 8;
 
 /// The directory of the store, and how its files are written.
 #[derive(Clone, Debug)]

@@ -38,8 +38,7 @@ use crate::types::{LogEntry, LogFlushed, LogId, Vote};
 pub(super) enum Request {
     Append {
         entries: Vec<LogEntry>,
-        /// `None` if openraft has its answer already, and the commit waits for the sync.
-        callback: Option<LogFlushed>,
+        callback: LogFlushed,
     },
     SaveVote {
         vote: Vote,
@@ -183,11 +182,7 @@ impl Writer {
             Request::Append { entries, callback } => {
                 let appended = self.append(&entries);
                 self.noted(appended)?;
-                if let Some(callback) = callback {
-                    callback.log_io_completed(Ok(()));
-                } else {
-                    self.shared.unsynced.send_replace(None);
-                }
+                callback.io_completed(Ok(()));
             }
             Request::SaveVote { vote, answer } => {
                 let saved = self.save_vote(vote);
@@ -250,7 +245,7 @@ impl Writer {
             tail = tag;
             sizes.push(size);
         }
-        self.put_committed(&mut puts);
+        self.put_committed(&mut puts, Some(id));
         let began = Instant::now();
         if !self.wal.append(PendingWrites { puts, last: Anchor { id, tag: Some(tail) } })? {
             self.flush()?;
@@ -295,8 +290,9 @@ impl Writer {
         self.manifest.update(|manifest| (manifest.last, manifest.wal) = (Some(last), wal))
     }
 
-    fn put_committed(&self, puts: &mut Vec<Put>) {
-        if let Some(committed) = self.shared.state().committed {
+    /// The commit index must not pass `written`: a start takes a missing committed entry for damage.
+    fn put_committed(&self, puts: &mut Vec<Put>, written: Option<LogId>) {
+        if let Some(committed) = self.shared.state().committed.min(written) {
             let record = put_log_id(committed).encode_to_vec();
             self.tree.put_fact(puts, Fact::Committed, &record);
         }
@@ -322,7 +318,7 @@ impl Writer {
         if let Some(vote) = vote {
             self.tree.put_fact(&mut puts, Fact::Vote, &put_vote(vote).encode_to_vec());
         }
-        self.put_committed(&mut puts);
+        self.put_committed(&mut puts, self.manifest.get().last.map(|last| last.id));
         self.tree.put(puts)?;
         self.manifest.update(|_| ())?;
         Ok(last)
@@ -330,6 +326,9 @@ impl Writer {
 
     /// Drops the entries from `index` on.
     fn truncate(&mut self, index: u64) -> Result<(), StopReason> {
+        if self.shared.state().last.is_none_or(|last| last.index < index) {
+            return Ok(());
+        }
         self.flush()?;
         let (last, floor) = {
             let state = self.shared.state();
@@ -348,28 +347,18 @@ impl Writer {
         Ok(())
     }
 
-    /// The snapshot that contains all entries up to `upto`: the current one, or a received one.
-    /// openraft purges the log before the state machine has installed a received snapshot.
-    fn covering(&self, upto: LogId) -> Result<SnapshotRef, StopReason> {
-        let candidates = [self.manifest.get().snapshot, self.shared.state().expected];
-        let covers = |snapshot: &SnapshotRef| snapshot.last >= upto;
-        candidates.into_iter().flatten().find(covers).ok_or_else(|| {
-            let message = format!("no snapshot holds what a purge up to entry {upto} drops");
-            StopReason::Panicked { part: "log", message }
-        })
-    }
-
-    /// Drops the entries up to `upto`. The manifest names their snapshot in the same write, so a
-    /// crash leaves either the entries or the snapshot.
+    /// Drops the entries up to `upto`, which the current snapshot must contain.
     fn purge(&mut self, upto: LogId) -> Result<(), StopReason> {
         self.flush()?;
-        let snapshot = self.covering(upto)?;
+        let Some(snapshot) = self.manifest.get().snapshot.filter(|it| it.last >= upto) else {
+            let message = format!("no snapshot holds what a purge up to entry {upto} drops");
+            return Err(StopReason::Panicked { part: "log", message });
+        };
         let within = self.shared.state().id_at(upto.index).is_some();
         let tag = if within { self.tag_at(upto.index)? } else { None };
         let beyond = self.manifest.get().last.is_none_or(|last| last.id.index < upto.index);
         let anchor = Anchor { id: upto, tag };
         self.manifest.update(|manifest| {
-            manifest.snapshot = Some(snapshot);
             manifest.floor = Some(anchor);
             if beyond {
                 manifest.last = Some(anchor);

@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use futures::future::join_all;
 use openraft::ChangeMembers;
+use openraft::rt::WatchReceiver as _;
 use swarm_proto::v1::MemberStatus;
 use swarm_types::NodeId;
 
@@ -61,7 +62,7 @@ impl Raft {
             addr: moved.addr.clone(),
             why: "the members do not list it".into(),
         })?;
-        let acknowledged = matched(&self.0.raft.metrics().borrow(), id);
+        let acknowledged = matched(&self.0.raft.metrics().borrow_watched(), id);
         let status = self.probe(id, &moved, deadline).await?;
         self.refuse_copy((id, known), &status, acknowledged, deadline).await?;
         if self.0.peers.follow(id, known, &moved) {

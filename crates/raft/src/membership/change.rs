@@ -1,20 +1,25 @@
 //! The changes that a member may ask the leader for, and changes that an earlier leader left unfinished.
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
+use openraft::rt::WatchReceiver as _;
 use swarm_proto::v1::change_membership::Change as ChangeRecord;
 use swarm_proto::{field, v1};
 use swarm_types::NodeId;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
+use super::RETRY_AFTER;
 use crate::fault::Fault;
 use crate::leadership::Leadership;
 use crate::records::{RecordError, member, put_member, required};
 use crate::rpc::Request;
 use crate::rpc::message::millis;
-use crate::types::{Member, MemberId, Types};
+use crate::state_machine::OpenRaft;
+use crate::types::{Member, MemberId};
 
 /// A change of the membership or of the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,30 +81,33 @@ pub(super) fn finish_change() -> ChangeMembers<MemberId, Member> {
 
 /// Finishes the change of an earlier leader whenever this member becomes the leader.
 pub(crate) async fn finish_interrupted_changes(
-    raft: openraft::Raft<Types>,
+    raft: OpenRaft,
     mut leadership: watch::Receiver<Leadership>,
     fault: Fault,
 ) {
-    let is_unfinished = |raft: &openraft::Raft<Types>| {
+    let is_unfinished = |raft: &OpenRaft| {
         let metrics = raft.metrics();
-        let configs = metrics.borrow().membership_config.membership().get_joint_config().len();
+        let configs =
+            metrics.borrow_watched().membership_config.membership().get_joint_config().len();
         configs > 1
     };
     loop {
-        let Ok(led) = leadership.wait_for(Leadership::is_leader).await.map(|led| *led) else {
+        if leadership.wait_for(Leadership::is_leader).await.is_err() {
             return;
-        };
-        let mut lost = leadership.clone();
-        tokio::select! {
-            ended = raft.change_membership(finish_change(), false), if is_unfinished(&raft) => {
-                tracing::info!(ended = ended.is_ok(), "finished an interrupted membership change");
-            }
-            _ = fault.raised() => return,
-            _ = lost.wait_for(|now| *now != led) => continue,
         }
+        // openraft refuses the change after its own lease, which may be shorter than the real one.
+        let finished = async {
+            while is_unfinished(&raft)
+                && raft.change_membership(finish_change(), false).await.is_err()
+            {
+                sleep(RETRY_AFTER).await;
+            }
+            pending().await
+        };
         tokio::select! {
+            () = finished => {}
             _ = fault.raised() => return,
-            _ = lost.wait_for(|now| *now != led) => {}
+            changed = leadership.changed() => if changed.is_err() { return },
         }
     }
 }

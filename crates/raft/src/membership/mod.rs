@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::rt::WatchReceiver as _;
 use openraft::{ChangeMembers, ServerState};
 use swarm_disk::FreeSpace;
 use swarm_proto::v1;
@@ -25,11 +26,11 @@ use tokio::time::{sleep, timeout_at};
 use self::change::finish_change;
 pub(crate) use self::change::{Change, finish_interrupted_changes};
 use crate::error::MembershipError;
-use crate::leadership::{Leadership, Metrics};
+use crate::leadership::Leadership;
 use crate::raft::Raft;
 use crate::rpc::transport::RpcError;
 use crate::rpc::{Request, Response};
-use crate::types::{Member, MemberId, Membership};
+use crate::types::{Member, MemberId, Membership, Metrics, Types};
 
 /// Maximum number of changes that wait for the membership lock.
 pub(crate) const WAITING_CHANGES: usize = 16;
@@ -152,7 +153,7 @@ impl Raft {
     }
 
     pub(crate) fn membership(&self) -> Membership {
-        self.0.raft.metrics().borrow().membership_config.membership().clone()
+        self.0.raft.metrics().borrow_watched().membership_config.membership().clone()
     }
 
     async fn add_here(
@@ -167,7 +168,7 @@ impl Raft {
             return Ok(());
         }
         // Read before the probe, whose answer must not be older.
-        let acknowledged = matched(&self.0.raft.metrics().borrow(), id);
+        let acknowledged = matched(&self.0.raft.metrics().borrow_watched(), id);
         let status = self.probe(id, &member, deadline).await?;
         let level = self.snapshot().level();
         if status.level.max(1) < level {
@@ -218,7 +219,8 @@ impl Raft {
         self.read_index(deadline).await?;
         // An uncommitted removal may be lost with this leader, and the member would count again.
         let mut metrics = self.0.raft.metrics();
-        let committed = metrics.wait_for(|now| now.last_applied >= *now.membership_config.log_id());
+        let committed =
+            metrics.wait_until(|now| now.last_applied >= *now.membership_config.log_id());
         match timeout_at(deadline.into(), committed).await {
             Ok(Ok(now)) => match now.membership_config.membership().get_node(&id) {
                 Some(_) => Ok(()),
@@ -338,7 +340,7 @@ impl Raft {
     /// Waits until the learner has all but the newest entries. Returns false at the deadline.
     async fn has_caught_up(&self, id: MemberId, deadline: Instant) -> bool {
         let mut metrics = self.0.raft.metrics();
-        let caught_up = metrics.wait_for(|now| {
+        let caught_up = metrics.wait_until(|now| {
             let has = matched(now, id);
             now.state != ServerState::Leader || (has > 0 && has + MAX_MISSING >= log_length(now))
         });
@@ -359,7 +361,11 @@ impl Raft {
                 Err(_) => return Err(MembershipError::Unknown { waited: began.elapsed() }),
             };
             match changed {
-                Ok(_) => return Ok(()),
+                Ok(written) => {
+                    // The next step reads the membership from the metrics, which follow the answer.
+                    self.wait_applied(written.log_id.index, deadline).await;
+                    return Ok(());
+                }
                 // This leader does not know yet that the last membership is committed.
                 Err(MembershipError::Busy { .. }) => sleep(PAUSE).await,
                 Err(error) => return Err(error),
@@ -367,23 +373,20 @@ impl Raft {
         }
     }
 
-    fn not_committed(
-        &self,
-        error: &RaftError<MemberId, ClientWriteError<MemberId, Member>>,
-    ) -> MembershipError {
+    fn not_committed(&self, error: &RaftError<Types, ClientWriteError<Types>>) -> MembershipError {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
                 MembershipError::NotLeader { leader: to.leader_node.as_ref().map(|it| it.node) }
             }
-            RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
-                ChangeMembershipError::InProgress(_) => {
-                    MembershipError::Busy { retry_after: RETRY_AFTER }
-                }
-                ChangeMembershipError::EmptyMembership(_) => MembershipError::LastManager,
-                ChangeMembershipError::LearnerNotFound(_) => {
-                    MembershipError::NotLeader { leader: None }
-                }
-            },
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::InProgress(_)
+                | ChangeMembershipError::UncommittedLeaderLog(_),
+            )) => MembershipError::Busy { retry_after: RETRY_AFTER },
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::EmptyMembership(_),
+            )) => MembershipError::LastManager,
+            // Another leader has changed the log. Every change may be repeated.
+            RaftError::APIError(_) => MembershipError::NotLeader { leader: None },
             RaftError::Fatal(_) => MembershipError::Stopped(self.0.stopped_by(error)),
         }
     }

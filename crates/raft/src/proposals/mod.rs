@@ -9,6 +9,7 @@ pub(crate) mod writer;
 use std::sync::Arc;
 use std::time::Instant;
 
+use openraft::rt::WatchReceiver as _;
 use swarm_disk::FreeSpace;
 use swarm_proto::levels::group_at;
 use swarm_proto::v1;
@@ -21,7 +22,7 @@ use tokio::time::timeout_at;
 
 use self::queue::{GROUP_BYTES, Lane, PendingProposal};
 use crate::error::ProposeError;
-use crate::leadership::{Leadership, TransferState};
+use crate::leadership::Leadership;
 use crate::raft::Raft;
 use crate::rpc::message::millis;
 use crate::rpc::transport::RpcError;
@@ -114,7 +115,7 @@ impl Raft {
         if let Some(reason) = self.0.fault.reason() {
             return Err(reason.into());
         }
-        let transfers = *self.0.transfer.borrow() != TransferState::None;
+        let transfers = self.0.transfer.borrow().is_draining;
         if !leadership.is_leader() || transfers || led.is_some_and(|led| led != leadership) {
             return Err(ProposeError::NotLeader { leader: leadership.other_leader() });
         }
@@ -222,11 +223,11 @@ impl Raft {
 
     /// Waits until this replica has applied the entry at `index`, until `deadline` and for two
     /// leases at most: a member that the entry removed never applies it.
-    async fn wait_applied(&self, index: u64, deadline: Instant) {
+    pub(crate) async fn wait_applied(&self, index: u64, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + 2 * self.0.lease.get());
         let mut metrics = self.0.raft.metrics();
         let applied =
-            metrics.wait_for(|now| now.last_applied.is_some_and(|last| last.index >= index));
+            metrics.wait_until(|now| now.last_applied.is_some_and(|last| last.index >= index));
         tokio::select! {
             _ = timeout_at(deadline.into(), applied) => {}
             _ = self.0.fault.raised() => {}

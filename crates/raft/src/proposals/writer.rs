@@ -4,11 +4,12 @@
 //! the slower the disk is, the more proposals share an entry.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use swarm_types::{Entry, HashCheck};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::queue::{PendingProposal, ProposalQueue};
 use crate::encoded_entry::EncodedEntry;
@@ -16,19 +17,20 @@ use crate::error::ProposeError;
 use crate::fault::Fault;
 use crate::leadership::state::Leadership;
 use crate::log::Log;
+use crate::state_machine::OpenRaft;
 use crate::state_machine::publisher::Publisher;
-use crate::types::{LogId, Member, MemberId, Types};
+
+/// Pause before an entry that openraft has not accepted is written again.
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// Writes entries.
 #[derive(Clone)]
 pub(crate) struct Proposer {
-    pub(crate) raft: openraft::Raft<Types>,
+    pub(crate) raft: OpenRaft,
     pub(crate) log: Log,
     pub(crate) publisher: Arc<Publisher>,
     pub(crate) fault: Fault,
 }
-
-type WriteError = RaftError<MemberId, ClientWriteError<MemberId, Member>>;
 
 impl Proposer {
     /// Serves the queue until the owner drops it.
@@ -79,9 +81,20 @@ impl Proposer {
         let blank = self.blank();
         // An entry that raises the level of the cluster is the first one of the new level.
         let level = groups.iter().map(|group| group.cluster_level()).fold(blank.level, u32::max);
-        let entry = Entry { level, groups, check, ..blank };
+        let entry = EncodedEntry::new(Entry { level, groups, check, ..blank });
         let began = Instant::now();
-        match self.raft.client_write(EncodedEntry::new(entry)).await {
+        let written = loop {
+            match self.raft.client_write(entry.clone()).await {
+                // openraft knows only the shortest lease. The caller ends this loop with the real one.
+                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal)))
+                    if refusal.reason == ForwardReason::LeaseExpired =>
+                {
+                    sleep(PAUSE).await
+                }
+                written => break written,
+            }
+        };
+        match written {
             Ok(response) => {
                 self.log.metrics().commits.observe(began.elapsed().as_secs_f64());
                 let results = response.data.results.into_iter();
@@ -107,16 +120,6 @@ impl Proposer {
         // Managers of level 1 do not know the field.
         let clock_ahead = if level > 1 { ahead } else { Default::default() };
         Entry { level, at, clock_ahead, groups: Vec::new(), check: None }
-    }
-
-    /// Writes an empty entry.
-    pub(crate) async fn write_blank(&self) -> Result<(), WriteError> {
-        self.raft.client_write(EncodedEntry::new(self.blank())).await.map(drop)
-    }
-
-    /// The last entry in the log.
-    pub(crate) fn last(&self) -> Option<LogId> {
-        self.log.last()
     }
 }
 

@@ -2,19 +2,22 @@
 
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
+};
 use swarm_proto::v1;
 use swarm_proto::v1::append_result::Result as Appended;
 
 use super::{Request, Response};
 use crate::records::{RecordError, entry, log_id, put_entry, put_log_id, put_vote, required, vote};
-use crate::types::{MemberId, Types};
+use crate::types::{LogId, Types};
 
 /// Entries of a leader; none in a heartbeat.
 #[derive(Debug)]
 pub(crate) struct Append {
     pub(crate) entries: AppendEntriesRequest<Types>,
-    /// Whether a quorum answered the leader within its lease.
+    /// Whether a quorum answered the leader within its lease; only set in heartbeats.
     pub(crate) has_quorum: bool,
     /// The follower votes for no other member within this time.
     pub(crate) lease: Duration,
@@ -52,56 +55,79 @@ impl TryFrom<v1::AppendEntries> for Append {
     }
 }
 
-pub(crate) fn put_appended(answer: &AppendEntriesResponse<MemberId>) -> Response {
+pub(crate) fn put_appended(answer: AppendResult<Types>) -> Response {
     let result = match answer {
-        AppendEntriesResponse::Success => Appended::Success(()),
-        AppendEntriesResponse::PartialSuccess(last) => {
-            Appended::Partial(v1::Position { last: last.map(put_log_id) })
+        Ok(_) => Appended::Success(()),
+        Err(AppendError::Conflict { hint, .. }) => {
+            let hint = hint.into_iter().flat_map(|hint| hint.log_ids).map(put_log_id).collect();
+            Appended::Conflict(v1::LogConflict { hint })
         }
-        AppendEntriesResponse::Conflict => Appended::Conflict(()),
-        AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(put_vote(*vote)),
+        Err(AppendError::HigherVote(vote)) => Appended::HigherVote(put_vote(vote)),
     };
     Response::Append(v1::AppendResult { result: Some(result) })
 }
 
+/// The answer to an append of the entries after `prev` up to `last`.
 pub(crate) fn appended(
     message: v1::AppendResult,
-) -> Result<AppendEntriesResponse<MemberId>, RecordError> {
+    prev: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<AppendResult<Types>, RecordError> {
     Ok(match required(message.result, "result")? {
-        Appended::Success(()) => AppendEntriesResponse::Success,
-        Appended::Partial(position) => {
-            AppendEntriesResponse::PartialSuccess(position.last.map(log_id))
-        }
-        Appended::Conflict(()) => AppendEntriesResponse::Conflict,
-        Appended::HigherVote(higher) => AppendEntriesResponse::HigherVote(vote(higher)),
+        Appended::Success(()) => Ok(last),
+        Appended::Conflict(v1::LogConflict { hint }) => Err(AppendError::Conflict {
+            log_id: required(prev, "conflicting entry")?,
+            hint: Some(ConflictHint::new(hint.into_iter().map(log_id).collect())),
+        }),
+        Appended::HigherVote(higher) => Err(AppendError::HigherVote(vote(higher))),
     })
 }
 
-fn put_candidacy(request: &VoteRequest<MemberId>) -> v1::RequestVote {
+pub(crate) fn put_transfer(request: &TransferLeaderRequest<Types>) -> Request {
+    Request::TransferLeader(v1::TransferLeader {
+        leader: Some(put_vote(*request.from_leader())),
+        transferee: *request.to_node_id(),
+        last: request.last_log_id().copied().map(put_log_id),
+    })
+}
+
+pub(crate) fn transfer(
+    message: v1::TransferLeader,
+) -> Result<TransferLeaderRequest<Types>, RecordError> {
+    let leader = vote(required(message.leader, "leader")?);
+    Ok(TransferLeaderRequest::new(leader, message.transferee, message.last.map(log_id)))
+}
+
+fn put_candidacy(request: &VoteRequest<Types>) -> v1::RequestVote {
     v1::RequestVote {
         vote: Some(put_vote(request.vote)),
         last: request.last_log_id.map(put_log_id),
+        transfer_from: request.leadership_transfer_from.map(put_vote),
     }
 }
 
-pub(crate) fn put_vote_request(request: &VoteRequest<MemberId>) -> Request {
+pub(crate) fn put_vote_request(request: &VoteRequest<Types>) -> Request {
     Request::RequestVote(put_candidacy(request))
 }
 
-pub(crate) fn put_pre_vote(request: &VoteRequest<MemberId>) -> Request {
+pub(crate) fn put_pre_vote(request: &VoteRequest<Types>) -> Request {
     Request::PreVote(put_candidacy(request))
 }
 
-pub(crate) fn vote_request(message: v1::RequestVote) -> Result<VoteRequest<MemberId>, RecordError> {
-    Ok(VoteRequest::new(vote(required(message.vote, "vote")?), message.last.map(log_id)))
+pub(crate) fn vote_request(message: v1::RequestVote) -> Result<VoteRequest<Types>, RecordError> {
+    Ok(VoteRequest {
+        vote: vote(required(message.vote, "vote")?),
+        last_log_id: message.last.map(log_id),
+        leadership_transfer_from: message.transfer_from.map(vote),
+    })
 }
 
-pub(crate) fn put_vote_result(answer: &VoteResponse<MemberId>) -> Response {
+pub(crate) fn put_vote_result(answer: &VoteResponse<Types>) -> Response {
     let (vote, last) = (Some(put_vote(answer.vote)), answer.last_log_id.map(put_log_id));
     Response::Vote(v1::VoteResult { vote, last, granted: answer.vote_granted })
 }
 
-pub(crate) fn vote_result(message: v1::VoteResult) -> Result<VoteResponse<MemberId>, RecordError> {
+pub(crate) fn vote_result(message: v1::VoteResult) -> Result<VoteResponse<Types>, RecordError> {
     let vote = vote(required(message.vote, "vote")?);
     Ok(VoteResponse::new(vote, message.last.map(log_id), message.granted))
 }

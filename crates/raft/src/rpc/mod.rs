@@ -2,9 +2,7 @@
 //! and when it answered last, [`server`] answers, and [`network`] is openraft's client.
 
 mod append_stream;
-mod commit_notice;
 mod error;
-mod inflight;
 pub(crate) mod message;
 pub(crate) mod network;
 pub(crate) mod peers;

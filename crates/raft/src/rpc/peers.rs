@@ -15,9 +15,6 @@ use crate::types::{Member, MemberId, Members};
 
 /// Parts of a snapshot that wait between the file and the connection.
 const PARTS: usize = 4;
-/// A member that takes a snapshot gets no heartbeats. It counts as a follower for as long, which is
-/// recorded at this interval.
-const SNAPSHOT_TICK: Duration = Duration::from_millis(100);
 /// Maximum time for one part of a snapshot, and for the answer at its end.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,8 +30,6 @@ pub(crate) struct Peers {
     me: MemberId,
     epoch: u64,
     answered: Answered,
-    /// Answers to this member as the leader.
-    acked: Answered,
     /// Requests and answers. This map forgets no member.
     contacts: Answered,
     /// Proposals and reads that members forwarded to this one.
@@ -45,10 +40,10 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(transport: Arc<dyn Transport>, me: MemberId, epoch: u64) -> Self {
-        let (answered, acked, moved) = <(Answered, Answered, _)>::default();
+        let (answered, moved) = <(Answered, _)>::default();
         let (contacts, forwarded) = <(Answered, Answered)>::default();
         let started_at = Instant::now();
-        Self { transport, me, epoch, answered, acked, contacts, forwarded, started_at, moved }
+        Self { transport, me, epoch, answered, contacts, forwarded, started_at, moved }
     }
 
     /// Notes a message from a member.
@@ -144,7 +139,6 @@ impl Peers {
         tokio::pin!(call);
         let late = || RpcError::NoReply(format!("within {} s", PART_TIMEOUT.as_secs()));
         let mut time_limit = Box::pin(tokio::time::sleep(PART_TIMEOUT));
-        let mut tick = tokio::time::interval(SNAPSHOT_TICK);
         let mut waiting = None;
         let mut sender = Some(sender);
         loop {
@@ -157,7 +151,6 @@ impl Peers {
             tokio::select! {
                 answered = &mut call => return self.opened(to, answered?),
                 () = &mut time_limit => return Err(late()),
-                _ = tick.tick() => drop(locked(&self.acked).insert(to, Instant::now())),
                 part = parts.recv(), if waiting.is_none() && sender.is_some() => match part {
                     Some(part) => waiting = Some(self.part(to, part)),
                     // All parts are sent. The answer is still missing.
@@ -183,20 +176,12 @@ impl Peers {
         let response = message.response.ok_or_else(unknown)?;
         locked(&self.answered).insert(to, Instant::now());
         self.note_contact(to);
-        if matches!(response, Response::Append(_) | Response::Installed(_)) {
-            locked(&self.acked).insert(to, Instant::now());
-        }
         Ok(response)
     }
 
     /// The members that answered within this time, and this one.
     pub(crate) fn reachable(&self, within: Duration) -> BTreeSet<MemberId> {
         self.recent(&self.answered, within)
-    }
-
-    /// The members that answered this one as their leader within this time, and this one.
-    pub(crate) fn acked_within(&self, within: Duration) -> BTreeSet<MemberId> {
-        self.recent(&self.acked, within)
     }
 
     fn recent(&self, answered: &Answered, within: Duration) -> BTreeSet<MemberId> {

@@ -11,9 +11,8 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use openraft::ServerState;
-use openraft::error::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::errors::RaftError;
+use openraft::raft::AppendEntriesRequest;
 use swarm_crypto::tls::peer;
 use swarm_disk::FreeSpace;
 use swarm_proto::v1::raft_server::{self, RaftServer};
@@ -25,7 +24,7 @@ use tonic::{Status, Streaming};
 
 use super::append_stream::MAX_LIFETIME;
 use super::error::refusal;
-use super::message::{Append, put_appended, put_vote_result, vote_request};
+use super::message::{Append, put_appended, put_vote_result, transfer, vote_request};
 use super::transport::MESSAGE_BYTES;
 use super::{Request, Response};
 use crate::error::MembershipError;
@@ -38,7 +37,7 @@ use crate::types::{Member, Types, Vote};
 /// Maximum time for a request.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of requests that wait for openraft; a healthy member has one or two. openraft
-/// queues any number while it waits for the disk. Members send their entries again after each
+/// queues thousands while it waits for the disk. Members send their entries again after each
 /// timeout, so a disk that hangs would fill the memory.
 const WAITING_REQUESTS: usize = 64;
 
@@ -111,14 +110,13 @@ impl RaftService {
         let Append { entries, has_quorum, lease } = append;
         check_elected(&entries.vote)?;
         self.check_free_space(&entries)?;
-        let _answering = self.raft.granted_lease().answering().await;
-        let received_at = tokio::time::Instant::now();
+        // Before the sync of the entries: the leader counts its lease from the time of sending.
+        if entries.vote >= self.raft.present_vote() {
+            self.raft.note_leader(tokio::time::Instant::now(), lease, has_quorum);
+        }
         let raft = self.raft.openraft().clone();
         let answer = self.ask(async move { raft.append_entries(entries).await }).await?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.raft.note_leader(received_at, lease, has_quorum);
-        }
-        Ok(put_appended(&answer))
+        Ok(put_appended(answer))
     }
 
     async fn vote(&self, request: v1::RequestVote) -> Result<Response, Status> {
@@ -126,8 +124,8 @@ impl RaftService {
         if request.vote.is_committed() {
             return Err(Status::invalid_argument("a leader does not ask for votes"));
         }
-        let _answering = self.raft.granted_lease().answering().await;
-        if self.raft.granted_lease().is_valid() {
+        let is_transfer = request.leadership_transfer_from == Some(self.raft.present_vote());
+        if self.raft.granted_lease().is_valid() && !is_transfer {
             return Ok(put_vote_result(&self.raft.refused_vote()));
         }
         let raft = self.raft.openraft().clone();
@@ -135,9 +133,12 @@ impl RaftService {
     }
 
     async fn pre_vote(&self, request: v1::RequestVote) -> Result<Response, Status> {
-        let (raft, request) = (self.raft.clone(), vote_request(request).map_err(malformed)?);
-        let answer = async move { raft.pre_vote(&request).await.map_err(RaftError::Fatal) };
-        Ok(put_vote_result(&self.ask(answer).await?))
+        let request = vote_request(request).map_err(malformed)?;
+        if self.raft.granted_lease().is_valid() || self.raft.leadership().borrow().is_leader() {
+            return Ok(put_vote_result(&self.raft.refused_vote()));
+        }
+        let raft = self.raft.openraft().clone();
+        Ok(put_vote_result(&self.ask(async move { raft.pre_vote(request).await }).await?))
     }
 
     /// Refuses entries if the disk has no room for them: a failed write would stop this member. It
@@ -153,7 +154,7 @@ impl RaftService {
     /// is gone.
     async fn ask<T: Send + 'static>(
         &self,
-        request: impl Future<Output = Result<T, RaftError<u64>>> + Send + 'static,
+        request: impl Future<Output = Result<T, RaftError<Types>>> + Send + 'static,
     ) -> Result<T, Status> {
         let permit = self.waiting.clone().try_acquire_owned();
         let permit = permit
@@ -205,15 +206,11 @@ impl RaftService {
                 let (id, member) = member(record).map_err(malformed)?;
                 done(self.raft.probe(id, &member, Instant::now() + TIMEOUT).await.map(drop))
             }
-            Request::Campaign(()) => {
-                let raft = self.raft.openraft();
-                // A second election would void the votes that are on their way to a candidate. If
-                // they do not come, the candidate starts the next election by itself.
-                let campaigns =
-                    raft.with_raft_state(|now| now.server_state == ServerState::Candidate);
-                if !campaigns.await.map_err(|error| stopped(&error))? {
-                    raft.trigger().elect().await.map_err(|error| stopped(&error))?;
-                }
+            Request::TransferLeader(request) => {
+                let request = transfer(request).map_err(malformed)?;
+                let handled = self.raft.openraft().handle_transfer_leader(request).await;
+                let accepted = handled.map_err(|error| stopped(&error))?;
+                accepted.map_err(|error| Status::failed_precondition(error.to_string()))?;
                 Response::Done(())
             }
             _ => return Err(Status::internal("not a request of a member")),

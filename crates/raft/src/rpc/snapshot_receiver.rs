@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
-use openraft::Snapshot;
+use openraft::raft::{AppendEntriesRequest, AppendError};
+use openraft::rt::WatchReceiver as _;
 use swarm_proto::v1::snapshot_part::Part;
 use swarm_proto::v1::{self, RaftResponse, SnapshotPart};
 use tokio::time::timeout;
@@ -14,6 +15,7 @@ use super::server::{RaftService, check_elected, malformed, stopped};
 use crate::raft::Raft;
 use crate::records::{put_vote, required, snapshot, vote};
 use crate::snapshot::{IncomingSnapshot, SnapshotFile, TransferError};
+use crate::state_machine::raft_snapshot;
 use crate::types::{SnapshotMeta, Vote};
 
 /// Maximum time between two parts of a snapshot.
@@ -31,10 +33,7 @@ impl RaftService {
         let this = self.clone();
         // A task, because it must not be cancelled with the call. It ends when the parts do.
         let done = self.raft.spawn(async move {
-            // Dropped last: the next transfer must not start while this one still suppresses
-            // elections.
             let _lock = lock;
-            let _pause = ElectionPause::begin(&this.raft);
             // A member that starts far behind often writes a snapshot of its own at this moment.
             let _snapshot_lock = timeout(PART_TIMEOUT, this.raft.snapshots().lock())
                 .await
@@ -55,14 +54,13 @@ impl RaftService {
         let leader = vote(required(offer.vote, "vote").map_err(malformed)?);
         let meta = required(offer.snapshot, "description").and_then(snapshot).map_err(malformed)?;
         check_elected(&leader)?;
-        if let Some(vote) = self.has_applied(&meta) {
+        if let Some(vote) = self.has_applied(leader, &meta).await? {
             return Ok(self.installed(from, vote));
         }
         let begun = self.raft.snapshots().begin(meta.clone(), offer.skipped_chunks).await;
         let mut incoming = begun.map_err(transfer_failed)?;
         let used = match self.receive_chunks(parts, &mut incoming).await {
-            // If this fails, raft has stopped, and may have dropped the log for this file. The next
-            // start removes the file unless the manifest names it.
+            // If this fails, raft has stopped. The next start removes the file unless the manifest names it.
             Ok(file) => Ok(self.raft.install_snapshot(leader, meta, file).await?),
             Err(Interrupted::Connection(status)) => {
                 incoming.keep().await.map_err(|error| stopped(&error))?;
@@ -82,10 +80,23 @@ impl RaftService {
 
     /// The vote of this member if it has applied the entries of the snapshot. That happens when the
     /// sender did not wait for the end of an earlier transfer.
-    fn has_applied(&self, meta: &SnapshotMeta) -> Option<Vote> {
-        let metrics = self.raft.openraft().metrics();
-        let now = metrics.borrow();
-        (meta.last_log_id.is_some() && now.last_applied >= meta.last_log_id).then_some(now.vote)
+    async fn has_applied(&self, leader: Vote, meta: &SnapshotMeta) -> Result<Option<Vote>, Status> {
+        let (raft, last) = (self.raft.openraft(), meta.last_log_id);
+        if last.is_none() || raft.metrics().borrow_watched().last_applied < last {
+            return Ok(None);
+        }
+        // An applied entry may not be synced yet. The answer to an append waits for that.
+        let empty = AppendEntriesRequest {
+            vote: leader,
+            prev_log_id: last,
+            entries: Vec::new(),
+            leader_commit: last,
+        };
+        Ok(match raft.append_entries(empty).await.map_err(|error| stopped(&error))? {
+            Ok(_) => Some(leader),
+            Err(AppendError::HigherVote(vote)) => Some(vote),
+            Err(AppendError::Conflict { .. }) => None,
+        })
     }
 
     async fn receive_chunks(
@@ -119,26 +130,6 @@ impl RaftService {
     }
 }
 
-/// Keeps this member from starting an election while a snapshot arrives.
-///
-/// The leader sends no heartbeats to a member that takes a snapshot, and this member cannot win an
-/// election without the entries of the snapshot. An election would only depose the leader and end
-/// the transfer.
-struct ElectionPause<'a>(&'a Raft);
-
-impl<'a> ElectionPause<'a> {
-    fn begin(raft: &'a Raft) -> Self {
-        raft.granted_lease().pause_elections(true);
-        Self(raft)
-    }
-}
-
-impl Drop for ElectionPause<'_> {
-    fn drop(&mut self) {
-        self.0.granted_lease().pause_elections(false);
-    }
-}
-
 /// Why a snapshot did not arrive.
 enum Interrupted {
     /// The chunks that arrived are valid.
@@ -161,7 +152,7 @@ impl Raft {
         meta: SnapshotMeta,
         file: SnapshotFile,
     ) -> Result<Vote, Status> {
-        let snapshot = Snapshot { meta, snapshot: Box::new(file) };
+        let snapshot = raft_snapshot((meta, file));
         let installed = self.openraft().install_full_snapshot(vote, snapshot).await;
         installed.map(|response| response.vote).map_err(|error| stopped(&error))
     }

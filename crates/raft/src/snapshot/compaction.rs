@@ -15,6 +15,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver as _;
 use swarm_disk::FreeSpace;
 use tokio::time::{sleep, timeout};
 
@@ -22,8 +23,9 @@ use crate::error::StopReason;
 use crate::log::Log;
 use crate::options::Limits;
 use crate::snapshot::Snapshots;
+use crate::state_machine::OpenRaft;
 use crate::state_machine::publisher::Publisher;
-use crate::types::{LogId, Types};
+use crate::types::LogId;
 
 /// Time after which a request for a snapshot is repeated: openraft ignores it during a build.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +42,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// Keeps the log bounded.
 #[derive(Clone)]
 pub(crate) struct Compactor {
-    pub(crate) raft: openraft::Raft<Types>,
+    pub(crate) raft: OpenRaft,
     pub(crate) log: Log,
     pub(crate) snapshots: Snapshots,
     pub(crate) publisher: Arc<Publisher>,
@@ -124,9 +126,10 @@ impl Compactor {
     async fn compact(&self, keep: u64) -> Option<()> {
         let mut metrics = self.raft.metrics();
         // The log may consist of uncommitted entries, which no snapshot can contain.
-        let last = metrics.wait_for(|now| now.last_applied > now.snapshot).await.ok()?.last_applied;
+        let last =
+            metrics.wait_until(|now| now.last_applied > now.snapshot).await.ok()?.last_applied;
         self.ensure_snapshot(last).await.ok()?;
-        let reaches = metrics.wait_for(|now| now.snapshot >= last).await.ok()?.snapshot?.index;
+        let reaches = metrics.wait_until(|now| now.snapshot >= last).await.ok()?.snapshot?.index;
         let keep = match *self.log.free_space().borrow() {
             FreeSpace::Enough => keep,
             FreeSpace::Short | FreeSpace::None => keep.min(SHORT_LOG),

@@ -115,8 +115,7 @@ impl Snapshots {
         self.0.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Held while a snapshot is built or received. openraft can lose the result of an installation
-    /// if a build ends at the same time.
+    /// Held while a snapshot is built or received.
     pub(crate) fn lock(&self) -> impl Future<Output = OwnedMutexGuard<()>> + use<> {
         self.0.lock.clone().lock_owned()
     }
@@ -220,9 +219,8 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn parts(&self) -> (&Disk, &Seal, &Log) {
-        let Inner { disk, seal, log, .. } = &*self.0;
-        (disk, seal, log)
+    pub(super) fn parts(&self) -> (&Disk, &Seal) {
+        (&self.0.disk, &self.0.seal)
     }
 
     /// Marks this snapshot as being sent until the result is dropped.
@@ -243,14 +241,6 @@ impl Snapshots {
 
     fn sending(&self) -> MutexGuard<'_, Vec<Weak<u64>>> {
         self.0.sending.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// An empty file for a snapshot.
-    pub(crate) fn receive(&self) -> Result<SnapshotFile, StopReason> {
-        let path = self.temporary(&hex(&rand::random::<[u8; 16]>()));
-        let file = self.0.disk.create(&path).map_err(StopReason::disk("create", &path))?;
-        let seal = self.0.seal.clone();
-        Ok(SnapshotFile { path, file: Arc::new(file), seal, state: Restored::default() })
     }
 
     /// Makes a received snapshot the current one. Reads and checks it unless that was done before.

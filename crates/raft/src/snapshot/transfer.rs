@@ -4,7 +4,7 @@
 //! sender decrypts one chunk after the other and sends it in pieces; the receiver encrypts it for
 //! its own store. Neither holds more than one chunk in memory. The digest covers the description
 //! and all chunks, so parts of two snapshots do not make one. The receiver reads the complete file
-//! once, syncs and renames it before openraft learns of it: openraft may then drop the log.
+//! once, syncs and renames it before openraft learns of it.
 //!
 //! If the sender is cut off, the complete chunks stay, so that a large snapshot arrives over a bad
 //! line. They stay until the sender continues, another snapshot comes, or the store is closed.
@@ -24,7 +24,6 @@ use super::file::{self, CHUNK_LIMIT, SnapshotWriter};
 use super::open_file::{Restored, SnapshotFile};
 use super::partial::PartialSnapshot;
 use crate::error::StopReason;
-use crate::log::manifest::SnapshotRef;
 use crate::records::{hex, put_snapshot, put_vote, snapshot_id};
 use crate::types::{SnapshotMeta, Vote};
 
@@ -120,7 +119,7 @@ impl Snapshots {
         }
         self.discard_partial().await?;
         let path = self.temporary(&hex(&rand::random::<[u8; 16]>()));
-        let (disk, seal, _) = self.parts();
+        let (disk, seal) = self.parts();
         let (disk, seal, described, target) =
             (disk.clone(), seal.clone(), meta.clone(), path.clone());
         let out =
@@ -184,19 +183,19 @@ impl IncomingSnapshot {
         Ok(())
     }
 
-    /// Checks the complete snapshot, syncs and renames it. After that, the log may be dropped.
+    /// Checks the complete snapshot, syncs and renames it.
     pub(crate) async fn finish(&mut self, digest: &[u8]) -> Result<SnapshotFile, TransferError> {
         let Self { snapshots, partial } = self;
         if !partial.clear.is_empty() || partial.digest.finalize_reset()[..] != *digest {
             return Err(TransferError::invalid("the digest does not match the parts"));
         }
-        let (Some(out), Some(last)) = (partial.out.take(), partial.meta.last_log_id) else {
+        let (Some(out), Some(_)) = (partial.out.take(), partial.meta.last_log_id) else {
             return Err(TransferError::invalid("the snapshot contains no entry"));
         };
         let meta = partial.meta.clone();
         let id = snapshot_id(&meta.snapshot_id).map_err(TransferError::invalid)?;
-        let (disk, seal, log) = snapshots.parts();
-        let (log, disk, seal) = (log.clone(), disk.clone(), seal.clone());
+        let (disk, seal) = snapshots.parts();
+        let (disk, seal) = (disk.clone(), seal.clone());
         let (source, to) = (partial.path.clone(), snapshots.path(&meta));
         let target = to.clone();
         let finished = snapshots.run_on_thread(move || {
@@ -210,7 +209,6 @@ impl IncomingSnapshot {
         });
         let (file, seal, state) = finished.await??;
         partial.path.clone_from(&to);
-        log.expect_snapshot(Some(SnapshotRef { id, last }));
         let restored = Restored::default();
         restored.put(state);
         Ok(SnapshotFile { path: to, file, seal, state: restored })
@@ -229,7 +227,6 @@ impl IncomingSnapshot {
     /// Removes the file, unless it has become the current snapshot.
     pub(crate) async fn close(self) -> Result<(), StopReason> {
         let Self { snapshots, partial } = self;
-        snapshots.parts().2.expect_snapshot(None);
         let used = snapshots.get().is_some_and(|(_, file)| file.path == partial.path);
         if used || !partial.path.exists() { Ok(()) } else { snapshots.remove(&partial.path).await }
     }

@@ -6,19 +6,31 @@
 mod clock;
 pub(crate) mod publisher;
 
+use std::io;
 use std::sync::Arc;
 
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use futures::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use swarm_state::{Snapshot, State};
 
 use self::publisher::Publisher;
 use crate::error::StopReason;
 use crate::fault::Fault;
 use crate::snapshot::{SnapshotFile, Snapshots};
-use crate::types::{
-    LogEntry, LogId, Reply, SnapshotMeta, StorageError, StorageIoError, StoredMembership, Types,
-};
+use crate::types::{LogEntry, LogId, Reply, SnapshotMeta, StoredMembership, Types};
+
+/// openraft with this state machine.
+pub(crate) type OpenRaft = openraft::Raft<Types, StateMachine>;
+pub(crate) type SnapshotData = (SnapshotMeta, SnapshotFile);
+pub(crate) type RaftSnapshot = SnapshotOf<Types, SnapshotData>;
+
+/// A snapshot as openraft passes it around.
+pub(crate) fn raft_snapshot(snapshot: SnapshotData) -> RaftSnapshot {
+    let SnapshotMeta { last_log_id, last_membership, .. } = snapshot.0.clone();
+    RaftSnapshot { meta: openraft::SnapshotMeta { last_log_id, last_membership }, snapshot }
+}
 
 pub(crate) struct StateMachine {
     state: State,
@@ -66,43 +78,32 @@ impl StateMachine {
         self.applied = Some(id);
         Ok(reply)
     }
-
-    fn halted(&self, id: LogId, reason: StopReason) -> StorageError {
-        let error = StorageIoError::apply(id, AnyError::new(&reason));
-        self.fault.raise(reason);
-        error.into()
-    }
-
-    fn failed(&self, reason: StopReason) -> StorageError {
-        failed(&self.fault, reason)
-    }
 }
 
-fn failed(fault: &Fault, reason: StopReason) -> StorageError {
-    let error = StorageIoError::read_snapshot(None, AnyError::new(&reason));
-    fault.raise(reason);
-    error.into()
+fn failed(fault: &Fault, reason: StopReason) -> io::Error {
+    fault.raise(reason.clone());
+    io::Error::other(reason)
 }
 
 impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Builder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Reply>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = LogEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut replies = Vec::new();
-        for entry in entries {
-            let id = entry.log_id;
-            let reply = self.apply_entry(entry).map_err(|reason| self.halted(id, reason))?;
-            replies.push(reply);
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let reply = self.apply_entry(entry).map_err(|reason| failed(&self.fault, reason))?;
+            if let Some(responder) = responder {
+                responder.send(reply);
+            }
         }
-        Ok(replies)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -115,28 +116,20 @@ impl RaftStateMachine<Types> for StateMachine {
         Builder { meta, state: self.state.snapshot(), snapshots, fault }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        self.snapshots.receive().map(Box::new).map_err(|reason| self.failed(reason))
-    }
-
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<SnapshotFile>,
-    ) -> Result<(), StorageError> {
-        let installed = self.snapshots.install(meta.clone(), *snapshot).await;
-        self.state = installed.map_err(|reason| self.failed(reason))?;
-        self.applied = meta.last_log_id;
-        self.membership = meta.last_membership.clone();
+        _: &SnapshotMetaOf<Types>,
+        (meta, file): SnapshotData,
+    ) -> io::Result<()> {
+        let installed = self.snapshots.install(meta.clone(), file).await;
+        self.state = installed.map_err(|reason| failed(&self.fault, reason))?;
+        (self.applied, self.membership) = (meta.last_log_id, meta.last_membership);
         self.publisher.replace(self.state.snapshot());
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<Option<openraft::Snapshot<Types>>, StorageError> {
-        let current = self.snapshots.get();
-        Ok(current.map(|(meta, file)| openraft::Snapshot { meta, snapshot: Box::new(file) }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
+        Ok(self.snapshots.get().map(raft_snapshot))
     }
 }
 
@@ -149,9 +142,10 @@ pub(crate) struct Builder {
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
-    async fn build_snapshot(&mut self) -> Result<openraft::Snapshot<Types>, StorageError> {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let built = self.snapshots.build(self.meta.clone(), self.state.clone()).await;
-        let (meta, file) = built.map_err(|reason| failed(&self.fault, reason))?;
-        Ok(openraft::Snapshot { meta, snapshot: Box::new(file) })
+        built.map(raft_snapshot).map_err(|reason| failed(&self.fault, reason))
     }
 }

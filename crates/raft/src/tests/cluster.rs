@@ -326,26 +326,23 @@ impl Cluster {
         self.leader_among(&(0..self.rafts.len()).collect::<Vec<_>>()).await
     }
 
-    /// Transfers the leadership. Returns the new leader. No member may start an election by itself
-    /// meanwhile, so the result proves the transfer. A failed transfer is repeated.
+    /// From now on, this member starts no election after a timeout.
+    pub(super) fn stop_election_timer(&self, number: usize) {
+        self.raft(number).granted_lease().timer.cancel();
+        self.raft(number).openraft().runtime_config().elect(false);
+    }
+
+    /// Transfers the leadership. Returns the new leader. A failed transfer is repeated.
     pub(super) async fn hand_over(&self, old: usize) -> usize {
-        let others_stand = |by_themselves: bool| {
-            for other in (0..self.rafts.len()).filter(|it| *it != old) {
-                self.raft(other).openraft().runtime_config().elect(by_themselves);
-            }
-        };
-        others_stand(false);
         let deadline = soon();
-        let next = loop {
+        loop {
             let tried = self.raft(old).hand_over(deadline).await;
             let next = self.leader().await;
             if next != old {
-                break next;
+                return next;
             }
             assert!(Instant::now() < deadline, "{old} leads on: {tried:?}");
-        };
-        others_stand(true);
-        next
+        }
     }
 
     /// Proposes the same group at this member until it is acknowledged.

@@ -135,16 +135,17 @@ async fn a_log_without_its_newest_entries_is_refused() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("now");
     fs::create_dir(&dir).unwrap();
-    found(options(&dir)).await.shutdown().await;
+    let raft = found(options(&dir)).await;
     let before = home.path().join("before");
-    copy(&dir, &before);
-    let raft = super::reopen(options(&dir)).await;
+    copy(&dir.join("raft/log"), &before);
+    // This moves the entries to sled. A restart would also change the vote.
+    raft.0.log.reseal().await.unwrap();
     put(&raft, "later", b"acknowledged").await;
     raft.shutdown().await;
 
     let log = dir.join("raft/log");
     fs::remove_dir_all(&log).unwrap();
-    copy(&before.join("raft/log"), &log);
+    copy(&before, &log);
 
     let refused = Raft::open(options(&dir), sealer()).await.unwrap_err().to_string();
     assert!(refused.contains("raft/log/db is damaged: entries "), "{refused}");

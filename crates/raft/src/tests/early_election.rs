@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use openraft::rt::WatchReceiver as _;
 use testkit::eventually;
 use tokio::time::timeout_at;
 
@@ -16,7 +17,7 @@ async fn without_timers(seed: u64) -> (Cluster, usize, [usize; 2]) {
     let leader = cluster.leader().await;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     for follower in followers {
-        cluster.raft(follower).openraft().runtime_config().tick(false);
+        cluster.stop_election_timer(follower);
     }
     (cluster, leader, followers)
 }
@@ -37,14 +38,14 @@ async fn a_killed_leader_is_replaced_without_the_election_timeout() {
     cluster.kill(old).await;
 
     let has_leader = |number: &usize| {
-        let vote = cluster.raft(*number).openraft().metrics().borrow().vote;
+        let vote = cluster.raft(*number).openraft().metrics().borrow_watched().vote;
         vote.committed && vote.leader_id.term == term + 1
     };
     eventually("one election is enough", || followers.iter().all(has_leader)).await;
     cluster.end().await;
 }
 
-/// A transfer shortens the lease, so the lease before it may end when its follower leads already.
+/// After a transfer, the lease of the former leader ends when its follower leads already.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_asks_for_no_votes() {
     let (cluster, leader, _) = without_timers(84).await;

@@ -6,18 +6,17 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use openraft::raft::VoteRequest;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use testkit::eventually;
 use tonic::Code;
 
-use super::cluster::{Cluster, addr, node, put, write};
-use super::{create, get, soon};
+use super::cluster::{Cluster, node, put, write};
+use super::{create, get, soon, until};
 use crate::disk::{Disk, Step, Witness};
-use crate::rpc::message::{put_vote_request, vote_result};
-use crate::rpc::peers::Peers;
+use crate::rpc::message::{Append, put_vote_request, vote_result};
 use crate::rpc::server::RaftService;
 use crate::rpc::{Request, Response};
-use crate::types::{Member, Vote};
+use crate::types::Vote;
 use crate::{Lane, Leadership, Limits, ProposeError, ReadError};
 
 pub(super) fn leads(cluster: &Cluster, number: usize) -> bool {
@@ -219,8 +218,7 @@ impl Witness for Gate {
     }
 }
 
-/// A leader must send no heartbeats while its disk hangs. Its unfinished proposal may happen once
-/// or not at all.
+/// The followers commit without the leader's disk, until the queue of its log is full.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_disk_hangs_is_replaced_and_follows() {
     let mut cluster = Cluster::of(3, 10, Limits::default()).await;
@@ -234,22 +232,26 @@ async fn a_leader_whose_disk_hangs_is_replaced_and_follows() {
     let others: Vec<usize> = (0..3).filter(|it| *it != old).collect();
 
     gates[old].set(true);
-    let begun = {
-        let raft = cluster.raft(old).clone();
-        tokio::spawn(async move { raft.propose(Lane::Control, create("begun", b""), soon()).await })
+    let mut acknowledged = Vec::new();
+    let begun = loop {
+        let name = format!("begun-{}", acknowledged.len());
+        match cluster.raft(old).propose(Lane::Control, create(&name, b""), soon()).await {
+            Ok(_) => acknowledged.push(name),
+            Err(_) => break name,
+        }
+        assert!(acknowledged.len() < 20, "the queue has no limit");
     };
     let next = cluster.leader_among(&others).await;
     put(cluster.raft(next), "without it", b"").await;
     eventually("it leads no more before its disk moves again", || !leads(&cluster, old)).await;
 
     gates[old].set(false);
-    let begun = begun.await.unwrap();
     let snapshot = cluster.read(old).await;
     assert!(get(&snapshot, "without it").is_some());
-    assert!(begun.is_err() || get(&snapshot, "begun").is_some(), "{begun:?}");
+    assert!(acknowledged.iter().all(|name| get(&snapshot, name).is_some()));
     // A retry returns the first result.
-    put(cluster.raft(old), "begun", b"").await;
-    assert!(get(&cluster.read(next).await, "begun").is_some());
+    put(cluster.raft(old), &begun, b"").await;
+    assert!(get(&cluster.read(next).await, &begun).is_some());
     cluster.end().await;
 }
 
@@ -260,56 +262,67 @@ async fn a_member_whose_disk_hangs_refuses_requests_when_64_wait() {
     let cluster = Cluster::on(vec![Disk::seen_by(gate.clone())], 14, Limits::default()).await;
     let raft = cluster.raft(0);
     let server = RaftService::new(raft.clone());
-    let request = put_vote_request(&VoteRequest::new(Vote::new(0, 9), None));
+    let (vote, last) = (Vote::new_committed(9, 9), raft.0.log.last());
+    let entries =
+        AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+    let request = Request::from(Append { entries, has_quorum: true, lease: Duration::ZERO });
     let refuses = || {
         let request = raft.peers().request(raft.peers().me(), request.clone());
         let answered = server.answer(node(0), request).now_or_never();
         answered.is_some_and(|it| it.is_err_and(|why| why.code() == Code::ResourceExhausted))
     };
-    assert!(!refuses());
 
     gate.set(true);
-    let begun = {
-        let raft = raft.clone();
-        tokio::spawn(async move { raft.propose(Lane::Control, create("begun", b""), soon()).await })
-    };
     eventually("no more may wait", || (0..100).any(|_| refuses())).await;
 
     gate.set(false);
-    begun.await.unwrap().unwrap();
     eventually("they are answered", || !refuses()).await;
     cluster.end().await;
 }
 
-/// A second election would void the votes that are on their way.
+/// No member stands within its lease of ten minutes, so only the transfer can elect one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_candidate_that_is_asked_to_campaign_starts_no_second_election() {
-    let mut cluster = Cluster::of(3, 15, Limits::default()).await;
-    let heir = (cluster.leader().await + 1) % 3;
-    eventually("it knows that it votes", || cluster.raft(heir).votes()).await;
-    cluster.isolate(&[heir]);
-    cluster.kill(heir).await;
-    // Elections by itself are too late to matter here.
-    cluster.election = Some((Duration::from_secs(20), Duration::from_secs(30)));
-    cluster.start(heir).await;
-    let raft = cluster.raft(heir);
-    let (server, peers) = (RaftService::new(raft.clone()), raft.peers());
-    let ask = async |request: Request| {
-        let request = peers.request(peers.me(), request);
-        server.answer(node(0), request).await.unwrap().response.unwrap()
-    };
-    // A refused vote contains the member's own.
-    let request = put_vote_request(&VoteRequest::new(Vote::new(0, 9), None));
-    let term = async || match ask(request.clone()).await {
-        Response::Vote(refused) => refused.vote.unwrap().term,
-        other => panic!("{other:?}"),
-    };
-    let before = term().await;
+async fn transfer_does_not_wait_for_the_lease() {
+    let cluster = Cluster::of(5, 15, Limits::default()).await;
+    let old = cluster.leader().await;
+    // No append replaces a lease that begins later.
+    let later = tokio::time::Instant::now() + Duration::from_secs(600);
+    (0..5).for_each(|number| cluster.raft(number).granted_lease().grant(later, Duration::ZERO));
+    (0..5).for_each(|number| cluster.stop_election_timer(number));
+    let transferee = (old + 1) % 5;
 
-    ask(Request::Campaign(())).await;
-    ask(Request::Campaign(())).await;
+    cluster.raft(old).transfer_leadership(node(transferee), soon()).await.unwrap();
 
-    assert_eq!(term().await, before + 1);
+    assert!(!leads(&cluster, old));
+    assert_eq!(cluster.leader().await, transferee);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transfer_passes_over_a_member_that_has_just_ended() {
+    let mut cluster = Cluster::of(3, 17, Limits::default()).await;
+    let old = cluster.leader().await;
+    let mut others = [(old + 1) % 3, (old + 2) % 3];
+    others.sort_by_key(|number| cluster.raft(*number).info().member);
+    (0..3).for_each(|number| cluster.stop_election_timer(number));
+    cluster.read(others[0]).await;
+    cluster.kill(others[0]).await;
+
+    assert_eq!(cluster.hand_over(old).await, others[1]);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_transfer_is_followed_by_an_election() {
+    let cluster = Cluster::of(2, 18, Limits::default()).await;
+    let old = cluster.leader().await;
+    let (raft, term) = (cluster.raft(old), cluster.raft(old).info().term);
+
+    raft.0.transfer.send_modify(|it| it.resigned = Some(term));
+    raft.openraft().trigger().transfer_leader(0).await.unwrap();
+
+    cluster.put(old, "after", b"").await;
+    assert!(raft.info().term > term);
     cluster.end().await;
 }
 
@@ -406,20 +419,24 @@ async fn a_group_is_written_only_in_the_term_it_depends_on() {
     cluster.end().await;
 }
 
-/// A leader without followers would otherwise stay in office while it answers reads.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_to_a_status_request_does_not_count_as_a_follower() {
-    let cluster = Cluster::of(2, 31, Limits::default()).await;
-    let (id, member) = (cluster.raft(1).info().member, Member { node: node(1), addr: addr(1) });
-    let raft = cluster.raft(0).clone();
-    let own = raft.info().member;
-    let transport = cluster.options(0).dial.open(Arc::new(move || raft.snapshot()));
-    let peers = Peers::new(transport, own, 1);
+async fn partitioned_follower_forgets_its_leader_and_keeps_its_term() {
+    let cluster = Cluster::of(3, 31, Limits::default()).await;
+    let leader = cluster.leader().await;
+    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (raft, term) = (cluster.raft(follower), cluster.raft(leader).info().term);
+    eventually("it knows that it votes", || raft.votes()).await;
 
-    peers.call((id, &member), Request::Status(()), Duration::from_secs(30)).await.unwrap();
+    cluster.isolate(&[follower]);
+    cluster.net.reset(follower, other);
 
-    let ever = Duration::from_secs(3600);
-    assert_eq!((peers.reachable(ever).len(), peers.acked_within(ever).len()), (2, 1));
+    until(raft.leadership(), |it| *it == Leadership::Follower { leader: None }).await;
+    eventually("it has asked for votes twice", || cluster.net.resets(follower, other) >= 2).await;
+    let refused = raft.propose(Lane::Control, create("no", b""), soon()).await;
+    assert!(matches!(refused, Err(ProposeError::NotLeader { leader: None })), "{refused:?}");
+    assert_eq!(raft.info().term, term);
+    cluster.net.heal();
+    cluster.put(follower, "back", b"").await;
     cluster.end().await;
 }
 
@@ -429,8 +446,11 @@ async fn a_follower_respects_the_lease_in_the_appends_of_its_leader() {
     let cluster = Cluster::of(3, 16, Limits::default()).await;
     let follower = (cluster.leader().await + 1) % 3;
     let raft = cluster.raft(follower);
+    let other = (follower + 1) % 3;
+    eventually("it knows that it votes", || raft.votes()).await;
     cluster.isolate(&[follower]);
-    let term = raft.info().term;
+    cluster.net.reset(follower, other);
+    let (term, has_stood) = (raft.info().term, || cluster.net.resets(follower, other) > 0);
     let grant = |lease| raft.granted_lease().grant(tokio::time::Instant::now(), lease);
     let request = put_vote_request(&VoteRequest::new(Vote::new(term + 9, 9), raft.0.log.last()));
     let request = raft.peers().request(raft.peers().me(), request);
@@ -443,8 +463,8 @@ async fn a_follower_respects_the_lease_in_the_appends_of_its_leader() {
 
     let Some(Response::Vote(vote)) = answer.response else { panic!("{answer:?}") };
     assert!(!vote_result(vote).unwrap().vote_granted);
-    assert_eq!(raft.info().term, term, "it stood for election");
+    assert!(!has_stood());
     grant(Duration::ZERO);
-    eventually("it stands once the lease is over", || raft.info().term > term).await;
+    eventually("it stands once the lease is over", has_stood).await;
     cluster.end().await;
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use openraft::rt::WatchReceiver as _;
 use testkit::eventually;
 
 use super::cluster::{Cluster, addr, node, put};
@@ -102,7 +103,7 @@ async fn a_store_with_an_empty_log_can_be_forced() {
     for number in 0..20 {
         cluster.put(0, &format!("n{number}"), &[7; 500]).await;
     }
-    let purged = |raft: &Raft| raft.0.raft.metrics().borrow().purged.is_some();
+    let purged = |raft: &Raft| raft.0.raft.metrics().borrow_watched().purged.is_some();
     eventually("a snapshot", || purged(cluster.raft(0))).await;
     for number in 0..2 {
         cluster.kill(number).await;

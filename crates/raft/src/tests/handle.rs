@@ -39,8 +39,7 @@ async fn everything_is_there_after_a_restart() {
     assert_eq!(get(&snapshot, "big"), Some(big));
     assert_eq!(snapshot.hash(), hash);
     let after = leader(&raft);
-    assert_eq!(after.0, before.0, "a cluster of one leads on in its term");
-    assert_ne!(after.1, before.1, "and is told apart by its incarnation");
+    assert!(after.0 > before.0 && after.1 != before.1, "{before:?}, {after:?}");
 
     let again = put(&raft, "web", b"content").await;
     assert_eq!((again.version, again.replayed), (accepted.version, true));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
+use openraft::rt::WatchReceiver as _;
 use swarm_crypto::seal::{Key, Sealer};
 use tempfile::TempDir;
 use testkit::eventually;
@@ -144,13 +145,15 @@ async fn an_outgoing_snapshot_stays_readable_after_a_rotation() {
 async fn a_rotation_ends_if_its_last_entry_is_replaced() {
     let mut cluster = Cluster::of(2, 53, Limits::default()).await;
     let metrics = cluster.raft(1).openraft().metrics();
-    let applied = || metrics.borrow().last_applied;
+    let applied = || metrics.borrow_watched().last_applied;
     let is_last = |id: LogId| id.index == cluster.raft(0).info().last;
     eventually("all entries are applied", || applied().is_some_and(is_last)).await;
     let leader = cluster.raft(0).peers().me();
     cluster.kill(0).await;
     let (raft, applied) = (cluster.raft(1), applied());
-    let id = |term, ahead| LogId::new(LeaderId::new(term, leader), applied.unwrap().index + ahead);
+    let id = |term, ahead| {
+        LogId::new(LeaderId { term, node_id: leader }, applied.unwrap().index + ahead)
+    };
     let append = async |term, ids: &[LogId], leader_commit| {
         let request = AppendEntriesRequest {
             vote: Vote::new_committed(term, leader),
@@ -158,7 +161,7 @@ async fn a_rotation_ends_if_its_last_entry_is_replaced() {
             entries: ids.iter().copied().map(RaftEntry::new_blank).collect(),
             leader_commit,
         };
-        assert!(raft.openraft().append_entries(request).await.unwrap().is_success());
+        assert!(raft.openraft().append_entries(request).await.unwrap().is_ok());
     };
     append(200, &[id(200, 1)], applied).await;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use openraft::rt::WatchReceiver as _;
 use testkit::eventually;
 use tokio::time::timeout_at;
 
@@ -266,18 +267,19 @@ async fn a_request_for_another_member_is_refused() {
     cluster.end().await;
 }
 
-/// The member started elections while it was partitioned, and would return with a higher term.
+/// The member started an election as it was partitioned, and would return with a higher term.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_voter_needs_a_new_raft_id() {
     let mut cluster = Cluster::of(4, 27, Limits::default()).await;
     let leader = cluster.leader().await;
     let removed = (leader + 1) % 4;
     let number = cluster.raft(removed).info().member;
+    eventually("it knows that it votes", || cluster.raft(removed).votes()).await;
     cluster.isolate(&[removed]);
     cluster.raft(leader).remove(node(removed), soon()).await.unwrap();
     let before = cluster.raft(leader).info().term;
-    let stood = || cluster.raft(removed).info().term > before + 1;
-    eventually("it stood again and again", stood).await;
+    cluster.raft(removed).openraft().trigger().elect(false).await.unwrap();
+    eventually("it stood", || cluster.raft(removed).info().term > before).await;
     cluster.net.heal();
 
     let member = Member { node: node(removed), addr: addr(removed) };
@@ -351,7 +353,7 @@ async fn an_old_image_of_a_member_at_another_address_is_refused() {
     let last = cluster.raft(leader).info().last;
     let leading = cluster.raft(leader).openraft().metrics();
     let id = cluster.raft(moved).info().member;
-    eventually("it has them", || matched(&leading.borrow(), id) > last).await;
+    eventually("it has them", || matched(&leading.borrow_watched(), id) > last).await;
     cluster.kill(moved).await;
 
     let member = open_copy(&mut cluster, moved).await;

@@ -9,6 +9,7 @@ use testkit::eventually;
 
 use super::damage::copy;
 use super::{create, get, options, put, reopen, sealer, soon, until};
+use crate::bootstrap::store_options;
 use crate::disk::{Disk, Step, Witness, parent};
 use crate::{Lane, Leadership, Limits, Options, ProposeError, Raft, StopReason};
 
@@ -158,25 +159,27 @@ async fn entries_are_synced_before_a_start_shows_them() {
         Raft::open_on(Disk::seen_by(recorder.clone()), options(&dir), sealer())
     };
     recorder.found(options(&dir)).await.shutdown().await;
-    copy(&dir.join("raft/log"), &home.path().join("before"));
     let raft = open(&recorder).await.unwrap();
     until(raft.leadership(), |it| matches!(it, Leadership::Leader { .. })).await;
+    raft.0.log.reseal().await.unwrap();
+    copy(&dir.join("raft/log"), &home.path().join("before"));
     *recorder.failing.lock().unwrap() = Some((Step::SyncData, "wal"));
     let result = raft.propose(Lane::Control, create("half", b"2"), soon()).await;
     assert!(matches!(result, Err(ProposeError::Stopped(_))), "{result:?}");
     raft.shutdown().await;
 
     let recorder = Arc::new(Recorder::default());
-    let raft = open(&recorder).await.unwrap();
+    // Only the log: the vote of a new term would sync the same files.
+    let store = store_options(Disk::seen_by(recorder.clone()), &options(&dir), sealer());
+    let log = crate::log::open(store).await.unwrap().log;
     let steps = short(&recorder.steps());
     let wanted = [(Step::SyncData, "db"), (Step::Write, "manifest"), (Step::SyncData, "manifest")];
     let mut rest = steps.iter();
     for (step, name) in wanted {
         assert!(rest.any(|it| *it == (step, name.into())), "{step:?} {name} not in {steps:?}");
     }
-    until(raft.leadership(), |it| matches!(it, Leadership::Leader { .. })).await;
-    assert_eq!(get(&raft.read(soon()).await.unwrap(), "half"), Some(b"2".to_vec()));
-    raft.shutdown().await;
+    assert_eq!(log.last(), raft.0.log.last());
+    log.close().await;
 
     // The entry was read after the restart, so its loss must be detected.
     std::fs::remove_dir_all(dir.join("raft/log")).unwrap();

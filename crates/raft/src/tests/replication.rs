@@ -7,8 +7,9 @@ use std::sync::Arc;
 use testkit::eventually;
 
 use super::cluster::Cluster;
+use super::damage::copy;
 use super::elections::{Gate, leads};
-use super::{Crash, create, get, soon};
+use super::{Crash, create, get, soon, until};
 use crate::disk::{Disk, Step, Witness};
 use crate::{Lane, Limits};
 
@@ -20,7 +21,7 @@ async fn followers_get_an_entry_before_the_sync_of_the_leader_but_do_not_apply_i
     let cluster = Cluster::on(disks, 72, Limits::default()).await;
     let leader = cluster.leader().await;
     let (follower, absent) = ((leader + 1) % 3, (leader + 2) % 3);
-    (0..3).for_each(|number| cluster.raft(number).openraft().runtime_config().tick(false));
+    (0..3).for_each(|number| cluster.stop_election_timer(number));
     cluster.isolate(&[absent]);
     cluster.put(leader, "before", b"").await;
     let before = cluster.raft(leader).0.log.last();
@@ -55,26 +56,27 @@ impl Witness for Doomed {
     }
 }
 
-/// In the same term, the leader would give the id of the lost entry to another entry.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_lost_an_entry_after_sending_it_does_not_continue_its_term() {
+async fn on_doomed_disks(seed: u64) -> (Cluster, [Arc<Doomed>; 3]) {
     let doomed = [(); 3]
         .map(|()| Arc::new(Doomed { gate: Gate::default(), crash: Crash::after(i64::MAX).0 }));
     let disks = doomed.iter().map(|disk| Disk::seen_by(disk.clone())).collect();
-    let mut cluster = Cluster::on(disks, 73, Limits::default()).await;
+    let cluster = Cluster::on(disks, seed, Limits::default()).await;
+    // The answer follows the syncs of all earlier entries.
+    cluster.raft(cluster.leader().await).0.log.complete().await.unwrap();
+    (cluster, doomed)
+}
+
+/// In the same term, the leader would give the id of the lost entry to another entry.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_lost_an_entry_after_sending_it_does_not_continue_its_term() {
+    let (mut cluster, doomed) = on_doomed_disks(73).await;
     let old = cluster.leader().await;
-    cluster.put(old, "before", b"").await;
     let (term, before) = (cluster.raft(old).info().term, cluster.raft(old).0.log.last());
 
     doomed[old].gate.set(true);
-    let raft = cluster.raft(old).clone();
-    let lost =
-        tokio::spawn(async move { raft.propose(Lane::Control, create("lost", b""), soon()).await });
-    let has_it = |number: usize| cluster.raft(number).0.log.last() > before;
-    eventually("the followers have it", || (0..3).all(has_it)).await;
+    cluster.put(old, "lost", b"").await;
     doomed[old].crash.arm(0);
     doomed[old].gate.set(false);
-    assert!(lost.await.unwrap().is_err());
     cluster.kill(old).await;
     cluster.isolate(&[old]);
     cluster.start_on(Disk::default(), old).await;
@@ -95,11 +97,54 @@ async fn a_leader_that_lost_an_entry_after_sending_it_does_not_continue_its_term
 async fn followers_apply_the_last_write_without_a_heartbeat() {
     let cluster = Cluster::of(3, 71, Limits::default()).await;
     let leader = cluster.leader().await;
-    (0..3).for_each(|number| cluster.raft(number).openraft().runtime_config().tick(false));
+    (0..3).for_each(|number| cluster.stop_election_timer(number));
+    cluster.raft(leader).openraft().runtime_config().heartbeat(false);
 
     cluster.put(leader, "last", b"").await;
 
     let has = |number: usize| get(&cluster.raft(number).snapshot(), "last").is_some();
     eventually("all have applied it", || (0..3).all(has)).await;
+    cluster.end().await;
+}
+
+/// The followers have committed all three entries when the leader writes its second one.
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_that_crashes_behind_its_commit_index_starts_again() {
+    let (mut cluster, doomed) = on_doomed_disks(74).await;
+    let old = cluster.leader().await;
+    doomed[old].gate.set(true);
+    for name in ["first", "second", "third"] {
+        cluster.put(old, name, b"").await;
+    }
+
+    // An append has four steps.
+    doomed[old].crash.arm(8);
+    doomed[old].gate.set(false);
+    until(cluster.raft(old).stopped(), Option::is_some).await;
+    cluster.kill(old).await;
+    cluster.start_on(Disk::default(), old).await;
+
+    assert!(get(&cluster.read(old).await, "third").is_some());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_that_was_restored_from_an_image_gets_its_lost_entries() {
+    let mut cluster = Cluster::of(3, 75, Limits::default()).await;
+    let leader = cluster.leader().await;
+    let (follower, image) = ((leader + 1) % 3, cluster.dir(9));
+    cluster.kill(follower).await;
+    copy(&cluster.dir(follower), &image);
+    cluster.start(follower).await;
+    cluster.put(follower, "lost", b"").await;
+    cluster.put(follower, "last", b"").await;
+    cluster.kill(follower).await;
+
+    std::fs::remove_dir_all(cluster.dir(follower)).unwrap();
+    copy(&image, &cluster.dir(follower));
+    cluster.start(follower).await;
+
+    assert!(get(&cluster.read(follower).await, "lost").is_some());
+    assert!(cluster.raft(leader).stopped().borrow().is_none());
     cluster.end().await;
 }

@@ -91,10 +91,6 @@ async fn a_member_is_added_over_a_slow_line() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_added_is_sent_the_log_once() {
     let mut cluster = Cluster::of(1, 66, Limits::default()).await;
-    // A long lease, because entries that take longer than a lease are sent again.
-    cluster.election = Some((Duration::from_secs(20), Duration::from_secs(30)));
-    cluster.kill(0).await;
-    cluster.start(0).await;
     let (entries, size) = (100, 20_000);
     for number in 0..entries {
         cluster.put(0, &format!("large-{number}"), &vec![b'x'; size]).await;
@@ -104,15 +100,14 @@ async fn a_member_that_is_added_is_sent_the_log_once() {
     cluster.join(1).await;
     cluster.add(1).await;
 
-    // openraft searches by halves for the end of the empty log; each guess would send half a
-    // megabyte.
+    // Without the hint in a conflict, each guess at the end of the log would send half a megabyte.
     let (log, carried) = (entries * size, cluster.net.carried() - before);
     assert!((log..log * 5 / 4).contains(&carried), "{carried} bytes for a log of {log}");
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_catches_up_over_a_line_that_is_too_slow_for_a_full_batch() {
+async fn a_full_batch_may_take_longer_than_a_lease() {
     let mut cluster = Cluster::of(3, 67, Limits::default()).await;
     let leader = cluster.leader().await;
     let behind = (leader + 1) % 3;
@@ -120,7 +115,7 @@ async fn a_member_catches_up_over_a_line_that_is_too_slow_for_a_full_batch() {
     for number in 0..12 {
         cluster.put(leader, &format!("large-{number}"), &[b'x'; 60_000]).await;
     }
-    // A full batch takes longer than every timeout.
+    // A full batch takes 1.2 s.
     cluster.net.throttle(400_000);
 
     cluster.start(behind).await;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, StreamExt};
+use openraft::rt::WatchReceiver as _;
 use swarm_proto::v1::snapshot_part::Part;
 use swarm_proto::v1::{SnapshotOffer, SnapshotPart, SnapshotPiece};
 use swarm_types::Change;
@@ -36,7 +37,8 @@ async fn fill(cluster: &Cluster, at: usize, round: usize, absent: u64) {
     for number in 0..WRITES {
         cluster.put(at, &format!("r{round}-{number}"), &[7; 300]).await;
     }
-    let dropped = |raft: &Raft| raft.0.raft.metrics().borrow().purged.map(|purged| purged.index);
+    let dropped =
+        |raft: &Raft| raft.0.raft.metrics().borrow_watched().purged.map(|purged| purged.index);
     let deadline = soon();
     let mut more = 0;
     while !cluster.rafts.iter().flatten().all(|raft| dropped(raft) > Some(absent)) {
@@ -315,7 +317,7 @@ async fn the_log_is_dropped_up_to_the_end_of_a_snapshot_that_is_being_sent() {
     let note = snapshots.note_sending(&meta);
     fill(&cluster, 0, 0, end - 1).await;
 
-    let dropped = || raft.0.raft.metrics().borrow().purged.map(|purged| purged.index);
+    let dropped = || raft.0.raft.metrics().borrow_watched().purged.map(|purged| purged.index);
     assert_eq!(dropped(), Some(end), "the member needs what follows");
     drop(note);
     fill(&cluster, 0, 1, end).await;
@@ -323,18 +325,15 @@ async fn the_log_is_dropped_up_to_the_end_of_a_snapshot_that_is_being_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_panic_during_a_transfer_does_not_block_elections() {
-    let mut cluster = Cluster::of(2, 18, Limits::default()).await;
-    let leader = cluster.leader().await;
-    let raft = cluster.raft(1 - leader).clone();
+async fn a_panic_during_a_transfer_does_not_block_snapshots() {
+    let cluster = Cluster::of(1, 18, Limits::default()).await;
+    let raft = cluster.raft(0);
     let parts =
         futures::stream::poll_fn::<Result<SnapshotPart, tonic::Status>, _>(|_| panic!("a bug"));
 
     assert!(RaftService::new(raft.clone()).receive(parts).await.is_err());
 
-    let term = raft.info().term;
-    cluster.kill(leader).await;
-    eventually("it stands", || raft.info().term > term).await;
+    eventually("the lock is free", || raft.snapshots().lock().now_or_never().is_some()).await;
     cluster.end().await;
 }
 
@@ -347,7 +346,7 @@ async fn a_snapshot_arrives_over_a_line_that_breaks_again_and_again() {
     for number in 0..5 {
         cluster.put(0, &format!("large-{number}"), &[7; 450_000]).await;
     }
-    let dropped = || cluster.raft(0).0.raft.metrics().borrow().purged.is_some();
+    let dropped = || cluster.raft(0).0.raft.metrics().borrow_watched().purged.is_some();
     eventually("a log without its beginning", dropped).await;
     cluster.net.break_snapshots(13);
     cluster.join(1).await;
@@ -402,9 +401,9 @@ async fn interrupted_transfers_leave_one_file() {
 /// and again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_that_was_taken_already_is_not_taken_again() {
-    let cluster = Cluster::of(1, 17, Limits::default()).await;
-    let raft = cluster.raft(0);
-    let now = raft.0.raft.metrics().borrow().clone();
+    let cluster = Cluster::of(2, 17, Limits::default()).await;
+    let raft = cluster.raft(1 - cluster.leader().await);
+    let now = raft.0.raft.metrics().borrow_watched().clone();
     let last_log_id = now.last_applied;
     let meta = SnapshotMeta { last_log_id, snapshot_id: hex(&[3; 16]), ..SnapshotMeta::default() };
     let part = raft.peers().part(raft.peers().me(), offer(now.vote, &meta));

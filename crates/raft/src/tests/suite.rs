@@ -1,6 +1,6 @@
 //! openraft's own tests of a store.
 
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use super::sealer;
@@ -10,12 +10,12 @@ use crate::log::manifest::SnapshotRef;
 use crate::log::{self, Log, Seal, StoreOptions};
 use crate::snapshot::Snapshots;
 use crate::state_machine::StateMachine;
-use crate::types::{LeaderId, LogId, StorageError, Types};
+use crate::types::{LeaderId, LogId, Types};
 
 struct Builder;
 
 impl StoreBuilder<Types, Log, StateMachine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, Log, StateMachine), StorageError> {
+    async fn build(&self) -> Result<(TempDir, Log, StateMachine), openraft::StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let store = StoreOptions {
             dir: dir.path().join("raft"),
@@ -25,8 +25,8 @@ impl StoreBuilder<Types, Log, StateMachine, TempDir> for Builder {
         };
         let opened = log::create(store.clone(), 1, 1).await.unwrap();
         // The suite purges entries without a snapshot. Other callers may not.
-        let last = LogId::new(LeaderId::new(u64::MAX, 1), u64::MAX - 1);
-        opened.log.expect_snapshot(Some(SnapshotRef { id: [0; 16], last }));
+        let last = LogId::new(LeaderId { term: u64::MAX, node_id: 1 }, u64::MAX - 1);
+        opened.log.use_snapshot(SnapshotRef { id: [0; 16], last }).await.unwrap();
         // All stores have the same id, because the suite passes a snapshot from one to another.
         let seal = Seal { sealer: sealer(), store: [9; 16] };
         let disk = Disk::default();
@@ -36,7 +36,7 @@ impl StoreBuilder<Types, Log, StateMachine, TempDir> for Builder {
     }
 }
 
-#[test]
-fn the_store_passes_openrafts_suite() {
-    Suite::test_all(Builder).unwrap();
+#[tokio::test(flavor = "multi_thread")]
+async fn the_store_passes_openrafts_suite() {
+    Suite::test_all(Builder).await.unwrap();
 }

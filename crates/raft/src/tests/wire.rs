@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver as _;
 use swarm_crypto::ca::{NodeCertificate, NodeKey, RootCa};
 use swarm_crypto::tls::{self, Credentials};
 use swarm_crypto::{Identity, Sealer};
@@ -144,7 +145,8 @@ async fn a_snapshot_larger_than_any_message_arrives() {
     raft.trigger().snapshot().await.unwrap();
     eventually("all is in the snapshot", || founder.info().snapshot == Some(all)).await;
     raft.trigger().purge_log(all).await.unwrap();
-    let purged = || raft.metrics().borrow().purged.is_some_and(|purged| purged.index == all);
+    let purged =
+        || raft.metrics().borrow_watched().purged.is_some_and(|purged| purged.index == all);
     eventually("nothing of it is in the log", purged).await;
     assert!(founder.snapshots().size() > 2 * LIMIT as u64);
 

@@ -8,10 +8,9 @@ use std::time::Duration;
 use netns_test::Cluster;
 use node_test::{terms_led, until};
 
-/// How long a manager is cut off. It stands for election once a second meanwhile.
+/// How long a manager is cut off. It asks for votes once a second meanwhile.
 const ALONE: Duration = Duration::from_secs(10);
-/// Terms that may be lost to a machine that stands still now and then: half of those in which that
-/// manager stands.
+/// Terms that may be lost to a machine that stands still now and then.
 const LOST: usize = 4;
 
 /// Waits until these, in order of their names, are all nodes and what they are.
@@ -145,7 +144,7 @@ fn manager_unaware_of_demotion_leaves_cleanly() {
     assert_eq!(cluster.swarm(other, &["leave", "--force"]).ok(), "Node left the swarm.");
 }
 
-/// Its store missed the demotion and starts elections.
+/// Its store missed the demotion and asks for votes.
 #[test]
 fn repromoted_manager_does_not_disrupt_cluster() {
     let cluster = Cluster::of(3, 0);

@@ -13,7 +13,7 @@ fn sealer() -> Sealer {
 }
 
 fn position(index: u64) -> Anchor {
-    Anchor { id: LogId::new(LeaderId::new(2, 9), index), tag: Some([5; 16]) }
+    Anchor { id: LogId::new(LeaderId { term: 2, node_id: 9 }, index), tag: Some([5; 16]) }
 }
 
 fn manifest(index: u64) -> Manifest {

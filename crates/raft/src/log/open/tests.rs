@@ -67,7 +67,7 @@ async fn a_torn_unacknowledged_batch_is_removed() {
     tear(dir.path(), index);
 
     let raft = reopen(options(dir.path())).await;
-    assert_eq!(raft.info().last, index - 1);
+    assert_eq!(raft.info().last, index, "the first entry of the new term replaces it");
     assert_eq!(get(&raft.read(soon()).await.unwrap(), "beyond"), None);
     put(&raft, "after", b"2").await;
     raft.shutdown().await;
@@ -121,8 +121,10 @@ async fn a_valid_unacknowledged_entry_is_recorded_before_it_is_read() {
 async fn the_manifest_never_names_an_older_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let raft = found(options(dir.path())).await;
-    let [older, newer] =
-        [5, 9].map(|last| SnapshotRef { id: [6; 16], last: LogId::new(LeaderId::new(1, 1), last) });
+    let [older, newer] = [5, 9].map(|last| SnapshotRef {
+        id: [6; 16],
+        last: LogId::new(LeaderId { term: 1, node_id: 1 }, last),
+    });
 
     for snapshot in [older, newer, older] {
         raft.0.log.use_snapshot(snapshot).await.unwrap();

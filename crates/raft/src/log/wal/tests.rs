@@ -16,7 +16,7 @@ fn entry(index: u64) -> PendingWrites {
     let value =
         vec![u8::try_from(index).unwrap(); if index.is_multiple_of(3) { 5000 } else { 100 }];
     let put = Put::new(index.to_be_bytes().into(), value);
-    let id = LogId::new(LeaderId::new(2, 9), index);
+    let id = LogId::new(LeaderId { term: 2, node_id: 9 }, index);
     PendingWrites { puts: vec![put], last: Anchor { id, tag: Some([5; 16]) } }
 }
 
