@@ -8,12 +8,15 @@ use std::sync::Arc;
 
 use ipnetwork::IpNetwork;
 use swarm_proto::records::spec_len;
+use swarm_types::object::node::{NodeDescription, NodeState};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::node::Availability;
 use swarm_types::spec::quota::StackQuota;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+use swarm_types::spec::task::Reservations;
 use swarm_types::volume_names::{SLOT, anonymous_name};
-use swarm_types::{Cluster, Network, Object, ObjectId, Refusal, Service, TaskState};
+use swarm_types::{Cluster, Network, Object, ObjectId, Refusal, Service, Task, TaskState};
 
 use crate::index::Tables;
 use crate::{Event, Snapshot};
@@ -34,21 +37,28 @@ pub(crate) fn check(before: &Tables, after: &Tables, events: &[Event]) -> Result
     let stacks: BTreeSet<&str> =
         events.iter().filter_map(Event::after).map(Object::stack).collect();
     for stack in stacks.into_iter().filter(|stack| !stack.is_empty()) {
-        let [old, new] = [before, after].map(|tables| usage(tables, cluster, stack).amounts());
-        let limits = cluster.spec.stack_quota.amounts().into_iter();
-        for (((name, limit), (_, old)), (_, new)) in limits.zip(old).zip(new) {
-            if new > limit.max(old) {
-                return Err(Refusal::Invalid(format!(
-                    "quota exceeded: stack {stack} would use {name}={new}, and may use {limit}; an \
-                     admin can raise that with `swarm update --stack-quota {name}={new}`"
-                )));
+        let limits = cluster.spec.stack_quota.amounts();
+        // Also without tasks: the excess of tasks that still stop must not make room for larger specs.
+        for counts_tasks in [true, false] {
+            let new = usage(after, cluster, stack, counts_tasks).amounts();
+            if new.iter().zip(limits).all(|((_, new), (_, limit))| *new <= limit) {
+                break;
+            }
+            let old = usage(before, cluster, stack, counts_tasks).amounts();
+            for (((name, limit), (_, old)), (_, new)) in limits.into_iter().zip(old).zip(new) {
+                if new > limit.max(old) {
+                    return Err(Refusal::Invalid(format!(
+                        "quota exceeded: stack {stack} would use {name}={new}, and may use {limit}; \
+                         an admin can raise that with `swarm update --stack-quota {name}={new}`"
+                    )));
+                }
             }
         }
     }
     Ok(())
 }
 
-fn usage(tables: &Tables, cluster: &Cluster, stack: &str) -> StackQuota {
+fn usage(tables: &Tables, cluster: &Cluster, stack: &str, counts_tasks: bool) -> StackQuota {
     let is_own = |it: &Annotations| it.stack() == stack;
     let services =
         Vec::from_iter(tables.services.values().filter(|it| is_own(&it.spec.annotations)));
@@ -76,16 +86,73 @@ fn usage(tables: &Tables, cluster: &Cluster, stack: &str) -> StackQuota {
     let pools = sum(cluster.ipv4_pools().into_iter().map(|pool| size(pool.into())));
     let pooled =
         sum(networks.iter().map(|it| addresses(cluster, it, |subnet| pooled(cluster, subnet))));
+    let placed = if counts_tasks { placed_tasks(tables, stack) } else { Vec::new() };
+    // A long grace period keeps a task on its node after a scale-down, and after the removal of its service.
+    let stopping = placed.iter().filter(|task| task.desired == TaskState::Remove).count() as u64;
     StackQuota {
         services: specs.len() as u64,
-        tasks: of_services(&tasks).saturating_add(stopping_tasks(tables, stack)),
+        tasks: of_services(&tasks).saturating_add(stopping),
         volumes,
         files: files.len() as u64,
         megabytes: sum(files.into_iter().chain([task_bytes])).div_ceil(1 << 20),
         networks: networks.len() as u64,
         addresses: sum(networks.iter().map(|it| addresses(cluster, it, size))),
         pool_percent: pooled.saturating_mul(100).checked_div(pools).unwrap_or(0),
+        cpu_percent: reserved_percent(
+            tables,
+            &specs,
+            &placed,
+            |it| it.nano_cpus,
+            |it| it.nano_cpus,
+        ),
+        memory_percent: reserved_percent(
+            tables,
+            &specs,
+            &placed,
+            |it| it.memory_bytes,
+            |it| it.memory_bytes,
+        ),
+        stop_seconds: specs.values().flatten().map(|it| stop_seconds(it)).max().unwrap_or(0),
     }
+}
+
+/// A service counts with what its specs ask for, or with what its tasks still hold if that is more.
+fn reserved_percent(
+    tables: &Tables,
+    specs: &BTreeMap<&str, Vec<Cow<'_, ServiceSpec>>>,
+    placed: &[Arc<Task>],
+    reserved: fn(&Reservations) -> i64,
+    capacity: fn(&NodeDescription) -> i64,
+) -> u64 {
+    let unsigned = |amount: i64| u64::try_from(amount).unwrap_or(0);
+    let active = tables.nodes.values().filter(|it| {
+        it.spec.availability == Availability::Active && it.status.state != NodeState::Down
+    });
+    let nodes = Vec::from_iter(active.map(|it| unsigned(capacity(&it.description))));
+    let mut by_service = BTreeMap::<&str, u64>::new();
+    for task in placed {
+        let held = by_service.entry(task.template.service_annotations.name.as_str()).or_default();
+        *held = held.saturating_add(unsigned(reserved(&task.spec().resources.reservations)));
+    }
+    for spec in specs.values().flatten() {
+        let at_once = match spec.mode {
+            ServiceMode::Replicated { replicas } => replicas,
+            ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
+            ServiceMode::Global | ServiceMode::GlobalJob => nodes.len() as u64,
+        };
+        let wanted = unsigned(reserved(&spec.task.resources.reservations)).saturating_mul(at_once);
+        let most = by_service.entry(spec.annotations.name.as_str()).or_default();
+        *most = wanted.max(*most);
+    }
+    sum(by_service.into_values())
+        .saturating_mul(100)
+        .checked_div(sum(nodes.into_iter()))
+        .unwrap_or(0)
+}
+
+fn stop_seconds(spec: &ServiceSpec) -> u64 {
+    let container = spec.task.container();
+    container.map_or(0, |it| it.shutdown_delay.saturating_add(it.stop_grace_period).as_secs())
 }
 
 /// The specs of each service by name: the present one, and those that an automatic rollback may restore.
@@ -121,8 +188,8 @@ fn new_volumes(tables: &Tables, spec: &ServiceSpec) -> u64 {
     names.filter(|name| tables.volume_by_name(name).is_none()).count() as u64
 }
 
-/// A long grace period keeps a task on its node after a scale-down, and after the removal of its service.
-fn stopping_tasks(tables: &Tables, stack: &str) -> u64 {
+/// The tasks of a stack that have a node and have not ended, also those of removed services.
+fn placed_tasks(tables: &Tables, stack: &str) -> Vec<Arc<Task>> {
     let own = tables
         .templates
         .into_iter()
@@ -130,7 +197,7 @@ fn stopping_tasks(tables: &Tables, stack: &str) -> u64 {
     let services = BTreeSet::from_iter(own.map(|((service, _), _)| *service));
     let tasks =
         services.into_iter().flat_map(|it| tables.tasks.at_rows(tables.in_slots(it, 0, u64::MAX)));
-    tasks.filter(|task| task.may_run() && task.desired == TaskState::Remove).count() as u64
+    tasks.filter(|task| task.may_run()).cloned().collect()
 }
 
 fn sum(amounts: impl Iterator<Item = u64>) -> u64 {

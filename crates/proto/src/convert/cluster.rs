@@ -31,6 +31,9 @@ mirror!(StackQuota {
     networks: same,
     addresses: same,
     pool_percent: same,
+    cpu_percent: same,
+    memory_percent: same,
+    stop_seconds: same,
 });
 mirror!(ClusterSpec {
     annotations: need,

@@ -19,6 +19,12 @@ pub struct StackQuota {
     pub addresses: u64,
     /// Share of the cluster's address pools in these subnets.
     pub pool_percent: u64,
+    /// Share of the active nodes' CPUs that the tasks reserve.
+    pub cpu_percent: u64,
+    /// Share of the active nodes' memory that the tasks reserve.
+    pub memory_percent: u64,
+    /// The longest stop of a task: its shutdown delay and its grace period.
+    pub stop_seconds: u64,
 }
 
 /// Without a setting, `apply` uses these values. So they change only with a new level.
@@ -33,15 +39,29 @@ impl Default for StackQuota {
             networks: 50,
             addresses: 4 << 16,
             pool_percent: 25,
+            cpu_percent: 75,
+            memory_percent: 75,
+            stop_seconds: 600,
         }
     }
 }
 
 impl StackQuota {
     /// Each amount with its name in `--stack-quota`.
-    pub const fn amounts_mut(&mut self) -> [(&'static str, &mut u64); 8] {
-        let Self { services, tasks, volumes, files, megabytes, networks, addresses, pool_percent } =
-            self;
+    pub const fn amounts_mut(&mut self) -> [(&'static str, &mut u64); 11] {
+        let Self {
+            services,
+            tasks,
+            volumes,
+            files,
+            megabytes,
+            networks,
+            addresses,
+            pool_percent,
+            cpu_percent,
+            memory_percent,
+            stop_seconds,
+        } = self;
         [
             ("services", services),
             ("tasks", tasks),
@@ -51,12 +71,15 @@ impl StackQuota {
             ("networks", networks),
             ("addresses", addresses),
             ("pool-percent", pool_percent),
+            ("cpu-percent", cpu_percent),
+            ("memory-percent", memory_percent),
+            ("stop-seconds", stop_seconds),
         ]
     }
 
     /// As [`Self::amounts_mut`].
     #[must_use]
-    pub fn amounts(mut self) -> [(&'static str, u64); 8] {
+    pub fn amounts(mut self) -> [(&'static str, u64); 11] {
         self.amounts_mut().map(|(name, amount)| (name, *amount))
     }
 }

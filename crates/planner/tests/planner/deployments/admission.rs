@@ -165,7 +165,7 @@ fn range_over_labels(spec: &mut ServiceSpec) {
 
 #[test]
 fn spec_beyond_a_bound_is_refused_with_that_bound() {
-    let cases: [(Edit, &str); 13] = [
+    let cases: [(Edit, &str); 17] = [
         (|it| container(it).hostname = "h".repeat(1 << 20), "spec is too large"),
         (|it| container(it).hostname = "h".repeat(254), "the limit is 253"),
         (|it| container(it).hostname = "{{printf \"%999d\" 1}}".to_owned(), "too long"),
@@ -177,6 +177,10 @@ fn spec_beyond_a_bound_is_refused_with_that_bound() {
         (|it| container(it).hostname = "{{printf `%c` 27}}".to_owned(), "control character"),
         (range_over_labels, "loops too often"),
         (|it| scale(it, 100_000_000), "--stack-quota tasks="),
+        (|it| it.task.resources.reservations.nano_cpus = 2_000_000_000, "cpu-percent=100"),
+        (|it| it.task.resources.reservations.memory_bytes = 4 << 30, "memory-percent=100"),
+        (|it| container(it).stop_grace_period = 601 * SECOND, "stop-seconds=601"),
+        (|it| label(it, "swarm.shutdown-delay", "1h"), "stop-seconds=3610"),
         (
             |it| {
                 scale(it, 600);
@@ -244,6 +248,41 @@ fn quota_counts_removed_tasks_until_they_have_stopped() {
     assert_refused([create(&mut rig, |_| {})], "tasks=4");
     rig.pass(5);
     create(&mut rig, |_| {}).unwrap();
+}
+
+#[test]
+fn quota_counts_reservations_on_each_node_and_until_tasks_have_stopped() {
+    let mut rig = as_deployer(cluster());
+    rig.world.node_of(&[], |_| {});
+    let half: Edit = |it| it.task.resources.reservations.memory_bytes = 4 << 30;
+    let global = |it: &mut ServiceSpec| {
+        half(it);
+        it.mode = ServiceMode::Global;
+    };
+    rig.deploy(&web(half));
+    rig.world.change(Change::RemoveService(rig.service("s_web").id));
+    rig.world.settle();
+
+    assert_refused([create(&mut rig, global)], "memory-percent=100");
+    rig.pass(5);
+    create(&mut rig, global).unwrap();
+}
+
+#[test]
+fn reservations_of_stopping_tasks_allow_no_spec_beyond_the_quota() {
+    let mut rig = cluster();
+    let whole: Edit = |it| it.task.resources.reservations.memory_bytes = 4 << 30;
+    rig.deploy(&web(whole));
+    rig.world.change(Change::RemoveService(rig.service("s_web").id));
+    rig.world.settle();
+    let mut rig = as_deployer(rig);
+
+    let again = create(&mut rig, |it| {
+        whole(it);
+        "s_web".clone_into(&mut it.annotations.name);
+    });
+
+    assert_refused([again], "memory-percent=100");
 }
 
 #[test]

@@ -82,7 +82,10 @@ fields! {
     SecretReference { id, name, target }
     ConfigReference { id, name, target }
     FileTarget { name, uid, gid, mode }
-    StackQuota { services, tasks, volumes, files, megabytes, networks, addresses, pool_percent }
+    StackQuota {
+        services, tasks, volumes, files, megabytes, networks, addresses, pool_percent, cpu_percent,
+        memory_percent, stop_seconds
+    }
     ClusterSpec {
         annotations, task_history_limit, raft, heartbeat_period, node_stop_grace,
         network_key_period, rebalance, ca, default_log_driver, autolock, backup, https, stack_quota
