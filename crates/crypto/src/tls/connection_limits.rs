@@ -4,13 +4,14 @@
 //! When all places are taken, the party that has the most loses its oldest one. A host that opens
 //! many connections drives out its own, and a node that joins from elsewhere gets in.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
-use swarm_types::NodeId;
+use swarm_types::{NodeId, UserId};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::{
@@ -28,7 +29,7 @@ pub(super) enum ClientKey {
     Address(IpAddr),
     Node(NodeId),
     /// By key, so that a revoked key cannot close the connections of the user's present key.
-    User(Fingerprint),
+    User(UserId, Fingerprint),
 }
 
 impl ClientKey {
@@ -100,15 +101,25 @@ impl OpenConnections {
         oldest.filter(|_| own.count() + 1 >= max)
     }
 
-    /// The oldest place of the party that has the most.
+    /// The oldest place of the party that has the most. Each login of a CI job has another key, so all keys
+    /// of a user are one party. Its key with the most places loses.
     fn surplus(&self) -> Option<u64> {
-        let mut counts: HashMap<ClientKey, usize> = HashMap::new();
+        let mut by_key: HashMap<ClientKey, usize> = HashMap::new();
+        let mut by_user: HashMap<UserId, usize> = HashMap::new();
         for (client, _) in self.connections.values() {
-            *counts.entry(*client).or_default() += 1;
+            *by_key.entry(*client).or_default() += 1;
+            if let ClientKey::User(user, _) = client {
+                *by_user.entry(*user).or_default() += 1;
+            }
         }
-        let max = counts.values().max().copied()?;
-        let mut oldest = self.connections.iter();
-        oldest.find(|(_, (client, _))| counts.get(client) == Some(&max)).map(|(number, _)| *number)
+        let ranks = self.connections.iter().map(|(number, (client, _))| {
+            let of_user = match client {
+                ClientKey::User(user, _) => by_user.get(user),
+                ClientKey::Address(_) | ClientKey::Node(_) => None,
+            };
+            (of_user, by_key.get(client), Reverse(*number))
+        });
+        ranks.max().map(|(_, _, Reverse(number))| number)
     }
 }
 
@@ -224,5 +235,17 @@ mod tests {
         let mut inside = [other, greedy, greedy, greedy, other].map(|client| limiter.enter(client));
 
         assert_eq!(inside.each_mut().map(is_lost), [false, true, false, false, false]);
+    }
+
+    #[test]
+    fn a_user_with_many_keys_closes_only_its_own_connections() {
+        let limiter = ConnectionLimiter::new(5, 5);
+        let (admin, ci) = (UserId::MIN, UserId::MAX);
+        let keys = [(admin, 0), (admin, 0), (ci, 1), (ci, 2), (ci, 3), (ci, 4)];
+
+        let mut inside =
+            keys.map(|(user, key)| limiter.enter(ClientKey::User(user, Fingerprint([key; 32]))));
+
+        assert_eq!(inside.each_mut().map(is_lost), [false, false, true, false, false, false]);
     }
 }

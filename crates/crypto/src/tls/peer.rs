@@ -119,7 +119,7 @@ impl Connection {
             None if is_peer => return Err(io::Error::other("a peer needs a node's certificate")),
             Some(Identity { node, .. }) if is_peer => Some(peers.enter(ClientKey::Node(node))),
             None => Some(match user {
-                Some(user) => users.enter(ClientKey::User(user.fingerprint)),
+                Some(user) => users.enter(ClientKey::User(user.user, user.fingerprint)),
                 None => strangers.enter(ClientKey::stranger(addr.ip())),
             }),
             Some(Identity { node, role: NodeRole::Worker, .. }) => {
