@@ -49,20 +49,43 @@ struct JobList {
     jobs: Vec<VolumeJob>,
     adopted: Vec<Volume>,
     moved: Vec<Volume>,
+    /// An entry was unreadable, so any staging folder may still be needed.
+    is_partial: bool,
 }
 
 impl JobList {
-    fn decode(list: v1::VolumeJobs) -> Result<Self, DecodeError> {
-        Ok(Self {
-            jobs: list.jobs.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-            adopted: list.adopted.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-            moved: list.moved.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        })
+    fn decode(list: v1::VolumeJobs) -> Self {
+        let mut is_partial = false;
+        let jobs = readable(list.jobs, &mut is_partial);
+        let adopted = readable(list.adopted, &mut is_partial);
+        let moved = readable(list.moved, &mut is_partial);
+        Self { jobs, adopted, moved, is_partial }
+    }
+
+    fn is_obsolete(&self, staging: &str) -> bool {
+        !self.is_partial && self.jobs.iter().all(|job| !staging.starts_with(job.id.as_str()))
     }
 
     fn job(&self, id: OperationId) -> Option<&VolumeJob> {
         self.jobs.iter().find(|job| job.id == id)
     }
+}
+
+fn readable<W, T: TryFrom<W, Error = DecodeError>>(
+    entries: Vec<W>,
+    is_partial: &mut bool,
+) -> Vec<T> {
+    let mut read = Vec::new();
+    for entry in entries {
+        match T::try_from(entry) {
+            Ok(entry) => read.push(entry),
+            Err(error) => {
+                warn!(%error, "cannot read a job on a volume: upgrade this node");
+                *is_partial = true;
+            }
+        }
+    }
+    read
 }
 
 /// The state that the jobs of a node share.
@@ -131,10 +154,7 @@ impl NodeVolumes {
 
     /// Replaces the list of jobs.
     pub(crate) fn take_jobs(&self, list: v1::VolumeJobs) {
-        let list = JobList::decode(list);
-        let list =
-            list.inspect_err(|error| warn!(%error, "cannot read the jobs: upgrade this node"));
-        self.jobs.list.send_replace(list.ok());
+        self.jobs.list.send_replace(Some(JobList::decode(list)));
     }
 
     /// Runs the listed jobs, also between two sessions. Dropping the future stops them.
@@ -151,16 +171,19 @@ impl NodeVolumes {
         let (mut list, mut tasks) = (self.jobs.list.subscribe(), JoinSet::new());
         let mut started = BTreeMap::<OperationId, (AbortHandle, bool)>::new();
         loop {
-            let jobs = list.borrow_and_update().clone().map(|list| list.jobs);
+            let (jobs, is_partial) = list
+                .borrow_and_update()
+                .clone()
+                .map_or((Vec::new(), true), |it| (it.jobs, it.is_partial));
             started.retain(|id, (task, needs_session)| {
                 let is_listed =
-                    jobs.as_ref().map_or(!*needs_session, |it| it.iter().any(|job| job.id == *id));
+                    jobs.iter().any(|job| job.id == *id) || is_partial && !*needs_session;
                 if !is_listed {
                     task.abort();
                 }
                 is_listed
             });
-            for job in jobs.into_iter().flatten().filter(|job| !job.is_receiver) {
+            for job in jobs.into_iter().filter(|job| !job.is_receiver) {
                 started.entry(job.id).or_insert_with(|| {
                     // A restore only reads the repository.
                     let needs_session =
@@ -208,11 +231,8 @@ impl NodeVolumes {
         loop {
             if list.borrow_and_update().is_some() {
                 let list = list.clone();
-                let is_obsolete = move |name: &str| {
-                    let is_unlisted =
-                        |it: &JobList| it.jobs.iter().all(|job| !name.starts_with(job.id.as_str()));
-                    list.borrow().as_ref().is_some_and(is_unlisted)
-                };
+                let is_obsolete =
+                    move |name: &str| list.borrow().as_ref().is_some_and(|it| it.is_obsolete(name));
                 self.runtime.sweep_staging_dirs(Box::new(is_obsolete)).await;
             }
             let _ = timeout(RETRY_INTERVAL, list.changed()).await;
@@ -232,4 +252,33 @@ impl NodeVolumes {
 
 const fn is_restore(operation: &Operation) -> bool {
     matches!(operation.kind, OperationKind::Restore | OperationKind::RestoreAs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_job_stops_no_other_and_keeps_its_staging_folder() {
+        let id: OperationId = swarm_types::IdSource::seeded(1).draw();
+        let (volumes, peer, peer_keys, peer_addr, is_receiver) = Default::default();
+        let (images, repositories, repository_error) = Default::default();
+        let good = v1::VolumeJob::from(&VolumeJob {
+            id,
+            volumes,
+            peer,
+            peer_keys,
+            peer_addr,
+            is_receiver,
+            images,
+            repositories,
+            repository_error,
+        });
+        let decode = |jobs| JobList::decode(v1::VolumeJobs { jobs, ..Default::default() });
+
+        let partial = decode(vec![v1::VolumeJob::default(), good.clone()]);
+
+        assert!(partial.job(id).is_some() && !partial.is_obsolete("other"));
+        assert!(decode(vec![good]).is_obsolete("other"));
+    }
 }
