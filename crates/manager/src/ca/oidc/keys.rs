@@ -13,6 +13,7 @@ use reqwest::Url;
 use serde_json::Value;
 use swarm_types::text::with_causes;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -29,7 +30,10 @@ const MAX_DOCUMENT: usize = 1 << 20;
 
 /// The keys of the issuers that users have. Only admins add issuers.
 #[derive(Debug, Default)]
-pub(crate) struct Issuers(Mutex<HashMap<String, watch::Sender<Cache>>>);
+pub(crate) struct Issuers {
+    caches: Mutex<HashMap<String, watch::Sender<Cache>>>,
+    fetches: Mutex<JoinSet<()>>,
+}
 
 #[derive(Debug, Default)]
 struct Cache {
@@ -59,7 +63,7 @@ impl Issuers {
     /// The issuer's key with that id; `None` if the issuer has none.
     pub(super) async fn key(&self, issuer: &str, id: Option<&str>) -> Result<Option<Jwk>, Status> {
         let cache = {
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
             all.entry(issuer.to_owned()).or_default().clone()
         };
         let begins = cache.send_if_modified(|it| {
@@ -71,7 +75,9 @@ impl Issuers {
             begins
         });
         if begins {
-            tokio::spawn(refresh(issuer.to_owned(), cache.clone()));
+            let mut fetches = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
+            while fetches.try_join_next().is_some() {}
+            fetches.spawn(refresh(issuer.to_owned(), cache.clone()));
         }
         let mut changes = cache.subscribe();
         let cache = changes.wait_for(|it| !it.is_fetching || it.find(id).is_some()).await;
@@ -161,7 +167,8 @@ mod tests {
         let key = |id| json!({ "kty": "RSA", "kid": id, "n": "AQAB", "e": "AQAB" });
         let keys = Some((Instant::now(), vec![serde_json::from_value(key("known")).unwrap()]));
         let cache = watch::Sender::new(Cache { keys, ..Cache::default() });
-        let issuers = Issuers(Mutex::new([(issuer.clone(), cache)].into()));
+        let issuers = Issuers::default();
+        issuers.caches.lock().unwrap().insert(issuer.clone(), cache);
         let find = |id| issuers.key(&issuer, Some(id));
 
         assert!(find("broken").now_or_never().is_none(), "the stranger hangs up");
@@ -177,5 +184,16 @@ mod tests {
         }
 
         assert!(find("new").await.unwrap().is_some());
+    }
+
+    #[tokio::test]
+    async fn fetch_ends_with_its_owner() {
+        let (issuers, issuer) = (Issuers::default(), "http://127.0.0.1:1");
+        assert!(issuers.key(issuer, None).now_or_never().is_none());
+        let mut cache = issuers.caches.lock().unwrap()[issuer].subscribe();
+
+        drop(issuers);
+
+        assert!(timeout(DEADLINE, cache.changed()).await.unwrap().is_err(), "it wrote a result");
     }
 }
