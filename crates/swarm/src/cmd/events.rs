@@ -64,10 +64,7 @@ pub(crate) async fn run(args: Events, client: &Client, out: &mut Printer) -> any
         is_past &= !batch.is_empty();
         for event in batch.iter().filter(is_meant) {
             match &template {
-                Some(template) => {
-                    let row = row(event);
-                    out.line(row.render(template)?)?;
-                }
+                Some(template) => out.row(&row(event), template)?,
                 None => out.line(line(event))?,
             }
         }

@@ -48,7 +48,7 @@ pub(crate) fn show(changes: &[StackChange], out: &mut Printer) -> anyhow::Result
     // A command that removes the objects it has created, such as `run --like`, leaves no change to show.
     for change in changes.iter().filter(|it| it.specs.iter().any(|spec| spec.newest().is_some())) {
         match &template {
-            Some(template) => out.line(row(change).render(template)?)?,
+            Some(template) => out.row(&row(change), template)?,
             None => lines(change, now).iter().try_for_each(|line| out.line(line))?,
         }
     }

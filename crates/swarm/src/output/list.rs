@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 use swarm_template::{Functions, Template};
+use swarm_types::text::printable;
 
 use super::columns::align;
 use super::format::Format;
@@ -81,14 +82,14 @@ impl Row {
     }
 
     fn rendered(&self, fields: Map<String, Value>, template: &Template) -> anyhow::Result<String> {
-        let text = template.render(&Value::Object(fields), &self.functions());
+        let text = super::escape::render(template, &Value::Object(fields), &self.functions());
         text.map_err(|error| anyhow::anyhow!(super::bad_template(&error)))
     }
 
     fn functions(&self) -> Functions<'_> {
         Functions::formats().with_method("Label", |of, args| {
             let key = args.first()?.as_str()?;
-            let found = self.labels.get(key).cloned().unwrap_or_default();
+            let found = self.labels.get(key).map(|it| printable(it)).unwrap_or_default();
             of.is_object().then(|| Ok(found.into()))
         })
     }

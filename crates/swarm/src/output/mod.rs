@@ -7,6 +7,7 @@
 //! [`Printer::bytes`], [`Printer::error_bytes`] and [`Printer::keep_content`] pass them on.
 
 mod columns;
+mod escape;
 mod format;
 mod list;
 mod progress;
@@ -185,7 +186,13 @@ impl Printer {
     /// Prints rows in the chosen format.
     pub(crate) fn list(&mut self, list: &List) -> anyhow::Result<()> {
         let text = list.render(&self.format_of(list.kind()), self.quiet)?;
-        Ok(self.out().write_all(printable(&text).as_bytes())?)
+        Ok(self.out().write_all(text.as_bytes())?)
+    }
+
+    /// Prints one row through the result of [`Self::row_template`].
+    pub(crate) fn row(&mut self, row: &Row, template: &Template) -> anyhow::Result<()> {
+        let line = row.render(template)?;
+        Ok(writeln!(self.out(), "{line}")?)
     }
 
     fn format_of(&self, kind: &ListKind) -> Format {
@@ -223,8 +230,12 @@ impl Printer {
         let template = Template::parse(template).map_err(|error| bad(&error, BAD_TEMPLATE))?;
         let functions = Functions::formats().lenient();
         for object in objects {
-            let line = template.render(object, &functions);
-            self.line(line.map_err(|error| bad(&error, 1))?)?;
+            let line = match self.is_verbatim {
+                true => template.render(object, &functions),
+                false => escape::render(&template, object, &functions),
+            };
+            let line = line.map_err(|error| bad(&error, 1))?;
+            writeln!(self.out(), "{line}")?;
         }
         Ok(())
     }

@@ -215,3 +215,20 @@ fn control_characters_are_escaped_in_every_text_and_json_keeps_its_value() {
     let json = render_object(&object, "json").unwrap();
     assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), object);
 }
+
+#[test]
+fn template_keeps_its_own_escape_codes_but_not_those_of_its_data() {
+    let text = "\x1b[2J";
+    let row =
+        Row::new([("Name", text.to_owned())]).labels(&[("a".to_owned(), text.to_owned())].into());
+    let (mut printer, out, _) = printer(Some("\x1b[1m{{.Name}}"), false);
+    let of_label = Template::parse(r#"{{printf "\x1b[1m%s" (.Label "a")}}"#).unwrap();
+
+    printer.row(&row, &of_label).unwrap();
+    printer.list(&List::new(&KIND, vec![row])).unwrap();
+    printer.object(&serde_json::json!({ "Name": text })).unwrap();
+    let nested = swarm_template::structure(serde_json::json!({ "\r": ["\r"] }));
+
+    assert_eq!(out.text(), "\x1b[1m\\u001b[2J\n".repeat(3));
+    assert_eq!(render_object(&nested, "\x1b[1m{{.}}").unwrap(), "\x1b[1mmap[\\u000d:[\\u000d]]\n");
+}

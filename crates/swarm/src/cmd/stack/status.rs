@@ -83,7 +83,7 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
             .await;
     }
     match template {
-        Some(template) => out.line(row(deployment).render(&template)?)?,
+        Some(template) => out.row(&row(deployment), &template)?,
         None if out.quiet() => out.line(deployment.revision)?,
         None => table(deployment).iter().try_for_each(|line| out.line(line))?,
     }
