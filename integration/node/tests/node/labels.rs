@@ -32,3 +32,14 @@ fn option_that_a_label_would_override_is_refused() {
 
     assert!(refused.refusal().contains("conflicts with the label"), "{refused}");
 }
+
+#[test]
+fn run_like_prints_the_warnings_of_admission() {
+    let node = Node::ready();
+    let mount = "type=volume,source=data,target=/data,volume-label=swarm.shedule=x";
+    node.serve("web", &["--mount", mount], &["sleep", "1000"]);
+
+    let ran = node.swarm(&["run", "--like", "web", "true"]);
+
+    assert!(ran.code == Some(0) && ran.stderr.contains("swarm.shedule"), "{ran}");
+}

@@ -50,7 +50,9 @@ pub(super) async fn run(
     }
     let mut signals = Signals::to_forward()?;
     let created = client.create_service_like(&spec, Some(found.id)).await;
-    let created = created.context("create the job")?.service.id;
+    let created = created.context("create the job")?;
+    out.warn_once(&created.warnings);
+    let created = created.service.id;
     let ready = tokio::select! {
         ready = ready(created, client, out) => ready,
         number = signals.next() => {
