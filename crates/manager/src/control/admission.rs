@@ -2,6 +2,7 @@
 
 use swarm_planner::{
     AdmissionContext, DeployPlan, HostPorts, Rejection, Submission, admit, authorize_write,
+    retry_warnings,
 };
 use swarm_state::Snapshot;
 use swarm_types::{Group, IdSource, Refusal, RequestId};
@@ -11,7 +12,7 @@ use super::Control;
 use crate::errors::rejected;
 
 impl Control {
-    /// Admits and writes a service or network. Returns warnings; a repeated request has none.
+    /// Admits and writes a service or network. Returns warnings.
     pub(super) async fn submit(
         &self,
         request: RequestId,
@@ -20,7 +21,7 @@ impl Control {
     ) -> Result<Vec<String>, Status> {
         let decide = |view: &Snapshot, submission| match view.request(&request) {
             // A retry gets the stored outcome.
-            Some(_) => Ok(DeployPlan::default()),
+            Some(_) => Ok(self.plan_of_retry(view, submission, ports)),
             None => self.admit(view, submission, ports),
         };
         let plan = match decide(&self.core.raft.snapshot(), submission.clone()) {
@@ -42,6 +43,19 @@ impl Control {
         let cx =
             AdmissionContext { view, caller: &self.principal, ports, now: self.core.raft.now() };
         admit(cx, submission, &mut IdSource::system())
+    }
+
+    /// A plan with warnings, and without changes.
+    pub(super) fn plan_of_retry(
+        &self,
+        view: &Snapshot,
+        submission: Submission,
+        ports: &HostPorts,
+    ) -> DeployPlan {
+        let cx =
+            AdmissionContext { view, caller: &self.principal, ports, now: self.core.raft.now() };
+        let warnings = retry_warnings(cx, submission, &mut IdSource::system());
+        DeployPlan { warnings, ..DeployPlan::default() }
     }
 
     /// `allow_conflict` is the field `allow_port_conflict` of a request.

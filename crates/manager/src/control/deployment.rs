@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use swarm_planner::{
-    DeployPlan, DeploymentOrigin, RollbackTarget, Submission, deployment_view, upload_payload,
+    DeployPlan, DeploymentOrigin, HostPorts, RollbackTarget, Submission, deployment_view,
+    upload_payload,
 };
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
@@ -37,11 +38,9 @@ impl Control {
             super::backup::check_rotation(&snapshot, spec).await?;
         }
         let ports = self.host_ports(deploy.allow_port_conflict);
-        let plan = |view: &Snapshot, origin| {
-            let submission = Submission::Deploy(stack.clone(), options, origin);
-            self.admit(view, submission, &ports).map_err(|it| errors::rejected(&it))
-        };
-        self.release(request, snapshot, deploy.dry_run, &plan).await
+        let submission =
+            |_: &Snapshot, origin| Ok(Submission::Deploy(stack.clone(), options, origin));
+        self.release(request, snapshot, deploy.dry_run, &ports, &submission).await
     }
 
     pub(super) async fn roll_back_stack(
@@ -52,7 +51,7 @@ impl Control {
         let (stack, deadline) =
             (&*rollback.stack, Duration::from_nanos(rollback.progress_deadline_ns));
         let ports = self.host_ports(rollback.allow_port_conflict);
-        let plan = |view: &Snapshot, origin| {
+        let submission = |view: &Snapshot, origin| {
             if rollback.stack_version.is_some_and(|it| it != stack_version(view, stack)) {
                 let text =
                     format!("stack {stack} has changed, and nothing was written: look again");
@@ -62,23 +61,24 @@ impl Control {
                 0 => single_calls::rollback_target(view, stack).unwrap_or(RollbackTarget::Previous),
                 revision => RollbackTarget::Revision(revision),
             };
-            let submission = Submission::RollBackStack(stack.to_owned(), target, deadline, origin);
-            self.admit(view, submission, &ports).map_err(|it| errors::rejected(&it))
+            Ok(Submission::RollBackStack(stack.to_owned(), target, deadline, origin))
         };
         let snapshot = self.view(false).await?.snapshot;
         let version = stack_version(&snapshot, stack);
-        let response = self.release(request, snapshot, rollback.dry_run, &plan).await?;
+        let response =
+            self.release(request, snapshot, rollback.dry_run, &ports, &submission).await?;
         Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 
-    /// Proposes the result of `plan`. Each attempt has a request id of its own, so a repeated request is
+    /// Admits and writes a submission. Each attempt has a request id of its own, so a repeated request is
     /// recognized by the id of its deployment.
     async fn release(
         &self,
         request: RequestId,
         mut snapshot: Snapshot,
         dry_run: bool,
-        plan: &(dyn Fn(&Snapshot, DeploymentOrigin) -> Result<DeployPlan, Status> + Sync),
+        ports: &HostPorts,
+        submission: &(dyn Fn(&Snapshot, DeploymentOrigin) -> Result<Submission, Status> + Sync),
     ) -> Result<v1::DeployStackResponse, Status> {
         let id: DeploymentId = request.created();
         let origin = DeploymentOrigin {
@@ -87,12 +87,15 @@ impl Control {
             caller: origin::caller(),
         };
         for _ in 0..MAX_ATTEMPTS {
+            let submission = submission(&snapshot, origin.clone());
             if let Some(written) = snapshot.deployment(&id) {
                 let target_revision = written.target_revision;
-                let plan = DeployPlan { target_revision, ..DeployPlan::default() };
+                let plan = submission.map(|it| self.plan_of_retry(&snapshot, it, ports));
+                let plan = DeployPlan { target_revision, ..plan.unwrap_or_default() };
                 return Ok(response(&snapshot, id, plan, false));
             }
-            let mut plan = plan(&snapshot, origin.clone())?;
+            let mut plan =
+                self.admit(&snapshot, submission?, ports).map_err(|it| errors::rejected(&it))?;
             if dry_run || plan.blocked_by.is_some() || plan.changes.is_empty() {
                 return Ok(response(&snapshot, id, plan, dry_run));
             }

@@ -1,4 +1,5 @@
 use swarm_proto::{field, v1};
+mod admission;
 mod rollback_target;
 
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};

@@ -181,7 +181,11 @@ fn check_issuer(
     ))
 }
 
-fn warnings(view: &Snapshot, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Vec<String> {
+pub(super) fn warnings(
+    view: &Snapshot,
+    old: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Vec<String> {
     let known = old.map(spec_warnings).unwrap_or_default();
     let mut warnings = old.map_or_else(|| hosts::firewalls(view, spec), |_| Vec::new());
     warnings.extend(shared_ports(spec));

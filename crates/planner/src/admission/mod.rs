@@ -120,6 +120,20 @@ pub fn admit(
     Ok(DeployPlan { warnings, ..plan })
 }
 
+/// The warnings for a submission that is already written. Those that need the earlier state are missing.
+#[must_use]
+pub fn retry_warnings(
+    cx: AdmissionContext<'_>,
+    mut submission: Submission,
+    ids: &mut IdSource,
+) -> Vec<String> {
+    let Ok(mut warnings) = spec::complete(cx, &mut submission, ids) else { return Vec::new() };
+    if let Submission::CreateService(_, spec) = &submission {
+        warnings.extend(conflicts::warnings(cx.view, None, spec));
+    }
+    warnings
+}
+
 fn plan(
     cx: AdmissionContext<'_>,
     submission: Submission,
