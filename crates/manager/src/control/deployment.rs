@@ -13,6 +13,7 @@ use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState};
+use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId};
 use tonic::Status;
@@ -34,13 +35,10 @@ impl Control {
         let options: DeployOptions = field::part(deploy.options, "options").map_err(invalid)?;
         let stack: StackSpec = field::part(deploy.stack, "stack").map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
-        for spec in &stack.secrets {
-            super::backup::check_rotation(&snapshot, spec).await?;
-        }
         let ports = self.host_ports(deploy.allow_port_conflict);
         let submission =
             |_: &Snapshot, origin| Ok(Submission::Deploy(stack.clone(), options, origin));
-        self.release(request, snapshot, deploy.dry_run, &ports, &submission).await
+        self.release(request, snapshot, deploy.dry_run, &ports, &stack.secrets, &submission).await
     }
 
     pub(super) async fn roll_back_stack(
@@ -66,7 +64,7 @@ impl Control {
         let snapshot = self.view(false).await?.snapshot;
         let version = stack_version(&snapshot, stack);
         let response =
-            self.release(request, snapshot, rollback.dry_run, &ports, &submission).await?;
+            self.release(request, snapshot, rollback.dry_run, &ports, &[], &submission).await?;
         Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 
@@ -78,6 +76,7 @@ impl Control {
         mut snapshot: Snapshot,
         dry_run: bool,
         ports: &HostPorts,
+        mut unchecked_secrets: &[SecretSpec],
         submission: &(dyn Fn(&Snapshot, DeploymentOrigin) -> Result<Submission, Status> + Sync),
     ) -> Result<v1::DeployStackResponse, Status> {
         let id: DeploymentId = request.created();
@@ -96,6 +95,10 @@ impl Control {
             }
             let mut plan =
                 self.admit(&snapshot, submission?, ports).map_err(|it| errors::rejected(&it))?;
+            // This check calls the repository of the backups, so sizes and rights come first.
+            for spec in std::mem::take(&mut unchecked_secrets) {
+                super::backup::check_rotation(&snapshot, spec).await?;
+            }
             if dry_run || plan.blocked_by.is_some() || plan.changes.is_empty() {
                 return Ok(response(&snapshot, id, plan, dry_run));
             }

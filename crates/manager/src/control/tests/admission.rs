@@ -1,3 +1,8 @@
+use swarm_types::spec::cluster::BackupConfig;
+use swarm_types::spec::secret::SecretSpec;
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::{Secret, Sensitive};
+
 use super::*;
 
 #[tokio::test]
@@ -11,4 +16,29 @@ async fn retry_gets_the_warnings_about_its_spec() {
 
     assert!(first.warnings.concat().contains("swarm.shedule"));
     assert_eq!(first.warnings, again.warnings);
+}
+
+#[tokio::test]
+async fn deploy_is_admitted_before_its_backup_secret_is_tried() {
+    let mut world = World::new().await;
+    let control = control(&world);
+    let mut secret = SecretSpec { data: Sensitive::new(b"old".to_vec()), ..SecretSpec::default() };
+    "env".clone_into(&mut secret.annotations.name);
+    control.create_payload::<Secret>(world.request(), Some((&secret).into())).await.unwrap();
+    let mut cluster = world.core.raft.snapshot().cluster().unwrap().spec.clone();
+    cluster.backup =
+        Some(BackupConfig { repository: "/none".to_owned(), secret: "env".to_owned() });
+    world.change(Change::UpdateCluster(Box::new(cluster))).await;
+    secret.data = Sensitive::new(b"new".to_vec());
+    let stack =
+        StackSpec { name: "shop".to_owned(), secrets: vec![secret; 1001], ..StackSpec::default() };
+    let deploy = v1::DeployStackRequest {
+        stack: Some((&stack).into()),
+        options: Some((&DeployOptions::default()).into()),
+        ..Default::default()
+    };
+
+    let refused = control.deploy(world.request(), deploy).await.unwrap_err();
+
+    assert!(refused.message().starts_with("stack is too large"), "{refused}");
 }
