@@ -1,5 +1,6 @@
 //! Removes an unreferenced network, secret or config.
 
+use swarm_planner::authorize_write;
 use swarm_state::{Removal, Snapshot};
 use swarm_types::{Change, ObjectId, RequestId};
 use tonic::Status;
@@ -28,8 +29,16 @@ impl Control {
             match snapshot.check_removal(object, removal) {
                 Ok(found) => warnings = found,
                 Err(refusal) if removal == Removal::Prune => return Err(errors::refused(&refusal)),
-                // The state refuses this too, after the check of the caller's rights.
-                Err(_) => {}
+                // If the update completed first, a proposal would succeed without the warning.
+                Err(refusal) => {
+                    // The proxy and the state may have a more specific reason.
+                    let changes = [change];
+                    authorize_write(&snapshot, &self.principal, &changes)
+                        .map_err(|it| errors::rejected(&it))?;
+                    return Err(errors::refused(
+                        &snapshot.after(&changes).err().unwrap_or(refusal),
+                    ));
+                }
             }
         }
         self.change(request, Vec::new(), change).await?;

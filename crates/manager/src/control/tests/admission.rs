@@ -1,6 +1,9 @@
+use swarm_state::Removal;
 use swarm_types::spec::cluster::BackupConfig;
+use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Secret, Sensitive};
 
 use super::*;
@@ -41,4 +44,21 @@ async fn deploy_is_admitted_before_its_backup_secret_is_tried() {
     let refused = control.deploy(world.request(), deploy).await.unwrap_err();
 
     assert!(refused.message().starts_with("stack is too large"), "{refused}");
+}
+
+#[tokio::test]
+async fn removal_of_a_used_network_is_refused_without_a_proposal() {
+    let mut world = World::new().await;
+    let (control, creation, removal) = (control(&world), world.request(), world.request());
+    let mut back = NetworkSpec::default();
+    "back".clone_into(&mut back.annotations.name);
+    control.create_network(creation, Some((&back).into())).await.unwrap();
+    let mut web = ServiceSpec::try_from(spec("web", 1)).unwrap();
+    web.task.networks[0].target = NetworkTarget::Network(creation.created());
+    control.create(world.request(), testing::create((&web).into())).await.unwrap();
+
+    let refused = control.remove_network(removal, creation.created(), Removal::Named).await;
+
+    assert!(refused.unwrap_err().message().ends_with("is in use by service web"));
+    assert!(world.core.raft.snapshot().request(&removal).is_none());
 }
