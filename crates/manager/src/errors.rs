@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_access::{Action, Caller, authorize};
 use swarm_planner::{DeployError, Rejection};
 use swarm_proto::RefusalCode;
 use swarm_raft::{MembershipError, ProposeError, ReadError, StopReason};
@@ -26,6 +27,26 @@ pub(crate) fn with_hostnames(status: &Status, snapshot: &Snapshot) -> Status {
         text.replace(node.id.as_str(), &node.reference(nodes()))
     });
     Status::with_metadata(status.code(), text, status.metadata().clone())
+}
+
+/// Replaces the id by the name in a message that begins with `KIND ID`, if the caller may read that object.
+pub(crate) fn with_subject_name(
+    status: &Status,
+    snapshot: &Snapshot,
+    caller: &Caller,
+) -> Option<Status> {
+    let (kind, rest) = status.message().split_once(' ')?;
+    let (id, rest) = rest.split_once(' ')?;
+    let subject = match kind {
+        "service" => &snapshot.service(&id.parse().ok()?)?.spec.annotations,
+        "network" => &snapshot.network(&id.parse().ok()?)?.spec.annotations,
+        "secret" => &snapshot.secret(&id.parse().ok()?).filter(|it| !it.internal)?.spec.annotations,
+        "config" => &snapshot.config(&id.parse().ok()?)?.spec.annotations,
+        _ => return None,
+    };
+    authorize(caller, Action::Read(subject.stack())).ok()?;
+    let text = format!("{kind} {} {rest}", subject.name);
+    Some(Status::with_metadata(status.code(), text, status.metadata().clone()))
 }
 
 pub(crate) fn refused(refusal: &Refusal) -> Status {

@@ -29,7 +29,7 @@ impl Control {
             // This replica may lag behind the state that the caller has seen.
             Err(_) => decide(&self.view(false).await?.snapshot, submission),
         };
-        let plan = plan.map_err(|rejection| self.core.with_hostnames(&rejected(&rejection)))?;
+        let plan = plan.map_err(|rejection| self.with_names(&rejected(&rejection)))?;
         self.change_all(request, plan.expect, plan.changes).await?;
         Ok(plan.warnings)
     }

@@ -93,8 +93,9 @@ impl Control {
                 let plan = DeployPlan { target_revision, ..plan.unwrap_or_default() };
                 return Ok(response(&snapshot, id, plan, false));
             }
-            let mut plan =
-                self.admit(&snapshot, submission?, ports).map_err(|it| errors::rejected(&it))?;
+            let mut plan = self
+                .admit(&snapshot, submission?, ports)
+                .map_err(|it| self.with_names(&errors::rejected(&it)))?;
             // This check calls the repository of the backups, so sizes and rights come first.
             for spec in std::mem::take(&mut unchecked_secrets) {
                 super::backup::check_rotation(&snapshot, spec).await?;

@@ -76,6 +76,12 @@ impl Control {
         access::user(self.access, request, &self.core.raft.snapshot())
     }
 
+    /// The same refusal, with names in place of ids.
+    fn with_names(&self, status: &Status) -> Status {
+        let named = errors::with_subject_name(status, &self.core.raft.snapshot(), &self.principal);
+        self.core.with_hostnames(named.as_ref().unwrap_or(status))
+    }
+
     /// Proposes one change.
     async fn change(
         &self,
@@ -94,7 +100,7 @@ impl Control {
         changes: Vec<Change>,
     ) -> Result<(), Status> {
         let done = self.propose(request, expect, changes).await?;
-        done.map_err(|error| self.core.with_hostnames(&errors::not_proposed(&error)))
+        done.map_err(|error| self.with_names(&errors::not_proposed(&error)))
     }
 
     /// Proposes a group of changes. Waits if the managers are electing a leader.

@@ -28,16 +28,17 @@ impl Control {
             check(&snapshot)?;
             match snapshot.check_removal(object, removal) {
                 Ok(found) => warnings = found,
-                Err(refusal) if removal == Removal::Prune => return Err(errors::refused(&refusal)),
+                Err(refusal) if removal == Removal::Prune => {
+                    return Err(self.with_names(&errors::refused(&refusal)));
+                }
                 // If the update completed first, a proposal would succeed without the warning.
                 Err(refusal) => {
                     // The proxy and the state may have a more specific reason.
                     let changes = [change];
                     authorize_write(&snapshot, &self.principal, &changes)
-                        .map_err(|it| errors::rejected(&it))?;
-                    return Err(errors::refused(
-                        &snapshot.after(&changes).err().unwrap_or(refusal),
-                    ));
+                        .map_err(|it| self.with_names(&errors::rejected(&it)))?;
+                    let refusal = snapshot.after(&changes).err().unwrap_or(refusal);
+                    return Err(self.with_names(&errors::refused(&refusal)));
                 }
             }
         }

@@ -364,7 +364,7 @@ async fn rollback_restores_previous_spec_at_expected_version() {
     let request = RequestId::MIN;
 
     let early = control.roll_back(request, id, rollback(version())).await.unwrap_err();
-    assert!(early.message().contains("does not have a previous spec"), "{early}");
+    assert!(early.message().contains("web does not have a previous spec"), "{early}");
 
     let seen = version();
     control.update(IdSource::system().draw(), id, update(&web, seen, 5)).await.unwrap();

@@ -244,7 +244,7 @@ fn need_name(object: ObjectId, stored: &Annotations, named: &str) -> Result<(), 
     if stored.name == named || stored.had_name(named) {
         return Ok(());
     }
-    invalid(format!("{object} is named {:?}, the reference says {named:?}", stored.name))
+    invalid(format!("the reference says {named:?}, but {object} is named {:?}", stored.name))
 }
 
 /// Whether the update scales a service after a release that left the number of tasks alone. A rollback of that

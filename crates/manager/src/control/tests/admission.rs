@@ -59,6 +59,6 @@ async fn removal_of_a_used_network_is_refused_without_a_proposal() {
 
     let refused = control.remove_network(removal, creation.created(), Removal::Named).await;
 
-    assert!(refused.unwrap_err().message().ends_with("is in use by service web"));
+    assert_eq!(refused.unwrap_err().message(), "network back is in use by service web");
     assert!(world.core.raft.snapshot().request(&removal).is_none());
 }
