@@ -25,6 +25,7 @@ use futures::{FutureExt, StreamExt};
 use swarm_raft::{Lane, Leadership, ProposeError, Watch, WatchError};
 use swarm_state::{Event, Snapshot};
 use swarm_types::object::certificate::{CertificateSource, Issued};
+use swarm_types::route::HostName;
 use swarm_types::spec::Annotations;
 use swarm_types::{
     Certificate, Change, Cluster, Expect, Expected, Group, IdSource, Meta, Object, ObjectId,
@@ -72,7 +73,11 @@ async fn lead(leader: Leader<'_>) {
                     wake_at = at.map_or(wake_at, |at| at.min(wake_at));
                     continue;
                 }
-                let kind = (step.is_order(), stack_of(&snapshot, &host).unwrap_or_default());
+                let stack = host
+                    .parse::<HostName>()
+                    .ok()
+                    .and_then(|host| local::stack_of(&snapshot, &host));
+                let kind = (step.is_order(), stack.unwrap_or_default().to_owned());
                 if has_capacity(&in_flight, &host, &kind) {
                     in_flight.insert(host.clone(), kind);
                     let work = leader.start(&snapshot, cluster, &host, step);
@@ -90,12 +95,6 @@ async fn lead(leader: Leader<'_>) {
             changed = next_change(watch) => if let Err(WatchError::Stopped(_)) = changed { return },
         }
     }
-}
-
-fn stack_of(snapshot: &Snapshot, host: &str) -> Option<String> {
-    let host = host.parse().ok()?;
-    let (service, _) = snapshot.routes_of(&host).next()?;
-    Some(service.spec.annotations.stack().to_owned())
 }
 
 /// One stack gets half of the capacity, because its host names can make orders slow.

@@ -89,22 +89,23 @@ fn from_secrets(
     Ok(issued)
 }
 
+pub(super) fn stack_of<'s>(snapshot: &'s Snapshot, host: &HostName) -> Option<&'s str> {
+    snapshot.routes_of(host).next().map(|(service, _)| service.spec.annotations.stack())
+}
+
 /// A host name of another stack that the user's certificate for `host` would take over.
 ///
 /// Traefik selects certificates by their names, not by routes. An exact name wins, so a wildcard takes over only
 /// a host that is served by a wildcard too. Two stacks may use the same certificate, also while
 /// they replace it one after the other.
 pub(super) fn foreign_name(snapshot: &Snapshot, host: &str, issued: &Issued) -> Option<HostName> {
-    let stack_of = |host: &HostName| {
-        snapshot.routes_of(host).next().map(|(service, _)| service.spec.annotations.stack())
-    };
     let secrets_of = |host: &HostName| {
         let own = snapshot.own_certificate(host)?;
         let [chain, key] = [own.chain, own.key].map(|name| snapshot.secret_by_name(&name));
         Some((&chain?.spec.data, &key?.spec.data))
     };
     let host: HostName = host.parse().ok()?;
-    let stack = stack_of(&host)?;
+    let stack = stack_of(snapshot, &host)?;
     // Traefik splits names at commas, and ignores dots at their end.
     let names = issued.names.iter().flat_map(|name| name.split(','));
     let names = names.map(|name| name.trim().trim_end_matches('.'));
@@ -122,7 +123,7 @@ pub(super) fn foreign_name(snapshot: &Snapshot, host: &str, issued: &Issued) -> 
         covered.filter(|other| !is_admins(&host) || other.parse().is_ok_and(|it| is_admins(&it)));
     names.chain(covered).filter_map(|name| name.parse::<HostName>().ok()).find(|other| {
         let served = snapshot.certificate_by_name(other.as_str()).and_then(|it| it.issued.as_ref());
-        stack_of(other).is_some_and(|it| it != stack)
+        stack_of(snapshot, other).is_some_and(|it| it != stack)
             && served.is_none_or(|it| it.pair != issued.pair)
             && secrets_of(other).is_none_or(|theirs| Some(theirs) != secrets_of(&host))
     })
