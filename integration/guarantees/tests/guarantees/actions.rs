@@ -19,6 +19,9 @@ pub(crate) const DEPLOYS: [&str; 5] = [
     "interrupt=30000ms docker stack deploy -c compose.yaml --detach=false STACK",
 ];
 
+/// Creates a service without tasks.
+pub(crate) const CREATE_IDLE: &str = "swarm service create --detach --replicas 0 --network none -e MODE=serve --label com.docker.stack.namespace=STACK";
+
 pub(crate) const STACK_ACTIONS: &[&str] = &[
     // Edits of the files.
     "{deploy} {|--prune}",
@@ -64,6 +67,8 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "set {service} excess={hostname|variables|templates}; {deploy}; set {service} excess=",
     "deployer {swarm|docker} service scale --detach STACK_{service}=100000000",
     "deployer {swarm|docker} network create --driver overlay --subnet {10.0.0.0/9|10.64.0.0/10} STACK_net{n}",
+    "{create-idle} --name STACK_target{n} witness:1; deployer {create-idle} --name STACK_spy{n} --pid service:STACK_target{n} witness:1; {swarm|docker} service update --detach --mount-add type=bind,source=/srv,target=/host STACK_target{n}; swarm service rm STACK_spy{n} STACK_target{n}",
+    "deployer {create-idle} --name STACK_lure{n} bait:9$(timeout 60 swarm image load -i ~/../bait | grep -o @sha256.*); {create-idle} --name STACK_victim{n} bait:9; swarm service rm STACK_lure{n} STACK_victim{n}",
     // What services refer to.
     "swarm secret rotate --timeout 30s STACK_{service} external.secret",
     "{swarm|docker} secret rm STACK_{service}",

@@ -17,6 +17,7 @@ use netns_test::{Cluster, Repository};
 use nix::sched::{CloneFlags, unshare};
 use node_test::{Ran, program};
 
+use crate::isolation::BAIT;
 use crate::project::Project;
 use crate::script::{Command, Script, Shape};
 use crate::service::Service;
@@ -82,6 +83,9 @@ impl Hosts {
             hosts.witnesses.write_image(name, archive.as_ref());
             let _ = hosts.dev(&format!("image load {archive}")).ok();
             hosts.images.push(archive);
+        }
+        if script.steps.iter().any(|it| it.line.contains(BAIT)) {
+            hosts.witnesses.write_image(BAIT, hosts.file("bait").as_ref());
         }
         node_test::until("all nodes are ready", || hosts.check_nodes());
         if script.steps.iter().any(|it| it.line == "drill" || it.line.contains("backup")) {

@@ -1,7 +1,7 @@
 //! The judge of `docs/concepts/guarantees.md`. `README.md` says how to run and extend it.
 //!
 //! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
-//! [`data`], [`releases`] and [`healing`]. They read only the output of commands and the reports of
+//! [`data`], [`releases`], [`isolation`] and [`healing`]. They read only the output of commands and the reports of
 //! the [`witnesses`].
 
 #![cfg(test)]
@@ -11,6 +11,7 @@ mod data;
 mod faults;
 mod healing;
 mod hosts;
+mod isolation;
 mod judge;
 mod long;
 mod operator;

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::actions::{CLUSTER_ACTIONS, DEPLOYS, STACK_ACTIONS};
+use crate::actions::{CLUSTER_ACTIONS, CREATE_IDLE, DEPLOYS, STACK_ACTIONS};
 use crate::project::{MIGRATION, Project, Service, image_number, is_folder};
 use crate::releases::MISSPELLED_LABELS;
 use crate::script::{Action, Script, Shape, StackAction, Step};
@@ -166,6 +166,7 @@ impl Operator {
             "removable" => service(&|_| services.len() > 2)?,
             "volume" => user.project.release(&service(&has_volume)?).store,
             "image" => format!("witness:{}", NEWEST_IMAGE.min(newest + 1)),
+            "create-idle" => CREATE_IDLE.into(),
             "n" => serial.to_string(),
             "port" => (8000 + serial).to_string(),
             "misspelled" => (*MISSPELLED_LABELS.choose(&mut self.random)?).into(),
