@@ -255,6 +255,14 @@ pub fn familiar(image: &str) -> String {
     bare.parse::<ImageRef>().map_or_else(|_| bare.to_owned(), |parsed| parsed.to_string())
 }
 
+/// Whether this start of an id may select the image that a node stores as `name`. A few digits can also be a
+/// name, such as `db`, and a deployer can make an id begin with them. Her images have no tag.
+#[must_use]
+pub fn id_prefix_may_select(prefix: &str, name: &str) -> bool {
+    const SHORT_ID_LEN: usize = 12;
+    !name.contains('@') || prefix.starts_with("sha256:") || prefix.len() >= SHORT_ID_LEN
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

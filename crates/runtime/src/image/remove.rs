@@ -4,7 +4,7 @@ use containerd_client::services::v1::snapshots::UsageRequest;
 use containerd_client::services::v1::{CreateImageRequest, DeleteImageRequest, Image as Record};
 use futures::future::BoxFuture;
 use swarm_types::TaskId;
-use swarm_types::image::NAMELESS;
+use swarm_types::image::{NAMELESS, id_prefix_may_select};
 use swarm_types::spec::SERVICE_ID_LABEL;
 
 use super::store::chain;
@@ -200,7 +200,10 @@ impl Runtime {
         let begins = |record: &Record| {
             digest(record).strip_prefix("sha256:").is_some_and(|it| it.starts_with(digits))
         };
-        let found: Vec<Record> = self.records().await?.into_iter().filter(begins).collect();
+        let mut found: Vec<Record> = self.records().await?.into_iter().filter(begins).collect();
+        let selected = found.iter().filter(|it| id_prefix_may_select(reference, &it.name));
+        let selected = Vec::from_iter(selected.map(|it| digest(it).to_owned()));
+        found.retain(|record| selected.iter().any(|it| it == digest(record)));
         let (first, others) = found.split_first().ok_or_else(missing)?;
         let used = |why| Error::ImageUsed { why };
         if let Some(other) = others.iter().find(|it| digest(it) != digest(first)) {

@@ -13,7 +13,7 @@ use axum::http::StatusCode;
 use serde::de::DeserializeOwned;
 use swarm_client::{Image, ImageRemoval, RemovedImage};
 use swarm_types::Timestamp;
-use swarm_types::image::{ImageRef, InvalidImage, NAMELESS};
+use swarm_types::image::{ImageRef, InvalidImage, NAMELESS, id_prefix_may_select};
 
 use super::{Api, Shared};
 use crate::http::ApiError;
@@ -117,7 +117,7 @@ pub(crate) fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image, Api
     let hex = name.strip_prefix("sha256:").unwrap_or(name);
     let begins = |image: &&Image| {
         let digest = image.digest.strip_prefix("sha256:").unwrap_or(&image.digest);
-        !hex.is_empty() && digest.starts_with(hex)
+        !hex.is_empty() && digest.starts_with(hex) && id_prefix_may_select(name, &image.name)
     };
     let digested = |image: &&Image| image.repo_digests.contains(&canonical);
     let found = images.iter().find(named).or_else(|| images.iter().find(digested));
@@ -207,5 +207,16 @@ mod tests {
 
         assert_eq!(find(&images, "ab1"), Ok(&images[0]));
         assert_eq!(find(&images, "ab").unwrap_err().status, StatusCode::BAD_REQUEST);
+    }
+
+    #[test]
+    fn name_of_hex_digits_selects_no_image_without_a_tag() {
+        let digest = format!("sha256:{:0<64}", "facade");
+        let images = [Image { name: format!("r.example/a@{digest}"), digest, ..Image::default() }];
+
+        assert_eq!(find(&images, "facade").unwrap_err().status, StatusCode::NOT_FOUND);
+        for id in ["facade000000", "sha256:facade"] {
+            assert_eq!(find(&images, id), Ok(&images[0]));
+        }
     }
 }
