@@ -23,6 +23,8 @@ pub(crate) enum Attribute {
     Unreported,
     /// A service is a sidecar of the service with this name in lower case, or depends on it.
     Follows(String),
+    /// A service is a sidecar of the service with this name in lower case, or a deployer can make it one.
+    MayJoin(String),
     /// The spec of a service mounts a volume of this name.
     Source(String),
     /// The spec of a service mounts a volume whose name has placeholders after this text.
@@ -46,13 +48,23 @@ pub(crate) fn of_service(service: &Service) -> Vec<Attribute> {
     let names = spec.depends_on.iter().map(|it| it.service.as_str()).chain(spec.task.primary());
     let mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
     let sources = mounts.filter(|it| it.kind == MountKind::Volume).map(|it| &it.source);
-    let sources = sources.map(|name| match name.split_once("{{") {
-        None => Attribute::Source(name.clone()),
+    let follows = names.map(|name| Attribute::Follows(name.to_ascii_lowercase()));
+    let joins = possible_primaries(service).map(|it| Attribute::MayJoin(it.to_ascii_lowercase()));
+    follows.chain(joins).chain(sources.map(|name| of_source(name))).collect()
+}
+
+fn of_source(name: &str) -> Attribute {
+    match name.split_once("{{") {
+        None => Attribute::Source(name.to_owned()),
         // `{{-` removes the blanks before it.
         Some((prefix, _)) => Attribute::SourcePrefix(prefix.trim_end().to_owned()),
-    });
-    let follows = names.map(|name| Attribute::Follows(name.to_ascii_lowercase()));
-    follows.chain(sources).collect()
+    }
+}
+
+/// A deployer can make an update fail, whose rollback attaches the sidecar again.
+pub(crate) fn possible_primaries(sidecar: &Service) -> impl Iterator<Item = &str> {
+    let previous = sidecar.previous.as_ref().filter(|_| !sidecar.deployer.is_empty());
+    sidecar.spec.task.primary().into_iter().chain(previous.and_then(|it| it.spec.task.primary()))
 }
 
 pub(crate) fn of_task(task: &Task) -> Vec<Attribute> {
@@ -110,6 +122,22 @@ impl Tables {
         name: &str,
     ) -> impl Iterator<Item = &'t Service> + use<'t> {
         self.services_having(Attribute::Follows(name.to_ascii_lowercase()))
+    }
+
+    /// The services that have this name among their [`possible_primaries`].
+    pub(crate) fn possible_sidecars<'t>(
+        &'t self,
+        name: &str,
+    ) -> impl Iterator<Item = &'t Service> + use<'t> {
+        self.services_having(Attribute::MayJoin(name.to_ascii_lowercase()))
+    }
+
+    /// The services with a volume mount whose source equals this one up to its first placeholder.
+    pub(crate) fn services_mounting<'t>(
+        &'t self,
+        source: &str,
+    ) -> impl Iterator<Item = &'t Service> + use<'t> {
+        self.services_having(of_source(source))
     }
 
     /// See [`Snapshot::tasks_mounting`].

@@ -3,16 +3,18 @@
 //! A sidecar reaches the files, processes or ports of its primary. The gate refuses a deployer that attaches to a
 //! service with host access. This check refuses the other order, and two such requests that race.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_types::host_access::service_host_access;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::service_of;
-use swarm_types::{Object, Refusal, Service};
+use swarm_types::{Object, ObjectId, Refusal, Service};
 
 use super::{Txn, invalid};
+use crate::attributes::possible_primaries;
+use crate::claims::{Claim, NameOf};
 
 impl Txn {
     /// [`Service::deployer`] after an update. Scaling, a restart and a new login leave it unchanged.
@@ -61,9 +63,8 @@ impl Txn {
         let is_foreign = |it: &&Service| {
             !it.deployer.is_empty()
                 && it.spec.annotations.stack() != primary.spec.annotations.stack()
-                && may_join(it, primary)
         };
-        let Some(sidecar) = self.tables.followers(name(primary)).find(is_foreign) else {
+        let Some(sidecar) = self.tables.possible_sidecars(name(primary)).find(is_foreign) else {
             return Ok(());
         };
         invalid(format!(
@@ -94,8 +95,11 @@ impl Txn {
             let has = |spec: &ServiceSpec| volumes(spec).any(|it| it.source == mount.source);
             confined.is_some_and(has) && has(spec)
         };
+        let users = volumes(spec).flat_map(|it| self.tables.services_mounting(&it.source));
+        let related =
+            BTreeMap::from_iter(users.chain(family.iter().copied()).map(|it| (it.id, it)));
         let mut attached = Vec::new();
-        for other in self.all_services() {
+        for other in related.into_values() {
             let has_all = |own: Vec<_>| all.iter().all(|it| own.contains(it));
             if other.deployer.is_empty()
                 || other.id == service.id
@@ -150,8 +154,11 @@ impl Txn {
         Ok(())
     }
 
-    fn all_services(&self) -> impl Iterator<Item = &Service> {
-        self.tables.services.into_iter().map(|(_, service)| &**service)
+    fn service_named(&self, name: &str) -> Option<&Service> {
+        match self.tables.claims.get(&Claim::name(NameOf::Service, name))? {
+            ObjectId::Service(id) => self.tables.services.get(id).map(AsRef::as_ref),
+            _ => None,
+        }
     }
 
     /// The services that share namespaces with `service`, also through others, and that service.
@@ -159,9 +166,9 @@ impl Txn {
         let (mut members, mut visited) = (vec![service], 0);
         while let Some(&member) = members.get(visited) {
             visited += 1;
-            for other in self.all_services() {
-                let is_joined = may_join(other, member) || may_join(member, other);
-                if is_joined && members.iter().all(|it| it.id != other.id) {
+            let primaries = possible_primaries(member).filter_map(|it| self.service_named(it));
+            for other in primaries.chain(self.tables.possible_sidecars(name(member))) {
+                if members.iter().all(|it| it.id != other.id) {
                     members.push(other);
                 }
             }
@@ -172,13 +179,6 @@ impl Txn {
 
 fn name(service: &Service) -> &str {
     &service.spec.annotations.name
-}
-
-/// A deployer can make an update fail, whose rollback attaches the sidecar again.
-fn may_join(sidecar: &Service, primary: &Service) -> bool {
-    let previous = sidecar.previous.as_ref().filter(|_| !sidecar.deployer.is_empty());
-    let mut specs = [&sidecar.spec].into_iter().chain(previous.map(|it| &it.spec));
-    specs.any(|it| it.task.is_sidecar_of(name(primary)))
 }
 
 /// The namespace modes of a sidecar.
@@ -252,6 +252,8 @@ mod tests {
             ("root app host, dora spy, root spy pid=app", true),
             ("root app, dora spy pid=app, root spy pid=app cap=NET_ADMIN, root app host", true),
             ("dora spy pid=app, root app stack=bank", true),
+            ("dora spy pid=app, dora spy, root app stack=bank", true),
+            ("root App, dora spy pid=aPP, root debug pid=app host", true),
             ("root app, dora spy, root app host", false),
             ("dora spy, root vpn net=spy host", false),
             ("dora spy volume=v, root backup volume=v host", false),
