@@ -21,13 +21,13 @@ pub(crate) const MISSPELLED_LABELS: [&str; 2] =
 
 /// Judges one command. `calm` has those `earlier` commands of its stack that follow the last fault.
 pub(crate) fn check(hosts: &Hosts, event: &Event, earlier: &[Event], calm: &[Event]) -> Verdict {
-    let claim = Claim { hosts, event, stack: &event.project.name };
+    let claim = Claim { hosts, event, earlier, stack: &event.project.name };
     // The deploys that directly precede this command and have completed, newest first.
     let changes = calm.iter().rev().filter(|it| !it.is_refused);
     let mut completed =
         changes.take_while(|it| it.is_deploy() && it.has_succeeded() && it.command.has("swarm"));
     claim.check_rights()?;
-    claim.check_ways_back(earlier, calm)?;
+    claim.check_ways_back(calm)?;
     claim.check_restore(calm.last())?;
     if completed.clone().next().is_some() {
         claim.check_migration_runs()?;
@@ -84,6 +84,7 @@ struct Claim<'a> {
     hosts: &'a Hosts,
     event: &'a Event,
     stack: &'a str,
+    earlier: &'a [Event],
 }
 
 impl Claim<'_> {
@@ -130,7 +131,7 @@ impl Claim<'_> {
         Ok(())
     }
 
-    fn check_ways_back(&self, earlier: &[Event], calm: &[Event]) -> Verdict {
+    fn check_ways_back(&self, calm: &[Event]) -> Verdict {
         let (event, secret) = (self.event, format!("{}_external", self.stack));
         let goes_back = event.name.ends_with("rollback") || event.output.contains("rollback");
         let is_missing = |line: &str| {
@@ -144,7 +145,7 @@ impl Claim<'_> {
             ["network rm", "secret rm"].contains(&it.name.as_str())
                 && (by_docker || it.output.contains("rolled back"))
         };
-        let was_warned = earlier.iter().any(gave_up);
+        let was_warned = self.earlier.iter().any(gave_up);
         if goes_back && event.code != Some(0) && !was_warned && event.output.lines().any(is_missing)
         {
             return Err(self
@@ -206,7 +207,11 @@ impl Claim<'_> {
             it.specifies(&project.release(name))
                 && project.services[name]["replicas"] == it.replicas().to_string()
         };
-        !output.contains(&format!("ing service {}_{name} ", self.stack))
+        // `docker` prints "Updating" for each service.
+        let last = self.earlier.iter().rfind(|it| it.is_deploy() && it.has_succeeded());
+        let is_repeated = self.event.command.has("docker")
+            && last.is_some_and(|it| it.project.services.get(name) == project.services.get(name));
+        (is_repeated || !output.contains(&format!("ing service {}_{name} ", self.stack)))
             && self.hosts.services(self.stack).is_ok_and(|it| it.iter().any(has_spec))
     }
 
