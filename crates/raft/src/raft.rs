@@ -166,6 +166,8 @@ impl Raft {
     /// The state of raft. Needs no quorum.
     #[must_use]
     pub fn info(&self) -> Info {
+        // A proposal gets its answer before openraft updates its metrics.
+        let published = self.snapshot().applied();
         let metrics = self.0.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -176,8 +178,8 @@ impl Raft {
             voters: membership.voter_ids().collect(),
             leadership: *self.0.leadership.borrow(),
             term: metrics.current_term,
-            last: metrics.last_log_index.unwrap_or(0),
-            applied: metrics.last_applied.map_or(0, |applied| applied.index),
+            last: metrics.last_log_index.unwrap_or(0).max(published),
+            applied: metrics.last_applied.map_or(0, |applied| applied.index).max(published),
             snapshot: snapshot.map(|last| last.index),
             log_bytes: self.0.log.bytes(),
             epoch: self.0.peers.epoch(),

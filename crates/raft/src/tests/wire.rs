@@ -143,7 +143,9 @@ async fn a_snapshot_larger_than_any_message_arrives() {
     }
     let (all, raft) = (founder.info().applied, founder.openraft());
     raft.trigger().snapshot().await.unwrap();
-    eventually("all is in the snapshot", || founder.info().snapshot == Some(all)).await;
+    // openraft ignores a purge until it knows the snapshot.
+    let known = || raft.metrics().borrow_watched().snapshot.map(|last| last.index);
+    eventually("all is in the snapshot", || known() == Some(all)).await;
     raft.trigger().purge_log(all).await.unwrap();
     let purged =
         || raft.metrics().borrow_watched().purged.is_some_and(|purged| purged.index == all);
