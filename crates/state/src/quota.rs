@@ -38,7 +38,7 @@ pub(crate) fn check(before: &Tables, after: &Tables, events: &[Event]) -> Result
         events.iter().filter_map(Event::after).map(Object::stack).collect();
     for stack in stacks.into_iter().filter(|stack| !stack.is_empty()) {
         let limits = cluster.spec.stack_quota.amounts();
-        // Also without tasks: the excess of tasks that still stop must not make room for larger specs.
+        // Stopping tasks raise `old`, which would admit larger specs. So the second pass counts only specs.
         for counts_tasks in [true, false] {
             let new = usage(after, cluster, stack, counts_tasks).amounts();
             if new.iter().zip(limits).all(|((_, new), (_, limit))| *new <= limit) {
@@ -188,7 +188,7 @@ fn new_volumes(tables: &Tables, spec: &ServiceSpec) -> u64 {
     names.filter(|name| tables.volume_by_name(name).is_none()).count() as u64
 }
 
-/// The tasks of a stack that have a node and have not ended, also those of removed services.
+/// The assigned, non-terminal tasks of a stack. Tasks of removed services are included.
 fn placed_tasks(tables: &Tables, stack: &str) -> Vec<Arc<Task>> {
     let own = tables
         .templates

@@ -1,7 +1,7 @@
 //! The control API for stacks and their deployments.
 //!
 //! The planner decides what a request changes. This file proposes the plan as one
-//! group, and plans again if another write came first.
+//! group, and plans again after a conflict with a concurrent write.
 
 use std::time::Duration;
 

@@ -120,7 +120,8 @@ pub fn admit(
     Ok(DeployPlan { warnings, ..plan })
 }
 
-/// The warnings for a submission that is already written. Those that need the earlier state are missing.
+/// Returns the warnings for a retried request. Warnings that compare with the state before the write are
+/// omitted, because that state is gone.
 #[must_use]
 pub fn retry_warnings(
     cx: AdmissionContext<'_>,

@@ -32,8 +32,8 @@ pub(crate) async fn replace_ended_leaders(raft: Weak<Inner>, granted_lease: Arc<
 }
 
 impl Raft {
-    /// Repeats the pre-vote until this member hears the leader, sees the next term, or reaches the
-    /// time of the usual election.
+    /// Starts pre-votes while the leader refuses connections. Stops at a heartbeat, a new term, or the
+    /// election timeout.
     pub(crate) async fn campaign_early(&self) -> Result<(), Fatal<Types>> {
         let (me, followed) = (self.0.member, self.present_vote());
         // Without a leader, an election came first.

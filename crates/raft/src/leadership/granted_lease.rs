@@ -16,7 +16,7 @@ use crate::state_machine::OpenRaft;
 /// election.
 pub(crate) struct GrantedLease {
     granted: watch::Sender<Option<(Instant, Duration)>>,
-    /// The new lease ends earlier than the one before, as after a change of the setting.
+    /// Wakes the election timer when the leader shortens its lease, as after a lower `--election-timeout`.
     shortened: Notify,
     raft: OpenRaft,
     /// The leader has been silent for the election timeout.

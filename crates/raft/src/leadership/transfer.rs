@@ -115,7 +115,7 @@ impl Raft {
         let (raft, mut leadership) = (self.0.raft.clone(), self.leadership());
         // A task, because openraft must learn of the resignation even if the caller gives up.
         drop(self.spawn(async move {
-            // The voters will ignore the lease, so this member must not rely on it any more.
+            // Step down first: voters elect the transferee before the lease expires.
             leadership
                 .wait_for(
                     |now| !matches!(now, Leadership::Leader { term: led, .. } if *led == term),

@@ -85,7 +85,7 @@ impl Proposer {
         let began = Instant::now();
         let written = loop {
             match self.raft.client_write(entry.clone()).await {
-                // openraft knows only the shortest lease. The caller ends this loop with the real one.
+                // openraft's lease can be shorter than ours. `run` cancels this loop when ours expires.
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal)))
                     if refusal.reason == ForwardReason::LeaseExpired =>
                 {

@@ -182,7 +182,7 @@ impl Client {
         }
         let (prev, last) = (entries.prev_log_id, entries.last_log_id());
         let (is_heartbeat, lease) = (entries.entries.is_empty(), self.network.lease.get());
-        // The other members may be a quorum without this one, so let them elect another leader.
+        // A leader with a stalled disk sends no heartbeats, so that the followers elect a new leader.
         if is_heartbeat && self.network.log.is_stalled(lease) {
             return Err(failed(&RpcError::Unreachable("the disk of this leader hangs".into())));
         }

@@ -4,7 +4,7 @@
 //! sender decrypts one chunk after the other and sends it in pieces; the receiver encrypts it for
 //! its own store. Neither holds more than one chunk in memory. The digest covers the description
 //! and all chunks, so parts of two snapshots do not make one. The receiver reads the complete file
-//! once, syncs and renames it before openraft learns of it.
+//! once to verify it. openraft gets the snapshot only after the file is synced and renamed.
 //!
 //! If the sender is cut off, the complete chunks stay, so that a large snapshot arrives over a bad
 //! line. They stay until the sender continues, another snapshot comes, or the store is closed.

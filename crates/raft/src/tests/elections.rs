@@ -280,7 +280,7 @@ async fn a_member_whose_disk_hangs_refuses_requests_when_64_wait() {
     cluster.end().await;
 }
 
-/// No member stands within its lease of ten minutes, so only the transfer can elect one.
+/// Leases of ten minutes block all other elections, so a new leader proves the transfer.
 #[tokio::test(flavor = "multi_thread")]
 async fn transfer_does_not_wait_for_the_lease() {
     let cluster = Cluster::of(5, 15, Limits::default()).await;

@@ -19,7 +19,7 @@ pub(crate) fn shrink(
     let shortest = |best: Script, candidates: Vec<Script>| {
         let len = best.steps.len();
         let is_in_time = || Instant::now() < deadline;
-        // A command that the deadline interrupts looks like one that hangs.
+        // Ignore a run that ends after the deadline: its interrupted commands are reported as hung.
         let is_better =
             |it: &Script| it.steps.len() < len && is_in_time() && fails(it) && is_in_time();
         thread::scope(|scope| {
@@ -30,8 +30,8 @@ pub(crate) fn shrink(
         })
     };
     let whole = subset(script, |index, _| index <= finding.position);
-    // Most violations need no other stack. Some need the node that the first deploys of the others
-    // leave for a task.
+    // Most violations need no other stack. The third guess keeps the first deploy of each other stack,
+    // because their tasks affect where the scheduler places the failing task.
     let is_own = |step: &Step| step.stack() == finding.stack.as_deref();
     let has_deployed = |index, step: &Step| {
         whole.steps[..index].iter().any(|it| it.stack() == step.stack() && it.command().is_some())
