@@ -27,6 +27,8 @@ pub const STANDBY_LABEL: &str = "swarm.volume.standby";
 pub const MAX_PAUSE_LABEL: &str = "swarm.volume.max-pause";
 /// Label with the maximum rate of copies, in bytes per second.
 pub const RATE_LIMIT_LABEL: &str = "swarm.volume.rate-limit";
+/// Label that declares a volume to hold plain files, such as uploads, and no database.
+pub const SHARED_LABEL: &str = "swarm.volume.shared";
 /// The limit of a freeze without [`MAX_PAUSE_LABEL`].
 pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(2);
 
@@ -49,6 +51,8 @@ pub struct VolumePolicy {
     pub max_pause: Option<Duration>,
     /// See [`RATE_LIMIT_LABEL`].
     pub rate_limit: Option<u64>,
+    /// See [`SHARED_LABEL`].
+    pub is_shared: bool,
 }
 
 pub(crate) fn duration(text: &str, min: Duration) -> Option<Duration> {
@@ -96,6 +100,7 @@ mod tests {
             (STANDBY_LABEL, &["5m"], &["", "0s", "true"]),
             (MAX_PAUSE_LABEL, &["500ms"], &["0s", "2"]),
             (RATE_LIMIT_LABEL, &["50m"], &["0", "fast"]),
+            (SHARED_LABEL, &["true", "false"], &["", "yes"]),
             ("swarm.backup.shedule", &[], &["@daily"]),
             ("team", &["shop"], &[]),
         ] {

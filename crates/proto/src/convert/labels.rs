@@ -36,6 +36,7 @@ mirror!(VolumePolicy {
     service: same,
     path: same,
     rate_limit: same,
+    is_shared: same,
 } as { standby_ns = standby: maybe_span, max_pause_ns = max_pause: maybe_span });
 mirror!(Retention {
     last: same,

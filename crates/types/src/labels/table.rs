@@ -264,6 +264,14 @@ pub const LABELS: &[Label] = &[
         set: |it, _, text| some(&mut it.policy.max_pause, duration(text, Duration::from_millis(1))),
     },
     Label {
+        key: policy::SHARED_LABEL,
+        kinds: &[Volume],
+        value: "true or false",
+        field: "policy.is_shared",
+        effect: "The volume holds plain files, so any number of tasks and any image may write to it.",
+        set: |it, _, text| set(&mut it.policy.is_shared, text.parse().ok()),
+    },
+    Label {
         key: policy::RATE_LIMIT_LABEL,
         kinds: &[Volume],
         value: "bytes per second, at least 1k, such as 50m",
