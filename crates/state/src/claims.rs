@@ -1,6 +1,7 @@
 //! What objects hold: unique values, references and published ports.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
 use swarm_types::{NetworkId, ObjectId, Refusal, ServiceId};
@@ -23,8 +24,9 @@ impl Holdings {
 /// A value that only one object may hold.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Claim {
-    /// A name within a kind, in ASCII lower case unless it is that of a volume.
-    Name(NameOf, String),
+    /// A name within a kind, in ASCII lower case unless it is that of a volume. The text is shared,
+    /// because each new claim copies up to 32 keys on each level of the map.
+    Name(NameOf, Arc<str>),
     /// An address on a network.
     Address(NetworkId, IpAddr),
     /// A VXLAN network identifier.
@@ -67,18 +69,18 @@ impl NameOf {
 impl Claim {
     /// The claim on a name.
     pub(crate) fn name(kind: NameOf, name: &str) -> Self {
-        Self::Name(kind, name.to_ascii_lowercase())
+        Self::Name(kind, name.to_ascii_lowercase().into())
     }
 
     /// The claim on the name of a volume. Names of folders differ by case, so these do too.
     pub(crate) fn volume(name: &str) -> Self {
-        Self::Name(NameOf::Volume, name.to_owned())
+        Self::Name(NameOf::Volume, name.into())
     }
 
     pub(crate) fn refusal(&self, owner: ObjectId) -> Refusal {
         match self {
             Self::Name(kind, name) => {
-                Refusal::NameTaken { kind: kind.as_str().to_owned(), name: name.clone() }
+                Refusal::NameTaken { kind: kind.as_str().to_owned(), name: name.to_string() }
             }
             Self::Address(network, address) => {
                 Refusal::Taken(format!("address {address} of network {network} is held by {owner}"))
