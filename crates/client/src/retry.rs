@@ -43,7 +43,7 @@ pub(crate) use call;
 struct Failures {
     /// Number of failures that count against [`MAX_ATTEMPTS`].
     count: u32,
-    /// The last failure that broke an open connection.
+    /// The last failure whose outcome is unknown: it broke an open connection, or the manager timed out.
     interrupted: Option<Status>,
     /// When the call stops waiting for a new leader.
     election_deadline: Option<Instant>,
@@ -87,7 +87,7 @@ impl Client {
         };
         let gone = failures.interrupted.is_some() && broken(&status).is_some();
         let Some(pause) = pause(&status).or(gone.then_some(RECONNECT_DELAY)) else {
-            return Err(ClientError::of(&self.target, status));
+            return Err(self.given_up(status, failures.interrupted.take()));
         };
         if nobody_took(&status) {
             let now = Instant::now();
@@ -99,7 +99,8 @@ impl Client {
             failures.count += 1;
         }
         tokio::time::sleep(pause).await;
-        if broken(&status).is_some_and(|broken| broken.connected) {
+        let has_timed_out = status.code() == Code::DeadlineExceeded;
+        if has_timed_out || broken(&status).is_some_and(|broken| broken.connected) {
             failures.interrupted = Some(status);
         }
         Ok(())
@@ -127,8 +128,15 @@ impl Client {
     /// Returns the error of an interrupted attempt, if there was one, because that attempt may have
     /// succeeded. Otherwise returns the last error.
     fn given_up(&self, last: Status, interrupted: Option<Status>) -> ClientError {
-        let silent = broken(&last).is_some() || nobody_took(&last);
-        ClientError::of(&self.target, interrupted.filter(|_| silent).unwrap_or(last))
+        let status = match interrupted {
+            Some(earlier) if nobody_took(&last) && earlier.code() == Code::DeadlineExceeded => {
+                let (last, earlier) = (last.message(), earlier.message());
+                Status::unavailable(format!("{last}; an earlier attempt: {earlier}"))
+            }
+            Some(earlier) if nobody_took(&last) || broken(&last).is_some() => earlier,
+            _ => last,
+        };
+        ClientError::of(&self.target, status)
     }
 
     /// Makes a call that must not be repeated.
@@ -227,6 +235,20 @@ mod tests {
 
         assert_eq!(elected, (Duration::from_millis(7 * 600), 8, true));
         assert_eq!(never, (Duration::from_millis(99 * 600), 100, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unknown_outcome_is_reported_if_no_manager_takes_the_retry() {
+        let client = Client::unix(std::path::Path::new("/nowhere"));
+        let mut first = Some(Status::deadline_exceeded("the change may still happen"));
+
+        let call = client.call(|| {
+            let status = first.take().unwrap_or_else(|| Status::unavailable("no quorum"));
+            std::future::ready(Err::<Response<()>, _>(status))
+        });
+
+        let error = call.await.unwrap_err().to_string();
+        assert!(error.contains("no quorum") && error.contains("may still happen"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]
