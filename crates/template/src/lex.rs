@@ -229,6 +229,10 @@ fn unescaped(escape: char, letters: &mut std::str::Chars<'_>) -> Option<char> {
         'f' => '\x0c',
         'v' => '\x0b',
         '\\' | '"' | '\'' => escape,
+        '0'..='3' => {
+            let octal: String = std::iter::once(escape).chain(letters.take(2)).collect();
+            u8::from_str_radix(&octal, 8).ok()?.into()
+        }
         'x' => code(2)?,
         'u' => code(4)?,
         'U' => code(8)?,

@@ -59,7 +59,7 @@ fn renders_as_go_does() {
         ),
         ("{{eq .Name \"a\" \"web\"}}", "true"),
         ("{{(index .Names 0)}}{{(.Node).Host}}", "xm1"),
-        ("{{`raw\\n`}}{{\"\\u00e9\\x41\"}}{{'a'}}", "raw\\néA97"),
+        ("{{`raw\\n`}}{{\"\\u00e9\\x41\\102\"}}{{'a'}}", "raw\\néAB97"),
         ("{{slice .Name 1 2}}", "e"),
         ("{{- with $x := .Node.Host }}{{$x}}{{.}}{{end}}", "m1m1"),
     ] {
