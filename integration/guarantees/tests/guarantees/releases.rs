@@ -208,7 +208,8 @@ impl Claim<'_> {
                 && project.services[name]["replicas"] == it.replicas().to_string()
         };
         // `docker` prints "Updating" for each service.
-        let last = self.earlier.iter().rfind(|it| it.is_deploy() && it.has_succeeded());
+        let last = self.earlier.iter().rfind(|it| !it.is_refused && !it.name.starts_with("volume"));
+        let last = last.filter(|it| it.is_deploy() && it.has_succeeded());
         let is_repeated = self.event.command.has("docker")
             && last.is_some_and(|it| it.project.services.get(name) == project.services.get(name));
         (is_repeated || !output.contains(&format!("ing service {}_{name} ", self.stack)))
