@@ -87,6 +87,6 @@ pub struct Payload {
     pub name: String,
     /// Its contents.
     pub data: Sensitive,
-    /// True if the contents are a template that the node fills in for each task.
-    pub templated: bool,
+    /// The engine that turns the contents into the files of each task; empty for none.
+    pub templating: String,
 }

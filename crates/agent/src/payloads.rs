@@ -4,6 +4,8 @@
 //! ramfs out, and frees it with the last process that uses it. Each task has a directory in
 //! `RUN_DIR/payloads`, on which its ramfs is mounted from PREPARING until its process has ended.
 
+mod unpack;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -13,7 +15,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use swarm_types::archive::{self, Entry};
 use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::mount::Mount;
 use swarm_types::spec::secret::FileTarget;
 use swarm_types::{ObjectId, Sensitive, Task, TaskId};
 
@@ -42,6 +46,12 @@ struct Reference<'a> {
     id: ObjectId,
     name: &'a str,
     file: &'a FileTarget,
+}
+
+/// What appears at the target of a reference.
+enum Content {
+    File(Sensitive),
+    Archive(Vec<Entry>),
 }
 
 impl Payloads {
@@ -73,7 +83,7 @@ impl Payloads {
     /// # Errors
     ///
     /// [`ExecError::Later`] until the managers have sent all of them; [`ExecError::Spec`] for an
-    /// invalid template, and for more than 32 MiB.
+    /// invalid template or archive, and for more than 32 MiB.
     pub(crate) fn files(
         &self,
         task: &Task,
@@ -88,7 +98,7 @@ impl Payloads {
         let failed = |source| ExecError::Later { verb: "write the secrets of", source };
         self.release(task.id).map_err(|error| failed(error.into()))?;
         let dir = self.dir.join(task.id.as_str());
-        let written = write(&dir, &references, &contents);
+        let written = write(&dir, &references, &contents, &spec.mounts);
         written.map_err(|error| failed(error.into()))
     }
 
@@ -98,7 +108,7 @@ impl Payloads {
         references: &[Reference<'_>],
         task: &Task,
         node: &NodeFacts,
-    ) -> Result<Vec<Sensitive>, ExecError> {
+    ) -> Result<Vec<Content>, ExecError> {
         let all = self.received();
         let find = |reference: &Reference<'_>| {
             all.get(&reference.id).ok_or_else(|| {
@@ -114,21 +124,25 @@ impl Payloads {
             .map(|(it, payload)| ((kind(it.id), it.file.name.as_str()), &payload.data))
             .collect();
         let template = PayloadTemplate::new(task, node, &by_target);
-        let fill = |payload: &&Payload| match payload.templated {
-            true => template.fill(kind(payload.id), &payload.name, &payload.data),
-            false => Ok(payload.data.clone()),
-        };
         let mut bytes = 0;
-        let bounded = |payload| {
-            let content = fill(payload)?;
-            bytes += content.expose().len();
+        let bounded = |(reference, payload): (&Reference<'_>, &&Payload)| {
+            let data = &payload.data;
+            let content = match payload.templating.as_str() {
+                "" => Content::File(data.clone()),
+                archive::DRIVER => Content::Archive(entries(reference, data)?),
+                _ => Content::File(template.fill(kind(payload.id), &payload.name, data)?),
+            };
+            bytes += match &content {
+                Content::File(data) => data.expose().len(),
+                Content::Archive(_) => archive::unpacked_bytes(data.expose()),
+            };
             if bytes > MAX_BYTES {
                 let why = "secrets and configs are too large: a task can have 32 MiB; use a volume";
                 return Err(ExecError::Spec { field: "Configs", why: why.to_owned() });
             }
             Ok(content)
         };
-        payloads.iter().map(bounded).collect()
+        references.iter().zip(&payloads).map(bounded).collect()
     }
 
     /// Unmounts the ramfs of a task. The kernel frees its memory once no process of the task runs.
@@ -182,25 +196,49 @@ fn target(reference: &Reference<'_>) -> String {
     target.display().to_string()
 }
 
+fn entries(reference: &Reference<'_>, data: &Sensitive) -> Result<Vec<Entry>, ExecError> {
+    let entries = match Path::new(&target(reference)).starts_with("/dev") {
+        // runc hides files of `/proc` behind `/dev/null`.
+        true => Err("it could replace devices; mount it outside of /dev".to_owned()),
+        false => archive::decode(data.expose()).map_err(|error| error.to_string()),
+    };
+    entries.map_err(|why| ExecError::Spec {
+        field: "Secrets",
+        why: format!("cannot unpack secret {}: {why}", reference.name),
+    })
+}
+
 fn write(
     dir: &Path,
     references: &[Reference<'_>],
-    contents: &[Sensitive],
+    contents: &[Content],
+    mounts: &[Mount],
 ) -> io::Result<Vec<swarm_runtime::File>> {
     mount_ramfs(dir)?;
-    let mut files = Vec::new();
+    let (mut files, mut flags) = (Vec::new(), FLAGS);
     for (position, (reference, content)) in references.iter().zip(contents).enumerate() {
         let source = dir.join(position.to_string());
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&source)?;
-        fill(file, reference.file, content.expose())?;
+        match content {
+            Content::File(data) => {
+                let file =
+                    OpenOptions::new().write(true).create_new(true).mode(0o600).open(&source)?;
+                fill(file, reference.file, data.expose())?;
+            }
+            Content::Archive(entries) => {
+                unpack::unpack(&source, entries)?;
+                // Projects mount scripts, such as an entry point.
+                flags.remove(MsFlags::MS_NOEXEC);
+            }
+        }
         files.push(swarm_runtime::File { source, target: target(reference) });
     }
+    unpack::add_mount_points(&files, mounts)?;
     // Remount read-only. Otherwise a container could fill the memory of the node.
     mount(
         None::<&str>,
         dir,
         None::<&str>,
-        FLAGS | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY,
+        flags | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY,
         None::<&str>,
     )?;
     Ok(files)

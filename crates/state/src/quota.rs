@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ipnetwork::IpNetwork;
 use swarm_proto::records::spec_len;
+use swarm_types::archive::unpacked_bytes;
 use swarm_types::object::node::{NodeDescription, NodeState};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::{Mount, MountKind};
@@ -80,7 +81,7 @@ fn usage(tables: &Tables, cluster: &Cluster, stack: &str, counts_tasks: bool) ->
         volumes = volumes.max(stored + of_services(&|spec| new_volumes(tables, spec)));
     }
     let task_bytes = of_services(&|spec| {
-        let files = sum(spec.task.payloads().map(|id| file_bytes(tables, id)));
+        let files = sum(spec.task.payloads().map(|id| mounted_bytes(tables, id)));
         (files + spec_len(spec) as u64).saturating_mul(tasks(spec).max(1))
     });
     let pools = sum(cluster.ipv4_pools().into_iter().map(|pool| size(pool.into())));
@@ -222,6 +223,16 @@ fn mounts(spec: &ServiceSpec) -> u64 {
 /// The number of volumes that a mount stands for.
 fn slots(spec: &ServiceSpec, mount: &Mount) -> u64 {
     if mount.source.is_empty() || mount.source.contains("{{") { tasks(spec).max(1) } else { 1 }
+}
+
+/// The bytes that a secret or config takes for each task.
+fn mounted_bytes(tables: &Tables, file: ObjectId) -> u64 {
+    if let ObjectId::Secret(id) = file
+        && let Some(secret) = tables.secrets.get(&id).filter(|it| it.spec.is_archive())
+    {
+        return unpacked_bytes(secret.spec.data.expose()) as u64;
+    }
+    file_bytes(tables, file)
 }
 
 /// The bytes of a secret or config, with its labels.

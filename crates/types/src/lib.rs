@@ -8,6 +8,7 @@
 #![warn(missing_docs)]
 
 pub mod apparmor;
+pub mod archive;
 pub mod cdi;
 mod change;
 pub mod compose_labels;

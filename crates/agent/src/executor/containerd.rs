@@ -175,10 +175,12 @@ impl Containerd {
         self.join_primary(task, &mut config).await?;
         let outdated = refresh_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await;
         config.image = self.fetch(spec).await?;
+        let payloads = self.payloads.files(task, &self.node)?;
+        // Before the volumes: a folder among these files replaces a `VOLUME` of the image.
+        config.files.extend(payloads.iter().cloned());
         if let Some(volumes) = &self.volumes {
             volumes.prepare(task, &mut config).await?;
         }
-        let payloads = self.payloads.files(task, &self.node)?;
         let mut connected = None;
         if !task.spec().shares_network() {
             connected = self.attach(task).await?;

@@ -19,7 +19,8 @@ fn config(seed: u64) -> ConfigId {
 
 fn payload(id: ObjectId, data: &str) -> Payload {
     let name = "site".to_owned();
-    Payload { id, name, data: Sensitive::new(data.into()), templated: data.contains("{{") }
+    let templating = if data.contains("{{") { "golang" } else { "" }.to_owned();
+    Payload { id, name, data: Sensitive::new(data.into()), templating }
 }
 
 fn file(name: &str) -> FileTarget {
@@ -117,4 +118,65 @@ fn many_references_to_a_large_config_fail_the_task() {
     let refused = payloads.files(&task, &NodeFacts::default()).unwrap_err();
 
     assert!(refused.in_full().contains("a task can have 32 MiB"), "{refused:?}");
+}
+
+fn entry(path: &str, mode: u32, content: Option<&str>) -> Entry {
+    let content = content.map(|it| Sensitive::new(it.into()));
+    Entry { path: path.into(), mode, uid: 8, gid: 9, content }
+}
+
+/// Sends the archives, and returns a task that has each at its target, and a volume at `/app/var/data`.
+fn task_with_archives(payloads: &Payloads, archives: &[(&str, &Sensitive)]) -> Task {
+    samples::task(1, |task| {
+        let TaskRuntime::Container(spec) = &mut task.runtime else { panic!("no container") };
+        spec.mounts.push(Mount { target: "/app/var/data".to_owned(), ..Mount::default() });
+        for (seed, &(target, data)) in (1..).zip(archives) {
+            let (id, templating) = (secret(seed), archive::DRIVER.to_owned());
+            let empty = payload(ObjectId::Secret(id), "");
+            received(payloads, vec![Payload { data: data.clone(), templating, ..empty }]);
+            spec.secrets.push(SecretReference { id, name: "site".into(), target: file(target) });
+        }
+    })
+}
+
+#[test]
+fn archive_keeps_owners_and_modes_and_gets_mount_points() {
+    let dir = tempfile::tempdir().unwrap();
+    let payloads = Payloads::new(dir.path());
+    let folder =
+        vec![entry("", 0o750, None), entry("d", 0o1777, None), entry("f", 0o400, Some(""))];
+    let script = vec![entry("", 0o755, Some("#!/bin/sh\nexit 7"))];
+    let [folder, script] = [folder, script].map(|it| archive::encode(it).unwrap());
+    let task = task_with_archives(&payloads, &[("/app", &folder), ("/app/run", &script)]);
+
+    let files = payloads.files(&task, &NodeFacts::default()).unwrap();
+
+    let top = &files[0].source;
+    for (path, mode) in [("", 0o40_750), ("d", 0o41_777), ("f", 0o100_400)] {
+        let found = fs::metadata(top.join(path)).unwrap();
+        assert_eq!((found.uid(), found.gid(), found.mode()), (8, 9, mode), "{path}");
+    }
+    assert!(top.join("run").is_file() && top.join("var/data").is_dir());
+    assert!(fs::write(top.join("d/new"), "").is_err(), "it is read-only");
+    assert_eq!(std::process::Command::new(&files[1].source).status().unwrap().code(), Some(7));
+    payloads.release(task.id).unwrap();
+}
+
+#[test]
+fn hostile_archive_fails_the_task() {
+    let tiny = (0..archive::MAX_ENTRIES).map(|it| entry(&it.to_string(), 0o400, Some("x")));
+    let many = archive::encode(tiny.chain([entry("", 0o700, None)]).collect()).unwrap();
+    let malformed = Sensitive::new(vec![0; 9]);
+    for (archives, expected) in [
+        (vec![("/a", &many), ("/b", &many)], "a task can have 32 MiB"),
+        (vec![("../../dev", &many)], "could replace devices"),
+        (vec![("/a", &malformed)], "malformed"),
+    ] {
+        let payloads = Payloads::new(Path::new("/nonexistent"));
+        let task = task_with_archives(&payloads, &archives);
+
+        let refused = payloads.files(&task, &NodeFacts::default()).unwrap_err();
+
+        assert!(refused.in_full().contains(expected), "{refused:?}");
+    }
 }

@@ -140,7 +140,7 @@ fn assignment(
 
 fn payload(id: ObjectId, it: v1::Payload) -> Result<Payload, DecodeError> {
     let data: Sensitive = field::part(it.data, "data")?;
-    Ok(Payload { id, name: it.name, data, templated: !it.templating.is_empty() })
+    Ok(Payload { id, name: it.name, data, templating: it.templating })
 }
 
 /// A reader for one template, so that an unreadable template fails only its own tasks.

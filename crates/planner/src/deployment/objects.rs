@@ -1,6 +1,6 @@
 //! The networks, secrets and configs of a deployment, and the references of services to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::{Removal, Snapshot};
 use swarm_types::object::deployment::{DeployAction, PlannedObject, VersionChange};
@@ -303,6 +303,28 @@ pub(super) fn remove_unused_versions(view: &Snapshot, stack: &str) -> Vec<Change
     let unused =
         secrets.chain(configs).filter(|(id, _)| view.check_removal(*id, Removal::Prune).is_ok());
     unused.map(|(_, change)| change).collect()
+}
+
+/// Removes the archives of paths that the stack no longer mounts. A spec that this deploy drops still
+/// counts, because the rights of a deployer are checked against the state `before` it.
+pub(super) fn remove_unused_archives(
+    before: &Snapshot,
+    after: &Snapshot,
+    stack: &str,
+) -> Vec<Change> {
+    let is_present = |it: &Annotations| {
+        it.stack() == stack && it.version_of().is_none() && !it.fields.outlives_stack
+    };
+    let referrers = before.referrers().chain(after.referrers());
+    let containers = referrers.filter_map(|it| it.task_spec().container());
+    let named = BTreeSet::from_iter(containers.flat_map(|it| &it.secrets).map(|it| &it.name));
+    after
+        .secrets()
+        .filter(|it| it.spec.is_archive() && is_present(&it.spec.annotations))
+        .filter(|it| !named.contains(&it.spec.annotations.name))
+        .filter(|it| after.check_removal(ObjectId::Secret(it.id), Removal::Prune).is_ok())
+        .map(|it| Change::RemoveSecret(it.id))
+        .collect()
 }
 
 /// All secrets if `kind` is one, else all configs.

@@ -15,7 +15,7 @@ use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Change, ClusterTime, Deployment, Expect, Expected, Meta, ObjectId, Service};
 
 use super::health::Health;
-use super::objects::{ObjectChanges, remove_unused_versions};
+use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release,
     is_unfinished, jobs, newest, services_of,
@@ -207,7 +207,9 @@ impl<'v> Release<'v> {
         }
         changes.extend(expired(view, stack).map(|it| Change::RemoveDeployment(it.id)));
         changes.push(Change::CreateDeployment(Box::new(self.deployment(header, revision))));
-        let unused = remove_unused_versions(&after.after(&changes)?, stack);
+        let recorded = after.after(&changes)?;
+        let mut unused = remove_unused_versions(&recorded, stack);
+        unused.extend(remove_unused_archives(view, &recorded, stack));
         plan.changes.extend(changes.into_iter().chain(unused));
         Ok(plan)
     }

@@ -13,7 +13,7 @@ use swarm_types::spec::mount::{anonymous_volume, clean_target};
 use swarm_types::spec_warnings::ENGINE_DIR;
 
 use super::spec::{Planned, Source};
-use super::{BindOptions, ContainerConfig, Mount, StoredVolume, api_sockets};
+use super::{BindOptions, ContainerConfig, File, Mount, StoredVolume, api_sockets};
 use crate::image::ImageConfig;
 use crate::sockets::{ApiAccess, Binding};
 use crate::volumes::{NewVolume, store, subpath};
@@ -128,7 +128,7 @@ pub(super) fn plan(
             add(&mut plan, &volumes, mount, &target)?;
         }
     }
-    for target in unmounted(image, targets) {
+    for target in unmounted(image, targets, &config.files) {
         let volume = volumes.own(&target);
         let used = Use { volume, subpath: String::new(), filled_from: Some(target.clone()) };
         plan.volume(&volumes, &target, false, used);
@@ -136,8 +136,9 @@ pub(super) fn plan(
     Ok(plan)
 }
 
-/// The paths that an image declares as volumes, except the `targets` of mounts.
-fn unmounted(image: &ImageConfig, mut targets: HashSet<String>) -> Vec<String> {
+/// The paths that an image declares as volumes, except the `targets` of mounts and those of `files`.
+fn unmounted(image: &ImageConfig, mut targets: HashSet<String>, files: &[File]) -> Vec<String> {
+    targets.extend(files.iter().map(|file| file.target.clone()));
     // Docker also ignores an invalid path in an image.
     let declared = image.volumes.iter().filter_map(|path| clean_target(path));
     declared.filter(|target| targets.insert(target.clone())).collect()

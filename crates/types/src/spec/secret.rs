@@ -10,7 +10,7 @@ pub struct SecretSpec {
     pub annotations: Annotations,
     /// The value; empty when a driver provides it.
     pub data: Sensitive,
-    /// Template engine applied to the value; an empty name means none.
+    /// Template engine applied to the value, or [`crate::archive::DRIVER`]; an empty name means none.
     pub templating: Option<Driver>,
     /// Provides the value instead of `data`.
     pub driver: Option<Driver>,

@@ -1,8 +1,10 @@
 //! What a rollback needs is not removed, for each kind of object.
 
-use swarm_planner::release_volume;
+use swarm_planner::{REVISION_HISTORY_LIMIT, release_volume};
 use swarm_state::Removal;
 use swarm_types::ObjectId;
+use swarm_types::archive::{self, Entry};
+use swarm_types::spec::Driver;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
 
@@ -69,4 +71,22 @@ fn prune_spares_the_volume_of_a_removed_service_while_a_revision_has_it() {
         release_volume(&view, view.nodes().next().unwrap(), &plain("data"), Removal::Prune);
 
     assert!(refusal.unwrap_err().contains("`swarm stack forget s`"));
+}
+
+#[test]
+fn archive_goes_after_its_last_revision_and_another_secret_stays() {
+    for (driver, remaining) in [(archive::DRIVER, 0), ("", 1)] {
+        let (mut rig, mut first) = (Rig::new(1), with_secret(stack([service("web", "web:a")]), ""));
+        let folder = Entry { path: Vec::new(), mode: 0o755, uid: 0, gid: 0, content: None };
+        first.secrets[0].data = archive::encode(vec![folder]).unwrap();
+        first.secrets[0].templating = Some(Driver { name: driver.into(), ..Driver::default() });
+        rig.deploy(&first);
+
+        let counts = Vec::from_iter((0..=REVISION_HISTORY_LIMIT + 1).map(|version| {
+            rig.deploy(&stack([service("web", &format!("web:{version}"))]));
+            rig.world.view().secrets().count()
+        }));
+
+        assert_eq!((counts[REVISION_HISTORY_LIMIT - 2], counts.last()), (1, Some(&remaining)));
+    }
 }

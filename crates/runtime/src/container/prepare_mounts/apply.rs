@@ -26,7 +26,7 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<Vec<String>, Error>> {
         Box::pin(async move {
             let targets = config.mounts.iter().map(target).collect::<Result<_, _>>()?;
-            Ok(unmounted(self.unpacked(&config.image).await?.config(), targets))
+            Ok(unmounted(self.unpacked(&config.image).await?.config(), targets, &config.files))
         })
     }
 

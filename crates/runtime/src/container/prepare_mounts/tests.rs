@@ -69,6 +69,16 @@ fn an_image_s_volumes_are_the_container_s_own_unless_something_is_mounted_there(
 }
 
 #[test]
+fn folder_among_the_files_replaces_a_volume_of_the_image() {
+    let files = vec![File { source: "/run/0".into(), target: "/a".into() }];
+    let config = ContainerConfig { files, ..ContainerConfig::default() };
+
+    let plan = planned_as(&config, &["/a", "/b"]).unwrap();
+
+    assert_eq!(Vec::from_iter(plan.mounts.iter().map(|it| it.target.as_str())), ["/b"]);
+}
+
+#[test]
 fn places_and_parts_stay_where_they_belong() {
     assert_eq!(clean_target("/a/./b/../c//"), Some("/a/c".into()));
     assert_eq!(clean_target("/../../x"), Some("/x".into()));

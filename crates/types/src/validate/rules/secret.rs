@@ -2,9 +2,9 @@
 
 use super::Rule;
 use super::form::{bad_file_name, bad_label, quote_value};
-use crate::Sensitive;
 use crate::spec::Driver;
 use crate::spec::secret::{ConfigSpec, SecretSpec};
+use crate::{Sensitive, archive};
 
 /// A secret has fewer bytes than this.
 const MAX_SECRET_SIZE: usize = 512_000;
@@ -32,10 +32,21 @@ pub(super) const SECRET_RULES: &[Rule<SecretSpec>] = &[
         says: "secret data must be larger than 0 and less than 512000 bytes",
         found: |spec| {
             let len = spec.data.expose().len();
-            let good = spec.driver.is_some() || (1..MAX_SECRET_SIZE).contains(&len);
+            let good =
+                spec.driver.is_some() || spec.is_archive() || (1..MAX_SECRET_SIZE).contains(&len);
             (!good).then(|| format!("{len} bytes"))
         },
         breaks: |spec| spec.data = Sensitive::new(vec![0; MAX_SECRET_SIZE]),
+    },
+    Rule {
+        id: "secret-archive",
+        field: "Data",
+        says: "invalid archive: this secret holds a path of a project; edit that, and run `swarm up`",
+        found: |spec| {
+            let data = spec.is_archive().then_some(spec.data.expose())?;
+            archive::decode(data).err().map(|error| format!("that {error}"))
+        },
+        breaks: |spec| spec.templating = Some(driver(archive::DRIVER)),
     },
     Rule {
         id: "secret-driver",
@@ -52,7 +63,7 @@ pub(super) const SECRET_RULES: &[Rule<SecretSpec>] = &[
         id: "secret-templating",
         field: "Templating",
         says: "the only template engine is golang",
-        found: |spec| bad_engine(spec.templating.as_ref()),
+        found: |spec| bad_engine(spec.templating.as_ref().filter(|_| !spec.is_archive())),
         breaks: |spec| spec.templating = Some(driver("jinja")),
     },
 ];
