@@ -110,11 +110,16 @@ fn drop_unused_files(config: &mut Config, host: &dyn ClientHost) {
 fn uses_local_files(service: &Service) -> bool {
     let placement = &service.deploy.placement.constraints;
     let chooses = placement.iter().any(|constraint| !constraint.starts_with("node.platform."));
-    let is_local = |source: &str| {
-        source != "/" && !SYSTEM.iter().any(|folder| FilePath::new(source).starts_with(folder))
-    };
     let mut binds = service.volumes.iter().filter(|volume| volume.r#type == "bind");
-    !chooses && service.deploy.mode != "global" && binds.any(|volume| is_local(&volume.source))
+    !chooses
+        && service.deploy.mode != "global"
+        && binds.any(|volume| !is_system_path(&volume.source))
+}
+
+/// Whether a path belongs to the system of each node.
+#[must_use]
+pub fn is_system_path(path: &str) -> bool {
+    path == "/" || SYSTEM.iter().any(|folder| FilePath::new(path).starts_with(folder))
 }
 
 fn is_never_restarted(service: &Service) -> bool {

@@ -33,7 +33,7 @@ use std::io;
 use std::path::Path;
 
 pub use convert::{Attachment, Ids, MissingObject, Object, Stack, StackService};
-pub use dialect::Dialect;
+pub use dialect::{Dialect, is_system_path};
 pub use dotenv::dotenv;
 pub use error::ComposeError;
 pub use swarm_types::spec::NAMESPACE_LABEL;
@@ -174,6 +174,17 @@ pub fn project_name(sources: &[Source], host: &dyn ClientHost) -> Result<String,
 }
 
 impl Project {
+    /// The paths of a host to which a service can write, by a bind mount or by the `device` of a volume.
+    #[must_use]
+    pub fn writable_paths(&self) -> Vec<String> {
+        let mounts = self.config.services.values().flat_map(|it| &it.volumes);
+        let paths = mounts.filter(|it| !it.read_only).filter_map(|it| match it.r#type.as_str() {
+            "bind" => Some(&it.source),
+            _ => self.config.volumes.get(&it.source)?.driver_opts.get("device"),
+        });
+        paths.filter(|it| it.starts_with(['/', '.'])).cloned().collect()
+    }
+
     /// Leaves out services whose profiles are all missing in `chosen`, and the optional dependencies
     /// on them.
     pub fn choose_profiles(&mut self, chosen: &[String]) {

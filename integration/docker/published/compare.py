@@ -105,6 +105,9 @@ def write_override(image, services):
         files += [os.path.join("/", it.get("target") or it["source"]) for it in service.get("configs", [])]
         files += ["/proc/sys/" + key.replace(".", "/") for key in service.get("sysctls", {})]
         variables = {"STAND_IN_FILES": " ".join(files + CGROUP_FILES)}
+        binds = [it for it in service.get("volumes", []) if it["type"] == "bind" and it.get("read_only")]
+        paths = [it["target"].rstrip("/") for it in binds if Path.cwd() in Path(it["source"]).parents]
+        variables["STAND_IN_PATHS"] = " ".join(paths)
         if (name, "service_completed_successfully") in awaited:
             variables["STAND_IN_ENDS"] = "1"
         lines += [f"  {json.dumps(name)}:", f"    image: {image}", f"    environment: {json.dumps(variables)}"]

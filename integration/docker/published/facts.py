@@ -19,7 +19,8 @@ OWN_LABELS = re.compile(
 def facts_of(service, container, report, run):
     lines = report.replace("\r", "").split("end of report")[0].splitlines()
     files = {line.split()[1] for line in lines if line.startswith("file ")}
-    facts = {fact for line in lines if (fact := from_inside(line, files))}
+    paths = {line.split()[1] for line in lines if line.startswith("path ")}
+    facts = {fact for line in lines if (fact := from_inside(line, files, paths))}
     # A folder of the host brings along the mounts below it, also those of other containers.
     volumes = service.get("volumes", [])
     binds = tuple(f"mount {it['target'].rstrip('/')}/" for it in volumes if it["type"] == "bind")
@@ -32,10 +33,10 @@ def facts_of(service, container, report, run):
     return {re.sub(r"^(hostname |env HOSTNAME=)[0-9a-f]{12}$", r"\1ID", fact) for fact in facts}
 
 
-def from_inside(line, files):
+def from_inside(line, files, paths):
     kind, _, rest = line.partition(" ")
     if kind == "mount":
-        return mount(rest, files)
+        return mount(rest, files, paths)
     if kind == "hosts" and re.search(r" [0-9a-f]{12}$", rest):
         return None
     if kind == "env" and rest.startswith("STAND_IN_"):
@@ -43,13 +44,13 @@ def from_inside(line, files):
     return line
 
 
-def mount(line, files):
-    """A line of mountinfo. The content of a secret or config counts, not how it gets there."""
+def mount(line, files, paths):
+    """A line of mountinfo. The content of a secret, config or read-only path of the project counts, not how it gets there."""
     own, system = (part.split() for part in line.split(" - "))
     source, target, options = own[3:6]
     if target in files or target == "/run/secrets":
         return None
-    if target == "/" or target.startswith(("/sys/fs/cgroup", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf")):
+    if target in {"/", *paths} or target.startswith(("/sys/fs/cgroup", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf")):
         return f"mount {target} {options[:2]}"
     source = re.sub(r".*/volumes/([0-9a-f]{64}|[^/]+\.\d+\.[^/]+)/.*", "anonymous", source)
     source = re.sub(r"/api/[0-9a-z]{25}/", "/api/ID/", source)

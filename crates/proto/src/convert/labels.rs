@@ -21,6 +21,7 @@ mirror!(LabelFields {
     routes: list,
     schedule: maybe,
     shares_names: same,
+    keeps_binds: same,
     keeps_unhealthy: same,
     compose_volumes: same,
     scope: maybe_word,

@@ -6,6 +6,7 @@
 mod build;
 mod context;
 mod on_node;
+mod travel;
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -23,7 +24,6 @@ use super::stack::files::{self, ProjectArgs};
 use super::stack::{self, Images, OnFailure};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
-use crate::remote::binds;
 
 /// Ports on which containers usually serve web pages.
 const HTTP: [u16; 9] = [80, 3000, 4200, 5000, 8000, 8080, 8081, 8888, 9090];
@@ -63,6 +63,8 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
         project.ignore_unsupported();
     }
     project.warnings.drain(..).for_each(|warning| out.warn(warning));
+    // Services of other profiles may run too.
+    let writable = project.writable_paths();
     project.choose_profiles(&files::profiles(&args.profile, &environment));
     let builds = project.name_builds(&name);
     let mut stack = project.stack(&name, &environment)?;
@@ -70,7 +72,7 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
         service.spec.annotations.labels.insert(RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned());
     }
     project.check(&stack)?;
-    binds::check_stack(client, &stack, &args.project.files()?)?;
+    travel::apply(&mut stack, &writable, &args.project.files()?, client, out)?;
     if client.info().await?.state == LocalState::Inactive {
         let created = client.init("").await.context("cannot create the swarm")?;
         out.note(format_args!("Created a swarm: this node ({}) is its manager.", created.node));

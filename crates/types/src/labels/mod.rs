@@ -58,6 +58,8 @@ pub struct LabelFields {
     pub shares_names: bool,
     /// The tasks follow Compose's rule for [health checks](crate::health).
     pub keeps_unhealthy: bool,
+    /// No path of the service travels with the release as an [archive](crate::archive).
+    pub keeps_binds: bool,
     /// The volumes of the service have the rules of Docker Compose.
     pub compose_volumes: bool,
     /// The scope that a mount asks for.

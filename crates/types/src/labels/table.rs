@@ -13,7 +13,7 @@ use crate::schedule::{
 use crate::spec::container::ContainerSpec;
 use crate::text::parse_bytes;
 use crate::volume_policy::{self as policy, Retention, duration};
-use crate::{Role, Timestamp, container_api, defaults, health, names, spec};
+use crate::{Role, Timestamp, archive, container_api, defaults, health, names, spec};
 
 /// A label that is a setting.
 #[derive(Debug)]
@@ -199,6 +199,14 @@ pub const LABELS: &[Label] = &[
         field: "keeps_unhealthy",
         effect: "With false, an unhealthy task keeps running; the label of the container wins.",
         set: |it, _, text| set(&mut it.keeps_unhealthy, text.parse().ok().map(|it: bool| !it)),
+    },
+    Label {
+        key: archive::LIVE_LABEL,
+        kinds: &[Service, Container],
+        value: "true or false",
+        field: "keeps_binds",
+        effect: "`swarm up` mounts read-only paths from the host, and does not send them with the release.",
+        set: |it, _, text| set(&mut it.keeps_binds, text.parse().ok()),
     },
     Label {
         key: container_api::LABEL,

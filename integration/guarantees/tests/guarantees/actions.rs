@@ -2,7 +2,7 @@
 //!
 //! `{a|b}` is one of its parts. `{name}` is a variable of `Operator::variable`, with one value for the
 //! whole action. An action is skipped if a variable has no value, such as `{volume}` in a stack
-//! without one. `{on-host}` and `{by-swarm}` are only such conditions on the user.
+//! without one. `{on-host}`, `{by-up}` and `{by-swarm}` are only such conditions on the user.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -28,6 +28,8 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "{any-deploy}",
     "set {service} value={n}; {deploy-without-build}",
     "set {service} secret={n}; {deploy}",
+    "{by-up}set {service} bind={file|folder}; {deploy}; set {service} secret={n} value={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK; set {service} bind=",
+    "{on-host}set live{n} bind={file|folder} label=swarm.bind.live=true; {deploy}; remove live{n}; {deploy} --prune",
     "set {service} image={image} mode={serve|slow|exit-zero}; {deploy}",
     "set {service} image={image} mode={crash|crash-after-write|crash-late|other-port}; {deploy}; set {service} mode=serve",
     "set {service} mode={crash|crash-late}; {deploy}; {deploy}; set {service} mode=serve",

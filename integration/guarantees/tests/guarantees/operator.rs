@@ -177,6 +177,7 @@ impl Operator {
             "on-host" => {
                 (user.deploy.starts_with("swarm up") && !user.is_deployer).then(String::new)?
             }
+            "by-up" => user.deploy.starts_with("swarm up").then(String::new)?,
             "by-swarm" => user.deploy.starts_with("swarm").then(String::new)?,
             _ => panic!("unknown variable {name}"),
         })

@@ -6,7 +6,7 @@ use guarantees::{Mode, PORT, Release};
 use serde_json::{Value, json};
 
 /// The keys of `set`, with their defaults.
-const DEFAULTS: [(&str, &str); 17] = [
+const DEFAULTS: [(&str, &str); 18] = [
     ("image", "witness:1"),
     ("mode", "serve"),
     ("value", "1"),
@@ -17,6 +17,7 @@ const DEFAULTS: [(&str, &str); 17] = [
     ("order", "stop-first"),
     ("network", "default"),
     ("build", ""),
+    ("bind", ""),
     ("mount", ""),
     ("port", ""),
     ("attempts", ""),
@@ -118,6 +119,7 @@ impl Project {
                 compose["volumes"][&service["mount"]]["labels"] =
                     json!({"swarm.volume.max-pause": "30s"});
             }
+            files.insert(format!("{name}.keys/key"), release.secret.clone());
             files.insert(format!("{name}.secret"), release.secret);
             let instruction = match &*service["build"] {
                 "" => continue,
@@ -170,11 +172,25 @@ impl Project {
                 _ => {}
             }
         }
+        bind_secret(&mut json, name, &service["bind"]);
         if name != MIGRATION && self.services.contains_key(MIGRATION) {
             json["depends_on"][MIGRATION] = json!({"condition": "service_completed_successfully"});
         }
         json
     }
+}
+
+/// Replaces the secret of a service by a read-only bind mount with the same content.
+fn bind_secret(service: &mut Value, name: &str, kind: &str) {
+    let bind = match kind {
+        "" => return,
+        "file" => format!("./{name}.keys/key:/run/secrets/key:ro"),
+        "folder" => format!("./{name}.keys:/run/secrets:ro"),
+        _ => panic!("unknown kind of bind: {kind}"),
+    };
+    let others = service["volumes"].as_array().cloned().unwrap_or_default();
+    service["volumes"] = others.into_iter().chain([json!(bind)]).collect();
+    service["secrets"] = json!([]);
 }
 
 /// Makes a service far larger, or far more expensive to expand, than any application needs.

@@ -22,7 +22,7 @@ fields! {
     Annotations { name, labels, fields }
     LabelFields {
         stack, outlives_stack, compose_names, version_of, predefined, file_image, routes, schedule,
-        job_timeout, shares_names, keeps_unhealthy, compose_volumes, scope, policy
+        job_timeout, shares_names, keeps_unhealthy, keeps_binds, compose_volumes, scope, policy
     }
     Route { host, path, port, certificate }
     OwnCertificate { chain, key }

@@ -92,10 +92,14 @@ pub(crate) fn read(files: &[String]) -> anyhow::Result<(Vec<Source>, PathBuf)> {
         let text = text.with_context(|| format!("read {file}"))?;
         sources.push(Source { name: file.clone(), text });
     }
+    Ok((sources, folder(files)?))
+}
+
+/// The folder of a project with these compose files.
+pub(crate) fn folder(files: &[String]) -> anyhow::Result<PathBuf> {
     let first = files.first().filter(|file| *file != "-");
     let folder = first.and_then(|file| Path::new(file).parent()).unwrap_or(Path::new(""));
-    let folder = std::path::absolute(Path::new(".").join(folder)).context("find the folder")?;
-    Ok((sources, folder))
+    std::path::absolute(Path::new(".").join(folder)).context("find the folder")
 }
 
 /// A project as the Compose Specification defines it: the compose files of a folder, a name and

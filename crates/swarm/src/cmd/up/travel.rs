@@ -1,0 +1,212 @@
+//! Replaces read-only bind mounts of small paths of the project by secrets that hold them as archives.
+//!
+//! Such a path travels with the release: it needs no host access, and ties its service to no node.
+
+mod pack;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::{fmt, iter};
+
+use sha2::{Digest, Sha256};
+use swarm_client::Client;
+use swarm_compose::{NAMESPACE_LABEL, Object, Stack, is_system_path};
+use swarm_types::Sensitive;
+use swarm_types::archive::{self, ArchiveError, LIVE_LABEL};
+use swarm_types::labels::Kind;
+use swarm_types::names::NameRule;
+use swarm_types::spec::mount::{Mount, MountKind, Propagation, clean_target};
+use swarm_types::spec::secret::{FileTarget, SecretSpec};
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::spec::{Annotations, Driver};
+
+use crate::cmd::stack::files;
+use crate::output::Printer;
+use crate::remote::binds;
+
+/// Characters of a path in the name of its secret.
+const MAX_NAME_PART: usize = 24;
+
+/// Why a path stays a bind mount.
+#[derive(Debug)]
+enum Reason {
+    Writable,
+    Label,
+    Outside,
+    Overlaps(PathBuf),
+    Propagation,
+    Target,
+    Empty,
+    Special(PathBuf),
+    Unreadable(PathBuf, std::io::Error),
+    Limit(ArchiveError),
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Writable => f.write_str("the mount is not read-only (:ro)"),
+            Self::Label => write!(f, "its service has the label {LIVE_LABEL}"),
+            Self::Outside => f.write_str("it is not below the project's folder"),
+            Self::Overlaps(path) => write!(f, "it overlaps the writable mount {}", path.display()),
+            Self::Propagation => f.write_str("the mount asks for propagation"),
+            Self::Target => f.write_str("its target is in /dev, or is a template"),
+            Self::Empty => f.write_str("it is empty"),
+            Self::Special(path) => write!(f, "{} is no regular file or folder", path.display()),
+            Self::Unreadable(path, why) => write!(f, "{} cannot be read: {why}", path.display()),
+            Self::Limit(limit) => write!(f, "{limit}"),
+        }
+    }
+}
+
+/// Changes the stack, and names each path. `writable` are the paths of a host to which any service
+/// of the `compose_files` writes.
+pub(super) fn apply(
+    stack: &mut Stack,
+    writable: &[String],
+    compose_files: &[String],
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let mut packer = Packer::new(&files::folder(compose_files)?, writable);
+    let mut notes = BTreeSet::new();
+    for (source, reason) in packer.replace_binds(stack) {
+        let cause = format!("cannot travel with the release, because {reason}");
+        binds::check(client, iter::once(source.as_str()), compose_files)
+            .map_err(|refusal| anyhow::anyhow!("{refusal}. The path {cause}"))?;
+        match reason {
+            Reason::Writable | Reason::Label => {}
+            Reason::Outside if is_system_path(&source) => {}
+            _ => notes.extend([format!("{source} stays a bind mount: it {cause}.")]),
+        }
+    }
+    notes.extend(packer.archives.keys().map(|path| {
+        format!(
+            "./{} travels with the release: an edit now takes a `swarm up`. The label \
+             {LIVE_LABEL}=true keeps it a live bind mount.",
+            path.display()
+        )
+    }));
+    notes.iter().for_each(|note| out.note(note));
+    Ok(())
+}
+
+/// Packs each path of a project once. Its paths have no symbolic links.
+struct Packer {
+    folder: PathBuf,
+    writable: Vec<PathBuf>,
+    /// By the path relative to `folder`.
+    archives: BTreeMap<PathBuf, Sensitive>,
+}
+
+impl Packer {
+    fn new(folder: &Path, writable: &[String]) -> Self {
+        let writable = writable.iter().map(|it| resolve(Path::new(it))).collect();
+        Self { folder: resolve(folder), writable, archives: BTreeMap::new() }
+    }
+
+    /// Returns the sources of the bind mounts that remain.
+    fn replace_binds(&mut self, stack: &mut Stack) -> Vec<(String, Reason)> {
+        let (mut remaining, mut secrets) = (Vec::new(), BTreeMap::new());
+        for service in &mut stack.services {
+            let owner = &service.spec.annotations;
+            let TaskRuntime::Container(container) = &mut service.spec.task.runtime else {
+                continue;
+            };
+            for mount in std::mem::take(&mut container.mounts) {
+                let packed =
+                    (mount.kind == MountKind::Bind).then(|| match owner.fields.keeps_binds {
+                        true => Err(Reason::Label),
+                        false => self.pack(owner, &mount),
+                    });
+                match packed {
+                    Some(Ok((secret, target))) => {
+                        service.secrets.push((secret.annotations.name.clone(), target));
+                        secrets.insert(secret.annotations.name.clone(), secret);
+                    }
+                    Some(Err(reason)) => {
+                        remaining.push((mount.source.clone(), reason));
+                        container.mounts.push(mount);
+                    }
+                    None => container.mounts.push(mount),
+                }
+            }
+            service.uses_local_files &= !binds::sources(&container.mounts).all(is_system_path);
+        }
+        stack.secrets.extend(secrets.into_values().map(Object::Own));
+        remaining
+    }
+
+    /// Returns the secret that replaces a bind mount of a service, and its target.
+    fn pack(
+        &mut self,
+        service: &Annotations,
+        mount: &Mount,
+    ) -> Result<(SecretSpec, FileTarget), Reason> {
+        let path = self.relative_source(mount)?;
+        let target = clean_target(&mount.target)
+            .filter(|it| !it.contains("{{") && !Path::new(it).starts_with("/dev"))
+            .ok_or(Reason::Target)?;
+        let data = match self.archives.get(&path) {
+            Some(data) => data.clone(),
+            None => pack::pack(&self.folder.join(&path))?,
+        };
+        let secret = secret(service, &path, data.clone());
+        self.archives.insert(path, data);
+        // Docker's defaults, which its clients leave as they are. Nodes take those of the archive.
+        let (uid, gid) = ("0".to_owned(), "0".to_owned());
+        Ok((secret, FileTarget { name: target, uid, gid, mode: 0o444 }))
+    }
+
+    /// Checks the conditions that do not depend on the content.
+    fn relative_source(&self, mount: &Mount) -> Result<PathBuf, Reason> {
+        if !mount.read_only {
+            return Err(Reason::Writable);
+        }
+        let source = resolve(Path::new(&mount.source));
+        // A project in `/` would own the files of the system.
+        let is_below = source != self.folder && self.folder.parent().is_some();
+        let path = source.strip_prefix(&self.folder).ok().filter(|_| is_below);
+        let path = path.ok_or(Reason::Outside)?;
+        if Path::new(&mount.source).is_symlink() {
+            return Err(Reason::Special(PathBuf::from(&mount.source)));
+        }
+        let overlaps = |it: &&PathBuf| it.starts_with(&source) || source.starts_with(it);
+        if let Some(writable) = self.writable.iter().find(overlaps) {
+            return Err(Reason::Overlaps(writable.clone()));
+        }
+        match mount.bind.as_ref().map(|it| it.propagation).unwrap_or_default() {
+            Propagation::Private | Propagation::RPrivate => Ok(path.to_owned()),
+            _ => Err(Reason::Propagation),
+        }
+    }
+}
+
+/// Follows the symbolic links in the part of a path that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let resolved = path.ancestors().find_map(|start| {
+        let mut resolved = start.canonicalize().ok()?;
+        resolved.extend(path.strip_prefix(start).ok()?);
+        Some(resolved)
+    });
+    resolved.unwrap_or_else(|| path.to_owned())
+}
+
+/// Each service has its own secret, because a deployer may not use that of a service with host access.
+/// The name has no digest of the content, with which viewers could test guesses.
+fn secret(service: &Annotations, path: &Path, data: Sensitive) -> SecretSpec {
+    let (stack, path) = (service.stack(), path.to_string_lossy());
+    let letters = path.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '-' });
+    let letters: String = letters.take(MAX_NAME_PART).collect();
+    let digest = Sha256::digest(format!("{}/{path}", service.name));
+    let digest: String = digest.iter().take(6).map(|byte| format!("{byte:02x}")).collect();
+    let labels = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
+    let name = format!("{stack}_{letters}-{digest}");
+    let mut annotations = Annotations::of(Kind::Payload, name, labels);
+    NameRule::File.relax(&mut annotations);
+    let templating = Some(Driver { name: archive::DRIVER.to_owned(), ..Driver::default() });
+    SecretSpec { annotations, data, templating, driver: None }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,55 @@
+//! Reads a file or folder of this machine into an archive. Stops at the first limit that it exceeds.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags};
+use swarm_types::Sensitive;
+use swarm_types::archive::{self, ArchiveError, Entry, MAX_CONTENT_BYTES, MAX_ENTRIES};
+
+use super::Reason;
+
+pub(super) fn pack(top: &Path) -> Result<Sensitive, Reason> {
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut pending = vec![(top.to_owned(), PathBuf::new())];
+    while let Some((path, relative)) = pending.pop() {
+        let unreadable = |error: io::Error| Reason::Unreadable(path.clone(), error);
+        let found = fs::symlink_metadata(&path).map_err(unreadable)?;
+        let content = if found.is_file() {
+            Some(read(&path).map_err(unreadable)?)
+        } else if found.is_dir() {
+            for child in fs::read_dir(&path).map_err(unreadable)?.take(MAX_ENTRIES + 1) {
+                let child = child.map_err(unreadable)?;
+                pending.push((child.path(), relative.join(child.file_name())));
+            }
+            None
+        } else {
+            return Err(Reason::Special(path));
+        };
+        bytes += content.as_ref().map_or(0, |it| it.expose().len());
+        if bytes > MAX_CONTENT_BYTES {
+            return Err(Reason::Limit(ArchiveError::TooLarge));
+        }
+        if entries.len() + pending.len() > MAX_ENTRIES {
+            return Err(Reason::Limit(ArchiveError::TooManyEntries));
+        }
+        let (mode, uid, gid) = (found.mode() & 0o7777, found.uid(), found.gid());
+        entries.push(Entry { path: relative.into_os_string().into_vec(), mode, uid, gid, content });
+    }
+    if entries.len() == 1 && bytes == 0 {
+        return Err(Reason::Empty);
+    }
+    archive::encode(entries).map_err(Reason::Limit)
+}
+
+/// The flags matter if a link or a FIFO has replaced the file since its check.
+fn read(path: &Path) -> io::Result<Sensitive> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let mut content = Vec::new();
+    file.take(MAX_CONTENT_BYTES as u64 + 1).read_to_end(&mut content)?;
+    Ok(Sensitive::new(content))
+}
