@@ -74,7 +74,7 @@ pub(crate) fn of_task(task: &Task) -> Vec<Attribute> {
 
 pub(crate) fn of_volume(volume: &Volume) -> Vec<Attribute> {
     let moved = volume.activity.moved_from.iter().map(|copy| copy.node);
-    let nodes = moved.chain(volume.node).chain(volume.operation().map(|it| it.node));
+    let nodes = moved.chain(volume.node).chain(volume.operations().map(|it| it.node));
     nodes.map(Attribute::Concerns).collect()
 }
 

@@ -465,7 +465,7 @@ impl SessionRegistry {
     }
 
     fn volume_changed(&self, volume: &Volume) {
-        let nodes = volume.node.into_iter().chain(volume.operation().map(|it| it.node));
+        let nodes = volume.node.into_iter().chain(volume.operations().map(|it| it.node));
         nodes.filter_map(|node| self.session(&node)).for_each(|live| live.mark_volumes());
     }
 

@@ -28,7 +28,7 @@ pub fn release_volume(
         ));
     }
     let is_used = |volume: &&Arc<Volume>| {
-        volume.operation().is_some_and(|it| {
+        volume.operations().any(|it| {
             (it.node, &it.copy) == (node.id, name)
                 || volume.is_current_copy(node.id, name, copy.mark)
         })

@@ -15,6 +15,7 @@ words! {
 
 mirror!(VolumeActivity {
     operation: maybe,
+    standby_round: maybe,
     outcomes: list,
     last_backup: maybe,
     standby: maybe,

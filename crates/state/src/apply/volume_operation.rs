@@ -47,9 +47,9 @@ impl Txn {
         progress: OperationProgress,
     ) -> Result<(), Refusal> {
         let mut volume = Volume::clone(self.need::<Volume>(id)?);
-        let running = volume.activity.operation.as_mut().filter(|it| it.id == operation);
-        let Some(running) = running else { return Ok(()) };
-        running.progress = progress;
+        let kind = volume.operations().find(|it| it.id == operation).map(|it| it.kind);
+        let Some(kind) = kind else { return Ok(()) };
+        volume.activity.running_mut(kind).iter_mut().for_each(|it| it.progress = progress);
         self.update(volume, Writer::Report)
     }
 
@@ -122,6 +122,7 @@ impl Txn {
         let affected = |it: &Volume| it.operation().is_some() || !it.activity.moved_from.is_empty();
         for mut volume in volumes.filter(affected).collect::<Vec<_>>() {
             (volume.activity.operation, volume.activity.moved_from) = (None, Vec::new());
+            volume.activity.standby_round = None;
             self.update(volume, Writer::Planner)?;
         }
         Ok(())

@@ -115,14 +115,19 @@ impl Volume {
         if moved.any(|it| it.node == node && mark.is_some_and(|mark| mark.id == it.copy)) {
             return Some(CopyRole::Moved);
         }
-        let operation = self.operation().filter(|it| it.node == node && it.copy == name);
+        let operation = self.operations().find(|it| it.node == node && it.copy == name);
         operation.map(|_| CopyRole::Incoming)
     }
 
-    /// The running operation.
+    /// The running operations. A standby round is the last.
+    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
+        self.activity.operation.iter().chain(&self.activity.standby_round)
+    }
+
+    /// The first of [`Self::operations`].
     #[must_use]
-    pub const fn operation(&self) -> Option<&Operation> {
-        self.activity.operation.as_ref()
+    pub fn operation(&self) -> Option<&Operation> {
+        self.operations().next()
     }
 
     /// The operation during which no task may be assigned with this volume. A restore into a volume

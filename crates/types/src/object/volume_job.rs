@@ -8,7 +8,7 @@ use crate::{NodeId, OperationId, Sensitive};
 pub struct VolumeJob {
     /// The operation.
     pub id: OperationId,
-    /// Its volumes, sorted by name. Each has the operation.
+    /// Its volumes, sorted by name. Each has this operation, and no other.
     pub volumes: Vec<Volume>,
     /// For a transfer: the other node.
     pub peer: Option<NodeId>,

@@ -11,8 +11,10 @@ use crate::{ClusterTime, CopyId, NodeId, OperationId, Timestamp};
 /// The running operation of a volume, and the results of earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VolumeActivity {
-    /// A volume has one operation at a time, so its backup repository has one job at a time.
+    /// Any operation but a standby round. So the backup repository has one job at a time.
     pub operation: Option<Operation>,
+    /// The running standby round, which does not wait for a backup.
+    pub standby_round: Option<Operation>,
     /// The last outcome of each kind of operation.
     pub outcomes: Vec<OperationOutcome>,
     /// The newest backup.
@@ -35,6 +37,22 @@ pub struct OrphanedWriter {
 }
 
 impl VolumeActivity {
+    /// The field for a running operation of that kind.
+    pub const fn running_mut(&mut self, kind: OperationKind) -> &mut Option<Operation> {
+        match kind {
+            OperationKind::Standby => &mut self.standby_round,
+            _ => &mut self.operation,
+        }
+    }
+
+    /// This activity while `operation` runs.
+    #[must_use]
+    pub fn with(&self, operation: Operation) -> Self {
+        let (mut activity, kind) = (self.clone(), operation.kind);
+        *activity.running_mut(kind) = Some(operation);
+        activity
+    }
+
     /// The standby copy, unless a backup of the whole volume has newer data.
     #[must_use]
     pub fn standby_unless_older(&self) -> Option<&StandbyCopy> {
@@ -94,6 +112,16 @@ impl OperationKind {
     #[must_use]
     pub const fn is_transfer(self) -> bool {
         matches!(self, Self::Move | Self::Standby)
+    }
+
+    /// True if a volume cannot have both operations at the same time.
+    #[must_use]
+    pub const fn excludes(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Standby, Self::Standby) => true,
+            (Self::Standby, kind) | (kind, Self::Standby) => kind.switches_copy(),
+            _ => true,
+        }
     }
 
     /// True if the operation ends with another current copy.

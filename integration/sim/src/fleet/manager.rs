@@ -97,7 +97,8 @@ impl Manager {
             }
             Event::Updated { old: Object::Volume(old), new: Object::Volume(new) } => {
                 for volume in [old, new] {
-                    let nodes = volume.node.into_iter().chain(volume.operation().map(|it| it.node));
+                    let nodes =
+                        volume.node.into_iter().chain(volume.operations().map(|it| it.node));
                     nodes.for_each(|node| self.mark_volumes(node));
                 }
             }

@@ -10,6 +10,7 @@ use swarm_types::text::ellipsis;
 use swarm_types::volume_policy::{BACKUP_SERVICE_LABEL, Retention, VolumePolicy};
 use swarm_types::{IdSource, OperationId, Task, TaskId, Volume};
 
+use super::exec::run_in_task;
 use super::job::{Job, done, policy};
 use crate::volumes::CopyFailure;
 use crate::volumes::mounters::LocalSnapshot;
@@ -75,7 +76,7 @@ async fn run_command(job: &Job, volume: &Volume, policy: &VolumePolicy) -> Resul
     let task = command_task(&tasks, volume.name(), policy.service.as_deref())?;
     let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
     let config = ExecConfig { args, ..ExecConfig::default() };
-    let probe = job.runtime().probe(task.as_str(), &config, COMMAND_TIMEOUT).await?;
+    let probe = run_in_task(job.runtime(), task, &config, COMMAND_TIMEOUT).await?;
     let end = match probe.end {
         ProbeEnd::Exited(0) => return Ok(()),
         ProbeEnd::Exited(code) => format!("ended with exit code {code}"),

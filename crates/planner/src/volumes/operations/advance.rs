@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
-use swarm_types::{Change, Reason, Task, TaskState, Volume};
+use swarm_types::{Change, NodeId, Reason, Task, TaskState, Volume};
 
 use super::orphan::{may_still_write, orphan_fenced_at};
 use super::{Running, Step, VolumeDecision};
@@ -124,7 +124,11 @@ pub(super) fn tasks_of<'v>(
 
 /// True if the node of the task cannot confirm its end.
 pub(super) fn is_unreachable(view: &Snapshot, task: &Task) -> bool {
-    let node = task.node.and_then(|node| view.node(&node));
+    is_node_unreachable(view, task.node)
+}
+
+pub(super) fn is_node_unreachable(view: &Snapshot, node: Option<NodeId>) -> bool {
+    let node = node.and_then(|node| view.node(&node));
     node.is_none_or(|it| matches!(it.status.state, NodeState::Down | NodeState::Disconnected))
 }
 

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::Snapshot;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_job::{ImagePull, VolumeJob};
-use swarm_types::object::volume_operation::{OperationKind, OperationPhase, OperationProgress};
+use swarm_types::object::volume_operation::{
+    Operation, OperationKind, OperationPhase, OperationProgress,
+};
 use swarm_types::{Meta, NodeId, Volume};
 
 use super::Running;
@@ -16,9 +18,9 @@ use crate::volumes::locate::locate;
 /// The jobs of a node, without their repositories.
 #[must_use]
 pub fn volume_jobs(view: &Snapshot, node: NodeId) -> Vec<VolumeJob> {
-    let operations = view.volumes_concerning(node).filter_map(|volume| {
-        let operation = volume.operation()?;
-        (volume.node == Some(node) || operation.node == node).then_some(operation.id)
+    let operations = view.volumes_concerning(node).flat_map(|volume| {
+        let is_home = volume.node == Some(node);
+        volume.operations().filter(move |it| is_home || it.node == node).map(|it| it.id)
     });
     let operations = BTreeSet::from_iter(operations).into_iter();
     operations.filter_map(|id| job(view, &Running::find(view, node, id)?, node)).collect()
@@ -40,7 +42,7 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
     let needs_images = needs_images && (is_transfer || operation.kind.switches_copy());
     Some(VolumeJob {
         id: operation.id,
-        volumes: running.volumes.iter().map(|(volume, _)| for_node(volume)).collect(),
+        volumes: running.volumes.iter().map(|(volume, it)| for_job(volume, it)).collect(),
         peer,
         peer_keys: peer_keys.filter(|key| !key.is_empty()).cloned().collect(),
         peer_addr: peer_addr.map(|addr| addr.to_string()).unwrap_or_default(),
@@ -55,7 +57,13 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
 fn for_node(volume: &Volume) -> Volume {
     let mut volume = Volume { meta: Meta::default(), ..volume.clone() };
     volume.activity.outcomes.clear();
-    volume.activity.operation.iter_mut().for_each(|it| it.progress = OperationProgress::default());
+    (volume.activity.operation, volume.activity.standby_round) = (None, None);
+    volume
+}
+
+fn for_job(volume: &Volume, operation: &Operation) -> Volume {
+    let (mut volume, progress) = (for_node(volume), OperationProgress::default());
+    volume.activity = volume.activity.with(Operation { progress, ..operation.clone() });
     volume
 }
 

@@ -22,6 +22,7 @@ mod start;
 mod timer;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -81,11 +82,14 @@ struct Running<'v> {
 }
 
 impl<'v> Running<'v> {
-    /// The operation of a volume; `None` if it has none.
-    fn of(view: &'v Snapshot, volume: &Volume) -> Option<Self> {
-        let Operation { id, node, .. } = *volume.operation()?;
-        let all =
-            view.volumes_concerning(node).filter_map(|it| Some((it.as_ref(), it.operation()?)));
+    /// The operations of a volume, in the order of [`Volume::operations`].
+    fn all_of(view: &'v Snapshot, volume: &Volume) -> Vec<Self> {
+        volume.operations().filter_map(|it| Self::of(view, it)).collect()
+    }
+
+    fn of(view: &'v Snapshot, &Operation { id, node, .. }: &Operation) -> Option<Self> {
+        let all = view.volumes_concerning(node).map(Arc::as_ref);
+        let all = all.flat_map(|volume| volume.operations().map(move |it| (volume, it)));
         let mut volumes: Vec<(&Volume, &Operation)> =
             all.filter(|(_, operation)| operation.id == id).collect();
         volumes.sort_by(|left, right| left.0.name().cmp(right.0.name()));
@@ -95,8 +99,8 @@ impl<'v> Running<'v> {
 
     /// The operation with that id; `None` if it has ended, or does not concern the node.
     fn find(view: &'v Snapshot, node: NodeId, id: OperationId) -> Option<Self> {
-        let mut volumes = view.volumes_concerning(node);
-        Self::of(view, volumes.find(|it| it.operation().is_some_and(|it| it.id == id))?)
+        let mut operations = view.volumes_concerning(node).flat_map(|it| it.operations());
+        Self::of(view, operations.find(|it| it.id == id)?)
     }
 
     /// The node that does the work and reports it.
@@ -108,8 +112,8 @@ impl<'v> Running<'v> {
         let mut decision = VolumeDecision::default();
         for &(volume, operation) in &self.volumes {
             let stopping_since = operation.stopping_since.or(Some(now));
-            let operation = Some(Operation { phase, stopping_since, ..operation.clone() });
-            decision.set(volume, VolumeActivity { operation, ..volume.activity.clone() });
+            let operation = Operation { phase, stopping_since, ..operation.clone() };
+            decision.set(volume, volume.activity.with(operation));
         }
         decision
     }
@@ -168,13 +172,14 @@ impl<'v> Running<'v> {
 
 /// The activity of a volume after its operation has ended with that outcome.
 fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivity {
-    let mut activity = VolumeActivity { operation: None, ..volume.activity.clone() };
+    let mut activity = volume.activity.clone();
+    *activity.running_mut(outcome.kind) = None;
     activity.outcomes.retain(|it| it.kind != outcome.kind);
     activity.outcomes.push(outcome.clone());
     activity
 }
 
-/// Ends the operation of a volume and its group.
+/// Ends the operation of a volume and its group. A standby round beside a backup goes on.
 ///
 /// # Errors
 ///
@@ -184,7 +189,7 @@ pub fn cancel_operation(
     volume: &Volume,
     now: ClusterTime,
 ) -> Result<VolumeDecision, String> {
-    let running = Running::of(view, volume);
+    let running = volume.operation().and_then(|it| Running::of(view, it));
     let idle = || format!("volume {} has no operation in progress", volume.name());
     Ok(running.ok_or_else(idle)?.fail("a user cancelled it", now))
 }
@@ -204,11 +209,11 @@ pub(crate) fn plan(
             continue;
         }
         builder.examined += 1;
-        let step = match Running::of(view, volume) {
-            Some(running) => advance::step(builder, &running),
-            None => timer::step(builder, volume),
-        };
-        match step {
+        let mut step = Step::Wait(None);
+        for running in Running::all_of(view, volume) {
+            step = step.or_else(|| advance::step(builder, &running));
+        }
+        match step.or_else(|| timer::step(builder, volume)) {
             Step::Wait(until) => wakes.extend(until.map(|at| (volume.id, at))),
             // Volumes of a group decide on the same objects, and the state accepts only the first.
             Step::Decide(it) if it.expect.iter().any(|it| planned.contains(&it.object)) => {
@@ -231,4 +236,15 @@ enum Step {
     Decide(VolumeDecision),
     /// Nothing to do before an event, or before that time.
     Wait(Option<ClusterTime>),
+}
+
+impl Step {
+    /// The first decision of the two steps, or else the shorter wait.
+    fn or_else(self, next: impl FnOnce() -> Self) -> Self {
+        let Self::Wait(until) = self else { return self };
+        match next() {
+            Self::Wait(other) => Self::Wait(until.into_iter().chain(other).min()),
+            decision @ Self::Decide(_) => decision,
+        }
+    }
 }

@@ -1,19 +1,23 @@
 //! Checks a request for an operation, and starts it.
 
+use std::collections::BTreeMap;
+
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
 use swarm_types::object::volume_operation::{
-    Operation, OperationKind, OperationPhase, OperationProgress, VolumeActivity,
+    Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
 use swarm_types::text::human_duration;
 use swarm_types::volume_names::copy_name;
-use swarm_types::{Change, ClusterTime, IdSource, Meta, Node, NodeId, OperationId, Volume};
+use swarm_types::{
+    Change, ClusterTime, IdSource, Meta, Node, NodeId, OperationId, Volume, VolumeId,
+};
 
-use super::advance::{is_unreachable, needs_force, tasks_of};
+use super::advance::{is_node_unreachable, is_unreachable, needs_force, tasks_of};
 use super::orphan::{orphan_needs_force, orphaned_writer};
-use super::{Running, VolumeDecision};
+use super::{Running, VolumeDecision, ended};
 use crate::schedule::{NodeSet, best_node_for, group_refusal};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::{activation, locate};
@@ -87,7 +91,8 @@ impl OperationRequest {
     }
 }
 
-/// Starts the operation of a user. It replaces operations that the leader has started.
+/// Starts the operation of a user. It replaces operations that the leader has started, and those
+/// of a lost node.
 ///
 /// # Errors
 ///
@@ -109,23 +114,47 @@ pub fn start_operation(
     };
     let Checked { volumes, node, warnings } = check(view, volume, request, now)?;
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
-    for volume in &volumes {
-        let Some(running) = Running::of(view, volume) else {
-            continue;
-        };
-        if !running.operation.is_scheduled {
-            return Err(volume.busy_reason().unwrap_or_default());
-        }
-        // Without an outcome, the replaced operation is due again afterwards.
-        for (other, _) in running.volumes {
-            decision.set(other, VolumeActivity { operation: None, ..other.activity.clone() });
-        }
-    }
+    let mut changed = end_other_operations(view, &volumes, request, now)?;
     for volume in volumes {
-        let operation = Some(request.operation(volume, node, now));
-        decision.set(volume, VolumeActivity { operation, ..volume.activity.clone() });
+        let activity = &mut changed.entry(volume.id).or_insert_with(|| volume.clone()).activity;
+        *activity = activity.with(request.operation(volume, node, now));
     }
+    changed.values().for_each(|volume| decision.set(volume, volume.activity.clone()));
     Ok(decision)
+}
+
+/// The volumes whose operations the request replaces, without these operations.
+fn end_other_operations(
+    view: &Snapshot,
+    volumes: &[&Volume],
+    request: &OperationRequest,
+    now: ClusterTime,
+) -> Result<BTreeMap<VolumeId, Volume>, String> {
+    let mut changed = BTreeMap::new();
+    for volume in volumes {
+        let all = Running::all_of(view, volume);
+        for running in all.iter().filter(|it| it.operation.kind.excludes(request.kind)) {
+            let Operation { kind, is_scheduled, .. } = *running.operation;
+            // The managers notice a dead host only after its heartbeat has timed out.
+            let is_given_up = is_node_unreachable(view, running.worker())
+                || request.force && !kind.switches_copy();
+            let gives_way = is_scheduled || is_given_up && request.kind.switches_copy();
+            if !gives_way {
+                return Err(volume.busy_reason().unwrap_or_default());
+            }
+            let error = format!("the {} of a user has replaced it", request.kind.as_str());
+            let outcome = OperationOutcome { error, ..running.success(now) };
+            for &(other, _) in &running.volumes {
+                let other: &mut Volume = changed.entry(other.id).or_insert_with(|| other.clone());
+                match is_scheduled {
+                    // Without an outcome, the replaced operation is due again afterwards.
+                    true => *other.activity.running_mut(kind) = None,
+                    false => other.activity = ended(other, &outcome),
+                }
+            }
+        }
+    }
+    Ok(changed)
 }
 
 fn start_on_new_volume(

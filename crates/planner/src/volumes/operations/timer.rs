@@ -10,7 +10,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::object::volume_operation::{
-    MovedCopy, Operation, OperationKind, OperationOutcome, VolumeActivity,
+    MovedCopy, Operation, OperationKind, OperationOutcome,
 };
 use swarm_types::text::human_duration;
 use swarm_types::volume_policy::VolumePolicy;
@@ -30,16 +30,19 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 const RETAINED_SOURCES: usize = 3;
 /// Minimum time after a failed standby copy, because each attempt may freeze the tasks.
 const STANDBY_RETRY: Duration = Duration::from_secs(30);
+/// A standby round may take one interval before the copy is overdue, and at least this time.
+const MIN_ROUND_TIME: Duration = Duration::from_secs(30);
 /// Largest difference between the wall clocks of two leaders that repeats no backup.
 const MAX_SKEW: Duration = Duration::from_secs(60);
 /// Time until the next attempt while another volume of the group is busy.
 const BUSY_RETRY: Duration = Duration::from_secs(5);
 
-/// The next step for a volume without an operation.
+/// Starts an operation that is due, unless a running one excludes it.
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let (view, now) = (builder.view, builder.now);
     let is_recorded = matches!(volume.copy, CurrentCopy::Recorded { .. });
-    let due = due_times(builder, volume).into_iter().filter(|_| is_recorded);
+    let due =
+        due_times(builder, volume).into_iter().filter(|it| is_recorded && !is_busy(volume, it.0));
     let (due, later): (Vec<_>, Vec<_>) = due.partition(|(_, at)| *at <= now);
     let wait = Step::Wait(later.into_iter().map(|(_, at)| at).min());
     // A restored cluster may share the repositories with its original, until a user removes the old nodes.
@@ -52,9 +55,19 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     builder.examined += group.examined;
     let is_mounted = !group.services.is_empty();
     let is_needed = |kind: &OperationKind| is_mounted || *kind == OperationKind::Cleanup;
-    let Some(kind) = due.into_iter().map(|(kind, _)| kind).find(is_needed) else { return wait };
+    let kinds = due.into_iter().map(|(kind, _)| kind).filter(is_needed);
+    kinds.fold(wait, |step, kind| step.or_else(|| start(builder, volume, &group, kind)))
+}
+
+fn start(
+    builder: &mut PlanBuilder<'_>,
+    volume: &Volume,
+    group: &VolumeGroup<'_>,
+    kind: OperationKind,
+) -> Step {
+    let (view, now) = (builder.view, builder.now);
     let is_of_group = matches!(kind, OperationKind::Backup | OperationKind::Standby);
-    if is_of_group && group.volumes.iter().any(|other| goes_first(builder, other, kind)) {
+    if is_of_group && group.volumes.iter().any(|other| awaits_adoption(view, other)) {
         return Step::Wait(Some(now.after(BUSY_RETRY)));
     }
     let mut request = OperationRequest::new(builder.operation_id(), kind, volume.name());
@@ -71,13 +84,13 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
         (request.node, request.copy) = (Some(moved.node), moved.copy.to_string());
     }
     match check(view, volume, &request, now) {
-        Ok(checked) if checked.volumes.iter().any(|it| it.operation().is_some()) => {
+        Ok(checked) if checked.volumes.iter().any(|it| is_busy(it, kind)) => {
             return Step::Wait(Some(now.after(BUSY_RETRY)));
         }
         Ok(checked) => checked.volumes.into_iter().for_each(|volume| {
             let operation = request.operation(volume, checked.node, now);
-            let operation = Some(Operation { is_scheduled: true, ..operation });
-            decision.set(volume, VolumeActivity { operation, ..volume.activity.clone() });
+            let operation = Operation { is_scheduled: true, ..operation };
+            decision.set(volume, volume.activity.with(operation));
         }),
         Err(error) => {
             let (id, warning, pause) = (request.id, String::new(), Duration::ZERO);
@@ -88,15 +101,13 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     Step::Decide(decision)
 }
 
-/// True if an operation of that kind on the group must wait for this volume: its node is about to
-/// adopt a copy, or back-to-back standby rounds would starve an operation that is due.
-fn goes_first(builder: &PlanBuilder<'_>, volume: &Volume, kind: OperationKind) -> bool {
-    let (view, now) = (builder.view, builder.now);
-    let is_due = |(other, at): &(OperationKind, ClusterTime)| *other != kind && *at <= now;
-    let is_adopted = matches!(volume.copy, CurrentCopy::Adopted(_));
-    let is_starved =
-        kind == OperationKind::Standby && due_times(builder, volume).iter().any(is_due);
-    (is_adopted || is_starved) && is_readable(view, volume)
+fn is_busy(volume: &Volume, kind: OperationKind) -> bool {
+    volume.operations().any(|it| it.kind.excludes(kind))
+}
+
+/// True if the node of the volume is about to adopt a new copy.
+fn awaits_adoption(view: &Snapshot, volume: &Volume) -> bool {
+    matches!(volume.copy, CurrentCopy::Adopted(_)) && is_readable(view, volume)
 }
 
 fn is_readable(view: &Snapshot, volume: &Volume) -> bool {
@@ -109,7 +120,7 @@ fn exists(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
     reported.any(|it| it.mark.is_some_and(|mark| (mark.volume, mark.id) == (volume.id, moved.copy)))
 }
 
-/// When each operation is due next. Frequent standby copies come last, so that they delay no other.
+/// When each operation is due next.
 fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, ClusterTime)> {
     use OperationKind::{Backup, Check, Cleanup, Standby};
     let (activity, policy) = (&volume.activity, policy(volume));
@@ -217,7 +228,7 @@ impl VolumeStatus {
         let incomplete = self.standby_problem.as_ref().map(|problem| {
             format!("volume {name} cannot fail over until its next standby round: {problem}")
         });
-        let max_age = interval.saturating_mul(3).saturating_add(HOUR / 12);
+        let max_age = interval.saturating_add(interval.max(MIN_ROUND_TIME));
         let age = volume.activity.standby.as_ref().map(|standby| now.since(standby.taken_at));
         let overdue = age.filter(|age| *age > max_age).map(|age| {
             format!(

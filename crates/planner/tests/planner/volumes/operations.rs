@@ -104,12 +104,12 @@ impl Rig {
 
     #[track_caller]
     pub(super) fn operation(&self, name: &str) -> Operation {
-        self.activity(name).operation.expect("an operation runs")
+        self.status(name).volume.operation().cloned().expect("an operation runs")
     }
 
     /// The kind of the running operation.
     pub(super) fn kind(&self, name: &str) -> Option<OperationKind> {
-        self.activity(name).operation.map(|it| it.kind)
+        self.status(name).volume.operation().map(|it| it.kind)
     }
 
     /// The error of the last operation of that kind; empty after a success.

@@ -1,8 +1,10 @@
 //! A failover needs one moment of the whole group on the standby node.
 
+use swarm_planner::volume_jobs;
 use swarm_types::Change;
+use swarm_types::object::node::StopNotice;
 use swarm_types::object::volume_operation::OperationKind::{
-    Backup, Failover, Import, Move, Restore, Standby,
+    Backup, Check, Failover, Import, Move, Restore, RestoreAs, Standby,
 };
 use swarm_types::volume_policy::{BACKUP_PATH_LABEL, STANDBY_LABEL};
 
@@ -170,4 +172,67 @@ fn newer_backup_is_preferred_to_a_standby_copy_while_the_clock_is_ahead() {
     rig.finish();
 
     assert_eq!(rig.activity("pg").standby_unless_older(), None);
+}
+
+#[test]
+fn standby_rounds_go_on_beside_operations_that_keep_the_current_copy() {
+    for kind in [Backup, Check, RestoreAs] {
+        let mut rig = replicated();
+        rig.label("pg", STANDBY_LABEL, "1m").expect("it is valid");
+        rig.start(kind, "wal", None, |it| it.new_volume = "new".into()).expect("accepted");
+        let (slow, node) = (rig.operation("wal").id, rig.nodes[0]);
+
+        for _ in 0..3 {
+            rig.wait(60 * SECOND);
+            let jobs = volume_jobs(&rig.world.view(), node);
+            let round = jobs.iter().find(|job| job.id != slow).expect("a round runs");
+            let report = rig.perform(node, round).expect("it ends");
+            rig.send(node, round.id, &report);
+
+            assert_eq!(rig.activity("wal").standby.map(|it| it.taken_at), Some(rig.world.now));
+            assert_eq!(rig.operation("wal").id, slow, "{kind:?}");
+        }
+        rig.finish();
+        assert_eq!(rig.error("wal", kind), "");
+    }
+}
+
+#[test]
+fn standby_copy_is_overdue_by_its_own_interval() {
+    for (interval, seconds) in [("1s", 31), ("1m", 120), ("1h", 7200)] {
+        let (mut rig, _) = Rig::with_database(&["pg"]);
+        rig.label("pg", STANDBY_LABEL, interval).expect("it is valid");
+        rig.finish();
+
+        rig.wait(seconds * SECOND);
+        assert_eq!(rig.status("pg").faults(rig.world.clock()), [""; 0], "{interval}");
+        rig.wait(SECOND);
+
+        assert_has(&rig.status("pg").faults(rig.world.clock()).concat(), "is overdue");
+    }
+}
+
+#[test]
+fn backup_and_round_of_a_dead_node_do_not_block_a_failover() {
+    let losses: [Event; 3] = [
+        |rig| rig.world.down(rig.nodes[0]),
+        |rig| {
+            rig.world.stop(rig.nodes[0], StopNotice::Daemon);
+        },
+        // The heartbeat has not timed out yet.
+        |_| {},
+    ];
+    for lose in losses {
+        let mut rig = replicated();
+        rig.begin(Backup, "pg", None);
+        rig.label("pg", STANDBY_LABEL, "1s").expect("it is valid");
+        rig.run();
+        assert_eq!(rig.status("wal").volume.operations().count(), 2);
+        lose(&mut rig);
+
+        rig.start(Failover, "pg", None, |it| it.force = true).expect("accepted");
+
+        assert_has(&rig.error("wal", Backup), "has replaced it");
+        assert_eq!(rig.status("wal").volume.operations().count(), 1);
+    }
 }

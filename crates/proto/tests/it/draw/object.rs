@@ -110,7 +110,9 @@ fields! {
     DeploymentStatus { state, services, progress, progressed_at, failures }
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible }
     DeploymentFailure { reason, service, message, task, is_of_rollback }
-    VolumeActivity { operation, outcomes, last_backup, standby, moved_from, orphaned_writer }
+    VolumeActivity {
+        operation, standby_round, outcomes, last_backup, standby, moved_from, orphaned_writer
+    }
     OrphanedWriter { service, lease_ends_at }
     Operation {
         id, kind, phase, node, copy, snapshot, new_volume, is_scheduled, force, started_at,

@@ -81,6 +81,7 @@ fn with_status(
         "Copies": tracked.copies.iter().map(copy).collect::<Vec<_>>(),
         "Labels": volume.annotations.labels,
         "Operation": volume.operation().map(|it| operation(cluster, it, &volume.meta)),
+        "StandbyRound": activity.standby_round.as_ref().map(|it| operation(cluster, it, &volume.meta)),
         "Outcomes": activity.outcomes.iter().map(|it| outcome(it, &volume.meta)).collect::<Vec<_>>(),
         "LastBackup": activity.last_backup.as_ref().map(|it| structure(object!({
             "Snapshot": it.snapshot,
