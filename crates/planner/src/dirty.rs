@@ -309,7 +309,7 @@ impl Dirty {
 
     fn task(&mut self, task: &Task) {
         self.failures.note(task);
-        self.volumes.extend(task.volumes.iter().filter_map(|it| Some(it.copy.as_ref()?.volume)));
+        self.volumes_of(task);
         let left = task.service().filter(|service| !self.gone.contains(service));
         match (left, task.node) {
             (Some(service), Some(node)) if task.template.global => {
@@ -319,6 +319,10 @@ impl Dirty {
             (Some(service), _) => _ = self.services.insert(service),
             (None, _) => _ = self.tasks.insert(task.id),
         }
+    }
+
+    fn volumes_of(&mut self, task: &Task) {
+        self.volumes.extend(task.volumes.iter().filter_map(|it| Some(it.copy.as_ref()?.volume)));
     }
 
     /// True if the task is unchanged since a plan created it to fill a slot. Then its service need
@@ -342,6 +346,10 @@ impl Dirty {
         };
         if step(old) != step(new) || old.status.unhealthy != new.status.unhealthy {
             self.task(new);
+        }
+        // The retry of a failed backup depends on these.
+        if (old.status.state, old.status.applied_at) != (new.status.state, new.status.applied_at) {
+            self.volumes_of(new);
         }
         self.capacity_changed |= old.may_run() && !new.may_run();
     }

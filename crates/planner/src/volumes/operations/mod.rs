@@ -46,6 +46,8 @@ use crate::plan_builder::PlanBuilder;
 
 /// Maximum number of sources of moves that a volume remembers. A user must remove older ones.
 const MAX_MOVED: usize = 16;
+/// The error of an operation after `swarm volume cancel`.
+const CANCELLED: &str = "a user cancelled it";
 
 /// Changes of volumes that must be committed together.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -191,7 +193,7 @@ pub fn cancel_operation(
 ) -> Result<VolumeDecision, String> {
     let running = volume.operation().and_then(|it| Running::of(view, it));
     let idle = || format!("volume {} has no operation in progress", volume.name());
-    Ok(running.ok_or_else(idle)?.fail("a user cancelled it", now))
+    Ok(running.ok_or_else(idle)?.fail(CANCELLED, now))
 }
 
 /// Advances the operations of these volumes, and starts those that are due. Returns when each volume

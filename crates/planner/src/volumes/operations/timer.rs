@@ -14,10 +14,10 @@ use swarm_types::object::volume_operation::{
 };
 use swarm_types::text::human_duration;
 use swarm_types::volume_policy::VolumePolicy;
-use swarm_types::{ClusterTime, Timestamp, Volume};
+use swarm_types::{ClusterTime, TaskState, Timestamp, Volume};
 
 use super::start::{OperationRequest, check};
-use super::{Step, VolumeDecision, ended};
+use super::{CANCELLED, Step, VolumeDecision, ended};
 use crate::plan_builder::PlanBuilder;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::{VolumeStatus, locate};
@@ -34,6 +34,10 @@ const STANDBY_RETRY: Duration = Duration::from_secs(30);
 const MIN_ROUND_TIME: Duration = Duration::from_secs(30);
 /// Largest difference between the wall clocks of two leaders that repeats no backup.
 const MAX_SKEW: Duration = Duration::from_secs(60);
+/// Time until a backup is repeated that has failed while a task started.
+const START_RETRY: Duration = Duration::from_secs(30);
+/// How long a running task counts as starting. A database refuses a dump while it replays its log.
+const START_PERIOD: Duration = Duration::from_secs(300);
 /// Time until the next attempt while another volume of the group is busy.
 const BUSY_RETRY: Duration = Duration::from_secs(5);
 
@@ -128,7 +132,8 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
     let backup = match (failed_at(Backup), policy.schedule.and_then(|it| it.times())) {
         (Some(at), Some(schedule)) => {
             let next = schedule.next(at.wall(builder.clock_ahead));
-            next.map(|next| builder.cluster_time(next).min(at.after(HOUR)))
+            let delay = if failed_during_start(builder.view, volume) { START_RETRY } else { HOUR };
+            next.map(|next| builder.cluster_time(next).min(at.after(delay)))
         }
         _ => backup_due_at(volume, (builder.now, builder.clock_ahead))
             .map(|at| builder.cluster_time(at)),
@@ -151,6 +156,18 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
     });
     let all = [(Backup, backup), (Check, check), (Cleanup, cleanup), (Standby, standby)];
     all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
+}
+
+/// True if the last backup has failed before or during the start of a task on the volume.
+fn failed_during_start(view: &Snapshot, volume: &Volume) -> bool {
+    let failed = failure(volume, OperationKind::Backup).filter(|it| it.error != CANCELLED);
+    let Some(failed) = failed else { return false };
+    let tasks =
+        view.tasks_mounting(volume.name()).filter(|it| it.wanted() && it.job_iteration.is_none());
+    tasks.map(|task| &task.status).any(|status| {
+        status.state == TaskState::Starting
+            || status.applied_at.after(START_PERIOD) > failed.ended_at
+    })
 }
 
 /// The first time of the volume's schedule after its last backup, by the wall clock; `None` without a

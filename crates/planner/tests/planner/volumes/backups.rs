@@ -130,6 +130,31 @@ fn failed_backup_is_named_and_repeated_after_an_hour() {
 }
 
 #[test]
+fn backup_that_fails_while_its_task_starts_is_repeated_within_a_minute() {
+    for starts_before_failure in [true, false] {
+        let (mut rig, db) = scheduled();
+        let restart = |rig: &mut Rig| {
+            rig.world.update(db, |spec| spec.task.force_update += 1);
+            rig.run();
+        };
+        rig.wait(3 * HOUR);
+        if starts_before_failure {
+            restart(&mut rig);
+        }
+
+        rig.send(rig.nodes[0], rig.operation("pg").id, &JobReport::Failed("no socket".into()));
+        rig.run();
+        if !starts_before_failure {
+            restart(&mut rig);
+        }
+
+        assert_eq!(rig.kind("pg"), None);
+        rig.wait(30 * SECOND);
+        assert_eq!(rig.kind("pg"), Some(Backup), "{starts_before_failure}");
+    }
+}
+
+#[test]
 fn missed_backup_is_overdue_and_starts_when_the_volume_is_readable_again() {
     type Event = fn(&mut Rig);
     let cases: [(Event, Event); 3] = [
