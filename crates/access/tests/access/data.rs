@@ -118,6 +118,7 @@ fn an_import_takes_only_an_upload_for_that_volume() {
         (OperationKind::RestoreAs, "shop_own.incoming-1", "a new volume"),
     ] {
         let operation = Operation {
+            failover_began_as: None,
             id: id(),
             kind,
             phase: OperationPhase::Copying,

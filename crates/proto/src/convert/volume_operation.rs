@@ -26,6 +26,7 @@ mirror!(OrphanedWriter { service: same } as { lease_ends_at_ns = lease_ends_at: 
 mirror!(Operation {
     id: id,
     kind: word,
+    failover_began_as: maybe_word,
     phase: word,
     node: id,
     copy: same,

@@ -149,6 +149,8 @@ pub struct Operation {
     pub id: OperationId,
     /// What it does.
     pub kind: OperationKind,
+    /// For a user's failover: its first `kind`, which is a move if the current copy could be read.
+    pub failover_began_as: Option<OperationKind>,
     /// Its step.
     pub phase: OperationPhase,
     /// The node with the other copy. For a backup and a check, the node of the volume.

@@ -75,7 +75,12 @@ impl Event {
     /// The user asked for an earlier state of this volume, or for an empty one.
     pub(crate) fn may_discard(&self, store: &str) -> bool {
         let discards = ["volume restore", "volume failover", "volume reset", "volume rm"];
-        discards.contains(&&*self.name) && self.command.has(store) && !self.is_refused
+        let has_promised_all =
+            self.output.contains("with all its writes") && !self.command.has("--force");
+        discards.contains(&&*self.name)
+            && self.command.has(store)
+            && !self.is_refused
+            && !has_promised_all
     }
 
     pub(crate) fn saved_volume(&self) -> Option<&str> {

@@ -59,7 +59,11 @@ fn incomplete_standby_copy(rig: &Rig) {
     let copy = rig.take_standby("half");
     rig.run("volume update --label-rm swarm.volume.standby half");
     rig.run("service update --mount-add source=added,target=/added half");
+    let _ = rig.0.dev(&["partition", "w1"]).ok();
+    rig.until("m1", "volume inspect half", |ran| ran.stdout.contains("which is down"));
     let refused = rig.on("m1", "volume failover half");
+    let _ = rig.0.dev(&["heal"]).ok();
+    rig.runs("half", "w1");
     rig.run("service update --mount-rm /added --replicas 0 half");
 
     assert!(rig.run_advised("m1", &refused, "volume ls", &[]).ok().contains(&copy));

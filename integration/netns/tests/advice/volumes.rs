@@ -152,7 +152,7 @@ fn backups(rig: &Rig) {
     let _ = set_up().ok();
     rig.run("volume backup saved");
 
-    rig.follow("m1", "volume failover saved", "volume restore", &[("NODE", "w2")]);
+    rig.follow("m1", "volume failover saved", "volume move", &[("NODE", "w2")]);
     rig.runs("saved", "w2");
     assert_eq!(fs::read_to_string(row("w2")).unwrap(), "one");
 

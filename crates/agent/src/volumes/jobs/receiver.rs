@@ -158,11 +158,14 @@ impl NodeVolumes {
         if !is_standby {
             self.check_only_tasks(volume.name()).await?;
         }
+        // The standby node may lack the space for a third copy.
+        let reuses_spare =
+            is_standby || volume.operation().is_some_and(|it| it.failover_began_as.is_some());
         let base = match volume
             .activity
             .standby
             .as_ref()
-            .filter(|it| is_standby && !it.spare.is_empty())
+            .filter(|it| reuses_spare && !it.spare.is_empty())
         {
             // The spare copy is overwritten only while the newer one exists.
             Some(standby) if self.runtime.volume(&standby.name).await?.is_some() => {

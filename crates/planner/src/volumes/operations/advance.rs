@@ -8,6 +8,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
 use swarm_types::{Change, NodeId, Reason, Task, TaskState, Volume};
 
+use super::failover::{follow_source, with_advice};
 use super::orphan::{may_still_write, orphan_fenced_at};
 use super::{Running, Step, VolumeDecision};
 use crate::orchestrate::fenced_at;
@@ -19,7 +20,11 @@ use crate::volumes::node_name;
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) fn step(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
+    if let Some(decision) = follow_source(builder.view, running, builder.now) {
+        return Step::Decide(decision);
+    }
     if let Some(error) = fault(builder.view, running) {
+        let error = with_advice(builder.view, running, &error);
         return Step::Decide(running.fail(&error, builder.now));
     }
     match running.operation.phase {

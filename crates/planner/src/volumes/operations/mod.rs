@@ -8,6 +8,7 @@
 //! ```
 //!
 //! A failover copies nothing in its first phase: the standby node checks that it can run the services.
+//! While the source is healthy, a [`failover`] runs as a move.
 //!
 //! [`start`] checks a request, and [`timer`] finds the operations that are due. [`jobs`] tells each node
 //! its part, and [`report`] handles its answer. [`advance`] stops tasks, and ends an operation that has
@@ -15,6 +16,7 @@
 //! it leaves the current copies as they are.
 
 mod advance;
+mod failover;
 mod jobs;
 mod orphan;
 mod report;
@@ -128,7 +130,8 @@ impl<'v> Running<'v> {
     }
 
     fn success(&self, now: ClusterTime) -> OperationOutcome {
-        let Operation { id, kind, stopping_since, .. } = *self.operation;
+        let Operation { id, kind, failover_began_as, stopping_since, .. } = *self.operation;
+        let kind = failover_began_as.map_or(kind, |_| OperationKind::Failover);
         let pause = stopping_since.map_or(Duration::ZERO, |since| now.since(since));
         let (error, warning) = Default::default();
         OperationOutcome { id, kind, ended_at: now, error, warning, pause }
@@ -148,6 +151,7 @@ impl<'v> Running<'v> {
             return self.fail(&error, now);
         }
         let (mut decision, mut outcome) = (VolumeDecision::default(), self.success(now));
+        outcome.warning = failover::late_loss(view, self, now).unwrap_or_default();
         // The outage of the services began with the loss of that node, not with this operation.
         let old_node = self.first.node.and_then(|node| view.node(&node));
         if old_node.is_none_or(|node| node.status.state != NodeState::Ready) {

@@ -12,6 +12,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::{Change, ClusterTime, IdSource, Meta, NodeId, OperationId, Volume};
 
 use super::advance::fault;
+use super::failover::with_advice;
 use super::start::check_target;
 use super::{Running, VolumeDecision, ended};
 use crate::volumes::group::VolumeGroup;
@@ -46,7 +47,7 @@ pub fn report_job(
             let changes = volumes.map(|(it, _)| Change::ReportVolumeProgress(it.id, id, *progress));
             VolumeDecision { changes: changes.collect(), ..VolumeDecision::default() }
         }
-        JobReport::Failed(error) => running.fail(error, now),
+        JobReport::Failed(error) => running.fail(&with_advice(view, &running, error), now),
         // Only the leader ends the phase `Stopping`.
         JobReport::Done(result) if result.phase != phase || phase == OperationPhase::Stopping => {
             VolumeDecision::default()

@@ -9,19 +9,18 @@ use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
-use swarm_types::text::human_duration;
 use swarm_types::volume_names::copy_name;
 use swarm_types::{
     Change, ClusterTime, IdSource, Meta, Node, NodeId, OperationId, Volume, VolumeId,
 };
 
 use super::advance::{is_node_unreachable, is_unreachable, needs_force, tasks_of};
+use super::failover::{as_move, standby_node};
 use super::orphan::{orphan_needs_force, orphaned_writer};
 use super::{Running, VolumeDecision, ended};
 use crate::schedule::{NodeSet, best_node_for, group_refusal};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::{activation, locate};
-use crate::volumes::standby::standby_problem;
 use crate::volumes::{hostname, node_name};
 
 /// What a user asks for.
@@ -77,6 +76,7 @@ impl OperationRequest {
         Operation {
             id: self.id,
             kind: self.kind,
+            failover_began_as: None,
             phase: if is_copied { OperationPhase::Stopping } else { OperationPhase::Copying },
             node,
             copy,
@@ -112,12 +112,17 @@ pub fn start_operation(
     let Some(volume) = view.volume_by_name(&request.volume) else {
         return start_on_new_volume(view, request, ids, now);
     };
-    let Checked { volumes, node, warnings } = check(view, volume, request, now)?;
+    let (moving, note) = as_move(view, volume, request)?.unzip();
+    let actual = moving.as_ref().unwrap_or(request);
+    let failover_began_as = (request.kind == OperationKind::Failover).then_some(actual.kind);
+    let Checked { volumes, node, mut warnings } = check(view, volume, actual, now)?;
+    warnings.extend(note);
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     let mut changed = end_other_operations(view, &volumes, request, now)?;
     for volume in volumes {
         let activity = &mut changed.entry(volume.id).or_insert_with(|| volume.clone()).activity;
-        *activity = activity.with(request.operation(volume, node, now));
+        *activity =
+            activity.with(Operation { failover_began_as, ..actual.operation(volume, node, now) });
     }
     changed.values().for_each(|volume| decision.set(volume, volume.activity.clone()));
     Ok(decision)
@@ -279,7 +284,7 @@ fn check_free_name(view: &Snapshot, name: &str) -> Result<(), String> {
     }
 }
 
-fn ready(view: &Snapshot, id: NodeId) -> Result<&Node, String> {
+pub(super) fn ready(view: &Snapshot, id: NodeId) -> Result<&Node, String> {
     let node = view.node(&id).filter(|node| node.status.state == NodeState::Ready);
     node.map(AsRef::as_ref).ok_or_else(|| format!("node {} is not ready", node_name(view, id)))
 }
@@ -360,37 +365,6 @@ pub(super) fn check_target(
         )),
         None => Ok(()),
     }
-}
-
-/// The node that has one moment of the whole group.
-fn standby_node(
-    view: &Snapshot,
-    volume: &Volume,
-    now: ClusterTime,
-    warnings: &mut Vec<String>,
-) -> Result<NodeId, String> {
-    let name = volume.name();
-    let standby = volume.activity.standby.as_ref().ok_or_else(|| {
-        format!(
-            "volume {name} has no standby copy: restore a backup with `swarm volume restore {name} \
-             --node NODE`"
-        )
-    })?;
-    let node =
-        ready(view, standby.node).map_err(|why| format!("{why}, which has the standby copy"))?;
-    if let Some(problem) = standby_problem(view, volume) {
-        return Err(format!(
-            "{problem}: `swarm volume ls --node {0}` lists the copies there, and `swarm volume adopt \
-             --copy COPY VOLUME {0}` uses one",
-            hostname(node)
-        ));
-    }
-    warnings.push(format!(
-        "the standby copy on {} was taken {} ago: later writes are only in the old copy",
-        hostname(node),
-        human_duration(now.since(standby.taken_at)).to_lowercase()
-    ));
-    Ok(node.id)
 }
 
 /// Returns a warning if the user accepts a task that may still write.

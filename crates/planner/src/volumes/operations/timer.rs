@@ -114,7 +114,7 @@ fn awaits_adoption(view: &Snapshot, volume: &Volume) -> bool {
     matches!(volume.copy, CurrentCopy::Adopted(_)) && is_readable(view, volume)
 }
 
-fn is_readable(view: &Snapshot, volume: &Volume) -> bool {
+pub(super) fn is_readable(view: &Snapshot, volume: &Volume) -> bool {
     let node = locate(view, volume, |_| true).ok().flatten();
     node.is_some_and(|node| node.status.state == NodeState::Ready)
 }

@@ -3,6 +3,7 @@
 mod agents;
 mod backups;
 mod copies;
+mod failovers;
 mod labels;
 mod laws;
 mod moves;

@@ -1,6 +1,7 @@
 //! Restores, imports and failovers replace the current copy, and keep the old one.
 
 use swarm_planner::{JobReport, VolumeState, check_orphaned_writer, volume_jobs};
+use swarm_types::object::node::StopNotice;
 use swarm_types::object::volume_operation::OperationKind::{
     self, Backup, Failover, Import, Move, Restore, RestoreAs, Standby,
 };
@@ -16,7 +17,7 @@ const KINDS: [OperationKind; 3] = [Restore, Import, Failover];
 
 /// A database on n0 with a backup, and with a standby copy and an archive on n1. All three have the
 /// returned writes, and the current copy has one more.
-fn saved(lease_seconds: u32) -> (Rig, ServiceId, Vec<u64>) {
+pub(super) fn saved(lease_seconds: u32) -> (Rig, ServiceId, Vec<u64>) {
     let mut rig = Rig::with_repository(2);
     rig.create_on(0, "pg");
     let db = rig.service("db", 1, &["pg"], |spec| {
@@ -34,13 +35,17 @@ fn saved(lease_seconds: u32) -> (Rig, ServiceId, Vec<u64>) {
 }
 
 /// Asks for a new copy on n1.
-fn replace(rig: &mut Rig, kind: OperationKind, force: bool) -> Result<Vec<String>, String> {
+pub(super) fn replace(
+    rig: &mut Rig,
+    kind: OperationKind,
+    force: bool,
+) -> Result<Vec<String>, String> {
     rig.start(kind, "pg", Some(1), |it| (it.copy, it.force) = ("archive".into(), force))
 }
 
 #[test]
 fn new_copy_has_the_saved_writes_and_the_old_copy_stays() {
-    for kind in KINDS {
+    for kind in [Restore, Import] {
         let (mut rig, db, writes) = saved(0);
 
         replace(&mut rig, kind, false).expect("the old node confirms the end");
@@ -130,14 +135,17 @@ fn missing_new_copy_stops_no_task() {
     for kind in [Import, Failover] {
         let (mut rig, db, _) = saved(0);
         let task = rig.world.wanted_in(db, 1).id;
-        replace(&mut rig, kind, false).expect("it is accepted");
+        rig.world.stop(rig.nodes[0], StopNotice::Daemon);
+        replace(&mut rig, kind, true).expect("it is accepted");
 
         rig.edit_disk(1, |disk| disk.clear());
         rig.finish();
 
         assert_has(&rig.error("pg", kind), "node n1 does not have the copy");
         assert_eq!(rig.world.wanted_in(db, 1).id, task, "{kind:?}");
-        replace(&mut rig, Failover, false).expect("a round has renewed the standby copy");
+        rig.up(0);
+        rig.finish();
+        assert_eq!(rig.status("pg").standby_problem, None, "a round renews the standby copy");
     }
 }
 
@@ -214,6 +222,7 @@ fn failover_refuses_standby_copies_of_different_moments() {
         rig.wait(SECOND);
     }
     rig.service("both", 1, &["pg", "wal"], |_| {});
+    rig.world.down(rig.nodes[0]);
 
     let refusal = replace(&mut rig, Failover, false).expect_err("the moments differ");
 
@@ -331,7 +340,8 @@ fn node_that_returns_confirms_the_end_of_its_orphaned_task() {
 fn failover_stops_no_task_if_the_standby_node_refuses() {
     let (mut rig, db, _) = saved(0);
     let (task, node) = (rig.world.wanted_in(db, 1).id, rig.nodes[1]);
-    replace(&mut rig, Failover, false).expect("it is accepted");
+    rig.world.stop(rig.nodes[0], StopNotice::Daemon);
+    replace(&mut rig, Failover, true).expect("it is accepted");
     rig.run();
 
     let job = volume_jobs(&rig.world.view(), node).remove(0);
@@ -354,6 +364,7 @@ fn switch_away_from_a_lost_node_reports_no_pause() {
             rig.work();
 
             rig.wait(SECOND);
+            rig.finish();
 
             let pause = rig.activity("pg").outcome(kind).expect("it has ended").pause;
             assert_eq!(pause.is_zero(), is_lost, "{kind:?}");

@@ -116,7 +116,7 @@ fields! {
     OrphanedWriter { service, lease_ends_at }
     Operation {
         id, kind, phase, node, copy, snapshot, new_volume, is_scheduled, force, started_at,
-        stopping_since, progress
+        stopping_since, progress, failover_began_as
     }
     OperationProgress { bytes, total_bytes, rate, expected_pause }
     OperationOutcome { id, kind, ended_at, error, warning, pause }

@@ -56,7 +56,8 @@ pub(crate) struct Backup {
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Writes after the standby copy was taken are only in the old copy, which stays.
+    after_help = "While the node of the volume is ready, this is a move to the standby node, and loses no write.
+Otherwise, writes after the standby copy was taken are only in the old copy, which stays.
 
 Examples:
   swarm volume failover pg

@@ -111,7 +111,9 @@ pub(super) fn success(
     if !ended.outcome.pause.is_zero() && ended.group().any(|it| !it.services.is_empty()) {
         lines.push(format!("pause: {}", rounded(ended.outcome.pause)));
     }
-    lines.extend(old_host.map(|host| {
+    // A failover may have run as a move, whose source the leader removes.
+    let has_moved = ended.group().any(|it| !it.volume.activity.moved_from.is_empty());
+    lines.extend(old_host.filter(|_| !has_moved).map(|host| {
         format!(
             "the old copy stays on {host} until you remove it: see `swarm volume ls --node {host}`"
         )

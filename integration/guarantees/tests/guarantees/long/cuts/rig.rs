@@ -146,7 +146,7 @@ impl<'a> Rig<'a> {
                 Operation::Restore if succeeded && index == subject => {
                     ledger.rewind(&self.database, &self.backups[index].tokens);
                 }
-                Operation::Failover | Operation::ForcedFailover if succeeded => {
+                Operation::ForcedFailover if succeeded => {
                     ledger.rewind(&self.database, &self.standbys[index].tokens);
                 }
                 _ => ledger.check(&self.database),

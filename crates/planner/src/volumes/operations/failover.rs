@@ -1,0 +1,136 @@
+//! Chooses the data for a failover. While the current copies can be read, the failover is a move to the
+//! standby node, and loses no write.
+//!
+//! A running failover changes its kind at most once. Nodes know a job by its id, so a second move would
+//! accept the outdated copy of the first.
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume_operation::OperationKind::{Failover, Move};
+use swarm_types::object::volume_operation::{Operation, StandbyCopy};
+use swarm_types::text::human_duration;
+use swarm_types::{ClusterTime, NodeId, Volume};
+
+use super::advance::fault;
+use super::start::{OperationRequest, ready};
+use super::timer::is_readable;
+use super::{Running, VolumeDecision};
+use crate::volumes::group::VolumeGroup;
+use crate::volumes::standby::standby_problem;
+use crate::volumes::{hostname, node_name};
+
+/// The move that carries out a failover, and a note for the user. `None` for another request, and if the
+/// current copies cannot be read.
+pub(super) fn as_move(
+    view: &Snapshot,
+    volume: &Volume,
+    request: &OperationRequest,
+) -> Result<Option<(OperationRequest, String)>, String> {
+    let is_healthy =
+        || VolumeGroup::of(view, volume).volumes.iter().all(|it| is_readable(view, it));
+    let Some(source) = volume.node.filter(|_| request.kind == Failover && is_healthy()) else {
+        return Ok(None);
+    };
+    let (name, host) = (volume.name(), node_name(view, source));
+    let standby = volume.activity.standby.as_ref().ok_or_else(|| {
+        format!("volume {name} has no standby copy, but {host} is ready: run `swarm volume move {name} NODE`")
+    })?;
+    let mut note =
+        format!("node {host} is ready, so the failover moves volume {name} with all its writes");
+    if request.force {
+        note.push_str("; if that node fails meanwhile, the older standby copy is used");
+    }
+    Ok(Some((OperationRequest { kind: Move, node: Some(standby.node), ..request.clone() }, note)))
+}
+
+/// Changes the kind of a failover whose source has returned or failed; `None` if the kind stays.
+pub(super) fn follow_source(
+    view: &Snapshot,
+    running: &Running<'_>,
+    now: ClusterTime,
+) -> Option<VolumeDecision> {
+    let Operation { id, kind, failover_began_as, node, force, .. } = *running.operation;
+    if failover_began_as != Some(kind) || view.is_down(node) {
+        return None;
+    }
+    let kind = match kind {
+        Failover if running.volumes.iter().all(|(it, _)| is_readable(view, it)) => Move,
+        // The user was promised all writes, and only `--force` gives them up.
+        Move if force && fault(view, running).is_some() && can_use_standby(view, running) => {
+            Failover
+        }
+        _ => return None,
+    };
+    let mut decision = VolumeDecision::default();
+    for &(volume, _) in &running.volumes {
+        let fresh = OperationRequest::new(id, kind, volume.name()).operation(volume, node, now);
+        decision.set(volume, volume.activity.with(Operation { failover_began_as, force, ..fresh }));
+    }
+    Some(decision)
+}
+
+fn can_use_standby(view: &Snapshot, running: &Running<'_>) -> bool {
+    let standby = running.first.activity.standby.as_ref();
+    standby.is_some_and(|it| !view.is_down(it.node))
+        && standby_problem(view, running.first).is_none()
+}
+
+/// Adds the way to the standby copy to the error of a failover that ran as a move.
+pub(super) fn with_advice(view: &Snapshot, running: &Running<'_>, error: &str) -> String {
+    let is_move = running.operation.failover_began_as.is_some() && running.operation.kind == Move;
+    match running.first.node.filter(|_| is_move && can_use_standby(view, running)) {
+        Some(source) => format!(
+            "{error}; to give up the newest writes and use the standby copy, make sure that {} is \
+             off, and run `swarm volume failover --force {}`",
+            node_name(view, source),
+            running.first.name()
+        ),
+        None => error.to_owned(),
+    }
+}
+
+/// The warning for a failover that began as a move, and ends on the standby copy.
+pub(super) fn late_loss(
+    view: &Snapshot,
+    running: &Running<'_>,
+    now: ClusterTime,
+) -> Option<String> {
+    let kinds = (running.operation.failover_began_as, running.operation.kind);
+    let standby =
+        running.first.activity.standby.as_ref().filter(|_| kinds == (Some(Move), Failover))?;
+    Some(format!("the old node failed meanwhile, and {}", loss(view, standby, now)))
+}
+
+fn loss(view: &Snapshot, standby: &StandbyCopy, now: ClusterTime) -> String {
+    format!(
+        "the standby copy on {} was taken {} ago: later writes are only in the old copy",
+        node_name(view, standby.node),
+        human_duration(now.since(standby.taken_at)).to_lowercase()
+    )
+}
+
+/// The node that has one moment of the whole group.
+pub(super) fn standby_node(
+    view: &Snapshot,
+    volume: &Volume,
+    now: ClusterTime,
+    warnings: &mut Vec<String>,
+) -> Result<NodeId, String> {
+    let name = volume.name();
+    let standby = volume.activity.standby.as_ref().ok_or_else(|| {
+        format!(
+            "volume {name} has no standby copy: restore a backup with `swarm volume restore {name} \
+             --node NODE`"
+        )
+    })?;
+    let node =
+        ready(view, standby.node).map_err(|why| format!("{why}, which has the standby copy"))?;
+    if let Some(problem) = standby_problem(view, volume) {
+        return Err(format!(
+            "{problem}: `swarm volume ls --node {0}` lists the copies there, and `swarm volume adopt \
+             --copy COPY VOLUME {0}` uses one",
+            hostname(node)
+        ));
+    }
+    warnings.push(loss(view, standby, now));
+    Ok(node.id)
+}
