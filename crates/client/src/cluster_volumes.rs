@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use swarm_proto::{DecodeError, field, v1};
-use swarm_types::object::volume::{CopyMark, CopyRole, VolumeScope};
-use swarm_types::{NodeId, Volume, VolumeId};
+use swarm_types::object::volume::{CopyMark, CopyRole, ReportedVolume, VolumeScope};
+use swarm_types::{Node, NodeId, Volume, VolumeId};
 
 use crate::retry::call;
 use crate::services::{answer, request_id};
@@ -32,6 +32,28 @@ pub struct ClusterVolume {
     pub faults: Vec<String>,
     /// Why a failover cannot use its standby copy; empty if it can, or if there is none.
     pub standby_problem: String,
+}
+
+impl ClusterVolume {
+    /// True if the local volume `name` on `node` is a stale copy of this volume, or the source of a move.
+    /// A recorded old copy also counts while the volume is lost, when a user must choose among the copies.
+    #[must_use]
+    pub fn has_left(&self, node: NodeId, name: &str, mark: Option<CopyMark>) -> bool {
+        let volume = &self.volume;
+        let is_recorded =
+            volume.old_copy(name, mark).is_some() && volume.is_other_copy(self.node, node, name);
+        match volume.copy_role(node, name, mark) {
+            Some(role) => role == CopyRole::Moved,
+            None => is_recorded || is_stale_copy(std::slice::from_ref(self), node, name, mark),
+        }
+    }
+
+    /// The copies on these nodes that the volume [has left](Self::has_left).
+    #[must_use]
+    pub fn old_copies<'n>(&self, nodes: &'n [Node]) -> Vec<(NodeId, &'n ReportedVolume)> {
+        let copies = nodes.iter().flat_map(|node| node.volumes.iter().map(move |it| (node.id, it)));
+        copies.filter(|(node, it)| self.has_left(*node, &it.name, it.mark)).collect()
+    }
 }
 
 impl TryFrom<v1::ListedVolume> for ClusterVolume {

@@ -96,7 +96,9 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
             }
             let host = node.reference(view.namesakes(node));
             let key = format!("{}/stale/{}/{name}", key(volume), node.id);
-            let text = format!("volume {name} on {host} is a stale copy, which no task uses");
+            let why = volume.why_left(name, mark);
+            let text =
+                format!("volume {name} on {host} is a stale copy, which no task uses: {why}");
             let advice = format!(
                 "if you do not need its data, which may be newer: `swarm volume rm --node {host} {name}`"
             );

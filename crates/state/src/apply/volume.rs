@@ -180,10 +180,17 @@ impl Txn {
         let marks = reported.filter_map(|it| it.mark).filter(|mark| old.is_older_than(mark));
         let highest = marks.map(|mark| mark.generation).fold(old.generation, u64::max);
         let generation = highest.saturating_add(1);
+        let command = match copy {
+            CurrentCopy::Empty => "reset",
+            CurrentCopy::Initial => "a change of scope",
+            CurrentCopy::Adopted(_) | CurrentCopy::Recorded { .. } => "adopt",
+        };
+        let mut activity = old.activity.clone();
+        activity.leave_generation(old.generation, command, self.at);
+        self.forget_removed_copies(old.id, &mut activity);
         // These copies have the data of the old generation, which may now be their only trace.
         let (standby, moved_from, orphaned_writer) = Default::default();
-        let activity =
-            VolumeActivity { standby, moved_from, orphaned_writer, ..old.activity.clone() };
+        let activity = VolumeActivity { standby, moved_from, orphaned_writer, ..activity };
         let removed_hostname = String::new();
         Ok(Volume { node, copy, generation, removed_hostname, activity, ..old.clone() })
     }

@@ -10,6 +10,10 @@ use swarm_types::{Node, NodeId, OperationId, Refusal, Task, Volume, VolumeId};
 
 use super::{Txn, Writer, invalid};
 
+/// Number of records of old copies that stay although no node reports the copy. A removed host may join
+/// again.
+const RECENT_OLD_COPIES: usize = 8;
+
 impl Txn {
     /// The spec version stays, because it marks a user's choice of a copy.
     pub(super) fn set_volume_labels(
@@ -27,8 +31,11 @@ impl Txn {
         id: VolumeId,
         activity: &VolumeActivity,
     ) -> Result<(), Refusal> {
-        let volume =
-            Volume { activity: activity.clone(), ..Volume::clone(self.need::<Volume>(id)?) };
+        let (old, mut activity) = (self.need::<Volume>(id)?, activity.clone());
+        if activity.old_copies != old.activity.old_copies {
+            self.forget_removed_copies(id, &mut activity);
+        }
+        let volume = Volume { activity, ..Volume::clone(old) };
         let (name, phase) = (volume.name(), volume.operation().map(|it| it.phase));
         if phase.is_some() && volume.scope == VolumeScope::PerNode {
             return invalid(format!("volume {name} has a copy on each node"));
@@ -38,6 +45,19 @@ impl Txn {
             return invalid(format!("task {} may still write to volume {name}", task.name()));
         }
         self.update(volume, Writer::Planner)
+    }
+
+    /// Drops the records of old copies that no node has.
+    pub(super) fn forget_removed_copies(&self, id: VolumeId, activity: &mut VolumeActivity) {
+        let records = &mut activity.old_copies;
+        let recent = records.split_off(records.len().saturating_sub(RECENT_OLD_COPIES));
+        records.retain(|old| {
+            let mut copies = self.tables.nodes.into_iter().flat_map(|(_, node)| &node.volumes);
+            copies.any(|it| {
+                it.mark.is_some_and(|mark| mark.volume == id && old.describes(&it.name, &mark))
+            })
+        });
+        records.extend(recent);
     }
 
     pub(super) fn report_volume_progress(

@@ -9,6 +9,7 @@ pub mod host_facts;
 pub mod job;
 pub mod network;
 pub mod node;
+pub mod old_copy;
 pub mod page_session;
 pub mod secret;
 pub mod service;

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use super::old_copy::OldCopy;
 use crate::{ClusterTime, CopyId, NodeId, OperationId, Timestamp};
 
 /// The running operation of a volume, and the results of earlier ones.
@@ -23,6 +24,8 @@ pub struct VolumeActivity {
     pub standby: Option<StandbyCopy>,
     /// Sources of completed moves that still exist, oldest first.
     pub moved_from: Vec<MovedCopy>,
+    /// When and why copies were left, oldest first.
+    pub old_copies: Vec<OldCopy>,
     /// A task on the current copy that the managers have given up. Its node has not confirmed its end.
     pub orphaned_writer: Option<OrphanedWriter>,
 }

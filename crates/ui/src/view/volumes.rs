@@ -110,6 +110,7 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
             }
         }
         (card("backups", "Backups", backups(scene, listed)))
+        (old_copies(cluster, listed))
         @if !activity.outcomes.is_empty() {
             (card("operations", "Last operations", outcomes(volume, &activity.outcomes)))
         }
@@ -166,6 +167,23 @@ fn snapshots(snapshots: &[VolumeSnapshot]) -> Markup {
         (parts::table(&["Snapshot", "Taken", "Size"], rows))
         (parts::more(snapshots.len(), MAX_SNAPSHOTS, None))
     }
+}
+
+fn old_copies(cluster: &Cluster, listed: &ClusterVolume) -> Markup {
+    let copies = listed.old_copies(&cluster.nodes);
+    if copies.is_empty() {
+        return Markup::default();
+    }
+    let rows = html! {
+        @for (node, copy) in copies {
+            tr {
+                td.text { (copy.name) }
+                td data-label="on" { (node_link(cluster, Some(node))) }
+                td.text { (listed.volume.why_left(&copy.name, copy.mark)) }
+            }
+        }
+    };
+    card("old-copies", "Old copies", parts::table(&["Copy", "Node", "Left"], rows))
 }
 
 fn outcomes(volume: &Volume, outcomes: &[OperationOutcome]) -> Markup {

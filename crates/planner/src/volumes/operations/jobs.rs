@@ -57,6 +57,7 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
 fn for_node(volume: &Volume) -> Volume {
     let mut volume = Volume { meta: Meta::default(), ..volume.clone() };
     volume.activity.outcomes.clear();
+    volume.activity.old_copies.clear();
     (volume.activity.operation, volume.activity.standby_round) = (None, None);
     volume
 }

@@ -160,6 +160,7 @@ impl<'v> Running<'v> {
         for &(volume, operation) in &self.volumes {
             let (node, name) = (operation.node, operation.copy.clone());
             let mut activity = ended(volume, &outcome);
+            activity.leave_generation(volume.generation, outcome.kind.as_str(), now);
             decision.set(volume, activity.clone());
             // This also forgets the standby copy and the sources of moves.
             decision.changes.push(Change::AdoptVolume { volume: volume.id, node, name });

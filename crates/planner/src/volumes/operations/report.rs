@@ -126,6 +126,9 @@ fn record(
                 activity.last_backup = Some(BackupRecord { snapshot, taken_at, is_partial });
             }
             OperationKind::Standby => {
+                if activity.standby.as_ref().is_some_and(|it| it.node != node) {
+                    activity.leave_standby("a change of the standby node", now);
+                }
                 let previous = activity.standby.take().filter(|it| it.node == node);
                 let (name, spare) = (operation.copy.clone(), previous.map(|it| it.name));
                 let spare = spare.unwrap_or_default();

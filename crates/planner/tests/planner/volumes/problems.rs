@@ -1,11 +1,15 @@
 //! Volumes in the list of problems.
 
+use swarm_types::Change;
+use swarm_types::object::volume_operation::OperationKind::{Failover, Import, Restore};
 use swarm_types::problem::ProblemKind::{
     self, NoBackup, NodeDown, ShortOfTasks, StaleCopy, VolumeUnavailable,
 };
 use swarm_types::spec::node::Availability;
 
 use super::Rig;
+use super::operations::assert_has;
+use super::restores::{replace, saved};
 
 #[test]
 fn problems_of_a_volume_and_its_service_name_their_first_cause() {
@@ -45,5 +49,31 @@ fn problems_of_a_volume_and_its_service_name_their_first_cause() {
         assert_eq!(found, expected, "{all:?}");
         let removal = format!("volumes pg: `swarm node rm --force n{home}`");
         assert!(all[0].kind != NodeDown || all[0].advice.ends_with(&removal), "{all:?}");
+    }
+}
+
+#[test]
+fn stale_copy_is_listed_with_its_date_and_the_command_that_left_it() {
+    type Event = fn(&mut Rig);
+    let cases: [(&str, Event); 5] = [
+        ("replaced by restore", |rig| _ = replace(rig, Restore, false)),
+        ("replaced by import", |rig| _ = replace(rig, Import, false)),
+        ("standby copy until failover", |rig| _ = replace(rig, Failover, false)),
+        ("replaced by reset", |rig| rig.world.change(Change::ResetVolume(rig.id("pg")))),
+        ("replaced by adopt", |rig| {
+            let (volume, node) = (rig.id("pg"), rig.nodes[1]);
+            rig.world.change(Change::AdoptVolume { volume, node, name: "archive".to_owned() });
+        }),
+    ];
+    for (reason, event) in cases {
+        let (mut rig, db, _) = saved(0);
+        rig.world.scale(db, 0);
+        rig.finish();
+
+        event(&mut rig);
+        rig.finish();
+
+        let texts = String::from_iter(rig.world.problems().into_iter().map(|it| it.text));
+        assert_has(&texts, &format!("{reason} on 2001-09-09 01:46 UTC"));
     }
 }

@@ -8,6 +8,7 @@ use swarm_types::object::deployment::*;
 use swarm_types::object::host_facts::{DiskUse, HostFacts};
 use swarm_types::object::job::*;
 use swarm_types::object::node::*;
+use swarm_types::object::old_copy::OldCopy;
 use swarm_types::object::page_session::PageSession;
 use swarm_types::object::service::*;
 use swarm_types::object::task::*;
@@ -111,7 +112,8 @@ fields! {
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible }
     DeploymentFailure { reason, service, message, task, is_of_rollback }
     VolumeActivity {
-        operation, standby_round, outcomes, last_backup, standby, moved_from, orphaned_writer
+        operation, standby_round, outcomes, last_backup, standby, moved_from, old_copies,
+        orphaned_writer
     }
     OrphanedWriter { service, lease_ends_at }
     Operation {
@@ -122,6 +124,7 @@ fields! {
     OperationOutcome { id, kind, ended_at, error, warning, pause }
     BackupRecord { snapshot, taken_at, is_partial }
     StandbyCopy { node, name, spare, taken_at, clock_ahead }
+    OldCopy { generation, name, left_at, reason }
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
     RequiredCopy { volume, generation, copy }

@@ -96,9 +96,25 @@ fn with_status(
             "TakenAt": json::time(it.wall_taken_at()),
         }))),
         "MovedFrom": activity.moved_from.iter().map(moved_from).collect::<Vec<_>>(),
+        "OldCopies": old_copies(cluster, tracked),
         "Faults": tracked.faults,
     }));
     view
+}
+
+fn old_copies(cluster: &ClusterVolumes, tracked: &ClusterVolume) -> Vec<Value> {
+    let volume = &tracked.volume;
+    let copies = tracked.old_copies(&cluster.nodes).into_iter().map(|(node, copy)| {
+        let record = volume.old_copy(&copy.name, copy.mark);
+        structure(object!({
+            "Node": cluster.host(node),
+            "NodeID": node.as_str(),
+            "Name": copy.name,
+            "LeftAt": record.map(|it| json::time(volume.meta.wall_time(it.left_at))),
+            "Reason": volume.why_left(&copy.name, copy.mark),
+        }))
+    });
+    copies.collect()
 }
 
 fn operation(cluster: &ClusterVolumes, operation: &Operation, meta: &Meta) -> Value {

@@ -34,6 +34,7 @@ const LOCAL: ListKind = ListKind {
         ("Size", "SIZE"),
         ("Services", "SERVICES"),
         ("Backup", "BACKUP"),
+        ("Left", "LEFT"),
         ("Links", "LINKS"),
         ("Labels", "LABELS"),
     ],
@@ -43,6 +44,10 @@ const LOCAL: ListKind = ListKind {
 };
 const CLUSTER: ListKind = ListKind {
     table: "{{.Name}}\t{{.Scope}}\t{{.State}}\t{{.Node}}\t{{.Size}}\t{{.Services}}\t{{.Backup}}",
+    ..LOCAL
+};
+const WITH_OLD_COPIES: ListKind = ListKind {
+    table: "{{.Name}}\t{{.Scope}}\t{{.State}}\t{{.Node}}\t{{.Size}}\t{{.Services}}\t{{.Backup}}\t{{.Left}}",
     ..LOCAL
 };
 
@@ -69,6 +74,8 @@ struct Entry {
     services: Vec<String>,
     /// Age of the last backup; `None` if the volume cannot have one.
     backup: Option<String>,
+    /// Why and when an old copy was left; `None` for other volumes.
+    left: Option<String>,
 }
 
 /// The volumes of the nodes that have answered.
@@ -98,6 +105,7 @@ pub(super) async fn run(args: &Ls, client: &Client, out: &mut Printer) -> anyhow
             && names.matches(&volume.name)
             && filters.labels("label", &volume.labels)
     });
+    let kind = if entries.iter().any(|it| it.left.is_some()) { &WITH_OLD_COPIES } else { kind };
     out.list(&list(kind, entries))
 }
 
@@ -153,6 +161,7 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
         node: tracked.node.map_or_else(|| cluster.hosts(holders), |_| tracked.hostname.clone()),
         services: tracked.services.clone(),
         backup: backup_age(&tracked.volume, Timestamp::now()),
+        left: None,
     }
 }
 
@@ -175,7 +184,9 @@ fn copy(cluster: &ClusterVolumes, node: NodeId, volume: LocalVolume) -> Entry {
         None if is_stale => "stale",
         None => used.map_or("untracked", |it| state(it.state)),
     };
+    let owner = cluster.volumes.iter().find(|it| it.has_left(node, &volume.name, volume.mark));
     Entry {
+        left: owner.map(|it| it.volume.why_left(&volume.name, volume.mark)),
         volume,
         scope: tracked.map_or("local", |it| it.volume.scope.as_str()),
         state,
@@ -191,7 +202,7 @@ fn local(volume: LocalVolume) -> Entry {
 
 fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
     entries.sort_by(|a, b| natural_cmp(&a.volume.name, &b.volume.name));
-    let row = |Entry { volume, scope, state, node, services, backup }| {
+    let row = |Entry { volume, scope, state, node, services, backup, left }| {
         let row = Row::new([
             ("Driver", volume.driver),
             ("Name", volume.name),
@@ -202,6 +213,7 @@ fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
             ("Size", volume.size.map_or_else(|| "N/A".to_owned(), decimal_size)),
             ("Services", services.join(", ")),
             ("Backup", backup.unwrap_or_else(|| "-".to_owned())),
+            ("Left", left.unwrap_or_else(|| "-".to_owned())),
             ("Links", volume.containers.to_string()),
         ]);
         row.labels(&volume.labels)
