@@ -123,7 +123,8 @@ pub(crate) fn not_read(error: &ReadError) -> Status {
             ))
         }
         ReadError::NoQuorum { silence, .. } => Status::unavailable(format!(
-            "{error} for {} s; start their daemons; `swarm info` tells which managers answer; when \
+            "{error} for {} s; start their daemons, or repair the network to them; \
+             `swarm info` tells which managers answer; when \
              a majority is lost permanently, run `swarm init --force-new-cluster` on the one with \
              the newest data",
             silence.as_secs()

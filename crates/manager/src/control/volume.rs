@@ -284,7 +284,11 @@ pub(super) fn check_removal(
     if !force {
         let name = node.reference(snapshot.nodes().map(AsRef::as_ref));
         // A move needs the node.
-        let first = if node.is_up() { "" } else { "start the node, and " };
+        let first = match swarm_planner::recovery_advice(snapshot, node.id) {
+            _ if node.is_up() => String::new(),
+            Some(recovery) => format!("{recovery}; otherwise start the node, and "),
+            None => "start the node, and ".to_owned(),
+        };
         return Err(Status::failed_precondition(format!(
             "node {host} has the only copy of these volumes: {names}; {first}move them with `swarm \
              node update --availability drain --move-volumes {name}`; --force removes the node and \

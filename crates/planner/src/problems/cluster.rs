@@ -32,8 +32,9 @@ fn of_cluster(kind: ProblemKind, severity: Severity, text: &str, advice: &str) -
 pub(super) fn no_quorum(view: &Snapshot, manager: NodeId) -> Problem {
     let name = node_name(view, manager);
     let text = format!("no manager leads, as far as {name} knows, so nothing can change");
-    let advice = "wait a minute for an election; then start the daemons of the other managers, look \
-                  for an overloaded CPU or disk, and see `journalctl --unit swarm` on them";
+    let advice = "wait a minute for an election; then start the daemons of the other managers, check \
+                  the network and firewalls between them, look for an overloaded CPU or disk, \
+                  and see `journalctl --unit swarm` on them";
     of_cluster(ProblemKind::NoQuorum, Severity::Fault, &text, advice)
 }
 

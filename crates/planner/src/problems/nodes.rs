@@ -10,7 +10,7 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Node, NodeId};
 
 use super::{Observations, fault, in_words};
-use crate::VolumeStatus;
+use crate::{VolumeStatus, recovery_advice};
 
 const SEE_JOURNAL: &str = "see `journalctl --unit swarm` on it";
 
@@ -75,10 +75,21 @@ fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str])
         [] => String::new(),
         names => format!(", with the data of the volumes {}", names.join(", ")),
     };
-    let advice = format!(
-        "start its daemon with `systemctl start swarm`, and {SEE_JOURNAL}; if it is gone \
-         permanently{loss}: `{command}`"
-    );
+    let mut revive = format!("start its daemon with `systemctl start swarm`, and {SEE_JOURNAL}");
+    // A node that has not announced its stop may only be cut off.
+    if status.stopped_at.is_none() {
+        revive.push_str(
+            "; if the daemon runs, check the network and firewalls between it and the managers",
+        );
+    }
+    let advice = match recovery_advice(view, node.id) {
+        Some(recovery) => format!(
+            "{recovery}; otherwise {revive}; remove a lost host last, after the volumes {} have left \
+             it: `{command}`",
+            volumes.join(", ")
+        ),
+        None => format!("{revive}; if it is gone permanently{loss}: `{command}`"),
+    };
     let since = status.down_at.or(status.stopped_at).map(|at| observed.wall(at));
     Problem { since, ..of_node(node, "", ProblemKind::NodeDown, &text, &advice) }
 }

@@ -11,6 +11,7 @@ use swarm_types::{Node, NodeId, Service, Volume};
 
 use super::hostname;
 use super::mounts::users_of;
+use super::recovery::Recovery;
 use super::standby::standby_problem;
 use crate::schedule::constraint;
 
@@ -172,7 +173,10 @@ pub(crate) fn discover<'v>(
 fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node, Fault> {
     let name = volume.name();
     let lost = |cause: String| {
-        let message = format!("volume {name} is lost: {cause}; {}", ways_out(view, volume, None));
+        let message = format!(
+            "volume {name} is lost: {cause}; {}, or start empty with `swarm volume reset {name}`",
+            ways_out(view, volume, None)
+        );
         Fault { state: VolumeState::Lost, message }
     };
     let Some(node) = view.node(&id) else {
@@ -218,12 +222,18 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
     let Some(first) = unreported.first() else { return Ok(()) };
     // The node may have the only copy of this volume.
     let remove = first.removal_command(view.namesakes(first), 1);
+    let mut ways = [format!("remove them with `{remove}`"), ways_out(view, volume, None)];
+    if unreported.iter().any(|it| Some(it.id) == volume.node)
+        && Recovery::of(view, volume).is_some()
+    {
+        ways.reverse();
+    }
     let message = format!(
         "volume {} may have a newer copy on a node that has not reported since the restore of the \
-         cluster or --force-new-cluster ({}): start these nodes, or remove them with `{remove}`, or {}",
+         cluster or --force-new-cluster ({}): start these nodes, or {}",
         volume.name(),
         hostnames(unreported),
-        ways_out(view, volume, None)
+        ways.join(", or ")
     );
     Err(Fault { state: VolumeState::Conflict, message })
 }
@@ -269,7 +279,8 @@ fn excluded(volume: &Volume, node: &Node, users: &[&Service]) -> Option<Fault> {
     Some(Fault { state: VolumeState::Unavailable, message })
 }
 
-/// How to go on without the current copy. The copy on the node `except` is not offered.
+/// How to get data without the current copy. The copy on the node `except` is not offered. Neither is a
+/// reset, because the node may only be restarting.
 fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String {
     let name = volume.name();
     let is_offered = |it: &&Node| Some(it.id) != except && it.unreported_since == 0;
@@ -279,30 +290,19 @@ fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String 
     };
     let (current, others): (Vec<&Node>, Vec<&Node>) =
         view.nodes_reporting(name).filter(is_offered).partition(is_current);
-    let can_fail_over = volume.activity.standby_unless_older().is_some_and(|standby| {
-        !view.is_down(standby.node) && standby_problem(view, volume).is_none()
-    });
-    let is_dump = volume.activity.last_backup.as_ref().map(|it| it.is_partial);
-    let adopt = match (&current[..], &others[..]) {
-        ([node], _) => {
+    match (&current[..], &others[..], Recovery::of(view, volume)) {
+        ([node], ..) => {
             format!("use its copy on {0} with `swarm volume adopt {name} {0}`", hostname(node))
         }
-        _ if can_fail_over => {
-            format!("use its standby copy with `swarm volume failover {name}`")
+        (.., Some(recovery)) => recovery.advice(name, ""),
+        ([], [], None) => {
+            format!("restore its files on a node and run `swarm volume adopt {name} NODE`")
         }
-        _ if is_dump == Some(true) => {
-            format!("get its dump with `swarm volume restore {name} --node NODE --as {name}-dump`")
-        }
-        _ if is_dump == Some(false) => {
-            format!("restore its backup with `swarm volume restore {name} --node NODE`")
-        }
-        ([], []) => format!("restore its files on a node and run `swarm volume adopt {name} NODE`"),
         _ => format!(
             "give up its latest writes and use an older or different copy ({}) with `swarm volume adopt {name} NODE`",
             hostnames([current, others].concat())
         ),
-    };
-    format!("{adopt}, or start empty with `swarm volume reset {name}`")
+    }
 }
 
 fn hostnames(nodes: Vec<&Node>) -> String {

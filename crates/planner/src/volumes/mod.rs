@@ -14,6 +14,7 @@ mod locate;
 pub(crate) mod mounts;
 pub(crate) mod operations;
 pub(crate) mod placement;
+mod recovery;
 mod release;
 mod review;
 mod standby;
@@ -29,6 +30,7 @@ pub use operations::{
     check_orphaned_writer, moved_copies, report_job, start_operation, volume_jobs,
 };
 pub use placement::image_volumes;
+pub use recovery::recovery_advice;
 pub use release::{forget_volume, release_volume};
 pub use review::{VolumeReview, review_volumes, scope_change};
 

@@ -9,7 +9,8 @@ use super::Cli;
 use crate::flags::grammar;
 
 /// Placeholders that stand for commands or flags, each with the values that the code gives it.
-const CHOICES: [(&str, &[&str]); 6] = [
+const CHOICES: [(&str, &[&str]); 7] = [
+    ("{force_flag}", &["", " --force"]),
     ("service {list}", &["service ps", "service logs"]),
     ("volume {kind}", &["volume restore", "volume import"]),
     (

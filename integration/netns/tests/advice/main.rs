@@ -10,6 +10,7 @@ mod copies;
 mod daemon;
 mod dev;
 mod disk;
+mod failover;
 mod hints;
 mod images;
 mod imports;

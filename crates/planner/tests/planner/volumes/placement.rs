@@ -72,7 +72,7 @@ fn every_replacement_runs_on_the_node_of_the_volume() {
 fn task_waits_for_an_unavailable_node_and_runs_when_it_is_back() {
     type Fault = fn(&mut Rig, ServiceId, usize);
     let cases: [(&str, &str, Fault); 4] = [
-        ("which is down", "swarm volume reset pg", |rig, _, home| rig.world.down(rig.nodes[home])),
+        ("which is down", "swarm volume adopt pg", |rig, _, home| rig.world.down(rig.nodes[home])),
         ("which is drained", "--availability active", |rig, _, home| {
             rig.world.set_availability(rig.nodes[home], Availability::Drain);
         }),
@@ -96,7 +96,7 @@ fn task_waits_for_an_unavailable_node_and_runs_when_it_is_back() {
 
         let reason = rig.reason(db);
         assert!(reason.starts_with(&format!("volume pg is on n{home}, {cause}: ")), "{reason}");
-        assert!(reason.contains(way_out), "{reason}");
+        assert!(reason.contains(way_out) && !reason.contains("reset"), "{reason}");
         assert_eq!((rig.nodes_of(db), rig.status("pg").state), (vec![], VolumeState::Unavailable));
         let waiting = rig.world.wanted(db).pop().expect("a task waits");
         for it in explain(&rig.world.view(), &waiting, rig.world.now) {

@@ -142,6 +142,12 @@ fn advice_for_a_lost_node_names_the_newest_usable_data() {
         rig.world.down(rig.nodes[0]);
 
         assert_has(&rig.status("pg").problem, advice);
+        let problems = rig.world.problems();
+        let of_host = problems.iter().find(|it| it.node == Some(rig.nodes[0])).expect("it is down");
+        let first = of_host.advice.split('`').nth(1).expect("it names a command");
+        assert_eq!(first.replace(" --force", ""), advice.trim_matches('`'));
+        assert!(!of_host.advice.contains("failover --force wal"), "{of_host:?}");
+        assert!(problems.iter().all(|it| !it.advice.contains("volume reset")), "{problems:?}");
     }
 }
 

@@ -27,8 +27,8 @@ pub(super) fn lost_majority(facts: &Facts) -> Option<Finding> {
         is_fault: true,
         nodes,
         problem: "too many managers do not answer, so none can lead".to_owned(),
-        fix: "start their daemons; if they are lost permanently, run `swarm init --force-new-cluster` \
-              on one that is left"
+        fix: "start their daemons; if they run, check the network and firewalls between the managers; \
+              only if they are lost permanently, run `swarm init --force-new-cluster` on one that is left"
             .to_owned(),
     })
 }
@@ -42,7 +42,8 @@ pub(super) fn answer<'f>(of: &'f NodeFacts, facts: &Facts, add: Add<'_>) -> Opti
     }
     if let Err(why) = &of.check {
         let why = why.strip_prefix(&format!("node {}: ", of.name)).unwrap_or(why);
-        let fix = "start its daemon with `systemctl start swarm`, and see `journalctl --unit swarm` on it";
+        let fix = "start its daemon with `systemctl start swarm`, and see `journalctl --unit swarm` on it; \
+                   if the daemon runs, check the network and firewalls between it and the managers";
         add(true, format!("the node did not check itself: {why}"), fix);
     }
     of.check.as_ref().ok()

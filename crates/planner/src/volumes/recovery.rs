@@ -1,0 +1,73 @@
+//! Advises how to get the data of a volume without its node.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::{NodeId, Volume, VolumeId};
+
+use super::group::VolumeGroup;
+use super::standby::standby_problem;
+
+/// The newest usable data of a volume, apart from its current copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Recovery {
+    Standby,
+    Backup,
+    Dump,
+}
+
+impl Recovery {
+    pub(super) fn of(view: &Snapshot, volume: &Volume) -> Option<Self> {
+        let standby = volume.activity.standby_unless_older();
+        if standby
+            .is_some_and(|it| !view.is_down(it.node) && standby_problem(view, volume).is_none())
+        {
+            return Some(Self::Standby);
+        }
+        let backup = volume.activity.last_backup.as_ref()?;
+        Some(if backup.is_partial { Self::Dump } else { Self::Backup })
+    }
+
+    /// `force_flag` follows the subcommand that replaces the current copy.
+    pub(super) fn advice(self, name: &str, force_flag: &str) -> String {
+        match self {
+            Self::Standby => {
+                format!("use its standby copy with `swarm volume failover{force_flag} {name}`")
+            }
+            Self::Backup => {
+                format!(
+                    "restore its backup with `swarm volume restore{force_flag} {name} --node NODE`"
+                )
+            }
+            Self::Dump => format!(
+                "get its dump with `swarm volume restore {name} --node NODE --as {name}-dump`"
+            ),
+        }
+    }
+}
+
+/// The commands that recover the volumes of a dead host; `None` if none has a standby copy or a backup.
+#[must_use]
+pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
+    let mut volumes =
+        Vec::from_iter(view.volumes_concerning(node).filter(|it| it.node == Some(node)));
+    volumes.sort_by(|left, right| left.name().cmp(right.name()));
+    let (mut steps, mut covered) = (Vec::new(), BTreeSet::<VolumeId>::new());
+    for volume in volumes.into_iter().filter(|it| it.copy.has_data()) {
+        let recovery = Recovery::of(view, volume).filter(|_| !covered.contains(&volume.id));
+        let Some(recovery) = recovery else { continue };
+        // One command recovers a group. A second failover would move the group again.
+        let group = VolumeGroup::of(view, volume).volumes.into_iter();
+        let included = group.filter(|it| match recovery {
+            Recovery::Standby => true,
+            Recovery::Backup => it.policy().path.is_none(),
+            Recovery::Dump => false,
+        });
+        covered.extend(included.map(|it| it.id));
+        let name = volume.name();
+        steps.push(format!("for volume {name}, {}", recovery.advice(name, " --force")));
+    }
+    (!steps.is_empty()).then(|| {
+        format!("if the host is lost, make sure that it is off, and {}", steps.join(", and "))
+    })
+}
