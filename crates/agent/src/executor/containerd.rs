@@ -193,7 +193,9 @@ impl Containerd {
         }
         let attached = connected.map(|it| it.attached);
         self.create(spec, &config).await?;
-        let warnings = Vec::from_iter(self.unkept_data(&config).await.into_iter().chain(outdated));
+        let unkept = self.unkept_data(&config).await?;
+        let has_image_volumes = unkept.is_some();
+        let warnings = Vec::from_iter(unkept.into_iter().chain(outdated));
         let image_id = self.runtime.image_id_of(task.id.as_str()).await;
         let image_id = image_id.map_err(|error| read("prepare", error))?;
         let image = self.runtime.image_config_of(task.id.as_str()).await;
@@ -208,17 +210,19 @@ impl Containerd {
             return Err(ExecError::Spec { field: route::LABEL, why: error.to_string() });
         }
         let ports = config::bound(task, attached.as_ref());
-        Ok(Prepared { ports, warnings, image_id, exposed_ports })
+        Ok(Prepared { ports, warnings, image_id, exposed_ports, has_image_volumes })
     }
 
     /// Warns of `VOLUME` paths in the image that have no mount: their data ends with the task.
-    async fn unkept_data(&self, config: &ContainerConfig) -> Option<String> {
-        let paths = self.runtime.image_volumes(config).await.ok().filter(|it| !it.is_empty())?;
-        Some(format!(
-            "the data in {} ends with each task, because the image declares a VOLUME there: mount \
-             a named volume to keep the data",
-            paths.join(", ")
-        ))
+    async fn unkept_data(&self, config: &ContainerConfig) -> Result<Option<String>, ExecError> {
+        let paths = self.runtime.image_volumes(config).await.map_err(|it| read("prepare", it))?;
+        Ok((!paths.is_empty()).then(|| {
+            format!(
+                "the data in {} ends with each task, because the image declares a VOLUME there: \
+                 mount a named volume to keep the data",
+                paths.join(", ")
+            )
+        }))
     }
 
     /// Creates the container. If the image was removed since it was pulled, this pulls it again.

@@ -95,6 +95,8 @@ pub(crate) struct Prepared {
     pub(crate) image_id: String,
     /// The TCP ports that the image exposes.
     pub(crate) exposed_ports: Vec<u16>,
+    /// The image declares a `VOLUME` that no mount covers.
+    pub(crate) has_image_volumes: bool,
 }
 
 /// How a container's first process ended.

@@ -301,9 +301,12 @@ impl<E: Executor> Runner<E> {
         match call {
             Call::Prepare => match self.executor.prepare(task).await {
                 Ok(prepared) => self.apply_outcome(CallOutcome::Prepared, |status| {
-                    let (image_id, exposed_ports) = (prepared.image_id, prepared.exposed_ports);
-                    status.container =
-                        Some(ContainerStatus { image_id, exposed_ports, ..self.container(0) });
+                    status.container = Some(ContainerStatus {
+                        image_id: prepared.image_id,
+                        exposed_ports: prepared.exposed_ports,
+                        has_image_volumes: prepared.has_image_volumes,
+                        ..self.container(0)
+                    });
                     status.ports = prepared.ports;
                     status.warning = prepared.warnings.join("; ");
                 }),
@@ -547,10 +550,17 @@ impl<E: Executor> Runner<E> {
     }
 
     fn container(&self, pid: Pid) -> ContainerStatus {
-        let ContainerStatus { image_id, exposed_ports, .. } =
+        let ContainerStatus { image_id, exposed_ports, has_image_volumes, .. } =
             self.status.container.clone().unwrap_or_default();
         let id = self.task.to_string();
-        ContainerStatus { id, pid, image_id, exposed_ports, ..ContainerStatus::default() }
+        ContainerStatus {
+            id,
+            pid,
+            image_id,
+            exposed_ports,
+            has_image_volumes,
+            ..ContainerStatus::default()
+        }
     }
 
     /// Writes exit code and time of the process into `status`, if they are known.

@@ -164,6 +164,7 @@ impl<'v> Balance<'v> {
             && restarts
             && mounts.iter().all(|mount| mount.kind == MountKind::Tmpfs)
             && task.volumes.is_empty()
+            && task.status.container.as_ref().is_none_or(|it| !it.has_image_volumes)
             && ports.all(|port| port.mode != PublishMode::Host)
             && spec.networks.iter().all(|network| network.target != NetworkTarget::Host)
     }

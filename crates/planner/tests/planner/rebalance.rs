@@ -5,6 +5,7 @@ use std::time::Duration;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use swarm_planner::{Evens, Move, Scope, moves};
+use swarm_types::object::task::ContainerStatus;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::Mount;
@@ -130,6 +131,26 @@ fn tasks_that_keep_something_on_their_node_stay() {
     wait(&mut world);
 
     assert_eq!([db, proxy, limited].map(|service| world.count_on(service, new)), [0, 0, 0]);
+}
+
+#[test]
+fn task_with_a_volume_of_its_image_stays() {
+    for has_image_volumes in [false, true] {
+        let mut world = world(1, 5);
+        let db = world.service(2);
+        world.run();
+        for task in world.wanted(db) {
+            let mut status = task.status.clone();
+            status.container =
+                Some(ContainerStatus { has_image_volumes, pid: 7, ..ContainerStatus::default() });
+            status.revision += 1;
+            world.observe(task.id, status).unwrap();
+        }
+
+        world.node();
+
+        assert_eq!(moves(&world.view(), 5).is_empty(), has_image_volumes);
+    }
 }
 
 #[test]

@@ -53,6 +53,7 @@ mirror!(ContainerStatus {
     out_of_memory: same,
     image_id: same,
     exposed_ports: smalls,
+    has_image_volumes: same,
 });
 mirror!(NetworkAttachment { network: id, addresses: addrs, aliases: same });
 

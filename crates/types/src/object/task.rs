@@ -373,6 +373,8 @@ pub struct ContainerStatus {
     pub image_id: String,
     /// The TCP ports that the image exposes, sorted.
     pub exposed_ports: Vec<u16>,
+    /// The image declares a `VOLUME` that no mount covers. Its data ends with the task.
+    pub has_image_volumes: bool,
 }
 
 /// A task's addresses on a network.
