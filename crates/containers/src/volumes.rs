@@ -9,11 +9,11 @@ use swarm_manager::Audit;
 use swarm_proto::v1;
 use swarm_proto::v1::volumes_server;
 use swarm_runtime::{Error, NewVolume, Volume};
-use swarm_types::TaskId;
 use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::labels::{Kind, check};
 use swarm_types::object::volume::ReportedVolume;
 use swarm_types::text::with_causes;
+use swarm_types::{TaskId, TaskState};
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
@@ -123,7 +123,7 @@ pub(crate) async fn remove(
             Some(mark) if is_stale_with_ended_tasks(local, name, &users).await => {
                 removal = runtime.remove_stale_copy(name, mark.id);
             }
-            _ => return Err(in_use(name, &users)),
+            _ => return Err(in_use(local, name, &users).await),
         }
     }
     let mut warnings = Vec::new();
@@ -232,10 +232,33 @@ fn to_proto(volume: Volume) -> v1::LocalVolume {
 }
 
 /// Docker's text, with the ids that `docker ps` shows: scripts read them from it.
-fn in_use(name: &str, users: &[String]) -> Status {
+async fn in_use(local: &LocalNode, name: &str, users: &[String]) -> Status {
     let shown = |id: &String| id.parse::<TaskId>().map_or_else(|_| id.clone(), |id| id.to_hex());
     let ids: Vec<String> = users.iter().map(shown).collect();
-    Status::failed_precondition(format!("remove {name}: volume is in use - [{}]", ids.join(", ")))
+    let advice = task_advice(local, users).await.unwrap_or_default();
+    Status::failed_precondition(format!(
+        "remove {name}: volume is in use - [{}]{advice}",
+        ids.join(", ")
+    ))
+}
+
+/// Names a task among the containers, a running one first. Users cannot remove its container.
+async fn task_advice(local: &LocalNode, users: &[String]) -> Option<String> {
+    let member = local.member().await.ok()??;
+    let tasks = member.tasks.borrow();
+    let found = users.iter().filter_map(|id| tasks.get(&id.parse::<TaskId>().ok()?));
+    let task = found.map(|it| &it.task).min_by_key(|it| it.status.state.is_terminal())?;
+    let (name, service) = (task.name(), &task.template.service_annotations.name);
+    Some(if task.desired == TaskState::Remove {
+        format!("; task {name} of service {service} is being removed: try again when it is gone")
+    } else if task.status.state.is_terminal() {
+        format!(
+            "; task {name} has ended, and stays in the history of service {service}: wait until \
+             newer tasks replace it there, or run `swarm service rm {service}` and deploy again"
+        )
+    } else {
+        format!("; task {name} mounts it: run `swarm service rm {service}` first")
+    })
 }
 
 fn refused(error: &Error) -> Status {

@@ -76,3 +76,15 @@ fn run_like_refuses_the_command_of_a_running_writer() {
     let _ = run("s_reader", &["-e", "T=0"]).ok();
     assert_eq!(node.swarm(&["service", "ls", "-q"]).ok().lines().count(), 3);
 }
+
+#[test]
+fn volume_rm_names_the_ended_task_that_holds_the_volume() {
+    let node = node();
+    for mount in ["data:/data", "./folder:/data"] {
+        let _ = deploy(&node, &server("db", mount), "up -p s").ok();
+    }
+
+    let ran = node.swarm(&["volume", "rm", "s_data"]);
+
+    assert!(ran.refusal().contains("stays in the history of service s_db"), "{ran}");
+}
