@@ -152,6 +152,8 @@ pub struct Client {
     target: String,
     /// Publish ports even if processes of nodes listen on them.
     allow_port_conflict: bool,
+    /// A second writer on a volume gets only a warning.
+    allow_second_writer: bool,
     /// The command that all changes are part of, for the history.
     command: Option<AsciiMetadataValue>,
     /// Whether the node is on another host.
@@ -188,6 +190,7 @@ impl Client {
             channel: Transport::Connection(channel),
             target,
             allow_port_conflict: false,
+            allow_second_writer: false,
             command: None,
             is_remote: false,
             remote_host: None,
@@ -210,6 +213,7 @@ impl Client {
             channel: Transport::Connection(channel),
             target,
             allow_port_conflict: false,
+            allow_second_writer: false,
             command: None,
             is_remote: true,
             remote_host: None,
@@ -227,6 +231,12 @@ impl Client {
     #[must_use]
     pub fn allowing_port_conflicts(&self, allow: bool) -> Self {
         Self { allow_port_conflict: allow, ..self.clone() }
+    }
+
+    /// The same client, but its changes of a service get only a warning for a second writer on a volume.
+    #[must_use]
+    pub fn allowing_second_writers(&self) -> Self {
+        Self { allow_second_writer: true, ..self.clone() }
     }
 
     /// The same connection, whose changes the history shows as one run of `command`.

@@ -111,6 +111,7 @@ impl Client {
                 request_id: request_id(),
                 spec: Some(spec.into()),
                 allow_port_conflict: self.allow_port_conflict,
+                allow_second_writer: self.allow_second_writer,
                 like: like.map(field::put_id),
             };
             let answer = call!(self.control().create_service(request))?;
@@ -135,6 +136,7 @@ impl Client {
                 spec_version: service.meta.spec_version,
                 spec: Some(spec.into()),
                 allow_port_conflict: self.allow_port_conflict,
+                allow_second_writer: self.allow_second_writer,
             };
             let answer = call!(self.control().update_service(request))?;
             self.changed(Some(service), (answer.service, answer.warnings, answer.cursor))
@@ -157,6 +159,7 @@ impl Client {
                 id: field::put_id(service.id),
                 spec_version: service.meta.spec_version,
                 allow_port_conflict: self.allow_port_conflict,
+                allow_second_writer: self.allow_second_writer,
             };
             let answer = call!(self.control().rollback_service(request))?;
             self.changed(Some(service), (answer.service, answer.warnings, answer.cursor))

@@ -127,6 +127,8 @@ kinds! {
     NoBackup "no_backup" Volume,
     /// A node has a copy of a volume that no task uses.
     StaleCopy "stale_copy" Volume,
+    /// A volume has several writers that no compose file declares.
+    SecondWriter "second_writer" Volume,
     /// A service has fewer running tasks than it should.
     ShortOfTasks "short_of_tasks" Service,
     /// The tasks of a service fail again and again.

@@ -119,6 +119,7 @@ impl Manager {
             spec_version: of.spec_version,
             spec: Some((&spec(&of.name, mark)).into()),
             allow_port_conflict: false,
+            allow_second_writer: false,
         };
         let mut control = self.control.clone();
         let answer = write(within, control.update_service(request)).await;

@@ -45,6 +45,7 @@ impl Containers {
             add_mount(request, spec, Mount { target, ..Mount::default() }, Form::Declared);
         }
         check_volume_driver(request, spec)?;
+        warnings.extend(self.second_writer_warnings(spec).await);
         links::record_ids(request, &self.0.parts.peers.borrow());
         let host = CgroupSupport::read();
         warnings.extend(validate::discard_unsupported(request, &host));

@@ -27,6 +27,7 @@ mod run;
 mod service;
 mod update;
 mod validate;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::error::Error;

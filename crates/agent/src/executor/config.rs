@@ -44,7 +44,7 @@ pub(super) enum NetworkMode {
 ///
 /// [`ExecError::Unsupported`] for an option of a newer manager that this version does not have;
 /// [`ExecError::Spec`] for a malformed field.
-pub(super) fn container(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError> {
+pub(crate) fn container(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError> {
     refuse_unsupported(task)?;
     let mut config = translate(task, node)?;
     super::devices::apply(&mut config, task);

@@ -201,7 +201,7 @@ impl Containerd {
         let image = self.runtime.image_config_of(task.id.as_str()).await;
         let image = image.map_err(|error| read("prepare", error))?;
         if let Some(volumes) = self.volumes.as_ref().filter(|_| spec.attached) {
-            self.refuse_second_server(volumes, task, &image).await?;
+            volumes.refuse_second_server(&self.node, task, &image).await?;
         }
         let exposed_ports = exposed_tcp_ports(&image.exposed);
         // The proxy could not reach this task. It must not replace a task that serves.
@@ -275,7 +275,7 @@ impl Executor for Containerd {
         self.watch_primary(task).await?;
         if let Some(volumes) = &self.volumes {
             let config = config::container(task, &self.node)?;
-            self.await_removed_writers(volumes, task).await?;
+            volumes.await_removed_writers(&self.node, task).await?;
             volumes.before_start(task, &config, self.others.as_ref()).await?;
         }
         if config::has_fixed_ports(task) {

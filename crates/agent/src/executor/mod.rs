@@ -14,7 +14,6 @@ pub(crate) mod plain;
 pub(crate) mod resolv;
 mod sidecar;
 pub(crate) mod template;
-mod writers;
 
 use std::error::Error;
 use std::future::Future;

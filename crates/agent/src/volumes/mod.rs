@@ -9,6 +9,7 @@ mod failure;
 mod jobs;
 mod mounters;
 mod task;
+mod writers;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use tonic::Status;
 use tracing::warn;
 
 use crate::backoff::Backoff;
+use crate::containers::Containers;
 use crate::session::SessionStreams;
 use crate::store::LocalTasks;
 pub use archive::{export_volume, import_volume, sweep_archives};
@@ -71,8 +73,7 @@ impl NodeVolumes {
     /// the manager.
     pub async fn report(&self) -> Result<(), Status> {
         let mut last_report = self.last_report.lock().await;
-        let listed = self.runtime.reported_volumes().await;
-        let volumes = limited(listed.map_err(|error| Status::internal(error.to_string()))?);
+        let volumes = self.list().await?;
         let report = (self.session()?.id, volumes);
         if last_report.as_ref() != Some(&report) {
             // After a timeout, the managers may have either report.
@@ -90,10 +91,20 @@ impl NodeVolumes {
     /// As [`Self::report`].
     pub async fn current_copies(&self) -> Result<Vec<String>, Status> {
         let mut last_report = self.last_report.lock().await;
-        let listed = self.runtime.reported_volumes().await;
-        let volumes = limited(listed.map_err(|error| Status::internal(error.to_string()))?);
+        let volumes = self.list().await?;
         *last_report = None;
         self.send(&volumes).await
+    }
+
+    async fn list(&self) -> Result<Vec<ReportedVolume>, Status> {
+        let listed = self.runtime.reported_volumes().await;
+        let mut volumes = limited(listed.map_err(|error| Status::internal(error.to_string()))?);
+        let written =
+            self.jobs.standalone.as_ref().map(Containers::written_volumes).unwrap_or_default();
+        for volume in &mut volumes {
+            volume.has_container_writer = volume.mark.is_some() && written.contains(&volume.name);
+        }
+        Ok(volumes)
     }
 
     /// Returns the names of the current copies.

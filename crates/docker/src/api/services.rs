@@ -64,7 +64,8 @@ pub(crate) async fn inspect(
 
 pub(crate) async fn create(Extension(api): Shared, headers: HeaderMap, body: Json) -> Outcome {
     let spec = spec(&api, decode(&body.0)?, registry_auth(&headers)).await?;
-    let Changed { service, warnings, .. } = api.client.create_service(&spec).await?;
+    let client = api.client.allowing_second_writers();
+    let Changed { service, warnings, .. } = client.create_service(&spec).await?;
     reply::created(&docker::Accepted { id: service.id.to_string(), warnings })
 }
 
@@ -78,8 +79,9 @@ pub(crate) async fn update(
     let version = query.version()?;
     let mut service = api.client.service(&name, Consistency::Linearizable).await?.value;
     service.meta.spec_version = version;
+    let client = api.client.allowing_second_writers();
     let changed = match query.text("rollback") {
-        "previous" => api.client.rollback_service(&service).await?,
+        "previous" => client.rollback_service(&service).await?,
         "" | "none" => {
             let body: docker::ServiceSpec = decode(&body.0)?;
             let names_replicas = read::names_replicas(&body);
@@ -89,7 +91,7 @@ pub(crate) async fn update(
                 spec.keep_scale(&service.spec);
             }
             let warning = api.client.keep_digest(&mut spec, &service.spec).await;
-            let mut changed = api.client.update_service(&service, &spec).await?;
+            let mut changed = client.update_service(&service, &spec).await?;
             changed.warnings.extend(warning);
             changed
         }

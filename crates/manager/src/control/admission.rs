@@ -62,7 +62,7 @@ impl Control {
     pub(super) fn host_ports(&self, allow_conflict: bool) -> HostPorts {
         let managers = self.core.managers();
         let ports = managers.iter().filter_map(|(_, addr)| addr.rsplit_once(':')?.1.parse().ok());
-        HostPorts { of_managers: ports.collect(), allow_conflict }
+        HostPorts { of_managers: ports.collect(), allow_conflict, allow_second_writer: false }
     }
 
     /// Any group as the caller may propose it, or the refusal that the state would give it.

@@ -16,7 +16,9 @@ impl Control {
         request: RequestId,
         new: v1::CreateServiceRequest,
     ) -> Result<v1::CreateServiceResponse, Status> {
-        let (id, ports) = (request.created(), self.host_ports(new.allow_port_conflict));
+        let id = request.created();
+        let mut ports = self.host_ports(new.allow_port_conflict);
+        ports.allow_second_writer = new.allow_second_writer;
         let spec = field::part(new.spec, "spec").map_err(invalid)?;
         let v1::UpdateServiceResponse { service, warnings, cursor } =
             self.write_service(request, id, Submission::CreateService(id, spec), &ports).await?;
@@ -31,8 +33,9 @@ impl Control {
     ) -> Result<v1::UpdateServiceResponse, Status> {
         let spec = field::part(update.spec, "spec").map_err(invalid)?;
         let submission = Submission::UpdateService(id, update.spec_version, spec);
-        self.write_service(request, id, submission, &self.host_ports(update.allow_port_conflict))
-            .await
+        let mut ports = self.host_ports(update.allow_port_conflict);
+        ports.allow_second_writer = update.allow_second_writer;
+        self.write_service(request, id, submission, &ports).await
     }
 
     pub(super) async fn roll_back(
@@ -42,8 +45,9 @@ impl Control {
         rollback: v1::RollbackServiceRequest,
     ) -> Result<v1::UpdateServiceResponse, Status> {
         let submission = Submission::RollBackService(id, rollback.spec_version);
-        self.write_service(request, id, submission, &self.host_ports(rollback.allow_port_conflict))
-            .await
+        let mut ports = self.host_ports(rollback.allow_port_conflict);
+        ports.allow_second_writer = rollback.allow_second_writer;
+        self.write_service(request, id, submission, &ports).await
     }
 
     async fn write_service(

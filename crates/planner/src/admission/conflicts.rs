@@ -11,7 +11,7 @@ use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
 use swarm_types::{Change, Refusal, Service};
 
 use super::spec::is_scaled_down;
-use super::{Effect, hosts};
+use super::{Effect, hosts, writers};
 use crate::orchestrate::check_scheduled_job;
 use crate::sidecars::review_sidecars;
 use crate::volumes::review_volumes;
@@ -19,13 +19,15 @@ use crate::volumes::review_volumes;
 /// Minimum number of heartbeat periods in `stop_after_disconnect`.
 const MIN_PERIODS: u32 = 3;
 
-/// Which ports of the hosts a service may publish.
+/// Which ports of the hosts a service may publish, and which conflicts the request allows.
 #[derive(Clone, Debug, Default)]
 pub struct HostPorts {
     /// The ports on which managers listen. No service may have them.
     pub of_managers: Vec<u16>,
     /// The user allows ports on which other processes listen.
     pub allow_conflict: bool,
+    /// A second writer gets only a warning, as Docker's clients expect.
+    pub allow_second_writer: bool,
 }
 
 /// A reason to refuse a user's request.
@@ -39,6 +41,9 @@ pub(crate) struct Conflict {
 /// The result of [`review`].
 pub(crate) struct Review {
     pub(crate) conflicts: Vec<Conflict>,
+    /// Any undeclared writer that the changes add. It stops an automatic rollback, whose warnings no
+    /// user reads in time.
+    pub(crate) second_writer: Option<Conflict>,
     pub(crate) warnings: Vec<String>,
     /// Changes of volumes, to write together with the specs.
     pub(crate) changes: Vec<Change>,
@@ -49,7 +54,8 @@ pub(crate) struct Review {
 /// Reviews the new networks and the changed services.
 pub(crate) fn review(effect: &Effect<'_>, ports: &HostPorts) -> Result<Review, Refusal> {
     let (conflicts, warnings, changes) = Default::default();
-    let mut review = Review { conflicts, warnings, changes, after: effect.after.clone() };
+    let mut review =
+        Review { conflicts, second_writer: None, warnings, changes, after: effect.after.clone() };
     for spec in effect.networks() {
         review.record("network", &spec.annotations.name, hosts::check_network(effect.before, spec));
     }
@@ -59,6 +65,15 @@ pub(crate) fn review(effect: &Effect<'_>, ports: &HostPorts) -> Result<Review, R
         if old.is_some_and(|old| is_scaled_down(old, &new.spec)) {
             review.warnings.extend(review.conflicts.drain(known..).map(|it| it.message));
         }
+    }
+    for it in writers::added(effect, &review.after) {
+        let checked = match &it.way_out {
+            Some(way_out) if !ports.allow_second_writer => Err(format!("{}; {way_out}", it.fact)),
+            _ => Ok(vec![it.warning]),
+        };
+        review.record("service", &it.service, checked);
+        review.second_writer =
+            Some(Conflict { object: format!("service {}", it.service), message: it.fact });
     }
     Ok(review)
 }

@@ -3,21 +3,44 @@
 use std::collections::BTreeSet;
 
 use swarm_state::{Event, Snapshot};
+use swarm_types::object::deployment::DeployedService;
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, Object, ObjectId, Refusal, Service};
+
+use crate::volumes::writers::is_one_off;
 
 /// The states before and after a group of changes.
 pub(crate) struct Effect<'v> {
     pub(super) before: &'v Snapshot,
     pub(super) after: Snapshot,
     pub(super) events: Vec<Event>,
+    /// `None` unless a user deploys or rolls back a stack.
+    pub(super) files: Option<Files<'v>>,
+}
+
+/// The services of a stack, as its new deployment will record them.
+pub(crate) struct Files<'v> {
+    pub(crate) entries: Vec<&'v DeployedService>,
+    pub(crate) is_rollback: bool,
 }
 
 impl<'v> Effect<'v> {
     pub(crate) fn of(before: &'v Snapshot, changes: &[Change]) -> Result<Self, Refusal> {
         let (after, events) = before.effects(changes)?;
-        Ok(Self { before, after, events })
+        Ok(Self { before, after, events, files: None })
+    }
+
+    pub(crate) fn with_files(self, files: Files<'v>) -> Self {
+        Self { files: Some(files), ..self }
+    }
+
+    /// The services that a deploy leaves in its stack, although the files do not define them.
+    pub(super) fn left_over(&self) -> Vec<&Service> {
+        let entries = self.files.iter().filter(|it| !it.is_rollback).flat_map(|it| &it.entries);
+        let undefined = entries.filter(|it| it.declared_tasks == 0);
+        let services = undefined.filter_map(|it| self.after.service_by_name(&it.name));
+        services.map(|it| &**it).filter(|it| !is_one_off(it)).collect()
     }
 
     /// Each service that gets another spec, with its spec before; `None` for a new service.

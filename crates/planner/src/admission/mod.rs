@@ -8,10 +8,11 @@
 //! | labels to fields, defaults, validation | each submitted spec | `spec` |
 //! | rights and quota | the effect on the state | `rights` |
 //! | templates | each spec that changes | `templates` |
-//! | conflicts with the state and with hosts | each spec that changes | `conflicts`, `hosts` |
+//! | conflicts with the state and with hosts | each spec that changes | `conflicts`, `hosts`, `writers` |
 //!
 //! The last three steps see only the [`Effect`] of the changes. So a rollback has the rules of an update.
-//! An automatic rollback takes the last step too, and gets warnings in place of refusals.
+//! An automatic rollback takes the last step too, and gets warnings in place of refusals. It never adds a
+//! second writer.
 
 pub(crate) mod conflicts;
 mod effect;
@@ -20,6 +21,7 @@ pub(crate) mod rights;
 mod sizes;
 mod spec;
 mod templates;
+mod writers;
 
 use std::time::Duration;
 
@@ -36,7 +38,7 @@ use swarm_types::{
 };
 
 pub use conflicts::{HostPorts, check_heartbeat};
-pub(crate) use effect::Effect;
+pub(crate) use effect::{Effect, Files};
 pub use rights::authorize_write;
 pub(crate) use sizes::check_volume_labels;
 pub use spec::{Submitted, admit_spec};

@@ -34,7 +34,7 @@ pub fn authorize_write(
 }
 
 pub(super) fn check(effect: &Effect<'_>, caller: &Caller) -> Result<(), Rejection> {
-    let Effect { before, after, events } = effect;
+    let Effect { before, after, events, .. } = effect;
     if !caller.is_admin() {
         authorize(caller, Action::Write { before, after, events })?;
         before.check_quota(after, events)?;

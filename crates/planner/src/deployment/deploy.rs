@@ -17,9 +17,9 @@ use swarm_types::{Change, ClusterTime, IdSource, Service};
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
-use super::writers::added_writer;
 use super::{
-    DeployError, DeployPlan, DeploymentOrigin, is_same_release, jobs, newest, services_of,
+    DeployError, DeployPlan, DeploymentOrigin, declarations, is_same_release, jobs, newest,
+    services_of,
 };
 use crate::admission::HostPorts;
 use crate::rollback_target::update_service;
@@ -50,6 +50,7 @@ impl<'v> DeployDraft<'v> {
         now: ClusterTime,
     ) -> Result<Self, DeployError> {
         let mut release = Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?);
+        release.declared = declarations::of_files(view, stack);
         let bound = view.after(&release.objects.changes)?;
         let candidates = stack.services.iter().map(|file| Candidate::of(&release, &bound, file));
         let mut candidates = candidates.collect::<Result<Vec<_>, _>>()?;
@@ -75,7 +76,6 @@ impl<'v> DeployDraft<'v> {
         let view = release.view;
         let mut plan =
             release.finish(Header { origin, target_revision: None, progress_deadline }, ports)?;
-        check_left_over(view, &view.after(&plan.changes)?, stack)?;
         if may_interrupt_migration(view, &stack.name, &plan) {
             match jobs::no_migration_runs(view, &stack.name) {
                 Ok(expect) => plan.expect.extend(expect),
@@ -88,34 +88,6 @@ impl<'v> DeployDraft<'v> {
         }
         Ok(plan)
     }
-}
-
-/// Refuses a service that would begin to write to the data of one that the files no longer define.
-fn check_left_over(
-    view: &Snapshot,
-    after: &Snapshot,
-    stack: &StackSpec,
-) -> Result<(), DeployError> {
-    let mut left = services_of(after, &stack.name);
-    let names = stack.services.iter().map(|it| it.spec.annotations.name.as_str());
-    let defined: Vec<_> = names.filter_map(|name| left.remove_entry(name)).collect();
-    // The job of `swarm run --like` comes from no deploy.
-    left.retain(|name, service| {
-        !stack.inactive_services.iter().any(|it| it == name)
-            && service.spec.task.container().is_some_and(|it| !it.attached)
-    });
-    for (other, running) in left {
-        for &(name, new) in &defined {
-            let old = view.service(&new.id).map(AsRef::as_ref);
-            let Some(data) = added_writer(view, running, old, new) else { continue };
-            let message = format!(
-                "{data} would have two writers: service {other} still uses it, and is not in the \
-                 files; add --prune to remove {other} first"
-            );
-            return Err(DeployError::Conflict { object: format!("service {name}"), message });
-        }
-    }
-    Ok(())
 }
 
 /// The warning for a service that is short of healthy tasks. In a crash loop, a task runs for moments.
@@ -200,6 +172,7 @@ impl<'a> Candidate<'a> {
             failure_action: named.unwrap_or(options.failure_action),
             workload: Workload::Unknown,
             deployer: String::new(),
+            declared_tasks: 0,
         };
         release.record(entry, self.present);
     }
@@ -327,6 +300,7 @@ fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &Depl
             failure_action: options.failure_action,
             workload: Workload::Unknown,
             deployer: String::new(),
+            declared_tasks: 0,
         };
         release.record(entry, service);
     }

@@ -24,9 +24,9 @@ use swarm_types::{
     TaskState,
 };
 
+use super::declarations::predecessors;
 use super::health::{Health, Verdict};
 use super::rollback_rules::rewrites_data;
-use super::writers::predecessors;
 use super::{is_same_release, rollback, service_of};
 use crate::orchestrate::unmet_dependency;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};

@@ -13,8 +13,18 @@ use swarm_types::{
     ClusterTime, Expect, Expected, Node, ObjectId, Service, Task, TaskState, Template, defaults,
 };
 
+use super::health::Health;
 use super::{is_same_release, newest, services_of};
 use crate::orchestrate::dependencies::{UnmetDependency, is_meant_to_end};
+
+/// Whether the service starts no further task by itself, as a migration that has completed.
+pub(crate) fn is_finished(view: &Snapshot, service: &Service) -> bool {
+    let health = Health::of(view, service);
+    let ended = health.ready().max(health.exhausted().count() as u64);
+    !service.spec.is_scheduled()
+        && ended >= health.desired
+        && view.tasks_of_service(&service.id).all(|it| it.status.state.is_terminal())
+}
 
 /// Whether a deployment waits until the tasks of the service have completed.
 pub(super) fn must_complete(view: &Snapshot, service: &Service) -> bool {

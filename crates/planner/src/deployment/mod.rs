@@ -7,6 +7,7 @@
 //! [`convergence`] applies the same judgement to one service, for commands that wait for it.
 
 mod convergence;
+pub(crate) mod declarations;
 mod deploy;
 pub(crate) mod drive;
 mod health;
@@ -17,7 +18,6 @@ mod release;
 mod rollback;
 pub(crate) mod rollback_rules;
 mod view;
-mod writers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

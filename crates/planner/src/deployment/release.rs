@@ -1,6 +1,6 @@
 //! Collects the changes of a deploy or a rollback, checks them as a whole, and adds the deployment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -21,9 +21,10 @@ use super::{
     is_unfinished, jobs, newest, services_of,
 };
 use crate::admission::conflicts::{Conflict, Review, review};
-use crate::admission::{Effect, HostPorts};
+use crate::admission::{Effect, Files, HostPorts};
 use crate::orchestrate::replaced_tasks;
 use crate::sidecars::chain;
+use crate::volumes::writers::written;
 
 /// The changes of one stack that will be written together.
 pub(crate) struct Release<'v> {
@@ -35,6 +36,8 @@ pub(crate) struct Release<'v> {
     pub(super) changes: Vec<Change>,
     /// The services that the caller has decided on, by name. Others stay as they are.
     pub(super) services: BTreeMap<String, (DeployedService, ServiceStatus)>,
+    /// [`DeployedService::declared_tasks`] by service.
+    pub(super) declared: BTreeMap<String, u64>,
 }
 
 /// The parts of a new deployment that do not follow from its changes.
@@ -47,7 +50,14 @@ pub(crate) struct Header {
 
 impl<'v> Release<'v> {
     pub(super) fn new(view: &'v Snapshot, stack: &'v str, objects: ObjectChanges) -> Self {
-        Self { view, stack, objects, changes: Vec::new(), services: BTreeMap::new() }
+        Self {
+            view,
+            stack,
+            objects,
+            changes: Vec::new(),
+            services: BTreeMap::new(),
+            declared: BTreeMap::new(),
+        }
     }
 
     /// The entry of an unfinished deployment whose spec the service still has, or that removed it.
@@ -76,10 +86,12 @@ impl<'v> Release<'v> {
         recorded.filter(|it| *it != Workload::Unknown).or_else(observed).unwrap_or_default()
     }
 
-    /// Records what the deployment does with a service. Fills in `before`, `workload` and `deployer`.
+    /// Records what the deployment does with a service. Fills in `before`, `workload`, `deployer` and
+    /// `declared_tasks`.
     pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
         let (mut status, last) = (ServiceStatus::default(), newest(self.view, self.stack));
         entry.workload = self.workload(&entry.name, present);
+        entry.declared_tasks = self.declared.get(&entry.name).copied().unwrap_or(0);
         let recorded = || self.unfinished(&entry.name, None).map(|(it, _)| &it.deployer);
         entry.deployer =
             present.map(|it| &it.deployer).or_else(recorded).cloned().unwrap_or_default();
@@ -128,6 +140,7 @@ impl<'v> Release<'v> {
             failure_action: FailureAction::Continue,
             workload: Workload::Unknown,
             deployer: String::new(),
+            declared_tasks: 0,
         };
         self.record(entry, Some(service));
     }
@@ -166,7 +179,9 @@ impl<'v> Release<'v> {
                 self.keep(service);
             }
         }
-        let mut review = review(&Effect::of(view, &self.all_changes())?, ports)?;
+        let entries = self.services.values().map(|(entry, _)| entry).collect();
+        let files = Files { entries, is_rollback: header.target_revision.is_some() };
+        let mut review = review(&Effect::of(view, &self.all_changes())?.with_files(files), ports)?;
         if let Some(Conflict { object, message }) = review.conflicts.drain(..).next() {
             return Err(DeployError::Conflict { object, message });
         }
@@ -182,7 +197,8 @@ impl<'v> Release<'v> {
             }
         }
         let is_same = plan.objects.is_empty()
-            && self.services.values().all(|(entry, _)| entry.action == DeployAction::Keep);
+            && self.services.values().all(|(entry, _)| entry.action == DeployAction::Keep)
+            && !self.declares_more_writers();
         let entries = self.services.values().map(|(entry, _)| planned(view, &after, entry));
         plan.objects.extend(entries.flatten());
         plan.target_revision = header.target_revision.unwrap_or_default();
@@ -212,6 +228,22 @@ impl<'v> Release<'v> {
         unused.extend(remove_unused_archives(view, &recorded, stack));
         plan.changes.extend(changes.into_iter().chain(unused));
         Ok(plan)
+    }
+
+    /// Whether the files declare writers that a user has added by hand. Only a deployment records that.
+    fn declares_more_writers(&self) -> bool {
+        let (view, last) = (self.view, newest(self.view, self.stack));
+        self.declared.iter().any(|(name, tasks)| {
+            let Some(service) = view.service_by_name(name) else { return false };
+            let recorded = last.and_then(|it| it.service(name)).map(|(entry, _)| entry);
+            let data = |spec: &ServiceSpec| {
+                BTreeSet::from_iter(written(view, service.id, spec).into_keys())
+            };
+            let known = recorded.filter(|it| it.declared_tasks >= *tasks);
+            let known = known.and_then(|it| it.spec.as_ref()).map(data).unwrap_or_default();
+            last.is_some_and(|it| it.status.state == DeploymentState::Completed)
+                && !data(&service.spec).is_subset(&known)
+        })
     }
 
     /// Makes the deployment wait for each unchanged sidecar that it restarts by replacing the tasks of a

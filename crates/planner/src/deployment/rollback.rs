@@ -21,10 +21,9 @@ use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
 use super::rollback_rules::rewrites_data;
-use super::writers::added_writer;
 use super::{
-    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release, jobs,
-    service_of, services_of,
+    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations,
+    is_same_release, jobs, service_of, services_of,
 };
 use crate::admission::{Effect, HostPorts, conflicts, rights};
 
@@ -64,6 +63,7 @@ pub(crate) fn draft_rollback<'v>(
     let Resolved { revision, specs, undone } = Resolved::of(view, stack, target)
         .map_err(|message| DeployError::NoRollbackTarget { stack: stack.to_owned(), message })?;
     let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()));
+    release.declared = declarations::of_revision(view, stack, revision);
     let bound = view.after(&release.objects.changes)?;
     for (name, earlier) in specs {
         let present = service_of(view, stack, &name);
@@ -103,6 +103,7 @@ pub(crate) fn draft_rollback<'v>(
             failure_action,
             workload: Workload::Unknown,
             deployer: String::new(),
+            declared_tasks: 0,
         };
         release.record(entry, present);
     }
@@ -160,37 +161,13 @@ pub(super) fn after_failure(
     let effect = Effect::of(view, &release.all_changes())?;
     rights::check_rollback(&effect, deployment)?;
     let review = conflicts::review(&effect, &HostPorts::default())?;
+    if let Some(conflicts::Conflict { object, message }) = review.second_writer {
+        return Err(DeployError::Conflict { object, message });
+    }
     if let Some(failure) = status.failures.last_mut() {
         failure.message.push_str(&review.conflicts_as_warnings());
     }
-    let (plan, after) = release.plan(review);
-    check_retained(view, &after, deployment, status)?;
-    Ok(plan)
-}
-
-/// Refuses to bring a pruned service back to data that a service with its new spec has taken over.
-fn check_retained(
-    view: &Snapshot,
-    after: &Snapshot,
-    deployment: &Deployment,
-    status: &DeploymentStatus,
-) -> Result<(), DeployError> {
-    let mut returning = services_of(after, deployment.stack());
-    returning.retain(|_, it| view.service(&it.id).is_none());
-    let entries = deployment.services.iter().zip(&status.services);
-    for (entry, _) in entries.filter(|(_, it)| it.state == RolloutState::Retained) {
-        let Some(new) = service_of(view, deployment.stack(), &entry.name) else { continue };
-        let old = entry.before.clone().map(|spec| Service::new(new.id, spec));
-        for (&name, pruned) in &returning {
-            let Some(data) = added_writer(after, pruned, old.as_ref(), new) else { continue };
-            let message = format!(
-                "{data} would have two writers: service {} keeps its new image, and uses it",
-                entry.name
-            );
-            return Err(DeployError::Conflict { object: format!("service {name}"), message });
-        }
-    }
-    Ok(())
+    Ok(release.plan(review).0)
 }
 
 /// Pauses the update of a service if one runs.

@@ -12,6 +12,8 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode};
 use swarm_types::{Service, Task, TaskState};
 
+use crate::volumes::handover::former_writer;
+
 /// A dependency that is not ready.
 pub(crate) struct UnmetDependency {
     /// Name of the service to wait for.
@@ -22,6 +24,10 @@ pub(crate) struct UnmetDependency {
 
 /// The first unmet dependency of a service; `None` if its tasks may start.
 pub(crate) fn unmet(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
+    unmet_in_spec(view, service).or_else(|| former_writer(view, service))
+}
+
+fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
     let mut missing = service.spec.depends_on.iter().filter(|it| !is_met(view, it)).peekable();
     missing.peek()?;
     let has_started = |task: &Task| {

@@ -237,6 +237,11 @@ fn rollback(
     };
     let effect = Effect::of(builder.view, &[change("")]).ok()?;
     let review = conflicts::review(&effect, &HostPorts::default()).ok()?;
+    if let Some(conflict) = &review.second_writer {
+        let message = format!("update paused {why}; not rolled back: {}", conflict.message);
+        let status = status(builder, desired, UpdateState::Paused, message);
+        return Some(vec![Change::SetUpdateStatus(desired.service.id, Box::new(status))]);
+    }
     Some([change(&review.conflicts_as_warnings())].into_iter().chain(review.changes).collect())
 }
 

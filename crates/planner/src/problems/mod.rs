@@ -9,6 +9,7 @@ mod jobs;
 mod nodes;
 mod services;
 mod slot;
+mod volume_users;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +69,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     let mut all = cluster::problems(view, observed);
     all.extend(nodes::problems(view, observed, &statuses));
     all.extend(volumes::problems(view, observed, &statuses));
+    all.extend(volume_users::second_writers(view, &statuses));
     all.extend(jobs::problems(view, observed));
     services::add_problems(view, observed, &statuses, &mut all);
     all.extend(certificates::problems(view, observed.wall_now()));

@@ -39,7 +39,13 @@ pub(super) fn problems(
     all
 }
 
-fn of_volume(volume: &Volume, key: String, kind: ProblemKind, text: &str, advice: &str) -> Problem {
+pub(super) fn of_volume(
+    volume: &Volume,
+    key: String,
+    kind: ProblemKind,
+    text: &str,
+    advice: &str,
+) -> Problem {
     let fault = fault(key, kind, volume.name(), text);
     Problem { stack: volume.stack.clone(), advice: advice.to_owned(), ..fault }
 }

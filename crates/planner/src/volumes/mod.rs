@@ -9,6 +9,7 @@
 //! another node. So a mistake here makes a task wait; it cannot separate a task from recorded data.
 
 mod group;
+pub(crate) mod handover;
 mod labels;
 mod locate;
 pub(crate) mod mounts;
@@ -18,6 +19,7 @@ mod recovery;
 mod release;
 mod review;
 mod standby;
+pub(crate) mod writers;
 
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;

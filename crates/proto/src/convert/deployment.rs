@@ -42,6 +42,7 @@ mirror!(DeployedService {
     failure_action: word,
     workload: word,
     deployer: same,
+    declared_tasks: same,
 });
 mirror!(VersionChange { name: same, before: need, after: need });
 mirror!(DeploymentStatus { state: word, services: list, progress: same, failures: list }

@@ -29,7 +29,13 @@ mirror!(Volume {
 });
 mirror!(CopyMark { volume: id, generation: same, id: id, revision: same });
 mirror!(RequiredCopy { volume: id, generation: same, copy: need });
-mirror!(ReportedVolume { name: same, is_unmanaged: same, scope: maybe_word, mark: maybe });
+mirror!(ReportedVolume {
+    name: same,
+    is_unmanaged: same,
+    scope: maybe_word,
+    mark: maybe,
+    has_container_writer: same
+});
 mirror!(VolumeMount { name: same, target: same });
 mirror!(TaskVolume { mount: need, copy: maybe });
 

@@ -177,6 +177,7 @@ fn report(dir: &Path, volume: &Volume) -> Result<Option<ReportedVolume>, Error> 
     Ok(Some(ReportedVolume {
         name: volume.name.clone(),
         is_unmanaged,
+        has_container_writer: false,
         scope: VolumeScope::of_labels(&volume.labels),
         mark: read_mark(dir, &volume.name).map_err(Error::io("read the mark of a volume"))?,
     }))

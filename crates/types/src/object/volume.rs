@@ -291,6 +291,8 @@ pub struct ReportedVolume {
     pub scope: Option<VolumeScope>,
     /// `None` if it has never been the copy of a `single` volume.
     pub mark: Option<CopyMark>,
+    /// A running container without a service may write to this marked copy.
+    pub has_container_writer: bool,
 }
 
 /// A volume and its place in a container.

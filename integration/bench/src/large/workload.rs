@@ -95,6 +95,7 @@ pub(super) async fn update(
         spec_version: service.meta.spec_version,
         spec: Some((&spec).into()),
         allow_port_conflict: false,
+        allow_second_writer: false,
     };
     control.client.update_service(request).await?;
     Ok(())

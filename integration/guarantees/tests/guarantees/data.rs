@@ -149,7 +149,10 @@ fn check_writer(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
     };
     let is_announced = |it: &Event| {
         let has_warned = it.output.lines().any(|it| it.contains(store) && it.contains("writer"));
-        !it.is_refused && (has_warned || (it.is_deploy() && declared(it) > 1))
+        let shares = it.command.has("swarm.volume.shared=true") && it.command.has(store);
+        // The warning of a one-off command excuses no later writer.
+        let is_over = it.name == "run" && it.code.is_some() && it.end < witness.started;
+        !it.is_refused && !is_over && (has_warned || shares || (it.is_deploy() && declared(it) > 1))
     };
     if !found.has_writer || events.iter().any(is_announced) {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use node_test::{Node, Ran};
+use node_test::{Node, Ran, until};
 use testbed::{Config, Layers};
 
 /// Holds a lock until 3 s after its stop signal, and records each start.
@@ -87,4 +87,21 @@ fn volume_rm_names_the_ended_task_that_holds_the_volume() {
     let ran = node.swarm(&["volume", "rm", "s_data"]);
 
     assert!(ran.refusal().contains("stays in the history of service s_db"), "{ran}");
+}
+
+#[test]
+fn plain_container_on_a_volume_in_use_gets_a_warning_and_is_listed() {
+    let node = node();
+    let _ = deploy(&node, &server("db", "data:/data"), "up -p s").ok();
+
+    for (mount, is_writer) in [("s_data:/data:ro", false), ("s_data:/data", true)] {
+        let ran =
+            node.swarm(&["run", "-d", "--network", "none", "-v", mount, "db:1", "sleep", "99"]);
+        assert_eq!(ran.to_string().contains("second writer"), is_writer, "{ran}");
+    }
+
+    until("doctor lists the container", || {
+        let report = node.swarm(&["doctor"]).to_string();
+        if report.contains("service s_db and a container on") { Ok(()) } else { Err(report) }
+    });
 }

@@ -95,7 +95,7 @@ pub(crate) struct Jobs {
     /// `None` before the first assignment, and after [`SESSION_GRACE`].
     list: watch::Sender<Option<JobList>>,
     credentials: Credentials,
-    standalone: Option<Containers>,
+    pub(super) standalone: Option<Containers>,
     peer_images: PeerImages,
     scheduled: Pool,
     /// Standby rounds do not wait for backups, which may take hours.

@@ -1,6 +1,7 @@
-//! A deploy adds no writer beside a service that its files have left over.
+//! No request adds a writer to data, or takes a service away from it, in silence.
 
-use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::problem::ProblemKind;
+use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 
 use super::*;
 
@@ -86,5 +87,85 @@ fn host_folder_is_guarded_between_services_of_one_program() {
         let plan = rig.plan(&after, DeployOptions::default());
 
         assert_eq!(plan.is_err(), is_refused, "{images:?} on {source}");
+    }
+}
+
+fn has_problem(rig: &Rig, kind: ProblemKind) -> bool {
+    rig.world.problems().iter().any(|it| it.kind == kind)
+}
+
+fn verdict(plan: &Result<DeployPlan, Rejection>) -> &'static str {
+    match plan {
+        Err(error) if error.to_string().contains("two writers") => "refused",
+        Err(error) => panic!("{error}"),
+        Ok(plan) if plan.warnings.iter().any(|it| it.contains("second writer")) => "warned",
+        Ok(_) => "silent",
+    }
+}
+
+#[test]
+fn scale_is_judged_by_the_declaration_and_the_client() {
+    for (source, is_shared, [declared, from, to], is_docker, expected) in [
+        ("pg", false, [1, 1, 2], false, "refused"),
+        ("pg", false, [1, 0, 2], false, "refused"),
+        ("pg", false, [1, 1, 2], true, "warned"),
+        ("pg", false, [2, 2, 3], false, "warned"),
+        ("pg", false, [2, 1, 2], false, "silent"),
+        ("pg", false, [1, 0, 1], false, "silent"),
+        ("pg", true, [1, 1, 2], false, "silent"),
+        ("pg:ro", false, [1, 1, 2], false, "silent"),
+        ("pg{{.Task.Slot}}", false, [1, 1, 2], false, "silent"),
+    ] {
+        let (mut rig, mut db) = (Rig::new(1), writer("db", "db:1", source));
+        let labels = [("scope", "single".to_owned()), ("shared", is_shared.to_string())];
+        let labels = labels.map(|(key, value)| (format!("swarm.volume.{key}"), value)).into();
+        container(&mut db.spec).mounts[0].volume =
+            Some(VolumeOptions { labels, ..VolumeOptions::default() });
+        db.spec.mode = ServiceMode::Replicated { replicas: declared };
+        rig.deploy(&stack([db]));
+        rig.update("db", |spec| spec.mode = ServiceMode::Replicated { replicas: from });
+        let (view, stored) = (&rig.world.view(), rig.service("db"));
+        let spec =
+            ServiceSpec { mode: ServiceMode::Replicated { replicas: to }, ..stored.spec.clone() };
+        let ports = &HostPorts { allow_second_writer: is_docker, ..HostPorts::default() };
+        let cx = AdmissionContext { view, caller: &rig.caller, ports, now: rig.world.now };
+
+        let plan = admit(
+            cx,
+            Submission::UpdateService(stored.id, stored.meta.spec_version, spec),
+            &mut rig.ids,
+        );
+
+        assert_eq!(verdict(&plan), expected, "{source}: {declared}, {from}, {to}");
+        plan.iter().for_each(|it| rig.propose(it));
+        assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), expected == "warned");
+    }
+}
+
+#[test]
+fn new_service_is_refused_only_as_a_run_of_the_same_command() {
+    for (source, attached, args, expected) in [
+        ("pg", false, None, "warned"),
+        ("pg", true, None, "refused"),
+        ("pg", true, Some("psql"), "warned"),
+        ("/nfs/pg", true, None, "refused"),
+        ("/nfs/pg", true, Some("psql"), "silent"),
+    ] {
+        let (mut rig, mut db) = (Rig::new(2), writer("db", "db:1", source));
+        if source.starts_with('/') {
+            container(&mut db.spec).mounts[0].kind = MountKind::Bind;
+        }
+        let (mode, task) = (MIGRATION_MODES[1], db.spec.task.clone());
+        let mut job =
+            ServiceSpec { annotations: annotations("job"), mode, task, ..ServiceSpec::default() };
+        job.task.restart.condition = RestartCondition::None;
+        container(&mut job).attached = attached;
+        container(&mut job).args.extend(args.map(str::to_owned));
+        rig.deploy(&stack([db]));
+
+        let id = rig.ids.draw();
+        let plan = rig.admit(Submission::CreateService(id, job));
+
+        assert_eq!(verdict(&plan), expected, "{source} {attached} {args:?}");
     }
 }

@@ -106,7 +106,7 @@ fields! {
         id, meta, annotations, revision, principal, caller, is_first, is_rollback, target_revision,
         progress_deadline, services, versions, status
     }
-    DeployedService { name, action, spec, before, keeps_scale, failure_action, workload, deployer }
+    DeployedService { name, action, spec, before, keeps_scale, failure_action, workload, deployer, declared_tasks }
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible }
@@ -128,7 +128,7 @@ fields! {
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
     RequiredCopy { volume, generation, copy }
-    ReportedVolume { name, is_unmanaged, scope, mark }
+    ReportedVolume { name, is_unmanaged, scope, mark, has_container_writer }
     VolumeMount { name, target }
     TaskVolume { mount, copy }
 }

@@ -14,7 +14,7 @@ use crate::fleet::volumes::Ledger;
 #[derive(Default)]
 pub(super) struct History {
     started: BTreeMap<TaskId, Task>,
-    /// A volume and two services that a file has let share it. For replicas, the names are equal.
+    /// A volume and two services that a file or a warning has let share it. For replicas, the names are equal.
     declared: BTreeSet<[String; 3]>,
     /// The services of the file that was deployed last.
     defined: BTreeSet<String>,
@@ -66,6 +66,17 @@ impl Guarantees {
                 self.data
                     .declared
                     .extend(sharing.map(|(it, _)| [volume, name, it].map(String::clone)));
+            }
+        }
+        for one in after.services() {
+            let Some(volume) = mounted(&one.spec.task, Volume) else { continue };
+            if command.warns_of(&format!("volume {volume} gets a second writer")) {
+                let sharing =
+                    after.services().filter(|it| mounted(&it.spec.task, Volume) == Some(volume));
+                for other in sharing.filter(|it| it.id != one.id || replicas(it) > 1) {
+                    let [one, other] = [one, other].map(|it| it.spec.annotations.name.clone());
+                    self.data.declared.insert([volume.to_owned(), one, other]);
+                }
             }
         }
         for new in after.services() {

@@ -1,0 +1,67 @@
+//! Containers that write to a volume of the cluster. They pass no admission, so their node warns the
+//! user and tells the managers.
+
+use std::collections::BTreeSet;
+
+use swarm_proto::v1::local_container::Phase;
+use swarm_runtime::Status;
+use swarm_types::TaskId;
+use swarm_types::labels::Kind;
+use swarm_types::spec::Annotations;
+use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::mount::MountKind;
+
+use super::Containers;
+
+impl Containers {
+    /// Names of the volumes to which running containers may write.
+    pub(crate) fn written_volumes(&self) -> BTreeSet<String> {
+        let runs =
+            |phase: Phase| matches!(phase, Phase::Running | Phase::Paused | Phase::Restarting);
+        let running: Vec<TaskId> = (self.all().iter())
+            .filter(|(_, entry)| runs(entry.view.borrow().container.phase()))
+            .map(|(id, _)| *id)
+            .collect();
+        let specs = running.into_iter().filter_map(|id| self.spec(id));
+        specs.filter_map(|it| it.container().map(written)).flatten().collect()
+    }
+
+    /// A warning for each `single` volume in use to which a new container may write.
+    pub(super) async fn second_writer_warnings(&self, spec: &ContainerSpec) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for name in written(spec) {
+            let Some(task) = self.task_on(&name).await else { continue };
+            warnings.push(format!(
+                "volume {name} gets a second writer, which can corrupt a database: task {task} \
+                 runs on it; mount it read-only, or stop that service first"
+            ));
+        }
+        warnings
+    }
+
+    /// A task that runs on a marked copy that is not shared. Errors of the runtime give `None`: they
+    /// also fail the creation of the container.
+    async fn task_on(&self, name: &str) -> Option<TaskId> {
+        let runtime = &self.0.parts.executor.runtime;
+        runtime.reported_volume(name).await.ok()??.mark?;
+        let labels = runtime.volume(name).await.ok()??.labels;
+        if Annotations::of(Kind::Volume, name.to_owned(), labels).fields.policy.is_shared {
+            return None;
+        }
+        let users = runtime.volume_users().await.ok()?.remove(name)?;
+        for id in users {
+            let Some(task) = id.parse::<TaskId>().ok().filter(|it| !self.has(*it)) else {
+                continue;
+            };
+            if let Ok(Status::Running { .. } | Status::Paused { .. }) = runtime.status(&id).await {
+                return Some(task);
+            }
+        }
+        None
+    }
+}
+
+fn written(spec: &ContainerSpec) -> BTreeSet<String> {
+    let volumes = spec.mounts.iter().filter(|it| it.kind == MountKind::Volume && !it.read_only);
+    volumes.map(|it| it.source.clone()).filter(|name| !name.is_empty()).collect()
+}

@@ -1,0 +1,67 @@
+//! Delays a service that takes over a volume, until the former writer has been told to stop.
+//!
+//! Admission compares specs, but a slow or paused update keeps tasks of the old spec. Once these are
+//! stopping, their node delays the new task until they have ended.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::spec::task::RestartCondition;
+use swarm_types::{Service, ServiceId, Task};
+
+use super::mounts::{Mounter, concurrency};
+use super::writers::{Data, written};
+use crate::orchestrate::dependencies::UnmetDependency;
+
+/// The service whose old tasks still write to a volume that is new to `service`.
+pub(crate) fn former_writer(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
+    Mounter::of_service(service).volume_mounts().next()?;
+    let assigned = view.tasks_of_service(&service.id).filter(|it| it.node.is_some());
+    let newest = assigned.max_by_key(|it| it.meta.spec_version);
+    if newest.is_some_and(|it| it.is_up_to_date(service) && it.may_run()) {
+        return None;
+    }
+    written(view, service.id, &service.spec).into_keys().find_map(|data| {
+        let Data::Volume(name) = data else { return None };
+        view.volume_by_name(&name).filter(|it| it.scope == VolumeScope::Single)?;
+        if newest.is_some_and(|it| writes(view, Mounter::of_template(&it.template), &name, it.slot))
+        {
+            return None;
+        }
+        let other = candidates(view, service, &name).into_iter().find_map(|id| {
+            let task = view.tasks_of_service(&id).find(|it| is_former_writer(view, it, &name))?;
+            Some(task.template.service_annotations.name.clone())
+        })?;
+        let explanation =
+            format!("waiting for the old tasks of service {other} to leave volume {name}");
+        Some(UnmetDependency { service: other, explanation })
+    })
+}
+
+/// Between a crash and the next assignment, no task mounts the volume. So the whole stack counts too.
+fn candidates(view: &Snapshot, service: &Service, volume: &str) -> BTreeSet<ServiceId> {
+    let deployment = view.deployments_of(service.spec.annotations.stack()).last();
+    let entries = deployment.into_iter().flat_map(|it| &it.services);
+    let of_stack = entries.filter_map(|it| view.service_by_name(&it.name)).map(|it| it.id);
+    let mounting = view.tasks_mounting(volume).filter_map(|it| it.service());
+    of_stack.chain(mounting).filter(|id| *id != service.id).collect()
+}
+
+fn is_former_writer(view: &Snapshot, task: &Task, volume: &str) -> bool {
+    let restart = &task.spec().restart;
+    let restarts = restart.condition == RestartCondition::Any && restart.max_attempts == 0;
+    // The tasks of a removed service are told to stop at once.
+    let Some(service) = task.service().and_then(|id| view.service(&id)) else { return false };
+    let present = (concurrency(&service.spec) != Some(0)).then(|| Mounter::of_service(service));
+    task.wanted()
+        && (restarts || !task.status.state.is_terminal())
+        && writes(view, Mounter::of_template(&task.template), volume, task.slot)
+        && !writes(view, present, volume, task.slot)
+}
+
+fn writes(view: &Snapshot, mounter: Option<Mounter<'_>>, volume: &str, slot: u64) -> bool {
+    mounter.is_some_and(|it| {
+        it.in_slot(view, slot).iter().any(|it| it.name == volume && !it.read_only)
+    })
+}
