@@ -127,6 +127,8 @@ kinds! {
     NoBackup "no_backup" Volume,
     /// A node has a copy of a volume that no task uses.
     StaleCopy "stale_copy" Volume,
+    /// A volume has data, and no service mounts it.
+    UnusedVolume "unused_volume" Volume,
     /// A volume has several writers that no compose file declares.
     SecondWriter "second_writer" Volume,
     /// A service has fewer running tasks than it should.

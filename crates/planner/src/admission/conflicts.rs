@@ -11,7 +11,7 @@ use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
 use swarm_types::{Change, Refusal, Service};
 
 use super::spec::is_scaled_down;
-use super::{Effect, hosts, writers};
+use super::{Effect, hosts, left_behind, writers};
 use crate::orchestrate::check_scheduled_job;
 use crate::sidecars::review_sidecars;
 use crate::volumes::review_volumes;
@@ -66,6 +66,7 @@ pub(crate) fn review(effect: &Effect<'_>, ports: &HostPorts) -> Result<Review, R
             review.warnings.extend(review.conflicts.drain(known..).map(|it| it.message));
         }
     }
+    review.warnings.extend(left_behind::warnings(effect));
     for it in writers::added(effect, &review.after) {
         let checked = match &it.way_out {
             Some(way_out) if !ports.allow_second_writer => Err(format!("{}; {way_out}", it.fact)),

@@ -70,6 +70,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(nodes::problems(view, observed, &statuses));
     all.extend(volumes::problems(view, observed, &statuses));
     all.extend(volume_users::second_writers(view, &statuses));
+    all.extend(statuses.iter().filter_map(volume_users::unused));
     all.extend(jobs::problems(view, observed));
     services::add_problems(view, observed, &statuses, &mut all);
     all.extend(certificates::problems(view, observed.wall_now()));

@@ -33,6 +33,19 @@ pub(super) fn second_writers(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<
     all
 }
 
+pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
+    let (volume, name) = (&*status.volume, status.volume.name());
+    let has_data = volume.scope == VolumeScope::PerNode || volume.copy.has_data();
+    (status.services.is_empty() && has_data && !status.copies.is_empty()).then(|| {
+        let text = format!("volume {name} has data, and no service mounts it");
+        let advice = format!(
+            "mount it again (in a compose file, give the volume `name: {name}`), or remove it if you \
+             do not need it; `swarm volume inspect {name}` shows where it is"
+        );
+        warning(volume, ProblemKind::UnusedVolume, &text, &advice)
+    })
+}
+
 fn warning(volume: &Volume, kind: ProblemKind, text: &str, advice: &str) -> Problem {
     let key = format!("{}/{}", key(volume), kind.as_str());
     Problem { severity: Severity::Warning, ..of_volume(volume, key, kind, text, advice) }

@@ -105,3 +105,21 @@ fn plain_container_on_a_volume_in_use_gets_a_warning_and_is_listed() {
         if report.contains("service s_db and a container on") { Ok(()) } else { Err(report) }
     });
 }
+
+#[test]
+fn renamed_service_goes_on_with_its_anonymous_volume_by_the_advised_name() {
+    let node = node();
+    let _ = deploy(&node, &server("db", "/data"), "up -p s").ok();
+    let is_listed =
+        || node.swarm(&["doctor"]).to_string().contains("s_db.1.data has data, and no service");
+
+    let ran = deploy(&node, &server("pg", "/data"), "up -p s --prune");
+    assert!(ran.to_string().contains("`name: s_db.1.data`") && is_listed(), "{ran}");
+
+    let other = node.dir().join("named.yaml");
+    fs::write(other, "volumes: {data: {name: s_db.1.data}}").unwrap();
+    let _ =
+        deploy(&node, &server("pg", "data:/data"), "up -p s -f compose.yaml -f named.yaml").ok();
+    assert_eq!(node.inside("s_pg", "cat /data/log").ok(), "start\nstart");
+    assert!(!is_listed());
+}

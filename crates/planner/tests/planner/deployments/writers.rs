@@ -169,3 +169,32 @@ fn new_service_is_refused_only_as_a_run_of_the_same_command() {
         assert_eq!(verdict(&plan), expected, "{source} {attached} {args:?}");
     }
 }
+
+#[test]
+fn deploy_names_the_data_that_it_leaves_behind() {
+    type Edit = fn(&mut Vec<Mount>);
+    let cases: [(&str, Edit, bool); 7] = [
+        ("db", |it| it[0].source.push('2'), true),
+        ("db", |it| it[0].target.push('2'), true),
+        ("db", Vec::clear, true),
+        ("db", |it| it[0].target.push('/'), false),
+        ("db", |it| it[0].read_only = true, false),
+        ("new", |it| it[0].source.push('2'), true),
+        ("new", |_| {}, false),
+    ];
+    for (kind, source) in [(MountKind::Volume, "pg"), (MountKind::Bind, "/srv/pg")] {
+        for (case, (name, edit, is_left)) in cases.into_iter().enumerate() {
+            let (mut rig, mut db) = (Rig::new(1), writer("db", "db:1", source));
+            container(&mut db.spec).mounts[0].kind = kind;
+            rig.deploy(&stack([db.clone()]));
+            db.spec.annotations = annotations(name);
+            edit(&mut container(&mut db.spec).mounts);
+
+            let prune = DeployOptions { prune: true, ..DeployOptions::default() };
+            let warnings = rig.plan(&stack([db]), prune).unwrap().warnings;
+
+            let is_named = warnings.iter().any(|it| it.contains(&format!("{source} stays behind")));
+            assert_eq!(is_named, is_left, "case {case}: {warnings:?}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Names the data that a service no longer finds after a request, as after the rename of a volume.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use swarm_state::{Event, Snapshot};
+use swarm_types::spec::mount::Mount;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Object, Service, ServiceId};
+
+use super::Effect;
+use crate::volumes::mounts::{Mounter, concurrency, users_of};
+use crate::volumes::writers::{Data, MAX_SLOTS, is_one_off, is_same_program};
+
+/// Data, and where a container sees it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Mounted {
+    data: Data,
+    target: PathBuf,
+    subpath: String,
+}
+
+pub(super) fn warnings(effect: &Effect<'_>) -> Vec<String> {
+    let (view, mut warnings) = (effect.before, Vec::new());
+    for (old, new) in effect.services() {
+        let Some(old) = old.filter(|old| mounts(old) != mounts(&new.spec)) else { continue };
+        let now = mounted(view, new.id, &new.spec, slots(old));
+        // A slot keeps its anonymous volumes, but without a mount only the image can ask for them.
+        let has_mount = |spec: &ServiceSpec, it: &Mounted| {
+            mounts(spec).iter().any(|mount| Path::new(&mount.target) == it.target)
+        };
+        let is_left =
+            |it: &Mounted| !now.contains(it) || has_mount(old, it) && !has_mount(&new.spec, it);
+        let left = stored(view, new.id, old).into_iter().filter(is_left);
+        warnings.extend(left.map(|it| warning(old, &it, "no longer mounts it")));
+    }
+    warnings.extend(of_undefined_services(effect));
+    warnings
+}
+
+/// The data of pruned services, and of left-over ones that a new service probably replaces.
+fn of_undefined_services(effect: &Effect<'_>) -> Vec<String> {
+    let view = effect.before;
+    let mut undefined: Vec<&Service> = effect.left_over();
+    let created = Vec::from_iter(effect.services().filter(|it| it.0.is_none()).map(|it| it.1));
+    undefined.retain(|old| created.iter().any(|new| is_same_program(old, new)));
+    undefined.extend(effect.events.iter().filter_map(|event| match event {
+        Event::Removed(Object::Service(service)) if !is_one_off(service) => Some(&**service),
+        _ => None,
+    }));
+    if undefined.is_empty() {
+        return Vec::new();
+    }
+    let entries = effect.files.iter().flat_map(|it| &it.entries);
+    let staying = entries.filter_map(|it| effect.after.service_by_name(&it.name));
+    let staying = staying.filter(|it| undefined.iter().all(|old| old.id != it.id));
+    let now = staying.flat_map(|it| mounted(view, it.id, &it.spec, slots(&it.spec)));
+    let now = BTreeSet::from_iter(now.map(|it| it.data));
+    let is_used = |data: &Data, old: ServiceId| match data {
+        _ if now.contains(data) => true,
+        Data::Volume(name) => users_of(&effect.after, name, 1).iter().any(|it| it.id != old),
+        _ => false,
+    };
+    let mut warnings = Vec::new();
+    for old in undefined {
+        let left =
+            stored(view, old.id, &old.spec).into_iter().filter(|it| !is_used(&it.data, old.id));
+        warnings
+            .extend(left.map(|it| warning(&old.spec, &it, "is not in this release, and had it")));
+    }
+    warnings
+}
+
+fn warning(old: &ServiceSpec, left: &Mounted, cause: &str) -> String {
+    let (data, service, target) = (&left.data, &old.annotations.name, left.target.display());
+    let hint = match data {
+        _ if !left.subpath.is_empty() => format!(", with the subpath {}", left.subpath),
+        Data::Volume(name) | Data::Unmanaged(name) => {
+            format!(" (in a compose file, give the volume `name: {name}`)")
+        }
+        Data::Path(_) => ", or stop the service and move the files".to_owned(),
+    };
+    format!(
+        "the data in {data} stays behind: service {service} {cause} at {target}; to go on with that \
+         data, mount it there again{hint}"
+    )
+}
+
+/// The part of [`mounted`] that may hold data of the service. A read-only path holds only its input.
+fn stored(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeSet<Mounted> {
+    let written = mounts(spec).iter().filter(|it| !it.read_only).filter_map(Data::untracked);
+    let (written, mut all) = (BTreeSet::from_iter(written), mounted(view, id, spec, slots(spec)));
+    all.retain(|it| match &it.data {
+        Data::Volume(name) => view.volume_by_name(name).is_some(),
+        data => written.contains(data),
+    });
+    all
+}
+
+fn mounted(view: &Snapshot, id: ServiceId, spec: &ServiceSpec, slots: u64) -> BTreeSet<Mounted> {
+    let mounter = Mounter::of_spec(id, spec);
+    let at = |data: Data, target: &str| {
+        let options = mounter.mount_at(target).and_then(|it| it.volume.as_ref());
+        let subpath = options.map(|it| it.subpath.clone()).unwrap_or_default();
+        Mounted { data, target: PathBuf::from(target), subpath }
+    };
+    let tracked = (slots.min(1)..=slots).flat_map(|slot| mounter.in_slot(view, slot));
+    let tracked = tracked.map(|it| at(Data::Volume(it.name), &it.target));
+    let untracked = mounts(spec).iter().filter_map(|it| Some(at(Data::untracked(it)?, &it.target)));
+    tracked.chain(untracked).collect()
+}
+
+fn mounts(spec: &ServiceSpec) -> &[Mount] {
+    spec.task.container().map_or(&[][..], |it| &it.mounts)
+}
+
+/// The last slot to compare. The tasks of a global service have slot 0.
+fn slots(spec: &ServiceSpec) -> u64 {
+    concurrency(spec).map_or(0, |tasks| tasks.clamp(1, MAX_SLOTS))
+}
