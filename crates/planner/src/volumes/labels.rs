@@ -7,10 +7,10 @@ use swarm_types::labels::{Kind, check};
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
+use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, SHARED_LABEL, VolumePolicy};
 use swarm_types::{Change, ServiceId, Volume};
 
-use super::mounts::{Mounter, options};
+use super::mounts::{Mounter, is_unmanaged, options};
 use super::operations::{NO_REPOSITORY, VolumeDecision};
 use crate::admission::check_volume_labels;
 
@@ -38,6 +38,9 @@ pub fn update_labels(
     check_volume_labels(&labels)?;
     let mut warnings = check(Kind::Volume, &labels)?;
     let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
+    if let Some(key) = copy_option(set).filter(|_| was_created_with_options(view, name)) {
+        return Err(not_owned(&key, name));
+    }
     check_scope(name, volume.scope, set)?;
     if set.contains_key(BACKUP_SCHEDULE_LABEL) {
         warnings.extend(missing_repository(view, name, &labels.fields.policy));
@@ -85,6 +88,41 @@ pub(super) fn follow_spec(
         }
     }
     Ok(changes)
+}
+
+/// A refusal for each mount that asks for backups or standby copies of a volume that cannot have them.
+pub(super) fn ineffective_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Vec<String> {
+    let refusals = mounter.volume_mounts().filter_map(|mount| {
+        let key = copy_option(&mount.volume.as_ref()?.labels)?;
+        if is_unmanaged(mount) || was_created_with_options(view, &mount.source) {
+            return Some(not_owned(&key, &mount.source));
+        }
+        mounter.of_spec_in(1).iter().all(|it| it.target != mount.target).then(|| {
+            format!(
+                "label {key} has no effect on the volume at {}: each task or node gets another volume; \
+                 give the volume a fixed name, or remove the label",
+                mount.target
+            )
+        })
+    });
+    refusals.collect()
+}
+
+/// The key of a label about backups, standby copies or moves.
+fn copy_option(labels: &Labels) -> Option<String> {
+    options(labels).into_keys().find(|key| key != SHARED_LABEL)
+}
+
+fn was_created_with_options(view: &Snapshot, name: &str) -> bool {
+    view.nodes_reporting(name).filter_map(|node| node.volume(name)).any(|it| it.is_unmanaged)
+}
+
+fn not_owned(key: &str, name: &str) -> String {
+    format!(
+        "label {key} has no effect on volume {name}: Swarm cannot save a volume whose options name a \
+         folder, a device or a server; copy its files into a new volume without driver_opts, or remove \
+         the label"
+    )
 }
 
 /// Backups and standby copies need one current copy.

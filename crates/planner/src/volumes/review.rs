@@ -9,7 +9,7 @@ use swarm_types::spec::service::{PublishMode, ServiceSpec, UpdateOrder};
 use swarm_types::{Change, Node, NodeId, ServiceId, Volume};
 
 use super::hostname;
-use super::labels::{check_scope, follow_spec, missing_repository};
+use super::labels::{check_scope, follow_spec, ineffective_labels, missing_repository};
 use super::locate::{discover, locate};
 use super::mounts::{
     Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, users_of,
@@ -47,9 +47,18 @@ pub fn review_volumes(
     if let Some(error) = found.errors.into_iter().find(|it| !known.errors.contains(it)) {
         return Err(error);
     }
+    let labels = follow_spec(view, id, old, new)?;
+    // The volume may also have labels from `swarm volume update`.
+    for (volume, scope) in &scopes {
+        let changed = labels.iter().find_map(|change| match change {
+            Change::SetVolumeLabels(id, it) if *id == volume.id => Some(it),
+            _ => None,
+        });
+        check_scope(volume.name(), *scope, &changed.unwrap_or(&volume.annotations).labels)?;
+    }
     let scopes = scopes.iter().map(|(volume, scope)| scope_change(view, volume, *scope));
     Ok(VolumeReview {
-        changes: scopes.chain(follow_spec(view, id, old, new)?).collect(),
+        changes: scopes.chain(labels).collect(),
         warnings: found.warnings.into_iter().filter(|it| !known.warnings.contains(it)).collect(),
     })
 }
@@ -127,6 +136,7 @@ impl Findings {
         if !mounter.may_have_volumes(view) {
             return findings;
         }
+        findings.errors.extend(ineffective_labels(view, &mounter));
         findings.anonymous(view, &mounter, u64::from(!mounter.is_global));
         let last = concurrency(spec).map_or(0, |tasks| tasks.clamp(1, MAX_SLOTS));
         let mut seen = BTreeSet::new();
