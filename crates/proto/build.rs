@@ -21,7 +21,7 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 35] = [
+const BOXED: [&str; 36] = [
     "Annotations.fields",
     "Change.change.add_page_session",
     "Change.change.assign_task",
@@ -42,6 +42,7 @@ const BOXED: [&str; 35] = [
     "Change.change.set_backup_status",
     "Change.change.set_certificate",
     "Change.change.set_cluster",
+    "Change.change.set_folder_tie",
     "Change.change.set_user",
     "Change.change.update_cluster",
     "CreateTask.template.attachment",

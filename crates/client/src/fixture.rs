@@ -38,6 +38,7 @@ pub(crate) fn task(service: &Service, slot: u64, state: TaskState) -> Task {
         job_iteration: None,
         earlier_attempts: 0,
         is_move: false,
+        needs_folders: false,
         primary: None,
         earlier_starts: Vec::new(),
         ran_at: ClusterTime::default(),

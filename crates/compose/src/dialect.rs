@@ -8,7 +8,6 @@ mod identity;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
-use std::path::Path as FilePath;
 
 use swarm_types::health::RESTART_LABEL;
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
@@ -19,20 +18,6 @@ use crate::error::Path;
 use crate::fields::Read;
 use crate::model::{Config, FileObject, Service};
 use crate::sharing::names_other;
-
-/// Folders that belong to the system of each node.
-const SYSTEM: [&str; 10] = [
-    "/boot",
-    "/dev",
-    "/etc",
-    "/lib",
-    "/proc",
-    "/run",
-    "/sys",
-    "/usr",
-    "/var/lib/docker",
-    "/var/run",
-];
 
 /// The program whose rules apply to a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,7 +57,6 @@ pub(crate) fn stack(
     stack.warnings.extend(warnings);
     identity::allow_names(&mut stack);
     for (converted, service) in stack.services.iter_mut().zip(config.services.values()) {
-        converted.uses_local_files = uses_local_files(service);
         let spec = &mut converted.spec;
         if !service.labels.contains_key(RESTART_LABEL)
             && !spec.annotations.labels.contains_key(RESTART_LABEL)
@@ -103,23 +87,6 @@ fn drop_unused_files(config: &mut Config, host: &dyn ClientHost) {
     let configs: BTreeSet<_> = services.flat_map(|it| &it.configs).map(|it| &it.source).collect();
     config.secrets.retain(|key, it| secrets.contains(key) || has_data(it));
     config.configs.retain(|key, it| configs.contains(key) || has_data(it));
-}
-
-/// Whether a service mounts files that its node would not have. Files that all nodes have do not
-/// count, and who chooses nodes with `deploy` has the files there.
-fn uses_local_files(service: &Service) -> bool {
-    let placement = &service.deploy.placement.constraints;
-    let chooses = placement.iter().any(|constraint| !constraint.starts_with("node.platform."));
-    let mut binds = service.volumes.iter().filter(|volume| volume.r#type == "bind");
-    !chooses
-        && service.deploy.mode != "global"
-        && binds.any(|volume| !is_system_path(&volume.source))
-}
-
-/// Whether a path belongs to the system of each node.
-#[must_use]
-pub fn is_system_path(path: &str) -> bool {
-    path == "/" || SYSTEM.iter().any(|folder| FilePath::new(path).starts_with(folder))
 }
 
 fn is_never_restarted(service: &Service) -> bool {

@@ -33,7 +33,7 @@ use std::io;
 use std::path::Path;
 
 pub use convert::{Attachment, Ids, MissingObject, Object, Stack, StackService};
-pub use dialect::{Dialect, is_system_path};
+pub use dialect::Dialect;
 pub use dotenv::dotenv;
 pub use error::ComposeError;
 pub use swarm_types::spec::NAMESPACE_LABEL;

@@ -24,6 +24,7 @@ use crate::allocate::given::Given;
 use crate::deployment::jobs::must_not_start;
 use crate::orchestrate::dependencies::UnmetDependency;
 use crate::orchestrate::scale_up_cursor::ScaleUpCursor;
+use crate::volumes::folders;
 use crate::volumes::mounts::TrackedMount;
 use crate::{MAX_CHANGES, Plan, Why, sidecars};
 
@@ -83,7 +84,7 @@ pub(crate) enum TargetGroup {
     Own(Expect),
 }
 
-/// Volumes that the plan under construction binds to nodes, by name.
+/// Volumes and host folders that the plan under construction binds to nodes, by name.
 pub(crate) type NewBindings = BTreeMap<String, NodeId>;
 
 /// A plan that is being built.
@@ -381,6 +382,8 @@ impl<'a> PlanBuilder<'a> {
         let is_assigned = self.settle(waiting, Reason::Placed, &decided_node(node), change);
         if is_assigned {
             self.bindings.extend(volumes.iter().map(|mount| (mount.name.clone(), node.id)));
+            let user = folders::use_of(self.view, &waiting.template);
+            self.bindings.extend(user.map(|it| (folders::binding(it.service), node.id)));
         }
         is_assigned
     }

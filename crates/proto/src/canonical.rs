@@ -7,6 +7,7 @@
 use prost::Message;
 use swarm_types::object::alert::Alert;
 use swarm_types::object::cluster::ClusterBackupStatus;
+use swarm_types::object::folder::FolderTie;
 use swarm_types::{
     ClusterTime, Object, PageSession, PastChange, Refusal, RememberedRequest, Task, Template,
 };
@@ -77,6 +78,12 @@ pub fn page_session(session: &PageSession) -> Bytes {
 #[must_use]
 pub fn backup_status(status: &ClusterBackupStatus) -> Bytes {
     write(Wire::BackupStatus(status.into()))
+}
+
+/// The tie of a service to its host folders.
+#[must_use]
+pub fn folder_tie(tie: &FolderTie) -> Bytes {
+    write(Wire::FolderTie(tie.into()))
 }
 
 /// The time of the state.

@@ -149,6 +149,7 @@ impl RecordEncoder {
             Record::Alert(it) => Wire::Alert(it.as_ref().into()),
             Record::PageSession(it) => Wire::PageSession(it.as_ref().into()),
             Record::BackupStatus(it) => Wire::BackupStatus(it.as_ref().into()),
+            Record::FolderTie(it) => Wire::FolderTie(it.as_ref().into()),
             Record::Request(request) => Wire::Request(request.into()),
             Record::PastChange(change) => Wire::PastChange(change.into()),
         };
@@ -255,6 +256,7 @@ impl RecordDecoder {
             Wire::PageSession(it) => {
                 return Ok(Some(Record::PageSession(boxed(it, "page_session")?)));
             }
+            Wire::FolderTie(it) => return Ok(Some(Record::FolderTie(boxed(it, "folder_tie")?))),
             Wire::BackupStatus(it) => {
                 return Ok(Some(Record::BackupStatus(boxed(it, "backup_status")?)));
             }

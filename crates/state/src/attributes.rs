@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_types::object::folder::FolderUse;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::{CertificateId, ClusterId, Node, NodeId, ObjectId, Service, Task, Volume};
 
@@ -29,6 +30,8 @@ pub(crate) enum Attribute {
     Source(String),
     /// The spec of a service mounts a volume whose name has placeholders after this text.
     SourcePrefix(String),
+    /// A service of this stack mounts host folders under the rules of `swarm up`.
+    FoldersIn(String),
     /// A task that may run mounts a volume of this name.
     Mounts(String),
     /// A volume is on this node, has moved from it, or has an operation there.
@@ -50,7 +53,8 @@ pub(crate) fn of_service(service: &Service) -> Vec<Attribute> {
     let sources = mounts.filter(|it| it.kind == MountKind::Volume).map(|it| &it.source);
     let follows = names.map(|name| Attribute::Follows(name.to_ascii_lowercase()));
     let joins = possible_primaries(service).map(|it| Attribute::MayJoin(it.to_ascii_lowercase()));
-    follows.chain(joins).chain(sources.map(|name| of_source(name))).collect()
+    let folders = FolderUse::of_spec(spec).map(|it| Attribute::FoldersIn(it.stack.to_owned()));
+    follows.chain(joins).chain(folders).chain(sources.map(|name| of_source(name))).collect()
 }
 
 fn of_source(name: &str) -> Attribute {
@@ -109,7 +113,7 @@ impl Tables {
         })
     }
 
-    fn services_having(&self, attribute: Attribute) -> impl Iterator<Item = &Service> {
+    pub(crate) fn services_having(&self, attribute: Attribute) -> impl Iterator<Item = &Service> {
         self.having(attribute).filter_map(|object| match object {
             ObjectId::Service(id) => self.services.get(id).map(Arc::as_ref),
             _ => None,

@@ -19,6 +19,7 @@ mod apply;
 mod attributes;
 mod claims;
 mod event;
+mod folders;
 mod hash;
 mod history;
 mod index;

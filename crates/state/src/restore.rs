@@ -87,6 +87,7 @@ impl State {
                 Record::Alert(alert) => side.alerts.push(*alert),
                 Record::PageSession(session) => side.page_sessions.push(*session),
                 Record::BackupStatus(status) => side.backup_status = Some(*status),
+                Record::FolderTie(tie) => side.folder_ties.push(*tie),
                 Record::Request(request) => {
                     if request.at < newest || header.at < request.at {
                         return Err(RestoreError::RequestOutOfOrder(request.request));

@@ -1,10 +1,13 @@
-//! Replicated records that are no objects: alerts, sessions of the web page, and the status of backups.
+//! Replicated records that are no objects: alerts, sessions of the web page, the status of backups, and
+//! ties to host folders.
 //!
-//! They have no versions, and no plan or assignment depends on them. So their writes cause no events.
+//! They have no versions, and their writes cause no events. Plans depend only on the ties, which change
+//! together with a service or a task.
 
 use swarm_proto::canonical;
 use swarm_types::object::alert::Alert;
 use swarm_types::object::cluster::ClusterBackupStatus;
+use swarm_types::object::folder::FolderTie;
 use swarm_types::{PageSession, Record};
 
 use crate::hash::Sum;
@@ -18,6 +21,8 @@ pub(crate) struct SideTables {
     pub(crate) page_sessions: Vec<PageSession>,
     /// `None` before the first attempt with the present repository.
     pub(crate) backup_status: Option<ClusterBackupStatus>,
+    /// Sorted by stack and service.
+    pub(crate) folder_ties: Vec<FolderTie>,
 }
 
 impl SideTables {
@@ -25,14 +30,16 @@ impl SideTables {
         let alerts = self.alerts.iter().map(|it| Record::Alert(it.clone().into()));
         let sessions = self.page_sessions.iter().map(|it| Record::PageSession(it.clone().into()));
         let status = self.backup_status.iter().map(|it| Record::BackupStatus(it.clone().into()));
-        alerts.chain(sessions).chain(status)
+        let ties = self.folder_ties.iter().map(|it| Record::FolderTie(it.clone().into()));
+        alerts.chain(sessions).chain(status).chain(ties)
     }
 
     fn digests(&self) -> impl Iterator<Item = Sum> {
         let alerts = self.alerts.iter().map(canonical::alert);
         let sessions = self.page_sessions.iter().map(canonical::page_session);
         let status = self.backup_status.iter().map(canonical::backup_status);
-        alerts.chain(sessions).chain(status).map(|bytes| Sum::of(&bytes))
+        let ties = self.folder_ties.iter().map(canonical::folder_tie);
+        alerts.chain(sessions).chain(status).chain(ties).map(|bytes| Sum::of(&bytes))
     }
 }
 

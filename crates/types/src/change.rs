@@ -16,6 +16,7 @@ use crate::object::alert::{Alert, Delivery, SentProblem};
 use crate::object::certificate::Certificate;
 use crate::object::cluster::{Cluster, ClusterBackupStatus};
 use crate::object::deployment::{Deployment, DeploymentStatus};
+use crate::object::folder::FolderTie;
 use crate::object::job::JobStatus;
 use crate::object::network::Network;
 use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
@@ -310,6 +311,8 @@ pub enum Change {
     ResetVolume(VolumeId),
     /// The managers forget a volume; refused while a task should run on it.
     RemoveVolume(VolumeId),
+    /// Replaces the tie of a service to its host folders. A tie without folders removes it.
+    SetFolderTie(Box<FolderTie>),
     /// A node lists all of its named volumes, sorted by name. Refused from a superseded session.
     ReportVolumes {
         /// The node.

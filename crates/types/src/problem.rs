@@ -125,6 +125,8 @@ kinds! {
     Standby "standby" Volume,
     /// A volume has neither a backup nor a schedule.
     NoBackup "no_backup" Volume,
+    /// A stack writes to host folders or to volumes with options, which no backup contains.
+    NotSaved "not_saved" Stack,
     /// A node has a copy of a volume that no task uses.
     StaleCopy "stale_copy" Volume,
     /// A volume has data, and no service mounts it.

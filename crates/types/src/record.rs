@@ -2,6 +2,7 @@
 
 use crate::object::alert::Alert;
 use crate::object::cluster::ClusterBackupStatus;
+use crate::object::folder::FolderTie;
 use crate::{ClusterTime, Object, PageSession, PastChange, Refusal, RequestId};
 
 /// One record of a snapshot. The header comes first. Objects come in any order, alerts by name,
@@ -18,6 +19,8 @@ pub enum Record {
     PageSession(Box<PageSession>),
     /// The results of the cluster's backups.
     BackupStatus(Box<ClusterBackupStatus>),
+    /// The node with the host folders of a service. Ties are sorted by stack and service.
+    FolderTie(Box<FolderTie>),
     /// A request that may still be retried.
     Request(RememberedRequest),
     /// An entry of the history.

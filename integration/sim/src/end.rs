@@ -94,7 +94,22 @@ fn is_away(view: &Snapshot, task: &Task) -> bool {
 }
 
 pub(crate) fn waits_rightly(view: &Snapshot, task: &Task) -> bool {
-    waits_for_room(view, task) || waits_for_volume(view, task)
+    waits_for_room(view, task) || waits_for_volume(view, task) || waits_for_folder(view, task)
+}
+
+/// The task names a tie whose node cannot run it, or lacks the volume that the task names too.
+fn waits_for_folder(view: &Snapshot, task: &Task) -> bool {
+    let reason = &task.status.err;
+    let ties = view.folder_ties(task.template.service_annotations.stack());
+    let mut nodes = ties.iter().map(|tie| view.tied_node(tie));
+    task.status.state == TaskState::Pending
+        && reason.contains(" ties service ")
+        && nodes.any(|node| {
+            let Some(node) = node else { return true };
+            let mut elsewhere = view.volumes().filter(|it| it.node != Some(node.id));
+            !feasibility::takes(view, node, task)
+                || elsewhere.any(|it| reason.contains(&format!("volume {} ", it.name())))
+        })
 }
 
 fn waits_for_volume(view: &Snapshot, task: &Task) -> bool {

@@ -62,6 +62,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         ran_at: ClusterTime(0),
         earlier_attempts: 0,
         is_move: false,
+        needs_folders: false,
         primary: None,
         earlier_starts: Vec::new(),
         networks: Vec::new(),

@@ -48,6 +48,9 @@ pub(crate) fn container(task: &Task, node: &NodeFacts) -> Result<ContainerConfig
     refuse_unsupported(task)?;
     let mut config = translate(task, node)?;
     super::devices::apply(&mut config, task);
+    if task.needs_folders {
+        mounts::require_sources(&mut config.mounts);
+    }
     Ok(config)
 }
 

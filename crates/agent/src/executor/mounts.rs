@@ -29,6 +29,15 @@ pub(super) fn of(
     Ok(mounts)
 }
 
+/// Makes a bind fail if its source is missing. An empty folder would hide that the data is gone.
+pub(super) fn require_sources(mounts: &mut [Mount]) {
+    for mount in mounts {
+        if let Mount::Bind { options, .. } = mount {
+            options.create_mountpoint = false;
+        }
+    }
+}
+
 fn one(
     mount: &mount::Mount,
     volumes: &[TaskVolume],

@@ -44,6 +44,7 @@ pub(crate) fn task(slot: u64, change: impl FnOnce(&mut TaskSpec)) -> Task {
         job_iteration: None,
         earlier_attempts: 0,
         is_move: false,
+        needs_folders: false,
         primary: None,
         earlier_starts: Vec::new(),
         volumes: Vec::new(),

@@ -74,6 +74,7 @@ impl Stack {
             spec: it.bind(&ids).unwrap_or_else(|_| unreachable!("each reference has an id")),
             keeps_scale: it.keeps_scale,
             names_failure_action: it.names_failure_action,
+            move_to: String::new(),
         };
         StackSpec {
             name: self.name,
@@ -115,8 +116,6 @@ pub struct StackService {
     pub secrets: Vec<(String, FileTarget)>,
     /// Configs by name, with the file they appear as.
     pub configs: Vec<(String, FileTarget)>,
-    /// The service mounts files of the host where its compose file is.
-    pub uses_local_files: bool,
     /// The files say nothing about the number of replicas.
     pub keeps_scale: bool,
     /// The files name a `failure_action` for updates.

@@ -87,7 +87,6 @@ pub(super) fn service(
         networks: networks(key, service, config, namespace, &path)?,
         secrets: references(&service.secrets, &config.secrets, "secret", namespace, &path)?,
         configs: references(&service.configs, &config.configs, "config", namespace, &path)?,
-        uses_local_files: false,
         keeps_scale: service.deploy.replicas.is_none(),
         names_failure_action: service
             .deploy

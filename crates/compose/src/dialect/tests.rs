@@ -70,16 +70,11 @@ networks: {back: {driver: bridge, driver_opts: {com.docker.network.bridge.name: 
 }
 
 #[test]
-fn a_service_stays_where_its_files_are() {
+fn bind_creates_its_folder_and_expands_the_home_folder() {
     let stack = up("services:
   data: {image: a, volumes: ['./data:/data']}
-  home: {image: a, volumes: ['~/x:/x:ro']}
-  placed: {image: a, volumes: ['./data:/data'], deploy: {placement: {constraints: [node.id==a]}}}
-  socket: {image: a, volumes: ['/var/run/docker.sock:/s', '/:/host', 'named:/n']}
-volumes: {named: }");
+  home: {image: a, volumes: ['~/x:/x:ro']}");
 
-    let local: Vec<bool> = stack.services.iter().map(|it| it.uses_local_files).collect();
-    assert_eq!(local, [true, true, false, false]);
     let mount = &stack.services[0].spec.task.container().unwrap().mounts[0];
     assert!(
         mount.bind.as_ref().unwrap().create_mountpoint,

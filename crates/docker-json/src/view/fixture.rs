@@ -52,6 +52,7 @@ pub fn task(state: TaskState) -> Task {
         job_iteration: None,
         earlier_attempts: 0,
         is_move: false,
+        needs_folders: false,
         primary: None,
         earlier_starts: Vec::new(),
         volumes: Vec::new(),

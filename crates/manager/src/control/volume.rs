@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarm_planner::{
     VolumeState, VolumeStatus, check_orphaned_writer, missing_repository, scope_change,
-    volume_statuses,
+    tied_services, volume_statuses,
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -278,8 +278,10 @@ pub(super) fn check_removal(
     let names: Vec<String> =
         on_node(snapshot, node.id).map(|it| it.volume.name().to_owned()).collect();
     let (host, names) = (&node.description.hostname, names.join(", "));
+    let tied = tied_services(snapshot, node.id).into_iter();
+    let tied = tied.map(|it| format!("{it}, so its tasks wait until that host joins again"));
     if names.is_empty() {
-        return Ok(Vec::new());
+        return Ok(tied.collect());
     }
     if !force {
         let name = node.reference(snapshot.nodes().map(AsRef::as_ref));
@@ -295,10 +297,11 @@ pub(super) fn check_removal(
              deletes no data, but the volumes are then lost to the cluster, and their tasks wait"
         )));
     }
-    Ok(vec![format!(
+    let lost = format!(
         "these volumes are lost to the cluster, and their tasks wait: {names}; their data stays on \
          {host}: if it joins again, run `swarm volume adopt VOLUME {host}`"
-    )])
+    );
+    Ok(tied.chain([lost]).collect())
 }
 
 /// The services that a drain of the node stops, for the user.
@@ -312,5 +315,11 @@ pub(super) fn drain_warnings(snapshot: &Snapshot, node: &Node) -> Vec<String> {
             status.services.join(", ")
         )
     };
-    on_node(snapshot, node.id).filter(|status| !status.services.is_empty()).map(warning).collect()
+    let tied = tied_services(snapshot, node.id).into_iter();
+    let tied = tied.map(|it| format!("{it}, so its tasks wait until the node is active again"));
+    on_node(snapshot, node.id)
+        .filter(|status| !status.services.is_empty())
+        .map(warning)
+        .chain(tied)
+        .collect()
 }

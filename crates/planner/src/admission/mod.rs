@@ -145,6 +145,11 @@ fn plan(
 ) -> Result<DeployPlan, Rejection> {
     let (object, what, changes) = match submission {
         Submission::Deploy(stack, options, origin) => {
+            if !cx.caller.is_admin() && stack.services.iter().any(|it| !it.move_to.is_empty()) {
+                return Err(Rejection::Invalid(
+                    "only admins may use --move-without-data".to_owned(),
+                ));
+            }
             let draft = DeployDraft::new(cx.view, (&stack, &options), ids, cx.now)?;
             screen(cx, &draft.changes())?;
             return check_deployment(cx, draft.finish(origin, cx.ports)?);

@@ -14,6 +14,7 @@ use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
 use swarm_types::{Change, ClusterTime, IdSource, Service};
 
+use super::folders::FolderPlan;
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
@@ -54,11 +55,20 @@ impl<'v> DeployDraft<'v> {
         let bound = view.after(&release.objects.changes)?;
         let candidates = stack.services.iter().map(|file| Candidate::of(&release, &bound, file));
         let mut candidates = candidates.collect::<Result<Vec<_>, _>>()?;
+        let moves =
+            Vec::from_iter(candidates.iter().map(|it| (&it.spec, it.file.move_to.as_str())));
+        let folders = FolderPlan::of(view, &moves, options.node)?;
+        candidates
+            .iter_mut()
+            .filter(|it| folders.moved.contains(&it.spec.annotations.name))
+            .for_each(Candidate::replace_tasks);
         await_migrations(view, &mut candidates);
         remove_undefined(&mut release, stack, options);
         for candidate in candidates {
             candidate.write(&mut release, options, ids, now);
         }
+        release.changes.extend(folders.changes);
+        release.objects.warnings.extend(folders.warnings);
         Ok(Self { release, stack, progress_deadline: options.progress_deadline, now })
     }
 
@@ -140,6 +150,14 @@ impl<'a> Candidate<'a> {
             false => DeployAction::Keep,
         };
         Ok(Self { file, spec, present: Some(present), action })
+    }
+
+    /// A job would run again, so only its next run goes to the new node.
+    fn replace_tasks(&mut self) {
+        if self.present.is_some() && !self.spec.mode.is_job() {
+            self.spec.task.force_update = self.spec.task.force_update.saturating_add(1);
+            self.action = DeployAction::Update;
+        }
     }
 
     fn write(

@@ -10,6 +10,7 @@ mod convergence;
 pub(crate) mod declarations;
 mod deploy;
 pub(crate) mod drive;
+mod folders;
 mod health;
 pub(crate) mod jobs;
 mod later_changes;

@@ -12,6 +12,7 @@ use super::slot::Slot;
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint;
 use crate::sidecars;
+use crate::volumes::folders::is_left_behind;
 
 /// Whether a task can stay on its node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +59,7 @@ impl Tenure {
         // changes of a node.
         let own = &task.spec().placement.constraints;
         let unfit = !desired.constraints.met_by(node) && !constraint::met(own, node);
+        let unfit = unfit || is_left_behind(builder.view, desired.service, task);
         if unfit { Self::Leaves(Reason::NodeUnfit) } else { Self::Stays }
     }
 

@@ -5,6 +5,7 @@
 
 mod certificates;
 mod cluster;
+mod folders;
 mod jobs;
 mod nodes;
 mod services;
@@ -72,6 +73,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(volume_users::second_writers(view, &statuses));
     all.extend(statuses.iter().filter_map(volume_users::unused));
     all.extend(jobs::problems(view, observed));
+    all.extend(folders::problems(view));
     services::add_problems(view, observed, &statuses, &mut all);
     all.extend(certificates::problems(view, observed.wall_now()));
     link_to_first_causes(&mut all);

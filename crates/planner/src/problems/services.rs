@@ -20,7 +20,7 @@ use super::{Observations, fault, nodes, service_fault, service_key, volumes};
 use crate::deployment::jobs::{cancellation, monitor_of};
 use crate::deployment::no_suitable_node;
 use crate::orchestrate::{global_slots, unmet_dependency};
-use crate::volumes::node_name;
+use crate::volumes::{folders, node_name};
 use crate::{VolumeState, VolumeStatus, route_status};
 
 /// How long a task may take to start while nothing fails: for the pull, and for the services that it
@@ -38,7 +38,13 @@ pub(super) fn add_problems(
     let mut waiting = Vec::new();
     for service in view.services().filter(|service| service.job.is_none()) {
         match review.tasks(service) {
-            Some(Verdict::Problem(problem)) => all.push(problem),
+            Some(Verdict::Problem(mut problem)) => {
+                if let Some(advice) = folders::advice(view, service, &problem.text) {
+                    problem.text = problem.text.replace(&format!(": {advice}"), "");
+                    problem.advice = advice;
+                }
+                all.push(problem);
+            }
             Some(Verdict::Waits(problem)) => waiting.push(problem),
             None => {}
         }

@@ -40,7 +40,7 @@ pub(crate) use volumes::{best_node_for, group_refusal};
 
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::sidecars::is_primary;
-use crate::volumes::placement::may_have_volumes;
+use crate::volumes::placement::{has_folders, may_have_volumes};
 use decision_tree::{Branch, Candidate, Level};
 use failures::Many;
 use filter::{Refusals, first_refusal, has_capacity as fits};
@@ -90,7 +90,7 @@ pub(crate) fn place(
                 .for_each(|it| sidecars::place_primary(builder, &mut charges, failures, it));
             continue;
         }
-        if may_have_volumes(view, &first.template) {
+        if may_have_volumes(view, &first.template) || has_folders(&first.template) {
             group
                 .iter()
                 .for_each(|waiting| volumes::place(builder, &mut charges, failures, waiting));

@@ -10,7 +10,7 @@ use super::{Charges, Failures, volumes};
 use crate::plan_builder::{PendingTask, PlanBuilder};
 use crate::sidecars;
 use crate::volumes::mounts::Mounter;
-use crate::volumes::placement::{TaskVolumes, VolumeRule, may_have_volumes, suits};
+use crate::volumes::placement::{TaskVolumes, VolumeRule, has_folders, may_have_volumes, suits};
 
 /// Gives each sidecar its primary and that node. Returns the tasks to place. The sidecars come first,
 /// because their primaries have counted on the capacity.
@@ -23,7 +23,7 @@ pub(super) fn bind(builder: &mut PlanBuilder<'_>, waiting: Vec<PendingTask>) -> 
         }
         match sidecars::primary_task(view, &task) {
             Ok(primary) => {
-                if may_have_volumes(view, &task.template) {
+                if may_have_volumes(view, &task.template) || has_folders(&task.template) {
                     follow_volumes(builder, primary);
                 }
                 bound.push(PendingTask { node: primary.node, primary: Some(primary.id), ..task });

@@ -1,5 +1,5 @@
-//! Places a task that has tracked volumes. Such tasks are placed one by one, because each slot may
-//! have other volumes.
+//! Places a task that has tracked volumes or host folders. Such tasks are placed one by one, because
+//! each slot may have its data on another node.
 
 use swarm_state::Snapshot;
 use swarm_types::{Change, Expect, Expected, Node, NodeId, ObjectId, Reason, Service, Template};

@@ -85,6 +85,7 @@ pub(super) fn members<'v>(
         }
         members.push(service);
         found.extend(sidecars::family(view, service));
+        found.extend(super::folders::neighbors(view, service));
         let mounter = Mounter::of_service(service);
         for mount in mounter.in_slot(view, slot) {
             // A service that waits for a dependency has not made the managers track its volumes.

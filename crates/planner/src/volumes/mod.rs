@@ -4,10 +4,12 @@
 //! scheduler asks [`placement`] which nodes can run a task. The control API asks [`review`] about a
 //! new spec, and [`release`] about the removal of a volume. [`operations`] moves, saves and restores a
 //! [`group`] of volumes, as their [`labels`] or a user ask. [`standby`] says whether a failover is possible.
+//! [`folders`] keeps services with the folders of a host.
 //!
 //! `swarm-state` binds a volume to the node of its first task, and refuses every assignment to
 //! another node. So a mistake here makes a task wait; it cannot separate a task from recorded data.
 
+pub(crate) mod folders;
 mod group;
 pub(crate) mod handover;
 mod labels;
@@ -25,6 +27,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::{Node, NodeId};
 
+pub use folders::tied_services;
 pub use labels::{missing_repository, update_labels};
 pub use locate::{VolumeState, VolumeStatus, volume_statuses};
 pub use operations::{

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::labels::Kind;
+use swarm_types::object::folder::HostFolder;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, SCOPE_LABEL, VolumeScope};
 use swarm_types::object::volume_operation::VolumeActivity;
@@ -19,7 +20,7 @@ use swarm_types::{
 
 use super::locate::{discover, locate, unavailable};
 use super::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, options, users_of};
-use super::{group, hostname};
+use super::{folders, group, hostname};
 use crate::plan_builder::NewBindings;
 use crate::schedule::constraint::{self, Constraints};
 use crate::schedule::platform;
@@ -75,13 +76,18 @@ pub(crate) fn may_have_volumes(view: &Snapshot, template: &Template) -> bool {
     Mounter::of_template(template).is_some_and(|it| it.may_have_volumes(view))
 }
 
+/// True if the tasks of the template mount a host folder, and do not run on every node.
+pub(crate) fn has_folders(template: &Template) -> bool {
+    !template.global && HostFolder::all(&template.spec).next().is_some()
+}
+
 impl TaskVolumes {
     /// The volumes of a task in a slot.
     pub(crate) fn of(view: &Snapshot, template: &Template, slot: u64, new: &NewBindings) -> Self {
         let mounter = Mounter::of_template(template).filter(|_| may_have_volumes(view, template));
         let mounts = mounter.map(|it| it.in_slot(view, slot)).unwrap_or_default();
         let rule = rule(view, template, slot, &mounts, new).unwrap_or_else(VolumeRule::Blocked);
-        Self { mounts, rule }
+        Self { mounts, rule: folders::narrow(view, template, slot, rule) }
     }
 
     /// The mounts whose volumes the managers must create before the task can be assigned.
@@ -94,14 +100,15 @@ impl TaskVolumes {
     }
 
     /// The node whose `per-node` volumes have the data of a slot: the node on which the slot last
-    /// ran. `None` if that is unknown, or if the task has no such volume.
+    /// ran. `None` if that is unknown, or if the task has neither such a volume nor a host folder.
     pub(crate) fn last_node(
         &self,
         view: &Snapshot,
         template: &Template,
         slot: u64,
     ) -> Option<NodeId> {
-        let service = template.service.filter(|_| !self.mounts.is_empty())?;
+        let service =
+            template.service.filter(|_| !self.mounts.is_empty() || has_folders(template))?;
         let has_run = |task: &&std::sync::Arc<Task>| task.ran_at != ClusterTime::default();
         view.tasks_in_slot(&service, slot).filter(has_run).last()?.node
     }
@@ -135,6 +142,9 @@ fn rule(
     match prepared.next() {
         Some(prepared) => Ok(prepared),
         None if chooses_node && is_primary(view, &template.service_annotations) => {
+            group(view, template, slot, Vec::new(), new)
+        }
+        None if chooses_node && folders::is_unplaced(view, template) => {
             group(view, template, slot, Vec::new(), new)
         }
         None => Ok(VolumeRule::Any),
@@ -194,7 +204,7 @@ pub(crate) fn on_different_nodes(first: (&str, &Node), second: (&str, &Node)) ->
     )
 }
 
-/// The rule for a task that has sidecars, or whose `single` volumes have no node yet.
+/// The rule for a task that has sidecars, or whose `single` volumes or host folders have no node yet.
 fn group(
     view: &Snapshot,
     template: &Template,
@@ -202,7 +212,11 @@ fn group(
     own: Vec<&Volume>,
     new: &NewBindings,
 ) -> Result<VolumeRule, String> {
-    let shared = if own.is_empty() { "namespaces" } else { "volumes" };
+    let shared = match own.is_empty() {
+        true if is_primary(view, &template.service_annotations) => "namespaces",
+        true => "host folders",
+        false => "volumes",
+    };
     let (members, volumes) = group::members(view, template, slot, own);
     let anchors = group::anchors(view, template, slot, &members);
     let suits_all = |node: &Node| {
@@ -211,6 +225,9 @@ fn group(
     };
     if let Some(pinned) = pinned(view, &Vec::from_iter(&volumes), suits_all, new)? {
         return Ok(pinned);
+    }
+    if let Some(tied) = folders::group_rule(view, &members, suits_all, new) {
+        return Ok(tied);
     }
     let is_shared = |member: &Service| {
         volumes.iter().any(|it| is_shared_by_slots(&Mounter::of_service(member), it.name()))

@@ -43,7 +43,7 @@ impl Data {
         let is_tmpfs = driver.and_then(|it| it.options.get("type")).is_some_and(|it| it == "tmpfs");
         match mount.kind {
             _ if source.is_empty() || source.contains("{{") || is_tmpfs => None,
-            MountKind::Bind if !is_system_path(source) => {
+            MountKind::Bind if !holds_no_data(source) => {
                 Some(Self::Path(Path::new(source).components().collect()))
             }
             MountKind::Volume if is_unmanaged(mount) => Some(Self::Unmanaged(source.clone())),
@@ -76,7 +76,7 @@ impl fmt::Display for Data {
 }
 
 /// Sockets, devices and the time zone are often mounted without `:ro`, and hold no data.
-fn is_system_path(path: &str) -> bool {
+fn holds_no_data(path: &str) -> bool {
     let system = ["/dev", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
     path.ends_with(".sock") || system.iter().any(|it| Path::new(path).starts_with(it))
 }

@@ -79,6 +79,7 @@ changes! {
         UpdateCluster "update_cluster",
         SetCluster "set_cluster",
         SetBackupStatus "set_backup_status",
+        SetFolderTie "set_folder_tie",
         CreateNode "create_node",
         CreateService "create_service",
         CreateNetwork "create_network",

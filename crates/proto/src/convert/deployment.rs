@@ -101,6 +101,11 @@ mirror!(StackSpec {
     inactive_services: same,
 });
 mirror!(StackNetwork { id: id, spec: need, is_external: same });
-mirror!(StackServiceSpec { spec: need, keeps_scale: same, names_failure_action: same });
-mirror!(DeployOptions { prune: same, run_ended: same, failure_action: word }
+mirror!(StackServiceSpec {
+    spec: need,
+    keeps_scale: same,
+    names_failure_action: same,
+    move_to: same
+});
+mirror!(DeployOptions { prune: same, run_ended: same, node: maybe_id, failure_action: word }
     as { progress_deadline_ns = progress_deadline: span });

@@ -22,6 +22,6 @@ words! {
         NoQuorum, QuorumAtRisk, NodeDown, ManagerUnreachable, Host, Disk, NodeCertificate,
         RootCertificate, Clock, ClusterBackup, VolumeUnavailable, Backup, Standby, NoBackup,
         StaleCopy, ShortOfTasks, CrashLoop, Unhealthy, UpdatePaused, DeploymentFailed, JobFailed,
-        JobOverdue, Route, Certificate, UnusedVolume, SecondWriter,
+        JobOverdue, Route, Certificate, UnusedVolume, SecondWriter, NotSaved,
     }
 }

@@ -93,6 +93,7 @@ pub(crate) fn with_template(it: &Task, template: WireTemplate) -> v1::Task {
         earlier_attempts: it.earlier_attempts,
         earlier_starts_ns: times::enc(&it.earlier_starts),
         is_move: it.is_move,
+        needs_folders: it.needs_folders,
     }
 }
 
@@ -126,5 +127,6 @@ pub(crate) fn resolve(
         earlier_attempts: it.earlier_attempts,
         earlier_starts: times::dec(it.earlier_starts_ns, "earlier_starts_ns")?,
         is_move: it.is_move,
+        needs_folders: it.needs_folders,
     })
 }

@@ -1,6 +1,7 @@
 //! Volumes and their copies.
 
 use swarm_types::Volume;
+use swarm_types::object::folder::{FolderTie, HostFolder};
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, TaskVolume, VolumeMount, VolumeScope,
 };
@@ -38,6 +39,8 @@ mirror!(ReportedVolume {
 });
 mirror!(VolumeMount { name: same, target: same });
 mirror!(TaskVolume { mount: need, copy: maybe });
+mirror!(FolderTie { stack: same, service: same, node: id, hostname: same, folders: list });
+mirror!(HostFolder { path: same, target: same, is_writable: same });
 
 impl From<&CurrentCopy> for v1::CurrentCopy {
     fn from(it: &CurrentCopy) -> Self {

@@ -8,6 +8,7 @@ mod certificate;
 mod cluster;
 mod container_names;
 mod deployment;
+mod folder;
 mod host_access;
 mod hostname;
 mod network;
@@ -355,6 +356,7 @@ impl Txn {
             }
             Change::ResetVolume(id) => self.replace_copy(*id, None, CurrentCopy::Empty),
             Change::RemoveVolume(id) => self.remove_volume(*id),
+            Change::SetFolderTie(tie) => self.set_folder_tie(tie),
             Change::ReportVolumes { node, session, volumes } => {
                 self.report_volumes(*node, *session, volumes)
             }

@@ -136,6 +136,7 @@ fn task(
         earlier_attempts: new.earlier_attempts,
         earlier_starts: new.earlier_starts.clone(),
         is_move: new.is_move,
+        needs_folders: false,
         primary: None,
     }
 }

@@ -56,6 +56,7 @@ impl Txn {
         self.need::<Node>(assign.node)?;
         (task.node, task.primary) = (Some(assign.node), assign.primary);
         task.generic.clone_from(&assign.generic);
+        task.needs_folders = self.tie_folders(&task, assign.node)?;
         task.volumes = self.bind_volumes(assign.node, &assign.volumes)?;
         task.status = self.status(TaskState::Assigned, &assign.message);
         self.rewrite(task, Writer::Planner)
@@ -163,6 +164,9 @@ impl Txn {
         }
         if found < TaskState::Running && status.state == TaskState::Running {
             task.ran_at = self.at;
+            if task.needs_folders {
+                self.confirm_folders(&task, *node)?;
+            }
         }
         task.status = TaskStatus { applied_at: self.at, ..status.clone() };
         self.rewrite(task, Writer::Report)

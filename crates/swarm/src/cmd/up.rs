@@ -15,9 +15,10 @@ use swarm_client::Consistency::Linearizable;
 use swarm_client::{Client, LocalState, TaskFilter};
 use swarm_compose::Stack;
 use swarm_types::NodeId;
+use swarm_types::object::folder::FolderUse;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceMode, ServiceSpec};
-use swarm_types::spec::stack::DeployOptions;
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
 use super::service::wait::Wait;
 use super::stack::files::{self, ProjectArgs};
@@ -43,6 +44,9 @@ pub(crate) struct Up {
     /// Remove services that are no longer in the files
     #[arg(long)]
     prune: bool,
+    /// Move a service to another node, and leave the data in its host folders behind; may be repeated
+    #[arg(long, value_name = "SERVICE=NODE", value_parser = parse_move)]
+    move_without_data: Vec<(String, String)>,
     /// Leave out what Swarm does not support, with a warning for each part
     #[arg(long)]
     ignore_unsupported: bool,
@@ -70,6 +74,7 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     let mut stack = project.stack(&name, &environment)?;
     for service in &mut stack.services {
         service.spec.annotations.labels.insert(RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned());
+        swarm_types::labels::derive(&mut service.spec);
     }
     project.check(&stack)?;
     travel::apply(&mut stack, &writable, &args.project.files()?, client, out)?;
@@ -82,8 +87,6 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     keep_at_parents(&mut stack, here);
     if client.is_remote() {
         require_constraints(&stack)?;
-    } else if let Some(here) = here {
-        keep_at_files(&mut stack, here);
     }
     let untagged = match args.build && !builds.is_empty() {
         true => Some(build::all(&args.project.files()?, &builds, &environment, client, out).await?),
@@ -91,8 +94,14 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     };
     build::mark(&mut stack, &builds, untagged, client).await?;
     let client = &args.port_conflict.apply(client);
-    let options = DeployOptions { prune: args.prune, run_ended: true, ..args.on_failure.options() };
-    let stack = stack::prepare(stack, &args.images, client, out).await?;
+    let options = DeployOptions {
+        prune: args.prune,
+        run_ended: true,
+        node: here,
+        ..args.on_failure.options()
+    };
+    let mut stack = stack::prepare(stack, &args.images, client, out).await?;
+    order_moves(&mut stack, &args.move_without_data)?;
     let outcome = stack::submit(&stack, &options, args.wait.timeout, client, out).await?;
     stack::conclude(&stack, &outcome, args.wait, client, out).await?;
     if args.wait.detach {
@@ -106,19 +115,33 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
 
 /// Refuses services that mount files of a node, and do not say of which one.
 fn require_constraints(stack: &Stack) -> anyhow::Result<()> {
-    let Some(service) = stack.services.iter().find(|it| it.uses_local_files) else { return Ok(()) };
+    let mut users = stack.services.iter().filter_map(|it| FolderUse::of_spec(&it.spec));
+    let Some(user) = users.find(|it| !it.is_placed) else { return Ok(()) };
     anyhow::bail!(
-        "service {} has no node: it needs paths of a host, and this machine is not a node; add \
+        "service {} has no node: it needs paths of a host ({}), and this machine is not a node; add \
          `node.hostname==NODE` to its deploy.placement.constraints",
-        service.spec.annotations.name
+        user.service,
+        Vec::from_iter(user.folders.iter().map(ToString::to_string)).join(", ")
     )
 }
 
-/// Places services that mount files of this host on this node.
-fn keep_at_files(stack: &mut Stack, here: NodeId) {
-    for service in stack.services.iter_mut().filter(|service| service.uses_local_files) {
-        keep_on(&mut service.spec, here);
+/// A service is named as in the files, or with its stack.
+fn order_moves(stack: &mut StackSpec, moves: &[(String, String)]) -> anyhow::Result<()> {
+    for (name, node) in moves {
+        let names = [name.clone(), format!("{}_{name}", stack.name)];
+        let service =
+            stack.services.iter_mut().find(|it| names.contains(&it.spec.annotations.name));
+        let service = service
+            .with_context(|| format!("cannot move {name}: the files have no such service"))?;
+        service.move_to.clone_from(node);
     }
+    Ok(())
+}
+
+fn parse_move(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once('=').filter(|(_, node)| !node.is_empty());
+    let (service, node) = parts.ok_or("expected SERVICE=NODE")?;
+    Ok((service.to_owned(), node.to_owned()))
 }
 
 /// Places services with devices on this node, unless the file places them. `here` is `None` on a
@@ -164,6 +187,10 @@ fn needs_node(spec: &ServiceSpec) -> bool {
 }
 
 fn keep_on(spec: &mut ServiceSpec, node: NodeId) {
+    // The managers keep such a service with its folders, also if `swarm up` runs on another node.
+    if FolderUse::of_spec(spec).is_some() {
+        return;
+    }
     let (constraints, constraint) =
         (&mut spec.task.placement.constraints, format!("node.id=={node}"));
     if !constraints.contains(&constraint) {

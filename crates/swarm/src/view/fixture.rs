@@ -72,6 +72,7 @@ pub(crate) fn task(service: &Service, slot: u64, seed: u64) -> Task {
         job_iteration: None,
         earlier_attempts: 0,
         is_move: false,
+        needs_folders: false,
         primary: None,
         earlier_starts: Vec::new(),
         ran_at: ClusterTime::default(),

@@ -5,6 +5,7 @@ pub mod alert;
 pub mod certificate;
 pub mod cluster;
 pub mod deployment;
+pub mod folder;
 pub mod host_facts;
 pub mod job;
 pub mod network;

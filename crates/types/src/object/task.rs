@@ -55,6 +55,8 @@ pub struct Task {
     pub earlier_starts: Vec<ClusterTime>,
     /// It takes over from a task that could stay, because its node has fewer tasks.
     pub is_move: bool,
+    /// Its node has replaced the one with its host folders, and must not create a missing folder.
+    pub needs_folders: bool,
     /// The task in whose namespaces a sidecar runs; `None` before its assignment.
     pub primary: Option<TaskId>,
     /// Addresses.

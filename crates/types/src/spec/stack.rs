@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::network::NetworkSpec;
 use super::secret::{ConfigSpec, SecretSpec};
 use super::service::{FailureAction, ServiceSpec};
-use crate::{NetworkId, defaults};
+use crate::{NetworkId, NodeId, defaults};
 
 /// Label of a service: the image as the compose file names it.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
@@ -50,6 +50,8 @@ pub struct StackServiceSpec {
     pub keeps_scale: bool,
     /// The files name a `failure_action`. Without one, the spec has Docker's default.
     pub names_failure_action: bool,
+    /// The node to which the service goes without the data in its host folders; empty if it stays.
+    pub move_to: String,
 }
 
 /// Options of a deploy.
@@ -59,6 +61,8 @@ pub struct DeployOptions {
     pub prune: bool,
     /// Starts ended services again, as `docker compose up` does.
     pub run_ended: bool,
+    /// The node on which `swarm up` runs. New host folders are there, unless constraints choose.
+    pub node: Option<NodeId>,
     /// What happens if a service fails that names neither `pause` nor `continue`.
     pub failure_action: FailureAction,
     /// How long the deployment may make no progress before it fails.
@@ -70,6 +74,7 @@ impl Default for DeployOptions {
         Self {
             prune: false,
             run_ended: false,
+            node: None,
             failure_action: FailureAction::Rollback,
             progress_deadline: defaults::PROGRESS_DEADLINE,
         }

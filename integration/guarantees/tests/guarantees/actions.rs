@@ -37,6 +37,7 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "remove {removable}; {deploy} {|--prune}",
     "rename {service} app{n}; {deploy} {|--prune}; {deploy} --prune",
     "set {stateful} mount=disk{n}; {deploy}",
+    "{on-host}{deploy} --move-without-data {in-folder}=m1",
     "set {stateless} port={port}; {deploy}",
     "set {stateless} replicas={1|2|3}; {deploy}",
     "set {service} restart={any|on-failure} attempts={|1|3} order={stop-first|start-first} check={|10s}; {deploy}",

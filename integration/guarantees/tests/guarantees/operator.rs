@@ -162,6 +162,7 @@ impl Operator {
             "service" => service(&|_| true)?,
             "stateless" => service(&|it| it["mount"].is_empty())?,
             "stateful" => service(&|it| !it["mount"].is_empty())?,
+            "in-folder" => service(&|it| is_folder(&it["mount"]))?,
             "built" => service(&|it| !it["build"].is_empty())?,
             "removable" => service(&|_| services.len() > 2)?,
             "volume" => user.project.release(&service(&has_volume)?).store,

@@ -75,6 +75,11 @@ impl Event {
     /// The user asked for an earlier state of this volume, or for an empty one.
     pub(crate) fn may_discard(&self, store: &str) -> bool {
         let discards = ["volume restore", "volume failover", "volume reset", "volume rm"];
+        let is_left = |folder: &str| self.output.contains(&format!("{folder} stays behind"));
+        if self.command.has("--move-without-data") {
+            // An interrupted command may not have printed its warning.
+            return store.strip_prefix('.').is_some_and(|it| is_left(it) || self.code.is_none());
+        }
         let has_promised_all =
             self.output.contains("with all its writes") && !self.command.has("--force");
         discards.contains(&&*self.name)

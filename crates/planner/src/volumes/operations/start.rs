@@ -19,6 +19,7 @@ use super::failover::{as_move, standby_node};
 use super::orphan::{orphan_needs_force, orphaned_writer};
 use super::{Running, VolumeDecision, ended};
 use crate::schedule::{NodeSet, best_node_for, group_refusal};
+use crate::volumes::folders::check_move;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::{activation, locate};
 use crate::volumes::{hostname, node_name};
@@ -328,8 +329,14 @@ fn target(
         request.kind == OperationKind::Standby && check_target(view, group, *node).is_ok()
     };
     let is_candidate = |node: &Node| node.id != source.id && node.peer_addr().is_some();
-    let best = || best_node_for(view, &group.services, is_candidate);
+    let is_untied =
+        |it: &Node| is_candidate(it) && check_move(view, &group.services, it.id).is_ok();
+    let best = || best_node_for(view, &group.services, is_untied);
     standby.filter(stays).or_else(best).ok_or_else(|| {
+        let mut others = view.nodes().filter(|it| it.takes_tasks() && is_candidate(it));
+        if let Some(tied) = others.find_map(|it| check_move(view, &group.services, it.id).err()) {
+            return tied;
+        }
         format!(
             "no other node can run the services of volume {}: add a node, or relax their \
              constraints",
@@ -357,6 +364,7 @@ pub(super) fn check_target(
     if node.peer_addr().is_none() {
         return Err(format!("node {host} has no port for peers: `swarm doctor` says why"));
     }
+    check_move(view, &group.services, id)?;
     match group_refusal(view, &mut NodeSet::of(view), &group.services, node) {
         Some((service, filter)) => Err(format!(
             "node {host} cannot run service {} ({}): change the service, or choose another node",

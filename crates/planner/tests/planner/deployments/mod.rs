@@ -4,6 +4,7 @@ mod admission;
 mod convergence;
 mod deploy;
 mod failures;
+mod folders;
 mod migrations;
 mod references;
 mod rollback;

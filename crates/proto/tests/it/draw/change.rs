@@ -135,6 +135,7 @@ cases! {
         |from| Change::AdoptVolume { volume: from.draw(), node: from.draw(), name: from.draw() },
         |from| Change::ResetVolume(from.draw()),
         |from| Change::RemoveVolume(from.draw()),
+        |from| Change::SetFolderTie(from.draw()),
         |from| Change::ReportVolumes {
             node: from.draw(), session: from.draw(), volumes: from.draw()
         },
@@ -162,6 +163,7 @@ cases! {
         |from| Record::Alert(from.draw()),
         |from| Record::PageSession(from.draw()),
         |from| Record::BackupStatus(from.draw()),
+        |from| Record::FolderTie(from.draw()),
         |from| Record::Request(from.draw()),
         |from| Record::PastChange(from.draw()),
     ]

@@ -5,6 +5,7 @@ use swarm_types::object::alert::*;
 use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
 use swarm_types::object::deployment::*;
+use swarm_types::object::folder::{FolderTie, HostFolder};
 use swarm_types::object::host_facts::{DiskUse, HostFacts};
 use swarm_types::object::job::*;
 use swarm_types::object::node::*;
@@ -86,10 +87,12 @@ fields! {
     }
     RunResult { iteration, outcome, ended_at, failures, succeeded_at }
     Gap { after, until }
+    FolderTie { stack, service, node, hostname, folders }
+    HostFolder { path, target, is_writable }
     Task {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,
         networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move,
-        primary
+        primary, needs_folders
     }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
     TaskStatus { state, at, message, err, container, ports, applied_at, unready, unhealthy, revision, warning }

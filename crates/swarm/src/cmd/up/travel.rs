@@ -10,11 +10,12 @@ use std::{fmt, iter};
 
 use sha2::{Digest, Sha256};
 use swarm_client::Client;
-use swarm_compose::{NAMESPACE_LABEL, Object, Stack, is_system_path};
+use swarm_compose::{NAMESPACE_LABEL, Object, Stack};
 use swarm_types::Sensitive;
 use swarm_types::archive::{self, ArchiveError, LIVE_LABEL};
 use swarm_types::labels::Kind;
 use swarm_types::names::NameRule;
+use swarm_types::object::folder::is_system_path;
 use swarm_types::spec::mount::{Mount, MountKind, Propagation, clean_target};
 use swarm_types::spec::secret::{FileTarget, SecretSpec};
 use swarm_types::spec::task::TaskRuntime;
@@ -131,7 +132,6 @@ impl Packer {
                     None => container.mounts.push(mount),
                 }
             }
-            service.uses_local_files &= !binds::sources(&container.mounts).all(is_system_path);
         }
         stack.secrets.extend(secrets.into_values().map(Object::Own));
         remaining

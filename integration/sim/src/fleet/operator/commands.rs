@@ -1,7 +1,7 @@
 //! Turns commands into requests, by the pure functions that the client and the control API call.
 //!
 //! The command line is a program. So these parts do not run here: the lookup of images, and the
-//! constraint by which `swarm up` on a node ties a service to its host folder.
+//! choice of the node on which `swarm up` runs.
 
 use std::error::Error;
 use std::path::Path;

@@ -1,0 +1,211 @@
+//! The ties to host folders that a deploy writes: to the node where `swarm up` runs, and to the nodes
+//! of `--move-without-data`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use swarm_state::Snapshot;
+use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Change, Node, NodeId};
+
+use super::DeployError;
+use crate::schedule::constraint;
+use crate::volumes::folders::Home;
+use crate::volumes::hostname;
+
+/// The target of a move that removes the tie.
+const ANY_NODE: &str = "any";
+
+/// The consequences of a deploy for host folders.
+#[derive(Default)]
+pub(super) struct FolderPlan {
+    /// They follow the changes of the services.
+    pub(super) changes: Vec<Change>,
+    pub(super) warnings: Vec<String>,
+    /// The services whose tasks must go to another node.
+    pub(super) moved: BTreeSet<String>,
+    /// The services that a move concerns, also those that are on its node already.
+    ordered: BTreeSet<String>,
+}
+
+impl FolderPlan {
+    /// `services` has each spec with the target of its move, which may be empty.
+    pub(super) fn of(
+        view: &Snapshot,
+        services: &[(&ServiceSpec, &str)],
+        here: Option<NodeId>,
+    ) -> Result<Self, DeployError> {
+        let conflict = |name: &str, message| DeployError::Conflict {
+            object: format!("service {name}"),
+            message,
+        };
+        let users: Vec<_> = services.iter().filter_map(|it| FolderUse::of_spec(it.0)).collect();
+        let mut plan = Self::default();
+        for (spec, target) in services.iter().filter(|it| !it.1.is_empty()) {
+            let name = spec.annotations.name.as_str();
+            plan.move_to(view, &users, name, target).map_err(|why| conflict(name, why))?;
+        }
+        let Some(here) = here.and_then(|id| view.node(&id)) else { return Ok(plan) };
+        for user in &users {
+            if !plan.ordered.contains(user.service) {
+                check_paths(view, &users, user, here).map_err(|why| conflict(user.service, why))?;
+                plan.start_at(view, &users, user, here);
+            }
+        }
+        Ok(plan)
+    }
+
+    fn start_at(
+        &mut self,
+        view: &Snapshot,
+        users: &[FolderUse<'_>],
+        user: &FolderUse<'_>,
+        here: &Node,
+    ) {
+        let is_elsewhere = |it: &&FolderUse<'_>| match Home::of(view, it) {
+            Some(home) => !home.is(here.id),
+            None => it.is_placed && !constraint::met(it.constraints, here),
+        };
+        match Home::of(view, user) {
+            _ if user.is_placed => {}
+            Some(home) if !home.is(here.id) => self.warnings.push(format!(
+                "{home}: it stays there, and does not see the files on {}",
+                hostname(here)
+            )),
+            None if !group(users, user, |_| true).iter().any(is_elsewhere) => {
+                self.write(user.tie(here.id, &here.description.hostname));
+            }
+            _ => {}
+        }
+    }
+
+    /// Moves a service, together with those that share its folders.
+    fn move_to(
+        &mut self,
+        view: &Snapshot,
+        users: &[FolderUse<'_>],
+        name: &str,
+        target: &str,
+    ) -> Result<(), String> {
+        let user = users.iter().find(|it| it.service == name);
+        let user = user.ok_or("no host folder ties it to a node: leave out --move-without-data")?;
+        let is_named = |it: &Node| {
+            it.id.as_str() == target
+                || it.description.hostname == target && !it.status.hostname_taken
+        };
+        let node = view.nodes().find(|it| is_named(it));
+        if node.is_none() && target != ANY_NODE {
+            return Err(format!("node {target} does not exist: see `swarm node ls`"));
+        }
+        let source = Home::of(view, user).map(|it| it.host);
+        let is_beside = |it: &FolderUse<'_>| {
+            Home::of(view, it).map_or(!it.is_placed, |home| Some(home.host) == source)
+        };
+        let members = group(users, user, is_beside);
+        // Ties of removed services and of other profiles would otherwise lead back to the old node.
+        for tie in view.folder_ties(user.stack) {
+            let host = view.tied_node(tie).map_or(tie.hostname.as_str(), hostname);
+            if source.as_deref() == Some(host)
+                && members.iter().any(|it| it.shared(&tie.folders).is_some())
+            {
+                self.write(match node {
+                    Some(to) => FolderTie {
+                        node: to.id,
+                        hostname: to.description.hostname.clone(),
+                        ..tie.clone()
+                    },
+                    None => FolderTie { folders: Vec::new(), ..tie.clone() },
+                });
+            }
+        }
+        members.into_iter().try_for_each(|it| self.move_member(view, it, node.map(AsRef::as_ref)))
+    }
+
+    fn move_member(
+        &mut self,
+        view: &Snapshot,
+        user: &FolderUse<'_>,
+        node: Option<&Node>,
+    ) -> Result<(), String> {
+        let (name, target) = (user.service, node.map_or("any node", hostname));
+        match node {
+            Some(node) if constraint::met(user.constraints, node) => {
+                self.write(user.tie(node.id, &node.description.hostname));
+            }
+            Some(_) => {
+                return Err(format!("the constraints of {name} exclude {target}: change them"));
+            }
+            None if user.needs_tie => {
+                return Err(format!("{name} needs one node for its folders: name that node"));
+            }
+            None => {}
+        }
+        self.ordered.insert(name.to_owned());
+        if let Some(home) =
+            Home::of(view, user).filter(|home| node.is_none_or(|it| !home.is(it.id)))
+        {
+            let paths = Vec::from_iter(user.folders.iter().map(|it| it.path.as_str())).join(", ");
+            self.warnings.push(format!(
+                "service {name} moves to {target}: its data in {paths} stays behind on {}",
+                home.host
+            ));
+            self.moved.insert(name.to_owned());
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, tie: FolderTie) {
+        self.changes.push(Change::SetFolderTie(Box::new(tie)));
+    }
+}
+
+/// `first` and the candidates that share folders with it, also by way of a third service.
+fn group<'u, 's>(
+    users: &'u [FolderUse<'s>],
+    first: &'u FolderUse<'s>,
+    is_candidate: impl Fn(&FolderUse<'_>) -> bool,
+) -> Vec<&'u FolderUse<'s>> {
+    let (mut members, mut visited) = (vec![first], 0);
+    while let Some(member) = members.get(visited).copied() {
+        visited += 1;
+        for user in users.iter().filter(|it| it.shared(&member.folders).is_some()) {
+            if members.iter().all(|it| it.service != user.service) && is_candidate(user) {
+                members.push(user);
+            }
+        }
+    }
+    members
+}
+
+/// Refuses a project that has another path on this host. The tied node would create that path empty.
+fn check_paths(
+    view: &Snapshot,
+    users: &[FolderUse<'_>],
+    user: &FolderUse<'_>,
+    here: &Node,
+) -> Result<(), String> {
+    let ties = view.folder_ties(user.stack);
+    let is_new =
+        |new: &&HostFolder| ties.iter().flat_map(|it| &it.folders).all(|it| !it.overlaps(new));
+    for tie in ties.iter().filter(|tie| view.tied_node(tie).is_none_or(|it| it.id != here.id)) {
+        let is_own = tie.service == user.service && user.is_held_by(tie);
+        if !is_own && users.iter().any(|it| it.service == tie.service) {
+            continue;
+        }
+        for new in user.folders.iter().filter(is_new) {
+            let is_same = |old: &&HostFolder| {
+                let has_name = Path::new(&old.path).file_name() == Path::new(&new.path).file_name();
+                old.target == new.target
+                    && (is_own && !user.is_placed || has_name && old.is_writable)
+            };
+            let Some(old) = tie.folders.iter().find(is_same) else { continue };
+            return Err(format!(
+                "the mount {old} ties it to {}, but the files here name {}: deploy from the former \
+                 path, or, to leave the data behind, run `swarm up --move-without-data {}=NODE`",
+                tie.hostname, new.path, user.service
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,343 @@
+//! Keeps the services of `swarm up` with their host folders.
+//!
+//! [`Home::of`] finds the node for the scheduler, for admission and for each message. A deploy records
+//! the first node or a user's move, and `swarm-state` records the node that the scheduler has chosen.
+
+use std::fmt;
+
+use swarm_state::Snapshot;
+use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
+use swarm_types::object::node::NodeState;
+use swarm_types::spec::node::Availability;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{ClusterTime, Node, NodeId, Service, Task, TaskState, Template};
+
+use super::locate::activation;
+use super::mounts::Mounter;
+use super::placement::{VolumeRule, suits};
+use super::{hostname, node_name};
+use crate::plan_builder::NewBindings;
+use crate::schedule::constraint;
+
+/// The node to which a mount ties a service.
+pub(crate) struct Home<'v> {
+    /// `None` if the node was removed.
+    pub(crate) node: Option<&'v Node>,
+    pub(crate) host: String,
+    service: String,
+    mount: HostFolder,
+    /// The constraints of the service exclude the node.
+    is_excluded: bool,
+}
+
+impl fmt::Display for Home<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the mount {} ties service {} to {}", self.mount, self.service, self.host)
+    }
+}
+
+impl<'v> Home<'v> {
+    /// The service's own tie, or else that of a folder that it shares, or else the node of its last task.
+    pub(crate) fn of(view: &'v Snapshot, user: &FolderUse<'_>) -> Option<Self> {
+        let mut ties = view.folder_ties(user.stack).iter();
+        let own = ties.find(|it| it.service == user.service && user.is_held_by(it));
+        let allowed = || shared_ties(view, user).find(|it| is_allowed(view, user, it));
+        // Services with constraints for different nodes, such as members of etcd, each have their own folder.
+        let left = || shared_ties(view, user).find(|it| !is_in_use(view, user, it));
+        match own.or_else(allowed).or_else(left) {
+            Some(tie) => Self::new(user, view.tied_node(tie), &tie.hostname, &tie.folders),
+            None if user.needs_tie => Self::new(user, Some(last_node(view, user)?), "", &[]),
+            None => None,
+        }
+    }
+
+    pub(crate) fn of_spec(view: &'v Snapshot, spec: &ServiceSpec) -> Option<Self> {
+        Self::of(view, &FolderUse::of_spec(spec)?)
+    }
+
+    fn new(
+        user: &FolderUse<'_>,
+        node: Option<&'v Node>,
+        last_hostname: &str,
+        recorded: &[HostFolder],
+    ) -> Option<Self> {
+        Some(Self {
+            node,
+            host: node.map_or_else(|| last_hostname.to_owned(), |it| hostname(it).to_owned()),
+            service: user.service.to_owned(),
+            mount: user.shared(recorded).or(user.folders.first())?.clone(),
+            is_excluded: node.is_some_and(|it| !constraint::met(user.constraints, it)),
+        })
+    }
+
+    pub(crate) fn is(&self, node: NodeId) -> bool {
+        self.node.is_some_and(|it| it.id == node)
+    }
+
+    fn way_out(&self) -> String {
+        format!(
+            "to leave the data behind, run `swarm up --move-without-data {}=NODE`",
+            self.service
+        )
+    }
+
+    /// Why the node takes no task of the service, and what to do.
+    fn fault(&self, view: &Snapshot) -> Option<(&'static str, String)> {
+        let host = &self.host;
+        let (cause, remedy) = match self.node {
+            None => ("which was removed", format!("join {host} again")),
+            Some(_) if self.is_excluded => {
+                ("which its constraints exclude", format!("allow {host}"))
+            }
+            Some(node) if node.takes_tasks() => return None,
+            Some(node) => match (node.status.state, node.spec.availability) {
+                (NodeState::Down, _) => ("which is down", format!("start {host} again")),
+                (_, Availability::Drain) => ("which is drained", activation(view, node)),
+                (_, Availability::Pause) => ("which is paused", activation(view, node)),
+                _ => ("which is not connected", format!("start {host} again")),
+            },
+        };
+        Some((cause, format!("{remedy}, or, {}", self.way_out())))
+    }
+
+    fn problem(&self, view: &Snapshot) -> Option<String> {
+        self.fault(view).map(|(cause, advice)| format!("{self}, {cause}: {advice}"))
+    }
+
+    fn rule(&self, view: &Snapshot) -> VolumeRule {
+        let (location, problem) = (self.to_string(), self.problem(view));
+        match self.node {
+            Some(node) => VolumeRule::Pinned { node: node.id, location, problem },
+            None => VolumeRule::Blocked(problem.unwrap_or(location)),
+        }
+    }
+
+    /// The message for a volume of the slot whose data is on another node.
+    fn split(&self, view: &Snapshot, mounter: &Mounter<'_>, slot: u64) -> Option<String> {
+        mounter.in_slot(view, slot).iter().find_map(|mount| {
+            let volume = view.volume_by_name(&mount.name).filter(|it| it.copy.has_data())?;
+            let other = volume.node.filter(|it| !self.is(*it))?;
+            let (name, host) = (volume.name(), &self.host);
+            let remedy = match self.node {
+                Some(node) if node.takes_tasks() && view.is_down(other) => {
+                    format!(
+                        "see `swarm volume inspect {name}` for a copy to restore on {host}, or, "
+                    )
+                }
+                Some(node) if node.takes_tasks() => {
+                    format!("run `swarm volume move {name} {host}`, or, ")
+                }
+                _ => String::new(),
+            };
+            let other = node_name(view, other);
+            Some(format!("{self}, but volume {name} is on {other}: {remedy}{}", self.way_out()))
+        })
+    }
+}
+
+/// The ties of other services to folders of this one.
+fn shared_ties<'v>(
+    view: &'v Snapshot,
+    user: &FolderUse<'_>,
+) -> impl Iterator<Item = &'v FolderTie> {
+    let ties = view.folder_ties(user.stack).iter();
+    ties.filter(move |it| it.service != user.service && user.shared(&it.folders).is_some())
+}
+
+fn is_allowed(view: &Snapshot, user: &FolderUse<'_>, tie: &FolderTie) -> bool {
+    !user.is_placed || view.tied_node(tie).is_some_and(|it| constraint::met(user.constraints, it))
+}
+
+/// Whether the service of the tie still mounts a folder that `user` shares.
+fn is_in_use(view: &Snapshot, user: &FolderUse<'_>, tie: &FolderTie) -> bool {
+    let owner = view.service_by_name(&tie.service).and_then(|it| FolderUse::of_spec(&it.spec));
+    owner.is_some_and(|it| user.shared(&it.folders).is_some())
+}
+
+/// The node on which the service last had a folder that it writes to. A service has such a node but no
+/// tie after `stack deploy`, or after a scale-down to one replica.
+fn last_node<'v>(view: &'v Snapshot, user: &FolderUse<'_>) -> Option<&'v Node> {
+    let is_same =
+        |it: HostFolder| it.is_writable && user.folders.iter().any(|own| own.overlaps(&it));
+    let tasks = view.tasks_of_service(&view.service_by_name(user.service)?.id).filter(|task| {
+        (task.may_run() || task.ran_at != ClusterTime::default())
+            && task.desired != TaskState::Remove
+            && HostFolder::all(task.spec()).any(is_same)
+    });
+    view.node(&tasks.max_by_key(|it| (it.wanted(), it.ran_at))?.node?).map(AsRef::as_ref)
+}
+
+pub(crate) fn use_of<'t>(view: &Snapshot, template: &'t Template) -> Option<FolderUse<'t>> {
+    FolderUse::of_template(template, view.service(&template.service?)?.spec.mode)
+}
+
+/// The key of a service's folders in [`NewBindings`]. No volume has such a name.
+pub(crate) fn binding(service: &str) -> String {
+    format!("/{service}")
+}
+
+/// Narrows the rule of a task's volumes to the node of its folders.
+pub(super) fn narrow(
+    view: &Snapshot,
+    template: &Template,
+    slot: u64,
+    rule: VolumeRule,
+) -> VolumeRule {
+    let Some(home) = use_of(view, template).and_then(|it| Home::of(view, &it)) else { return rule };
+    match rule {
+        VolumeRule::Blocked(reason) => VolumeRule::Blocked(reason),
+        VolumeRule::Pinned { node, location, .. } if !home.is(node) => {
+            let split = Mounter::of_template(template).and_then(|it| home.split(view, &it, slot));
+            VolumeRule::Blocked(
+                split.unwrap_or_else(|| format!("{home}, but {location}: {}", home.way_out())),
+            )
+        }
+        VolumeRule::Prepared { volume, nodes } if !nodes.iter().any(|it| home.is(*it)) => {
+            VolumeRule::Blocked(format!(
+                "{home}, but volume {volume} was created only on other nodes"
+            ))
+        }
+        _ => home.rule(view),
+    }
+}
+
+/// Whether the task has folders without a node, so that it may choose the node for other services.
+pub(super) fn is_unplaced(view: &Snapshot, template: &Template) -> bool {
+    use_of(view, template).is_some_and(|it| Home::of(view, &it).is_none())
+}
+
+/// The services that share a folder with this one, and can run on the same node.
+pub(super) fn neighbors<'v>(view: &'v Snapshot, service: &Service) -> Vec<&'v Service> {
+    let Some(user) = FolderUse::of_spec(&service.spec) else { return Vec::new() };
+    let is_neighbor = |other: &&Service| {
+        let shares = |it: FolderUse<'_>| {
+            (user.needs_tie || it.needs_tie)
+                && user.shared(&it.folders).and(it.shared(&user.folders)).is_some()
+        };
+        other.id != service.id
+            && FolderUse::of_spec(&other.spec).is_some_and(shares)
+            && view.nodes().any(|node| suits(&service.spec, node) && suits(&other.spec, node))
+    };
+    view.folder_users(user.stack).filter(is_neighbor).collect()
+}
+
+/// The rule for a group in which a member's folders have a node, or get one in this plan.
+pub(super) fn group_rule(
+    view: &Snapshot,
+    members: &[&Service],
+    suitable: impl Fn(&Node) -> bool,
+    new: &NewBindings,
+) -> Option<VolumeRule> {
+    let users = || members.iter().filter_map(|it| FolderUse::of_spec(&it.spec));
+    // A member that needs no tie may have started first.
+    let started = |user: FolderUse<'_>| {
+        let tasks = view.tasks_of_service(&view.service_by_name(user.service)?.id);
+        let nodes = tasks.filter(|it| !user.needs_tie && it.may_run()).filter_map(|it| it.node);
+        let nodes = new.get(&binding(user.service)).copied().into_iter().chain(nodes);
+        let node: &Node = nodes.filter_map(|id| view.node(&id)).find(|it| suitable(it))?;
+        Home::new(&user, Some(node), "", &[])
+    };
+    let home = match users().find_map(|it| Home::of(view, &it)) {
+        None if users().any(|it| it.needs_tie) => users().find_map(started),
+        home => home,
+    };
+    Some(home?.rule(view))
+}
+
+/// Whether a user has moved the service away from the node of this task, and no update replaces the task.
+/// That happens if the deployment of the move is rolled back.
+pub(crate) fn is_left_behind(view: &Snapshot, service: &Service, task: &Task) -> bool {
+    let (spec, name) = (&service.spec, &service.spec.annotations.name);
+    view.folder_ties(spec.annotations.stack()).iter().any(|it| it.service == *name)
+        && task.spec().force_update == spec.task.force_update
+        && use_of(view, &task.template)
+            .and_then(|it| Home::of(view, &it))
+            .is_some_and(|home| !home.is_excluded && task.node.is_some_and(|it| !home.is(it)))
+}
+
+/// Reviews a changed spec, and returns warnings. A fault that the old spec also has is only a warning.
+pub(crate) fn review(
+    view: &Snapshot,
+    old: Option<&ServiceSpec>,
+    new: &Service,
+) -> Result<Vec<String>, String> {
+    let fault = |spec: &ServiceSpec| {
+        let user = FolderUse::of_spec(spec)?;
+        let home = Home::of(view, &user)?;
+        let is_apart = |tie: &&FolderTie| {
+            view.tied_node(tie).is_some_and(|it| !home.is(it.id))
+                && is_allowed(view, &user, tie)
+                && user.shared(&tie.folders).is_some_and(|it| it.is_writable)
+        };
+        let apart = shared_ties(view, &user).find(is_apart).map(|tie| {
+            let (other, host) = (&tie.service, &tie.hostname);
+            format!(
+                "{home}, but it shares a folder with service {other} on {host}: {}",
+                home.way_out()
+            )
+        });
+        let excluded = home.problem(view).filter(|_| home.is_excluded);
+        excluded.or_else(|| home.split(view, &Mounter::of_spec(new.id, spec), 1)).or(apart)
+    };
+    match fault(&new.spec) {
+        Some(found) if old.and_then(fault).as_ref() != Some(&found) => Err(found),
+        found => Ok(found.into_iter().chain(separate_folder(view, new)).collect()),
+    }
+}
+
+/// A warning if constraints keep a service away from another one that has the same path.
+fn separate_folder(view: &Snapshot, service: &Service) -> Option<String> {
+    let user = FolderUse::of_spec(&service.spec)?;
+    view.folder_users(user.stack).filter(|it| it.id != service.id).find_map(|other| {
+        let theirs = FolderUse::of_spec(&other.spec).filter(|it| it.needs_tie)?;
+        let (folder, home) = (user.shared(&theirs.folders)?, Home::of(view, &theirs));
+        let is_common = |node: &Node| {
+            suits(&service.spec, node) && suits(&other.spec, node) && home.as_ref().is_none_or(|it| it.is(node.id))
+        };
+        (user.is_placed && !view.nodes().any(|it| is_common(it))).then(|| {
+            format!(
+                "services {} and {} do not see the same files in {}: constraints keep them on different nodes",
+                user.service, theirs.service, folder.path
+            )
+        })
+    })
+}
+
+/// Checks that the services of a volume can follow it to `target`.
+pub(super) fn check_move(
+    view: &Snapshot,
+    services: &[(&Service, u64)],
+    target: NodeId,
+) -> Result<(), String> {
+    let mut homes = services.iter().filter_map(|(it, _)| Home::of_spec(view, &it.spec));
+    let Some(home) = homes.find(|it| !it.is(target)) else { return Ok(()) };
+    Err(format!(
+        "{home}, so it cannot run on {host}: replace the mount by a named volume, or, to leave its data \
+         behind, run `swarm up --detach --move-without-data {}={host}`",
+        home.service,
+        host = node_name(view, target)
+    ))
+}
+
+/// What to do about a tied service whose problem has this text; `None` if its folders are not the cause.
+pub(crate) fn advice(view: &Snapshot, service: &Service, text: &str) -> Option<String> {
+    let home = Home::of_spec(view, &service.spec)?;
+    if let Some((_, advice)) = home.fault(view) {
+        return Some(advice);
+    }
+    let last = view.tasks_of_service(&service.id).max_by_key(|it| it.meta.created_at)?;
+    let missing =
+        HostFolder::all(last.spec()).find(|it| last.needs_folders && text.contains(&it.path))?;
+    let Home { host, service, .. } = home;
+    Some(format!(
+        "{host} has replaced the node that had the mount {missing}: restore its files there and run `swarm \
+         up`, or start empty with `swarm up --move-without-data {service}={host}`"
+    ))
+}
+
+/// A sentence for each service that a mount ties to the node.
+#[must_use]
+pub fn tied_services(view: &Snapshot, node: NodeId) -> Vec<String> {
+    let homes = view.services().filter_map(|it| Home::of_spec(view, &it.spec));
+    homes.filter(|it| it.is(node)).map(|it| it.to_string()).collect()
+}

@@ -1,0 +1,81 @@
+//! Host folders. The first assignment ties a service to its node, and an assignment to another node is
+//! refused, whatever a planner proposes.
+
+use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
+use swarm_types::{Node, NodeId, Refusal, Task};
+
+use super::{Txn, invalid};
+use crate::attributes::Attribute;
+
+/// Maximum number of folders that a tie keeps from earlier specs.
+const MAX_EARLIER: usize = 16;
+
+impl Txn {
+    /// Records the node of a task's folders. Returns [`Task::needs_folders`].
+    pub(super) fn tie_folders(&mut self, task: &Task, node: NodeId) -> Result<bool, Refusal> {
+        let tables = &self.tables;
+        let service = task.service().filter(|_| HostFolder::all(task.spec()).next().is_some());
+        let Some(service) = service.and_then(|id| tables.services.get(&id)) else {
+            return Ok(false);
+        };
+        let is_here = |tie: &FolderTie| tables.tied_node(tie).is_some_and(|it| it.id == node);
+        let own = self.own_tie(task);
+        let Some(user) = FolderUse::of_template(&task.template, service.spec.mode) else {
+            // Under Docker's rules the task leaves, and the recorded node no longer has the newest data.
+            if let Some(left) = own.filter(|it| !is_here(it)).cloned() {
+                self.set_folder_tie(&FolderTie { folders: Vec::new(), ..left })?;
+            }
+            return Ok(false);
+        };
+        let own = own.filter(|it| user.is_held_by(it));
+        if let Some(tie) = own.filter(|it| !is_here(it)) {
+            return invalid(format!(
+                "the folders of service {} are on node {}",
+                tie.service, tie.node
+            ));
+        }
+        let is_shared = |it: &&FolderTie| is_here(it) && user.shared(&it.folders).is_some();
+        let followed = own.or_else(|| tables.folder_ties(user.stack).iter().find(is_shared));
+        let recorded = followed.map_or(node, |it| it.node);
+        let mut tie = user.tie(recorded, &self.need::<Node>(node)?.description.hostname);
+        let earlier = own.into_iter().flat_map(|it| &it.folders);
+        let earlier = earlier.filter(|it| it.is_writable && !user.folders.contains(it));
+        tie.folders.extend(earlier.take(MAX_EARLIER).cloned());
+        if own.map_or(user.needs_tie, |own| *own != tie) {
+            self.set_folder_tie(&tie)?;
+        }
+        Ok(recorded != node)
+    }
+
+    /// A task has found its folders on the successor of the recorded node, so the tie passes to that node.
+    pub(super) fn confirm_folders(&mut self, task: &Task, node: NodeId) -> Result<(), Refusal> {
+        let is_here = |tie: &&FolderTie| self.tables.tied_node(tie).is_some_and(|it| it.id == node);
+        let Some(tie) = self.own_tie(task).filter(is_here).cloned() else { return Ok(()) };
+        self.set_folder_tie(&FolderTie { node, ..tie })
+    }
+
+    /// Also drops the ties of removed services whose folders the new tie has, as after a rename.
+    pub(super) fn set_folder_tie(&mut self, new: &FolderTie) -> Result<(), Refusal> {
+        let is_replaced = |old: &&FolderTie| {
+            let mut present = self.tables.services_having(Attribute::FoldersIn(new.stack.clone()));
+            old.service == new.service
+                || old.node == new.node
+                    && old.folders.iter().all(|it| new.folders.contains(it))
+                    && present.all(|it| it.spec.annotations.name != old.service)
+        };
+        let replaced: Vec<FolderTie> =
+            self.tables.folder_ties(&new.stack).iter().filter(is_replaced).cloned().collect();
+        self.tables.edit_side(|side| {
+            let all = &mut side.folder_ties;
+            all.retain(|it| !replaced.contains(it));
+            all.extend((!new.folders.is_empty()).then(|| new.clone()));
+            all.sort_by(|a, b| (&a.stack, &a.service).cmp(&(&b.stack, &b.service)));
+        });
+        Ok(())
+    }
+
+    fn own_tie(&self, task: &Task) -> Option<&FolderTie> {
+        let service = &task.template.service_annotations;
+        self.tables.folder_ties(service.stack()).iter().find(|it| it.service == service.name)
+    }
+}

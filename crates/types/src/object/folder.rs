@@ -1,0 +1,211 @@
+//! Folders of a host that services mount. Swarm does not own them, but records where they are.
+//!
+//! See `docs/decisions/0058-host-folders.md`.
+
+use std::fmt;
+use std::path::Path;
+
+use crate::spec::Annotations;
+use crate::spec::mount::{Mount, MountKind, clean_target};
+use crate::spec::service::{ServiceMode, ServiceSpec};
+use crate::spec::task::TaskSpec;
+use crate::{NodeId, Template};
+
+/// Folders that belong to the system of each node.
+const SYSTEM: [&str; 10] = [
+    "/boot",
+    "/dev",
+    "/etc",
+    "/lib",
+    "/proc",
+    "/run",
+    "/sys",
+    "/usr",
+    "/var/lib/docker",
+    "/var/run",
+];
+/// File systems that several nodes mount at the same time, although their device is a path.
+const SHARED_FILE_SYSTEMS: [&str; 7] = ["ceph", "cifs", "gfs2", "nfs", "nfs4", "ocfs2", "smb3"];
+
+/// Whether a path belongs to the system of each node.
+#[must_use]
+pub fn is_system_path(path: &str) -> bool {
+    path == "/" || SYSTEM.iter().any(|folder| Path::new(path).starts_with(folder))
+}
+
+/// The node that has the host folders of a service. The record outlives the service and the node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FolderTie {
+    /// The stack of the service; empty without one.
+    pub stack: String,
+    /// The name of the service.
+    pub service: String,
+    /// The node.
+    pub node: NodeId,
+    /// Its host name. A host gets another node id when it is restored or joins again.
+    pub hostname: String,
+    /// The folders of the last task, and then writable ones of earlier tasks.
+    pub folders: Vec<HostFolder>,
+}
+
+/// A mounted path that other nodes do not have.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HostFolder {
+    /// The source of a bind, or the `device` of a volume.
+    pub path: String,
+    /// The path in the container.
+    pub target: String,
+    /// The mount is not read-only.
+    pub is_writable: bool,
+}
+
+impl HostFolder {
+    /// `None` for all other mounts, also for system folders.
+    #[must_use]
+    pub fn of(mount: &Mount) -> Option<Self> {
+        let path = match mount.kind {
+            MountKind::Bind => clean_target(&mount.source).filter(|it| !is_system_path(it))?,
+            MountKind::Volume => {
+                let options = &mount.volume.as_ref()?.driver.as_ref()?.options;
+                options.get("type").filter(|it| !SHARED_FILE_SYSTEMS.contains(&it.as_str()))?;
+                clean_target(options.get("device")?)?
+            }
+            _ => return None,
+        };
+        Some(Self { path, target: mount.target.clone(), is_writable: !mount.read_only })
+    }
+
+    /// The host folders that a task mounts.
+    pub fn all(task: &TaskSpec) -> impl Iterator<Item = Self> {
+        task.container().into_iter().flat_map(|it| &it.mounts).filter_map(Self::of)
+    }
+
+    /// True if one of the paths contains the other.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let (own, other) = (Path::new(&self.path), Path::new(&other.path));
+        own.starts_with(other) || other.starts_with(own)
+    }
+}
+
+impl fmt::Display for HostFolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.path, self.target)
+    }
+}
+
+/// The host folders of a service under the rules of `swarm up`.
+#[derive(Clone, Debug)]
+pub struct FolderUse<'s> {
+    /// The stack of the service.
+    pub stack: &'s str,
+    /// The name of the service.
+    pub service: &'s str,
+    /// Its placement constraints.
+    pub constraints: &'s [String],
+    /// At least one folder. Writable ones come first.
+    pub folders: Vec<HostFolder>,
+    /// A constraint chooses nodes by more than their platform.
+    pub is_placed: bool,
+    /// The service gets a [`FolderTie`]. Otherwise it only follows existing ones.
+    pub needs_tie: bool,
+}
+
+impl<'s> FolderUse<'s> {
+    /// `None` without host folders, for a global service, and under Docker's rules.
+    #[must_use]
+    pub fn of_spec(spec: &'s ServiceSpec) -> Option<Self> {
+        Self::new(&spec.annotations, &spec.task, spec.mode)
+    }
+
+    /// The same for a task whose service has this mode now.
+    #[must_use]
+    pub fn of_template(template: &'s Template, mode: ServiceMode) -> Option<Self> {
+        Self::new(&template.service_annotations, &template.spec, mode)
+    }
+
+    fn new(service: &'s Annotations, task: &'s TaskSpec, mode: ServiceMode) -> Option<Self> {
+        let tasks = match mode {
+            ServiceMode::Replicated { replicas } => replicas,
+            ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
+            ServiceMode::Global | ServiceMode::GlobalJob => return None,
+        };
+        // The job of `swarm run --like` is attached, and lacks the labels of its service.
+        let container =
+            task.container().filter(|it| service.fields.compose_volumes || it.attached)?;
+        let mut folders: Vec<HostFolder> = HostFolder::all(task).collect();
+        folders.sort_by_key(|it| !it.is_writable);
+        let is_only_writer = folders.first()?.is_writable && tasks <= 1;
+        let is_device = |it: &Mount| it.kind == MountKind::Volume && HostFolder::of(it).is_some();
+        let constraints = task.placement.constraints.as_slice();
+        let is_placed = constraints.iter().any(|it| !it.starts_with("node.platform."));
+        let needs_tie = !container.attached
+            && (!is_placed || is_only_writer || container.mounts.iter().any(is_device));
+        let (stack, service) = (service.stack(), service.name.as_str());
+        Some(Self { stack, service, constraints, folders, is_placed, needs_tie })
+    }
+
+    /// The own folder that must be on one node with `others`. A user who chooses nodes has put the
+    /// read-only files on each of them.
+    #[must_use]
+    pub fn shared(&self, others: &[HostFolder]) -> Option<&HostFolder> {
+        self.folders.iter().find(|own| {
+            let counts = |it: &HostFolder| own.is_writable || it.is_writable || !self.is_placed;
+            others.iter().any(|it| it.overlaps(own) && counts(it))
+        })
+    }
+
+    /// True if the service's own tie applies to this spec. It also applies after a path has changed.
+    #[must_use]
+    pub fn is_held_by(&self, own: &FolderTie) -> bool {
+        let has_data = own.folders.iter().any(|it| it.is_writable);
+        self.shared(&own.folders).is_some() || self.needs_tie && (has_data || !self.is_placed)
+    }
+
+    /// The tie of these folders to a node.
+    #[must_use]
+    pub fn tie(&self, node: NodeId, hostname: &str) -> FolderTie {
+        FolderTie {
+            stack: self.stack.to_owned(),
+            service: self.service.to_owned(),
+            node,
+            hostname: hostname.to_owned(),
+            folders: self.folders.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spec::Driver;
+    use crate::spec::mount::VolumeOptions;
+
+    #[test]
+    fn system_folders_and_servers_are_no_host_folders() {
+        let bind =
+            |path: &str| Mount { kind: MountKind::Bind, source: path.into(), ..Mount::default() };
+        let volume = |kind: &str, device: &str| {
+            let options = [("type".into(), kind.into()), ("device".into(), device.into())].into();
+            let driver = Some(Driver { name: String::new(), options });
+            Mount {
+                volume: Some(VolumeOptions { driver, ..Default::default() }),
+                ..Mount::default()
+            }
+        };
+        for (mount, expected) in [
+            (bind("/srv/./pg/"), Some("/srv/pg")),
+            (bind("/library"), Some("/library")),
+            (bind("/var/run/docker.sock"), None),
+            (bind("/"), None),
+            (volume("none", "/srv/pg"), Some("/srv/pg")),
+            (volume("ext4", "/dev/sdb1"), Some("/dev/sdb1")),
+            (volume("nfs", ":/pg"), None),
+            (volume("cifs", "//nas/pg"), None),
+            (volume("tmpfs", "tmpfs"), None),
+            (Mount::default(), None),
+        ] {
+            assert_eq!(HostFolder::of(&mount).map(|it| it.path).as_deref(), expected, "{mount:?}");
+        }
+    }
+}
