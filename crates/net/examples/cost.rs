@@ -30,6 +30,7 @@ async fn main() -> Result<(), Failure> {
         bridge: "swarm0".to_owned(),
         subnet: "172.29.0.0/16".parse()?,
         manager_port: 2377,
+        is_isolated: false,
         mesh: None,
     };
     let net = Net::open(options.clone()).await?;

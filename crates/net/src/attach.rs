@@ -26,6 +26,8 @@ pub struct Options {
     pub subnet: Ipv4Network,
     /// TCP port of this node's manager. The routing mesh never publishes a service there.
     pub manager_port: u16,
+    /// Whether containers can open connections only to each other.
+    pub is_isolated: bool,
     /// Load balancer of the routing mesh. `None` keeps the present one; after a reboot, it
     /// chooses IPVS if the kernel has it.
     pub mesh: Option<Balancer>,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU16, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ipnetwork::Ipv4Network;
@@ -29,7 +29,8 @@ use crate::networks::state::Networks;
 use crate::observe::{self, Kernel};
 use crate::retired::Retired;
 use crate::{
-    datagrams, firewall, host_settings, ipv6, names, netns, ports, reset, ruleset, subnet,
+    datagrams, firewall, host_settings, ipv6, isolation, names, netns, ports, reset, ruleset,
+    subnet,
 };
 
 #[derive(Debug)]
@@ -41,6 +42,8 @@ pub(crate) struct HostNetwork {
     pub(crate) namespaces: PathBuf,
     pub(crate) gateway: Ipv4Network,
     pub(crate) manager_port: AtomicU16,
+    /// As [`Options::is_isolated`].
+    pub(crate) is_isolated: AtomicBool,
     pub(crate) balancer: Balancer,
     leases: Mutex<Ipam>,
     pub(crate) networks: Networks,
@@ -92,6 +95,7 @@ impl HostNetwork {
             namespaces,
             gateway,
             manager_port,
+            is_isolated: AtomicBool::new(options.is_isolated),
             balancer,
             leases,
             networks,
@@ -145,6 +149,11 @@ impl HostNetwork {
     }
 
     fn repair_with(&self, kernel: &mut Kernel) -> Result<(), NetError> {
+        // After a flush of all tables, the isolation must return before the way out does.
+        match self.is_isolated.load(Ordering::Relaxed) {
+            true => isolation::sync(kernel, &self.bridge)?,
+            false => isolation::remove(kernel)?,
+        }
         // The leases do not tell whether tasks use IPv6 before the networks have arrived.
         let has_ipv6 = self.bridge_has_ipv6(kernel)?;
         let settings = diff::settings(&self.bridge).into_iter().map(|(name, _)| name);

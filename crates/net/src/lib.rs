@@ -21,6 +21,7 @@
 //! - `local`: the host's links to networks of this node; `datagrams`: UDP clients of host ports.
 //! - `ipv6`: the addresses of networks with IPv6, and their way out.
 //! - `external`: containers of other programs on cluster networks.
+//! - `isolation`: keeps the containers of a drill from reaching anything outside the cluster.
 //! - `kill_switch`: blocks the traffic of sidecars when their primary has ended.
 //! - `host_facts`: facts about this host for the managers; `host_settings`: its sysctls.
 //! - `paths`: tests the ways to other nodes.
@@ -47,6 +48,7 @@ mod host_port;
 mod host_settings;
 mod icmp;
 mod ipv6;
+mod isolation;
 pub mod kill_switch;
 mod lease;
 mod links;

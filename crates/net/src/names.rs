@@ -18,7 +18,8 @@ pub(crate) const EXTERNAL_GATEWAY: &str = "swarm-gw";
 pub(crate) const HOST: &str = "host";
 /// Alias of the host's link to a retired namespace, and name of its other links' outer ends.
 pub(crate) const RETIRED: &str = "retired";
-const LOCAL_LINK: &str = "sw-net";
+/// Begins the name of the host's link to each local network.
+pub(crate) const LOCAL_LINK: &str = "sw-net";
 const OVERLAY: &str = "ov-";
 const LINK_DIGITS: usize = 13;
 

@@ -233,6 +233,16 @@ impl Net {
         self.shared.alone(HostNetwork::leave_cluster).await
     }
 
+    /// Sets [`Options::is_isolated`].
+    pub(crate) async fn set_isolated(&self, is_isolated: bool) -> Result<(), NetError> {
+        let was_isolated = self.shared.host.is_isolated.swap(is_isolated, Ordering::Relaxed);
+        // An earlier call may have failed to write the rules.
+        match was_isolated || is_isolated {
+            true => self.shared.alone(HostNetwork::repair).await,
+            false => Ok(()),
+        }
+    }
+
     /// Sets the port of the manager on this host, which the routing mesh leaves alone.
     ///
     /// # Errors

@@ -45,6 +45,25 @@ impl NetOnDemand {
         (state.options.bridge.clone(), state.opened.as_ref().and_then(gateway))
     }
 
+    /// Returns [`Options::is_isolated`].
+    pub async fn is_isolated(&self) -> bool {
+        self.0.lock().await.options.is_isolated
+    }
+
+    /// Sets [`Options::is_isolated`]. It applies to running containers too.
+    ///
+    /// # Errors
+    ///
+    /// An error of the kernel; call again.
+    pub async fn set_isolated(&self, is_isolated: bool) -> Result<(), NetError> {
+        let mut state = self.0.lock().await;
+        state.options.is_isolated = is_isolated;
+        match state.opened.clone() {
+            Some(net) => net.set_isolated(is_isolated).await,
+            None => Ok(()),
+        }
+    }
+
     /// Sets the port as [`Net::set_manager_port`] does. If the network of the host is not open yet, it is
     /// opened with this port later.
     ///

@@ -94,6 +94,7 @@ impl Options {
             bridge: BRIDGE.to_owned(),
             subnet: self.gateway_subnet,
             manager_port: self.listen_addr.port(),
+            is_isolated: false,
             mesh: self.mesh,
         }
     }

@@ -98,6 +98,7 @@ impl Lan {
             bridge: "swarm0".to_owned(),
             subnet: "172.29.0.0/16".parse().unwrap(),
             manager_port: 2377,
+            is_isolated: false,
             mesh: Some(balancer()),
         };
         let mut node = Node { address, netns, options, runtime: None, net: None };

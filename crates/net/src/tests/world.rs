@@ -72,6 +72,7 @@ impl World {
             bridge: "swarm0".to_owned(),
             subnet: "172.29.0.0/16".parse().unwrap(),
             manager_port: 2377,
+            is_isolated: false,
             mesh: Some(balancer()),
         }
     }

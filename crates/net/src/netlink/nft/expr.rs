@@ -41,6 +41,8 @@ pub(crate) enum Expr {
     From(String),
     /// Matches packets that came in through any other link.
     NotFrom(String),
+    /// Matches packets that came in through a link whose name has this prefix.
+    FromPrefix(&'static str),
     /// Matches packets that leave through this link.
     To(String),
     /// Matches packets that leave through any other link.
@@ -254,6 +256,7 @@ impl Expr {
             }
             Self::From(name) => equal(meta(list, 6, 0), &padded(name)),
             Self::NotFrom(name) => compare(meta(list, 6, 0), 1, &padded(name)),
+            Self::FromPrefix(prefix) => equal(meta(list, 6, 0), prefix.as_bytes()),
             Self::To(name) => equal(meta(list, 7, 0), &padded(name)),
             Self::NotTo(name) => compare(meta(list, 7, 0), 1, &padded(name)),
             Self::Source(network) => within(list, 12, 0, *network),
