@@ -48,6 +48,8 @@ pub struct Restoring {
     pub data_path: String,
     /// Whether the node runs tasks.
     pub availability: Availability,
+    /// Whether the restored cluster is a drill.
+    pub is_drill: bool,
 }
 
 impl Client {
@@ -105,6 +107,7 @@ async fn send(
         advertise_addr: settings.advertise.clone(),
         data_path_addr: settings.data_path.clone(),
         availability: field::put_word(settings.availability),
+        is_drill: settings.is_drill,
     });
     loop {
         let is_end = matches!(part, Part::End(_));

@@ -118,6 +118,8 @@ pub struct Info {
     pub address: String,
     /// Its address for traffic between containers; empty if it is the same.
     pub data_path_address: String,
+    /// Whether the node is part of a drill.
+    pub is_drill: bool,
     /// Addresses of the managers that the node knows, `HOST:PORT` each.
     pub manager_addresses: Vec<String>,
     /// Version of the daemon.
@@ -429,6 +431,7 @@ impl Client {
             data_path_port,
             address: answer.advertise_addr,
             data_path_address: answer.data_path_addr,
+            is_drill: answer.is_drill,
             manager_addresses: answer.manager_addrs,
             version: answer.version,
             containerd_version: answer.containerd_version,

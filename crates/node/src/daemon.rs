@@ -59,6 +59,7 @@ impl Daemon {
         let mut net = options.net();
         if let Some(config) = NodeConfig::load(&options.state_dir)? {
             net.manager_port = config.listened(&options).port();
+            net.is_isolated = config.is_drill;
         }
         let net = NetOnDemand::new(net);
         let unread = || NodeError::io("read", &options.state_dir);

@@ -106,6 +106,7 @@ pub(crate) struct Admitted {
     pub(crate) root_pem: String,
     pub(crate) managers: Vec<String>,
     pub(crate) epoch: u64,
+    pub(crate) is_drill: bool,
 }
 
 /// Asks the managers in turn, until a manager admits the node or refuses it permanently.
@@ -207,5 +208,14 @@ fn read(
         managers.clone_from(&with.remotes);
     }
     let (root_pem, epoch) = (answer.root, answer.epoch);
-    Ok(Admitted { node, cluster, role, certificate, root_pem, managers, epoch })
+    Ok(Admitted {
+        node,
+        cluster,
+        role,
+        certificate,
+        root_pem,
+        managers,
+        epoch,
+        is_drill: answer.is_drill,
+    })
 }

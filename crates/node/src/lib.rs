@@ -14,6 +14,7 @@ mod backup;
 mod command;
 mod daemon;
 mod data_path;
+mod drill;
 mod error;
 mod event;
 mod force_new_cluster;

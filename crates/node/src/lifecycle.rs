@@ -31,7 +31,7 @@ use crate::peer_port::{self, PeerPort};
 use crate::renewal::RootRotation;
 use crate::state::{NodeState, Store};
 use crate::view::View;
-use crate::{NodeError, advertise};
+use crate::{NodeError, advertise, drill};
 
 /// The state, and everything that changes with it.
 pub(crate) struct Lifecycle {
@@ -149,9 +149,10 @@ impl Lifecycle {
         self.changing();
         let daemon = self.daemon.clone();
         let dir = &daemon.dir;
+        let is_drill = matches!(&new.content, Content::Backup { state, .. } if state.is_drill());
         if let Some(config) = NodeConfig::load(dir.path())? {
             let is_backup = matches!(new.content, Content::Backup { .. });
-            if is_backup && config.cluster != new.cluster {
+            if is_backup && config.cluster != new.cluster || config.is_drill != is_drill {
                 return Err(NodeError::Member);
             }
             self.start_parts(config, StoreSource::Disk).await?;
@@ -164,7 +165,7 @@ impl Lifecycle {
         let data_path = DataPath::choose(&addresses.data_path, &interfaces)?;
         let NewCluster { node, cluster, certificate, root_pem, unlock_key, content } = new;
         let part = Part::Manager { advertise, managers: Vec::new() };
-        let config = NodeConfig { node, cluster, part, data_path, listen };
+        let config = NodeConfig { node, cluster, part, data_path, listen, is_drill };
         dir.clear()?;
         config.announce(dir.path())?;
         NodeIdentity::save(&dir.certificates(), &certificate, &root_pem)?;
@@ -203,12 +204,13 @@ impl Lifecycle {
         let _ = daemon.net.get().await?;
         let as_manager = manager_address(listened, advertise, &joining.remotes).await;
         let admitted = daemon.unless_stopping(joining.request(dir.path())).await??;
-        let Admitted { node, cluster, role, certificate, root_pem, managers, epoch } = admitted;
+        let Admitted { node, cluster, role, certificate, root_pem, managers, epoch, is_drill } =
+            admitted;
         let part = match role {
             NodeRole::Manager => Part::Manager { advertise: as_manager?, managers },
             NodeRole::Worker => Part::Worker { advertise, managers },
         };
-        let config = NodeConfig { node, cluster, part, data_path, listen };
+        let config = NodeConfig { node, cluster, part, data_path, listen, is_drill };
         config.announce(dir.path())?;
         NodeIdentity::save(&dir.certificates(), &certificate, &root_pem)?;
         // The cluster may count the vote of a new manager from the first request on. After a crash, the
@@ -226,7 +228,7 @@ impl Lifecycle {
     }
 
     /// Leaves the cluster. Only volumes and images stay. Returns a warning if the raft group may still
-    /// list this manager as a voter.
+    /// list this manager as a voter, or if a volume of a drill keeps its name.
     async fn leave(&mut self, force: bool) -> Result<String, NodeError> {
         let daemon = self.daemon.clone();
         // A manager without a store runs as a worker. Only `node.toml` has its role.
@@ -260,10 +262,15 @@ impl Lifecycle {
         if let Some(warning) = &warning {
             tracing::warn!("{warning}");
         }
+        let mut warnings = Vec::from_iter(warning);
+        if config.is_drill {
+            warnings.extend(drill::set_aside_copies(&daemon.runtime).await);
+        }
         daemon.dir.forget()?;
         self.keys = None;
+        daemon.net.set_isolated(false).await?;
         tracing::info!("left the cluster");
-        Ok(warning.unwrap_or_default())
+        Ok(warnings.join("; "))
     }
 
     async fn unlock(&mut self, with: &UnlockKey) -> Result<(), NodeError> {

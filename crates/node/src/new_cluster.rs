@@ -230,6 +230,8 @@ fn first_cluster(
             ..StoredRoot::default()
         },
         epoch: 1,
+        is_drill: false,
+        former_unmanaged_volumes: Vec::new(),
         level: known_level(),
         address_pools: networks.pools.iter().map(|pool| IpNetwork::V4(*pool)).collect(),
         subnet_size: networks.subnet_size,

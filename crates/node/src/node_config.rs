@@ -41,6 +41,8 @@ pub(crate) struct NodeConfig {
     pub(crate) data_path: Option<DataPath>,
     /// Address of the port for other nodes; `None` when it is that of the daemon.
     pub(crate) listen: Option<SocketAddr>,
+    /// Whether the cluster is a drill. After a reboot, containers start before a manager answers.
+    pub(crate) is_drill: bool,
 }
 
 /// The node's part in its cluster.
@@ -97,6 +99,8 @@ struct Stored {
     node: String,
     cluster: String,
     role: Role,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    drill: bool,
     advertise: Option<SocketAddr>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     managers: Vec<String>,
@@ -145,6 +149,7 @@ impl NodeConfig {
             advertise: self.part.advertise(),
             managers: self.part.managers().clone(),
             listen: self.listen,
+            drill: self.is_drill,
             data_path: self.data_path.clone(),
         };
         let text = toml::to_string(&stored)
@@ -237,6 +242,7 @@ fn parse(text: &str) -> Result<NodeConfig, String> {
         part,
         data_path: stored.data_path,
         listen: stored.listen,
+        is_drill: stored.drill,
     })
 }
 
@@ -263,7 +269,8 @@ mod tests {
             let data_path = loopback.clone().filter(|_| part.role() == NodeRole::Worker);
             let listen = Some(advertise).filter(|_| part.role() == NodeRole::Worker);
             let (node, cluster) = (ids.draw(), ids.draw());
-            let config = NodeConfig { node, cluster, part, data_path, listen };
+            let is_drill = part.managers().is_empty();
+            let config = NodeConfig { node, cluster, part, data_path, listen, is_drill };
             assert_eq!(NodeConfig::load(dir.path()).unwrap(), None);
 
             config.announce(dir.path()).unwrap();

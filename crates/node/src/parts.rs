@@ -260,6 +260,7 @@ pub(crate) async fn start_agent(
     identity: &NodeIdentity,
     tls: watch::Receiver<TlsInfo>,
 ) -> Result<Agent, NodeError> {
+    daemon.net.set_isolated(config.is_drill).await?;
     let (calls, connections) = mpsc::channel(1);
     containers.serve_managers(connections);
     let options = swarm_agent::Options {

@@ -24,6 +24,7 @@ mod allocate;
 mod comparison;
 mod deployment;
 mod dirty;
+mod drill;
 mod ended;
 mod evict;
 mod orchestrate;

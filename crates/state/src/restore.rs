@@ -118,8 +118,23 @@ impl State {
     ///
     /// [`Refusal`] when nodes conflict. The state is unchanged then.
     pub fn forget_sessions(&mut self) -> Result<(), Refusal> {
+        self.edit(Txn::forget_sessions)
+    }
+
+    /// Makes the cluster a drill, and deletes all nodes. Without their addresses and keys, the drill
+    /// can neither call nor admit them.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`] without a cluster. The state is unchanged then.
+    pub fn begin_drill(&mut self) -> Result<(), Refusal> {
+        self.edit(Txn::begin_drill)
+    }
+
+    /// Changes a state that is not replicated yet.
+    fn edit(&mut self, change: fn(&mut Txn) -> Result<(), Refusal>) -> Result<(), Refusal> {
         let mut txn = Txn::new(self.tables.clone(), self.applied + 1, self.at, known_level());
-        txn.forget_sessions()?;
+        change(&mut txn)?;
         let Txn { mut tables, events, index, .. } = txn;
         tables.account(&events);
         (self.tables, self.applied) = (tables, index);

@@ -109,6 +109,12 @@ impl Snapshot {
         self.0.tables.cluster.as_ref()
     }
 
+    /// Whether the cluster is a drill.
+    #[must_use]
+    pub fn is_drill(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.is_drill)
+    }
+
     /// The alerts, sorted by name.
     #[must_use]
     pub fn alerts(&self) -> &[Alert] {

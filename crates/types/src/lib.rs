@@ -17,6 +17,7 @@ pub mod container_api;
 pub mod convergence;
 pub mod defaults;
 pub mod dockerfile;
+pub mod drill;
 pub mod health;
 mod history;
 pub mod host;

@@ -115,6 +115,10 @@ kinds! {
     RootCertificate "root_certificate" Cluster,
     /// The cluster's clock is ahead of the wall clock.
     Clock "clock" Cluster,
+    /// The cluster is a drill.
+    Drill "drill" Cluster,
+    /// A drill does not start a service.
+    SkippedInDrill "skipped_in_drill" Service,
     /// A backup of the cluster has failed, is overdue or is paused.
     ClusterBackup "cluster_backup" Cluster,
     /// The tasks that mount a volume cannot use it.

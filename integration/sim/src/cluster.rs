@@ -122,6 +122,8 @@ impl Cluster {
             spec,
             root_ca: RootCa::default(),
             epoch: 1,
+            is_drill: false,
+            former_unmanaged_volumes: Vec::new(),
             level: LEVEL,
             address_pools: vec!["10.0.0.0/8".parse().unwrap()],
             subnet_size: defaults::SUBNET_SIZE,

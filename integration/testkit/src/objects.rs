@@ -36,6 +36,8 @@ pub fn cluster(id: ClusterId) -> Cluster {
         spec: Default::default(),
         root_ca: Default::default(),
         epoch: 1,
+        is_drill: false,
+        former_unmanaged_volumes: Vec::new(),
         level: LEVEL,
         address_pools: Vec::new(),
         subnet_size: defaults::SUBNET_SIZE,

@@ -295,7 +295,7 @@ fn refused(error: ContainerError) -> Status {
         ContainerError::Record(_) => Status::internal(text),
         ContainerError::Failed(failure) => match failure.0 {
             ExecError::Away(_) => Status::unavailable(text),
-            ExecError::Spec { .. } => Status::invalid_argument(text),
+            ExecError::Spec { .. } | ExecError::Drill(_) => Status::invalid_argument(text),
             ExecError::Unsupported { .. } => Status::unimplemented(text),
             _ => Status::internal(text),
         },

@@ -170,6 +170,7 @@ impl Containerd {
 
     async fn make(&self, task: &Task) -> Result<Prepared, ExecError> {
         let mut config = config::container(task, &self.node)?;
+        self.confine_to_drill(task, &mut config).await?;
         let field = "TaskTemplate";
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
         self.join_primary(task, &mut config).await?;

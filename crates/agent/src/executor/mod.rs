@@ -4,6 +4,7 @@ mod attachment;
 pub(crate) mod config;
 pub(crate) mod containerd;
 mod devices;
+mod drill;
 #[cfg(test)]
 pub(crate) mod fake;
 mod files;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 pub(crate) use config::grace;
 pub use resolv::host_servers;
+use swarm_types::drill::Breach;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::text::with_causes;
 use swarm_types::{Task, TaskId, Timestamp};
@@ -142,6 +144,9 @@ pub(crate) enum ExecError {
     /// A volume of the task has no current copy on this node.
     #[error("{0}")]
     Volume(String),
+    /// The container would get around the isolation of a drill.
+    #[error(transparent)]
+    Drill(#[from] Breach),
     /// A field of the spec has a value that this node cannot use.
     #[error("{field}: {why}")]
     Spec {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use swarm_net::dns::{self, TaskResolver};
 use swarm_net::{AttachRequest, Attached, NetError, NetworkAttachment};
 use swarm_types::TaskId;
+use swarm_types::drill::Breach;
 use tokio::time::timeout;
 
 use super::model::ClusterNetworks;
@@ -21,9 +22,14 @@ impl Networks {
         &self,
         task: TaskId,
         request: &AttachRequest,
-        names: TaskResolver,
+        mut names: TaskResolver,
     ) -> Result<Connected, ExecError> {
         self.await_networks(task, request).await?;
+        if self.is_isolated().await {
+            self.refuse_macvlan(request)?;
+            // The resolver forwards queries from the host's namespace, which is not isolated.
+            names.internal_only = true;
+        }
         let attached = async { self.net().await?.attach(task.as_str(), request).await };
         let attached = attached.await.map_err(|error| refused("connect", error))?;
         if request.avoids_mesh {
@@ -54,6 +60,19 @@ impl Networks {
             |it: &NetworkAttachment| applied.get(&it.network)?.endpoints.get(&it.address)?.ipv6;
         let ipv6 = request.networks.iter().find_map(ipv6_of).map(IpAddr::V6);
         Ok(Connected { attached, address, ipv6, has_names: true, links: Vec::new() })
+    }
+
+    /// Whether this node is part of a drill, whose containers reach only each other.
+    pub(crate) async fn is_isolated(&self) -> bool {
+        self.shared.net.is_isolated().await
+    }
+
+    /// The packets of a macvlan network do not pass the firewall of the host.
+    fn refuse_macvlan(&self, request: &AttachRequest) -> Result<(), Breach> {
+        let applied = self.shared.applied.borrow();
+        let mut networks = request.networks.iter().filter_map(|it| applied.get(&it.network));
+        let macvlan = networks.find(|it| it.macvlan.is_some());
+        macvlan.map_or(Ok(()), |it| Err(Breach::Macvlan(it.name.clone())))
     }
 
     /// Creates the namespace of a task ahead of [`Self::attach`].
@@ -107,7 +126,8 @@ impl Networks {
         (!named.is_empty()).then(|| TaskResolver {
             netns: attached.netns.clone(),
             networks: named.iter().map(|network| network.id.clone()).collect(),
-            internal_only: !request.mode.is_bridge() && named.iter().all(|it| it.internal),
+            internal_only: names.internal_only
+                || !request.mode.is_bridge() && named.iter().all(|it| it.internal),
             ..names
         })
     }

@@ -21,6 +21,8 @@ pub struct Membership {
     pub node_addr: String,
     pub local_node_state: String,
     pub control_available: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drill: bool,
     pub error: String,
     pub nodes: u32,
     pub managers: u32,

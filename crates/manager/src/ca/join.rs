@@ -68,6 +68,7 @@ impl Ca {
             root: cluster.root_ca.cert.clone(),
             managers: self.core.managers().into_iter().map(|(_, addr)| addr).collect(),
             epoch: cluster.epoch,
+            is_drill: cluster.is_drill,
         })
     }
 }

@@ -70,6 +70,9 @@ impl Control {
         request: v1::TestAlertRequest,
     ) -> Result<v1::TestAlertResponse, Status> {
         let alert = find(&self.view(false).await?.snapshot, &request.name)?;
+        if self.core.raft.snapshot().is_drill() {
+            return Err(Status::failed_precondition("a drill sends no alert"));
+        }
         let message = ["TEST: this address gets the problems of the swarm".to_owned()];
         let result = webhook::send(&alert, &message).await;
         record_delivery(&self.core, alert.id, &result).await;

@@ -82,6 +82,10 @@ async fn serve(core: &Core, duty: Duty) {
             }
         }
         let snapshot = core.raft.snapshot();
+        // The receivers are those of the original. A heartbeat of its drill would hide its failure.
+        if snapshot.is_drill() {
+            continue;
+        }
         let has_receiver = snapshot.alerts().iter().any(|it| it.kind != AlertKind::Heartbeat);
         let found = if has_receiver { duty.problems(core) } else { Vec::new() };
         sightings.send_modify(|it| it.observe(found, started.elapsed(), Timestamp::now()));

@@ -349,7 +349,9 @@ impl NodeService {
         let settings = backup::settings(&mut parts).await?;
         let availability = availability(settings.availability())?;
         self.refuse_member().await?;
-        let state = backup::receive(parts).await?;
+        let mut state = backup::receive(parts).await?;
+        let prepared = crate::drill::prepare(&mut state, settings.is_drill);
+        prepared.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let new = backup::restored_cluster(state, availability, Timestamp::now());
         let new = Box::new(new.map_err(|error| refused(&error))?);
         let (listen, data_path) = (settings.listen_addr, settings.data_path_addr);
@@ -382,6 +384,7 @@ fn describe(info: &mut v1::InfoResponse, view: &View) {
     if let Some(member) = &view.member {
         info.node_id = Some(field::put_id(member.config.node));
         info.advertise_addr = member.address();
+        info.is_drill = member.config.is_drill;
         let data_path = member.config.data_path.as_ref();
         let data_path = data_path.map(|it| it.present(&advertise::interfaces()).to_string());
         info.data_path_addr = data_path.unwrap_or_default();

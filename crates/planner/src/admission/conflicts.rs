@@ -206,6 +206,7 @@ pub(super) fn warnings(
     let known = old.map(spec_warnings).unwrap_or_default();
     let mut warnings = old.map_or_else(|| hosts::firewalls(view, spec), |_| Vec::new());
     warnings.extend(shared_ports(spec));
+    warnings.extend(crate::drill::skipped(view, spec));
     warnings.extend(hosts::proxy_ports(view, spec));
     warnings.extend(spec_warnings(spec).into_iter().filter(|it| !known.contains(it)));
     warnings.extend(old.into_iter().flat_map(|old| changed_volumes(old, spec)));

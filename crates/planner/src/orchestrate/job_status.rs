@@ -39,7 +39,7 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
     if has_run && let Some(outcome) = outcome(builder, service, &job, run) {
         record(&mut next, outcome, wall);
     }
-    if let Some(schedule) = service.spec.schedule() {
+    if let Some(schedule) = service.spec.schedule().filter(|_| !builder.view.is_drill()) {
         let is_over = !has_run || run.is_idle || next.outcome() == Some(RunOutcome::TimedOut);
         if scheduled_runs::decide(&schedule, &mut next, is_over, wall) {
             if has_run && next.outcome().is_none() {

@@ -86,7 +86,7 @@ fn backup(view: &Snapshot, observed: &Observations) -> Option<Problem> {
 /// The failed, overdue and paused backups of the cluster, for people. `now` is the cluster's time.
 #[must_use]
 pub fn cluster_backup_faults(view: &Snapshot, now: ClusterTime) -> Vec<String> {
-    if view.cluster().is_none_or(|it| it.spec.backup.is_none()) {
+    if view.cluster().is_none_or(|it| it.spec.backup.is_none() || it.is_drill) {
         return Vec::new();
     }
     let unreported = view.nodes().filter(|node| node.unreported_since != 0);

@@ -5,6 +5,7 @@
 
 mod certificates;
 mod cluster;
+mod drill;
 mod folders;
 mod jobs;
 mod nodes;
@@ -76,6 +77,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(folders::problems(view));
     services::add_problems(view, observed, &statuses, &mut all);
     all.extend(certificates::problems(view, observed.wall_now()));
+    drill::revise(view, &mut all);
     link_to_first_causes(&mut all);
     all.sort_by(|a, b| (a.severity, a.kind, &a.object).cmp(&(b.severity, b.kind, &b.object)));
     all

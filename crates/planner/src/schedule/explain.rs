@@ -13,6 +13,7 @@ use super::generic;
 use super::node_info::{NodeInfo, Port, host_ports};
 use super::requirements::Requirements;
 use super::{Failures, NodeSet};
+use crate::drill;
 use crate::plan_builder::NewBindings;
 use crate::volumes::placement::TaskVolumes;
 
@@ -55,9 +56,14 @@ pub fn explain(view: &Snapshot, task: &Task, now: ClusterTime) -> Vec<NodeVerdic
     let volumes = TaskVolumes::of(view, &task.template, task.slot, &NewBindings::new());
     let requirements = Requirements::of(&task.template, view).with_volumes(&volumes);
     let preset = task.node.filter(|_| task.template.global);
+    let breach = drill::breach(view, task.spec());
     let concerned = view.nodes().filter(|node| preset.is_none_or(|preset| preset == node.id));
     concerned
         .map(|node| {
+            if let Some(breach) = &breach {
+                let verdict = Verdict::Refused(Filter::Ready);
+                return NodeVerdict { node: node.id, verdict, detail: breach.to_string() };
+            }
             let info = node_set.info(node.id);
             let refusal = first_refusal(&requirements, node, info);
             let detail = match refusal {

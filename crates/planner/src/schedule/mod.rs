@@ -38,6 +38,7 @@ pub(crate) use in_place::has_capacity;
 pub(crate) use node_info::{NodeSet, waits};
 pub(crate) use volumes::{best_node_for, group_refusal};
 
+use crate::drill;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::sidecars::is_primary;
 use crate::volumes::placement::{has_folders, may_have_volumes};
@@ -74,8 +75,13 @@ pub(crate) fn enqueue(builder: &mut PlanBuilder<'_>, task: &Task) {
 pub(crate) fn place(
     builder: &mut PlanBuilder<'_>,
     context: SchedulerContext<'_>,
-    waiting: Vec<PendingTask>,
+    mut waiting: Vec<PendingTask>,
 ) {
+    waiting.retain(|task| {
+        let Some(breach) = drill::breach(builder.view, &task.template.spec) else { return true };
+        builder.explain(task, &breach.to_string());
+        false
+    });
     let (preset, open): (Vec<_>, Vec<_>) =
         sidecars::bind(builder, waiting).into_iter().partition(|waiting| waiting.node.is_some());
     let mut charges =

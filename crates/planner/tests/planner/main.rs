@@ -7,6 +7,7 @@ mod deployments;
 mod devices;
 mod disconnect;
 mod drain;
+mod drill;
 mod evict;
 mod explain;
 mod failure;

@@ -74,6 +74,8 @@ mirror!(Cluster {
     internal_root: maybe,
     acme_account: maybe,
     epoch: same,
+    is_drill: same,
+    former_unmanaged_volumes: same,
     level: same,
     address_pools: addrs,
     subnet_size: small,

@@ -44,6 +44,9 @@ impl Txn {
         if new.spec != old.spec {
             return invalid("the cluster's settings changed meanwhile: read again");
         }
+        if old.is_drill && !new.is_drill {
+            return invalid("a drill cannot become a normal cluster");
+        }
         if new.epoch < old.epoch || new.level < old.level || new.key_clock < old.key_clock {
             return invalid("epoch, level and key clock of the cluster only grow");
         }

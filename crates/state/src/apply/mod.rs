@@ -8,6 +8,7 @@ mod certificate;
 mod cluster;
 mod container_names;
 mod deployment;
+mod drill;
 mod folder;
 mod host_access;
 mod hostname;

@@ -102,7 +102,7 @@ impl Txn {
     }
 
     /// No node will report on these tasks again, so their addresses are free now.
-    fn orphan_tasks(&mut self, node: NodeId) -> Result<(), Refusal> {
+    pub(super) fn orphan_tasks(&mut self, node: NodeId) -> Result<(), Refusal> {
         for mut task in self.tasks_on(node) {
             if !task.status.state.is_terminal() {
                 self.record_orphaned_writer(&task)?;
@@ -115,7 +115,7 @@ impl Txn {
         Ok(())
     }
 
-    fn tasks_on(&self, node: NodeId) -> Vec<Task> {
+    pub(super) fn tasks_on(&self, node: NodeId) -> Vec<Task> {
         let rows = self.tables.on_node(node, None);
         self.tables.tasks.at_rows(rows).map(|it| (**it).clone()).collect()
     }

@@ -72,7 +72,7 @@ impl Txn {
         self.rewrite(task, Writer::Planner)
     }
 
-    fn set_desired(
+    pub(super) fn set_desired(
         &mut self,
         id: TaskId,
         desired: TaskState,

@@ -5,7 +5,7 @@
 use swarm_client::{Client, ClusterBackupView, Consistency, Info as NodeInfo};
 use swarm_types::Timestamp;
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec, HttpsConfig};
-use swarm_types::text;
+use swarm_types::{drill, text};
 
 use crate::output::Printer;
 use crate::view::json;
@@ -54,6 +54,9 @@ fn rows(info: &NodeInfo, days_left: Option<i64>) -> Vec<(&'static str, String)> 
     let mut rows = vec![("Swarm", info.state.to_string())];
     if let Some(node) = &info.node {
         rows.push((" NodeID", node.to_string()));
+    }
+    if info.is_drill {
+        rows.push((" Drill", format!("true; to end it, {}", drill::ENDING)));
     }
     if !info.error.is_empty() {
         rows.push((" Error", info.error.clone()));
@@ -193,6 +196,7 @@ mod tests {
             data_path_port: 7789,
             address: "10.0.0.1:2377".to_owned(),
             data_path_address: "10.1.0.1".to_owned(),
+            is_drill: false,
             manager_addresses: vec!["10.0.0.1:2377".to_owned(), "10.0.0.2:2377".to_owned()],
             version: "0.1.0".to_owned(),
             containerd_version: "1.6.20".to_owned(),

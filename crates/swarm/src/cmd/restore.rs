@@ -2,6 +2,7 @@
 //!
 //! The backup is decrypted here: the daemon gets only its records.
 
+mod drill;
 mod repository;
 mod volumes;
 
@@ -39,6 +40,9 @@ pub(crate) struct Restore {
         value_parser = grammar::availability
     )]
     availability: Availability,
+    /// Test the backup in an isolated swarm, which cannot affect the original
+    #[arg(long)]
+    drill: bool,
     #[command(flatten)]
     from: RepositoryFlags,
     /// Backup to read; - reads standard input
@@ -92,7 +96,7 @@ pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> an
         false => Box::new(File::open(file).with_context(|| format!("open {name}"))?),
     };
     let restored = restore_state(&args, (input, &name), client, out).await?;
-    next_steps(&restored, out)
+    if args.drill { drill::report(client, out).await } else { next_steps(&restored, out) }
 }
 
 async fn from_repository(
@@ -113,8 +117,10 @@ async fn from_repository(
         volumes::restore(source.root(), &recorded?, restored.node, wait, client, out).await
     };
     let volumes = volumes.await;
-    next_steps(&restored, out)?;
-    if !out.quiet() {
+    if args.drill {
+        drill::report(client, out).await?;
+    } else if !out.quiet() {
+        next_steps(&restored, out)?;
         out.line(
             "Backups of the swarm are paused until each of them has connected or is removed.",
         )?;
@@ -142,6 +148,7 @@ async fn restore_state(
         listen: String::new(),
         data_path: args.data_path_addr.clone(),
         availability: args.availability,
+        is_drill: args.drill,
     };
     let restored = client.restore(&settings, || backup.chunk().map_err(io::Error::other)).await;
     let restored = restored.context("cannot restore the swarm")?;

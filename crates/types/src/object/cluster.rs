@@ -26,6 +26,10 @@ pub struct Cluster {
     pub acme_account: Option<AcmeAccount>,
     /// Grows with every forced new cluster; requests of another epoch are refused.
     pub epoch: u64,
+    /// Whether `swarm restore --drill` made the cluster. A drill never becomes a normal cluster.
+    pub is_drill: bool,
+    /// In a drill, the volumes that former nodes had with options, such as for NFS.
+    pub former_unmanaged_volumes: Vec<String>,
     /// Level at which changes are written; every member supports it.
     pub level: u32,
     /// Pools overlay networks are cut from.

@@ -6,6 +6,7 @@ mod alerts;
 mod commands;
 mod crashes;
 mod doctor;
+mod drill;
 mod failover;
 mod forced;
 mod images;

@@ -16,6 +16,7 @@ pub fn info(info: &Info, expires: Option<Timestamp>) -> Value {
         node_addr: info.host(),
         local_node_state: info.state.to_string(),
         control_available: info.is_manager,
+        drill: info.is_drill,
         error: info.error.clone(),
         nodes: info.nodes,
         managers: info.managers,

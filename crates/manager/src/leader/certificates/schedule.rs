@@ -100,7 +100,7 @@ pub(super) fn steps(snapshot: &Snapshot, now: Timestamp) -> Vec<(String, Step)> 
         hosts.entry(certificate.host().to_owned()).or_insert(None);
     }
     // Without an email address the attempt fails at once, and tells the user so.
-    let may_order = config.acme_email.is_empty() || proxy_runs(snapshot);
+    let may_order = !cluster.is_drill && (config.acme_email.is_empty() || proxy_runs(snapshot));
     let steps = hosts.into_iter().map(|(host, wanted)| {
         let stored = snapshot.certificate_by_name(&host).map(|it| &**it);
         let own = stored.and_then(|it| it.issued.as_ref());

@@ -73,7 +73,7 @@ fn content_hash(state: &Snapshot) -> u64 {
 
 /// The next job and its time; `None` without a repository, and while backups are paused.
 pub(super) fn next_job(state: &Snapshot) -> Option<(Job, ClusterTime)> {
-    let status = status(state)?;
+    let status = status(state).filter(|_| !state.is_drill())?;
     (!has_unreported_nodes(state)).then(|| due(&status, Hashes::of(state)))
 }
 

@@ -43,6 +43,9 @@ const BUSY_RETRY: Duration = Duration::from_secs(5);
 
 /// Starts an operation that is due, unless a running one excludes it.
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
+    if builder.view.is_drill() {
+        return Step::Wait(None);
+    }
     let (view, now) = (builder.view, builder.now);
     let is_recorded = matches!(volume.copy, CurrentCopy::Recorded { .. });
     let due =

@@ -31,6 +31,21 @@ fn has_fault(rig: &Rig, words: &str) -> bool {
 }
 
 #[test]
+fn drill_starts_no_backup_and_no_standby_round() {
+    for (label, value) in [(BACKUP_SCHEDULE_LABEL, "@hourly"), (STANDBY_LABEL, "1m")] {
+        let (mut rig, _) = Rig::with_database(&["pg"]);
+        let cluster = Cluster::clone(rig.world.view().cluster().expect("it is founded"));
+        rig.world.change(Change::SetCluster(Box::new(Cluster { is_drill: true, ..cluster })));
+        rig.label("pg", label, value).expect("it is valid");
+
+        rig.wait(3 * HOUR);
+
+        assert_eq!(rig.kind("pg"), None, "{label}");
+        assert!(!has_fault(&rig, "is overdue"));
+    }
+}
+
+#[test]
 fn scheduled_backup_reads_only_the_services_of_its_group() {
     let examined = |others: usize| {
         let (mut rig, _) = scheduled();

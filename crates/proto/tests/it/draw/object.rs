@@ -28,7 +28,7 @@ fields! {
         updated_ahead_secs
     }
     Cluster {
-        internal_root, acme_account,
+        internal_root, acme_account, is_drill, former_unmanaged_volumes,
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
         vni_base, data_path_keys, key_clock, unlock_key, backup_key, removed_nodes
     }

@@ -211,6 +211,7 @@ mod tests {
             data_path_port: 4789,
             address: String::new(),
             data_path_address: String::new(),
+            is_drill: false,
             manager_addresses: Vec::new(),
             version: "0.1.0".into(),
             containerd_version: String::new(),

@@ -1,0 +1,31 @@
+//! The problems of a drill: what it omits on purpose is a warning, and no fault.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::drill::{ENDING, LIMITS};
+use swarm_types::problem::{Problem, ProblemKind, Severity, Subject};
+
+use super::{fault, service_fault};
+use crate::drill::skipped;
+
+/// Replaces the problems that follow from a drill by warnings that name it.
+pub(super) fn revise(view: &Snapshot, all: &mut Vec<Problem>) {
+    use ProblemKind::{Backup, ClusterBackup, Drill, NoBackup, SkippedInDrill, Standby};
+    if !view.is_drill() {
+        return;
+    }
+    let services = view.services().filter_map(|service| {
+        Some(service_fault(service, SkippedInDrill, &skipped(view, &service.spec)?))
+    });
+    let mut warnings: Vec<Problem> = services.collect();
+    let names: BTreeSet<String> = warnings.iter().map(|it| it.object.clone()).collect();
+    all.retain(|it| match it.kind {
+        ClusterBackup | Backup | NoBackup | Standby => false,
+        kind => kind.subject() != Subject::Service || !names.contains(&it.object),
+    });
+    let text = format!("this swarm is a drill: {LIMITS}");
+    let drill = fault("cluster/drill".to_owned(), Drill, "cluster", &text);
+    warnings.push(Problem { advice: format!("to end it, {ENDING}"), ..drill });
+    all.extend(warnings.into_iter().map(|it| Problem { severity: Severity::Warning, ..it }));
+}

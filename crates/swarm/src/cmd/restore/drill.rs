@@ -1,0 +1,17 @@
+//! What `swarm restore --drill` tells the user. The managers and nodes enforce the drill.
+
+use swarm_client::Client;
+use swarm_types::drill::{ENDING, LIMITS};
+use swarm_types::problem::ProblemKind;
+
+use crate::output::Printer;
+
+/// Names the services that do not start, and says how the drill ends.
+pub(super) async fn report(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    let problems = client.problems().await?;
+    for skipped in problems.iter().filter(|it| it.kind == ProblemKind::SkippedInDrill) {
+        out.warn(&skipped.text);
+    }
+    out.note(format_args!("This swarm is a drill: {LIMITS}.\nTo end it, {ENDING}."));
+    Ok(())
+}
