@@ -100,6 +100,7 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; swarm {image|network|volume} prune --force",
     "WORK; swarm node lead {node}",
     "swarm update --stack-quota {tasks=3|services=2|files=3}; WORK",
+    "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill --drill",
     "save-state; WORK; restore-state; heal",
     "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill; ALL: interrupt=60000ms swarm volume restore {volume}",
 ];

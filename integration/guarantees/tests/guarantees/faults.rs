@@ -82,8 +82,9 @@ pub(crate) fn restore_state(hosts: &mut Hosts) -> Verdict {
 }
 
 /// Restores the cluster from its repository on a spare host, which then saves its volumes, as their
-/// schedules would. It must get the `saved` volumes.
-pub(crate) fn drill(hosts: &mut Hosts, saved: &[&str]) -> Verdict {
+/// schedules would. It must get the `saved` volumes. With `--drill`, no witness there may reach the
+/// judge, and no backup may succeed.
+pub(crate) fn drill(hosts: &mut Hosts, saved: &[&str], is_isolated: bool) -> Verdict {
     heal(hosts)?;
     let (spare, key, start) = (Cluster::of(1, 0), hosts.file("backup.key"), Instant::now());
     let on_spare =
@@ -102,6 +103,7 @@ pub(crate) fn drill(hosts: &mut Hosts, saved: &[&str]) -> Verdict {
         "swarm restore --advertise-addr eth0 --wait-for-nodes 1s --repository {dir}/repository \
          --env-file {dir}/backup.env --key-file {key}"
     );
+    let restore = if is_isolated { restore + " --drill" } else { restore };
     // The exit code is 1 if a volume has no backup.
     let restored = within(DEADLINE, || match on_spare(&restore) {
         ran if ran.to_string().contains("Swarm restored") => Ok(ran.to_string()),
@@ -123,7 +125,16 @@ pub(crate) fn drill(hosts: &mut Hosts, saved: &[&str]) -> Verdict {
             });
             if writers.is_empty() { Err(()) } else { Ok(()) }
         });
-        println!("{}", on_spare(&format!("swarm volume backup {volume}")));
+        let backup = on_spare(&format!("swarm volume backup {volume}"));
+        println!("{backup}");
+        if is_isolated && backup.code == Some(0) {
+            return Err(Violation::new("G3/drill-wrote", backup));
+        }
+    }
+    let reported = hosts.witnesses.select(|it| it.host == host && it.started > start);
+    if let Some(witness) = reported.first().filter(|_| is_isolated) {
+        let evidence = format!("witness {} reached the judge", witness.id);
+        return Err(Violation::new("G3/drill-not-isolated", evidence));
     }
     Ok(())
 }

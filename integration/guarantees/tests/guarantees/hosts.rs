@@ -88,7 +88,8 @@ impl Hosts {
             hosts.witnesses.write_image(BAIT, hosts.file("bait").as_ref());
         }
         node_test::until("all nodes are ready", || hosts.check_nodes());
-        if script.steps.iter().any(|it| it.line == "drill" || it.line.contains("backup")) {
+        if script.steps.iter().any(|it| it.line.starts_with("drill") || it.line.contains("backup"))
+        {
             let _ = Repository::set_up(&hosts.cluster);
         }
         hosts.add_deployers(script);

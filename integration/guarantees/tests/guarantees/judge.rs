@@ -131,13 +131,13 @@ impl Run<'_> {
             ClusterAction::Fault(fault, node) => faults::strike(hosts, *fault, node),
             ClusterAction::SaveState => faults::save_state(hosts),
             ClusterAction::RestoreState => faults::restore_state(hosts)?,
-            ClusterAction::Drill => {
+            ClusterAction::Drill { is_isolated } => {
                 let saved: Vec<_> = stacks
                     .iter()
                     .filter(|it| !it.has_ended)
                     .filter_map(Stack::just_saved)
                     .collect();
-                faults::drill(hosts, &saved)?;
+                faults::drill(hosts, &saved, *is_isolated)?;
             }
             ClusterAction::Run(command) => {
                 Stack::new("").act(hosts, &StackAction::Run(command.clone()))?

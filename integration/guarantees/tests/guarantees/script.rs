@@ -48,7 +48,10 @@ pub(crate) enum ClusterAction {
     Heal,
     SaveState,
     RestoreState,
-    Drill,
+    /// With `--drill` if `is_isolated`.
+    Drill {
+        is_isolated: bool,
+    },
     Run(Command),
 }
 
@@ -198,7 +201,8 @@ fn parse_cluster_action(words: &[&str]) -> Option<ClusterAction> {
         (["heal"], _) => ClusterAction::Heal,
         (["save-state"], _) => ClusterAction::SaveState,
         (["restore-state"], _) => ClusterAction::RestoreState,
-        (["drill"], _) => ClusterAction::Drill,
+        (["drill"], _) => ClusterAction::Drill { is_isolated: false },
+        (["drill", "--drill"], _) => ClusterAction::Drill { is_isolated: true },
         _ => ClusterAction::Run(parse_command(words)?),
     })
 }

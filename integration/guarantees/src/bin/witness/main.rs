@@ -27,7 +27,17 @@ fn main() -> io::Result<ExitCode> {
     let stop = thread::spawn(move || signals.wait());
 
     let release = release()?;
-    let id = report(&Report::Started(release.clone()))?.id;
+    let id = match report(&Report::Started(release.clone())) {
+        // A drill refuses the connection, and its restore waits for the services.
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            if release.mode != Mode::Complete {
+                listen(&release)?;
+                let _ = stop.join();
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
+        reply => reply?.id,
+    };
     let code = run(id, &release, || stop.is_finished())?;
     // The task may have lost its network by now.
     let _ = report(&Report::Exited(id, code));
