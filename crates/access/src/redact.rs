@@ -64,6 +64,7 @@ pub(crate) fn service(service: &mut v1::Service) {
         update_status,
         id: _,
         meta: _,
+        ordered_images: _,
         endpoint: _,
         job: _,
         deployer: _,

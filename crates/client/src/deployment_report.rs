@@ -71,8 +71,8 @@ fn not_undone(service: &ServiceView) -> Option<String> {
     let name = &service.name;
     match service.state {
         RolloutState::Retained => Some(format!(
-            "service {name} was not rolled back: {} has started on its volume, and may have \
-             rewritten its files",
+            "service {name} was not rolled back: {} has started on its volume, whose files may \
+             have changed; a volume of plain files can have the label swarm.volume.shared=true",
             familiar(&service.new_image)
         )),
         RolloutState::Healthy if service.is_job && service.is_irreversible => {

@@ -65,6 +65,8 @@ pub struct Dirty {
     // Volumes whose operation may go on or start.
     volumes: BTreeSet<VolumeId>,
     all_volumes: bool,
+    // Names of services whose volumes may refuse the image of a waiting task now.
+    guarded: BTreeSet<String>,
     volume_wakes: BTreeMap<VolumeId, ClusterTime>,
     // A deployment may go on or end.
     deployments: bool,
@@ -173,6 +175,11 @@ impl Dirty {
                     self.all |= old.spec.task_history_limit != new.spec.task_history_limit;
                     self.all |= old.spec.rebalance != new.spec.rebalance;
                     self.all |= old.spec.https != new.spec.https;
+                }
+                Event::Updated { old: Object::Volume(old), new: object @ Object::Volume(new) } => {
+                    let changed = new.images.iter().filter(|it| !old.images.contains(it));
+                    self.guarded.extend(changed.map(|it| it.service.clone()));
+                    self.appeared(object);
                 }
                 Event::Updated { new, .. } => self.appeared(new),
             }
@@ -391,6 +398,9 @@ impl Dirty {
                 || self.all
                 || self.deployment_wake.is_some_and(|at| at <= now),
         };
+        let guarded = std::mem::take(&mut self.guarded);
+        work.services
+            .extend(guarded.iter().filter_map(|name| Some(view.service_by_name(name)?.id)));
         let stacks = std::mem::take(&mut self.stacks);
         if !stacks.is_empty() {
             let own = view.services().filter(|it| stacks.contains(it.spec.annotations.stack()));

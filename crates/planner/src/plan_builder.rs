@@ -15,8 +15,8 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{
-    AssignTask, Change, ClusterTime, Expect, Expected, FreshId, Group, IdSource, NewTemplate, Node,
-    NodeId, ObjectId, OperationId, Reason, RequestId, Service, ServiceId, Task, TaskId, TaskState,
+    AssignTask, Change, ClusterTime, Expect, Expected, FreshId, Group, IdSource, Node, NodeId,
+    ObjectId, OperationId, Reason, RequestId, Service, ServiceId, Task, TaskId, TaskState,
     Template, Timestamp, VolumeId,
 };
 
@@ -255,16 +255,6 @@ impl<'a> PlanBuilder<'a> {
     /// progress.
     pub(crate) fn follow(&mut self, service: ServiceId) {
         self.followed.insert(service);
-    }
-
-    /// True if this plan creates a task of the service.
-    pub(crate) fn creates_task(&self, id: ServiceId) -> bool {
-        self.groups.iter().flat_map(|group| &group.changes).any(|change| match change {
-            Change::CreateTask(new) => {
-                matches!(new.template, NewTemplate::Service { service, .. } if service == id)
-            }
-            _ => false,
-        })
     }
 
     /// The time of the wall clock, which schedules follow.

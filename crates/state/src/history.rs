@@ -193,6 +193,7 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
                 meta,
                 spec,
                 previous: None,
+                ordered_images: Vec::new(),
                 endpoint,
                 update_status: None,
                 job: None,

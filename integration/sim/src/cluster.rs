@@ -304,6 +304,7 @@ impl Cluster {
             meta: Meta::default(),
             spec,
             previous: None,
+            ordered_images: Vec::new(),
             endpoint: Default::default(),
             update_status: None,
             job: None,

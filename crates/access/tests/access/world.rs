@@ -95,6 +95,7 @@ pub(crate) fn create_volume(name: &str, stack: &str) -> Change {
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),
+        images: Vec::new(),
         node: None,
         removed_hostname: String::new(),
         generation: 1,

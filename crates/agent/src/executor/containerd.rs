@@ -306,6 +306,9 @@ impl Executor for Containerd {
         let ended = ended.map_err(|error| read("wait for", error))?;
         let out_of_memory = self.runtime.ran_out_of_memory(task.id.as_str()).await;
         self.free(task.id).await?;
+        if let Some(volumes) = self.volumes.as_ref().filter(|_| ended.code != 0) {
+            volumes.after_failure(task).await;
+        }
         Ok(exit(ended, out_of_memory))
     }
 

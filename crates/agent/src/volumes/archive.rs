@@ -76,7 +76,7 @@ pub fn import_volume<'a>(
         swarm_transfer::sync(&folder).await?;
         // The mark belongs to no volume yet. It protects the copy from a prune.
         let mark = CopyMark { volume: VolumeId::MIN, generation: 0, id: ids.draw(), revision: 0 };
-        staging.publish(&name, mark).await?;
+        staging.publish(&name, mark, Vec::new()).await?;
         Ok(name)
     })
 }

@@ -6,6 +6,7 @@
 
 mod archive;
 mod failure;
+mod images;
 mod jobs;
 mod mounters;
 mod task;

@@ -53,7 +53,7 @@ impl NodeVolumes {
             provided.await.map_err(failed)?;
             unrecorded = Some(name);
         }
-        let Some(name) = unrecorded else { return Ok(()) };
+        let Some(name) = unrecorded else { return self.guard_image(task, None).await };
         let error = self.report().await.err().map(|it| format!(": {}", it.message()));
         let error = error.unwrap_or_default();
         Err(ExecError::Waits(format!("the managers have not recorded volume {name} yet{error}")))
@@ -110,7 +110,7 @@ impl NodeVolumes {
         if !started.is_empty() {
             self.started().insert(task.id, started);
         }
-        Ok(())
+        self.guard_image(task, Some(task.id.as_str())).await
     }
 
     /// Raises the revisions of the copies on which tasks run, also of tasks that an earlier agent has

@@ -8,6 +8,7 @@ use swarm_proto::{field, v1};
 use swarm_raft::{Lane, ProposeError};
 use swarm_state::{Removal, Snapshot};
 use swarm_types::object::volume::{MAX_REPORTED, ReportedVolume, is_volume_name};
+use swarm_types::object::volume_image::{ImageRecord, MAX_IMAGES, MAX_RECORDS};
 use swarm_types::{Change, Expect, Group, IdSource, Node, NodeId, Refusal, TaskId};
 use tonic::Status;
 
@@ -20,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const VOLUMES_PER_REPORT: usize = 10;
 /// Maximum length of the path of an image's volume, in bytes.
 const MAX_PATH: usize = 1024;
+/// Maximum length of the name of a service or an image in a report, in bytes.
+const MAX_NAME: usize = 1024;
 
 impl Dispatcher {
     pub(super) async fn record_volumes(
@@ -150,5 +153,15 @@ impl Dispatcher {
 /// The name appears in messages and in the commands that they suggest, so it must be valid.
 fn volume(volume: Option<v1::ReportedVolume>) -> Result<ReportedVolume, Status> {
     let volume: ReportedVolume = field::part(volume, "volume").map_err(invalid)?;
+    if volume.images.len() > MAX_RECORDS || !volume.images.iter().all(is_valid_record) {
+        return Err(invalid("invalid images of a volume"));
+    }
     if is_volume_name(&volume.name) { Ok(volume) } else { Err(invalid("invalid name of a volume")) }
+}
+
+fn is_valid_record(record: &ImageRecord) -> bool {
+    let earlier = record.predecessors.iter().map(|it| &it.image);
+    let mut names = earlier.chain([&record.service, &record.writer, &record.image]);
+    record.predecessors.len() <= MAX_IMAGES
+        && names.all(|it| it.len() <= MAX_NAME && !it.chars().any(char::is_control))
 }

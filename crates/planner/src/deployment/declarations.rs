@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, DeploymentState};
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::Deployment;
+use swarm_types::object::deployment::DeploymentState;
 use swarm_types::spec::stack::StackSpec;
-use swarm_types::{Deployment, Service};
 
 use super::newest;
 use crate::volumes::mounts::concurrency;
-use crate::volumes::writers::written;
 
 /// The number of tasks that the files declare, by service. An inactive service keeps its number.
 pub(super) fn of_files(view: &Snapshot, stack: &StackSpec) -> BTreeMap<String, u64> {
@@ -34,17 +32,4 @@ pub(crate) fn in_force<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Deploymen
     let completed = all.iter().rfind(|it| it.status.state == DeploymentState::Completed);
     let unfinished = all.last().filter(|it| super::is_unfinished(it));
     completed.into_iter().chain(unfinished).copied().collect()
-}
-
-/// The specs of the services that a deployment prunes, and whose data its `new` service takes over.
-pub(super) fn predecessors<'a>(
-    view: &'a Snapshot,
-    deployment: &'a Deployment,
-    new: &'a Service,
-) -> impl Iterator<Item = &'a ServiceSpec> {
-    let pruned = deployment.services.iter().filter(|it| it.action == DeployAction::Remove);
-    pruned.filter_map(|it| it.before.as_ref()).filter(move |spec| {
-        let own = written(view, new.id, &new.spec);
-        written(view, new.id, spec).keys().any(|data| own.contains_key(data))
-    })
 }

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{
-    DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    FailureReason, RolloutState, Workload,
+    DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus, FailureReason,
+    RolloutState, Workload,
 };
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::FailureAction;
@@ -24,12 +24,10 @@ use swarm_types::{
     TaskState,
 };
 
-use super::declarations::predecessors;
 use super::health::{Health, Verdict};
-use super::rollback_rules::rewrites_data;
 use super::{is_same_release, rollback, service_of};
 use crate::orchestrate::unmet_dependency;
-use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
+use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::sidecars::has_yet_to_follow;
 
 /// Plans all active deployments. Returns when to plan them again; `None` if none is active.
@@ -39,13 +37,6 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> Option<ClusterTime> {
     for deployment in view.deployments().filter(|it| it.status.state.is_active()) {
         let mut step = Step::new(view, deployment, now);
         step.advance(builder.ids());
-        // The rollback cannot see a task that this plan creates, and that may write to its volume.
-        let begins_rollback =
-            step.status.state == DeploymentState::RollingBack && !step.rolls_back();
-        if begins_rollback && step.mounting_services().any(|it| builder.creates_task(it.id)) {
-            wakes.push(now);
-            continue;
-        }
         let Step { status, mut expect, mut changes, wake, examined, .. } = step;
         builder.examined += examined;
         wakes.push(wake);
@@ -142,6 +133,14 @@ impl<'v> Step<'v> {
         let service = service_of(self.view, self.deployment.stack(), &entry.name);
         let service = service.ok_or("it was removed meanwhile")?;
         let spec = if self.rolls_back() { &entry.before } else { &entry.spec };
+        // A node has refused the earlier image, and the service has the newer one again.
+        let is_retained = self.rolls_back()
+            && service.update_status.as_ref().is_some_and(|it| it.state == UpdateState::Paused)
+            && spec.as_ref().is_some_and(|it| it.image() != service.spec.image());
+        if is_retained {
+            self.status.services[position].state = RolloutState::Retained;
+            return Ok(());
+        }
         let is_replaced = service.meta.spec_version != self.deployment.meta.spec_version
             && !spec.as_ref().is_some_and(|spec| is_same_release(service, spec));
         if is_replaced {
@@ -161,18 +160,8 @@ impl<'v> Step<'v> {
         if counted_until > since {
             status.counted_until = counted_until;
         }
-        if !self.rolls_back() {
-            status.is_irreversible |= match &entry.before {
-                _ if entry.workload == Workload::OneShot => {
-                    health.any_fresh(Task::may_have_started)
-                }
-                Some(before) if !service.spec.mode.is_job() => {
-                    rewrites_data(self.view, service, before)
-                }
-                Some(_) => false,
-                None => predecessors(self.view, self.deployment, service)
-                    .any(|before| rewrites_data(self.view, service, before)),
-            };
+        if !self.rolls_back() && entry.workload == Workload::OneShot {
+            status.is_irreversible |= health.any_fresh(Task::may_have_started);
         }
         let verdict = health.verdict(&status.failed_tasks, since, self.now);
         // In a rollback, a sidecar may fail until its earlier primary is back.
@@ -273,8 +262,6 @@ impl<'v> Step<'v> {
         match rollback::after_failure(self.view, self.deployment, &mut status, ids, self.now) {
             Ok(plan) => {
                 (self.expect, self.changes) = (plan.expect, plan.changes);
-                // A task that starts meanwhile may write to its volume.
-                self.expect.extend(self.unstarted_tasks());
                 let (state, progressed_at) = (DeploymentState::RollingBack, self.now);
                 self.status = DeploymentStatus { state, progress: 0, progressed_at, ..status };
             }
@@ -283,24 +270,5 @@ impl<'v> Step<'v> {
                 self.report(FailureReason::RollbackRefused, "", error.to_string());
             }
         }
-    }
-
-    /// Expects that no decision has started a task that may get a `single` volume.
-    fn unstarted_tasks(&self) -> Vec<Expect> {
-        let tasks = self.mounting_services().flat_map(|it| self.view.tasks_of_service(&it.id));
-        let unstarted = tasks.filter(|it| it.wanted() && !it.may_have_started());
-        unstarted.map(|task| decided_task(task)).collect()
-    }
-
-    /// The changed services whose tasks may get a `single` volume, and have not started on one.
-    fn mounting_services(&self) -> impl Iterator<Item = &'v Service> {
-        let (view, stack) = (self.view, self.deployment.stack());
-        let entries = self.deployment.services.iter().zip(&self.status.services);
-        let open = entries
-            .filter(|(it, status)| it.action != DeployAction::Keep && !status.is_irreversible);
-        open.filter_map(move |(it, _)| service_of(view, stack, &it.name)).filter(move |service| {
-            service.spec.task.container().is_some_and(|it| !it.mounts.is_empty())
-                || view.tasks_of_service(&service.id).any(|task| !task.volumes.is_empty())
-        })
     }
 }

@@ -20,12 +20,13 @@ use swarm_types::{Change, ClusterTime, Deployment, IdSource, Sensitive, Service,
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
-use super::rollback_rules::rewrites_data;
+use super::rollback_rules::keeps_image;
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations,
     is_same_release, jobs, service_of, services_of,
 };
 use crate::admission::{Effect, HostPorts, conflicts, rights};
+use crate::volumes::images::newer_tasks;
 
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]
@@ -86,7 +87,8 @@ pub(crate) fn draft_rollback<'v>(
         if action != DeployAction::Keep {
             release.changes.extend(write(view, spec.clone(), present, "stack rollback", ids, now));
         }
-        if present.zip(spec.as_ref()).is_some_and(|(it, spec)| rewrites_data(view, it, spec)) {
+        let newer = present.zip(spec.as_ref()).map(|(it, spec)| newer_tasks(view, it, spec));
+        if newer.iter().flatten().any(|(task, _)| task.may_have_started()) {
             release.objects.warnings.push(format!(
                 "service {name} returns to an earlier image, but its volume keeps what the newer \
                  one wrote: if the service cannot read that, restore an earlier backup with `swarm \
@@ -134,7 +136,8 @@ pub(super) fn after_failure(
             if status.state != RolloutState::Healthy || health.is_some_and(|it| it.serving() > 0) {
                 status.state = RolloutState::Cancelled;
             }
-        } else if let Some(service) = present.filter(|_| status.is_irreversible) {
+        } else if let Some(service) = present.filter(|it| keeps_image(view, deployment, entry, it))
+        {
             status.state = RolloutState::Retained;
             release.changes.extend(pause(service, &reason));
         } else {

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, DeploymentState, Workload};
-use swarm_types::spec::service::{FailureAction, ServiceSpec};
-use swarm_types::{Service, Task, defaults};
+use swarm_types::object::deployment::{DeployAction, DeployedService, DeploymentState, Workload};
+use swarm_types::spec::service::FailureAction;
+use swarm_types::{Deployment, Service, Task, defaults};
 
 use super::{jobs, newest};
+use crate::volumes::images::{blocks_return, newer_tasks};
 
 /// Whether a deployment decides on the rollback of a service whose update has failed. The update then
 /// pauses, and does not roll back by itself. That of a migration always pauses.
@@ -17,14 +18,10 @@ pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
     let running = newest(view, annotations.stack());
     let running = running.filter(|it| it.status.state == DeploymentState::Running);
     jobs::is_migration(view, service)
-        || running.and_then(|it| it.service(&annotations.name)).is_some_and(|(entry, status)| {
-            let keeps_data = entry.before.as_ref().is_some_and(|before| {
-                status.is_irreversible || rewrites_data(view, service, before)
-            });
+        || running.and_then(|it| it.service(&annotations.name)).is_some_and(|(entry, _)| {
             entry.action != DeployAction::Keep
                 && (entry.failure_action == FailureAction::Rollback
-                    || entry.workload == Workload::OneShot
-                    || keeps_data)
+                    || entry.workload == Workload::OneShot)
         })
 }
 
@@ -36,16 +33,25 @@ pub(crate) fn progress_deadline(view: &Snapshot, task: &Task) -> Duration {
     active.map_or(defaults::PROGRESS_DEADLINE, |it| it.progress_deadline)
 }
 
-/// Whether a task may have written to a `single` volume with another image than that of `earlier`.
-pub(super) fn rewrites_data(view: &Snapshot, service: &Service, earlier: &ServiceSpec) -> bool {
-    view.tasks_of_service(&service.id).any(|task| {
-        let Some(container) = task.spec().container() else { return false };
-        let is_read_only =
-            |target: &str| container.mounts.iter().any(|it| it.target == target && it.read_only);
-        let mut volumes = task.volumes.iter();
-        container.image == service.spec.image()
-            && container.image != earlier.image()
-            && task.may_have_started()
-            && volumes.any(|it| it.copy.is_some() && !is_read_only(&it.mount.target))
+/// Whether the rollback of a deployment leaves a service on its new image because of a volume.
+pub(super) fn keeps_image(
+    view: &Snapshot,
+    deployment: &Deployment,
+    entry: &DeployedService,
+    service: &Service,
+) -> bool {
+    if entry.before.as_ref().is_some_and(|it| blocks_return(view, service, it).is_some()) {
+        return true;
+    }
+    let pruned = deployment.services.iter().filter(|it| it.action == DeployAction::Remove);
+    pruned.filter_map(|it| it.before.as_ref()).any(|earlier| {
+        // The rollback of a rename removes the service, so a later answer could not keep its task.
+        let is_unanswered = newer_tasks(view, service, earlier).iter().any(|(task, volume)| {
+            let mut records = volume.images.iter();
+            task.status.has_process()
+                && records
+                    .any(|it| it.service == earlier.annotations.name && it.writer == entry.name)
+        });
+        is_unanswered || blocks_return(view, service, earlier).is_some()
     })
 }

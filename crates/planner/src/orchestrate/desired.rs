@@ -19,6 +19,7 @@ use super::dependencies::is_meant_to_end;
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint::Constraints;
 use crate::sidecars;
+use crate::volumes::images::refusal;
 
 /// A service with the desired state of its tasks.
 pub(super) struct DesiredService<'a> {
@@ -133,7 +134,11 @@ impl<'a> DesiredService<'a> {
             })
         };
         let has_begun = task.status.state > TaskState::New;
-        waits && has_begun && has_previous() && self.is_dirty(builder, task)
+        waits
+            && has_begun
+            && has_previous()
+            && self.is_dirty(builder, task)
+            && refusal(builder.view, self.service, task).is_none()
     }
 
     /// The template for the successor of a task that keeps its spec, with rotated secrets and configs.

@@ -12,6 +12,7 @@ mod global;
 mod job_status;
 mod jobs;
 mod new_task;
+mod newer_image;
 mod no_node;
 mod occupants;
 mod progress;
@@ -52,6 +53,7 @@ use self::slot::Slot;
 use self::update::Rollout;
 use crate::ended::{self, drop_changes};
 use crate::plan_builder::PlanBuilder;
+use crate::volumes::images::refusal;
 
 /// Plans one service. `tasks` are all of its tasks, ordered by slot and age. With `only`, they are
 /// the tasks of a global service on that node.
@@ -63,7 +65,9 @@ pub(crate) fn service(
 ) {
     let Some(service) = builder.view.service(&id).cloned() else { return };
     let desired = DesiredService::of(builder.view, &service, tasks);
-    if attached_jobs::remove_left(builder, &desired, tasks) {
+    if attached_jobs::remove_left(builder, &desired, tasks)
+        || newer_image::keep(builder, &service, tasks)
+    {
         return;
     }
     match service.spec.mode {
@@ -139,7 +143,12 @@ fn serve(
         }
         // A user may have restarted the last task of the slot, which then has an order to stop.
         let last = || slot.tasks.iter().rev().find(|task| desired.keeps_spec(builder, task));
-        let again = again.or_else(|| last().copied());
+        // The volumes of this slot may refuse an image that other slots keep.
+        let again = again.or_else(|| last().copied()).filter(|again| {
+            let mut alike =
+                slot.tasks.iter().filter(|it| it.spec_version() == again.spec_version());
+            alike.all(|it| refusal(builder.view, desired.service, it).is_none())
+        });
         let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
         let was_full = builder.is_full();
         new_task.plan(builder, Reason::SlotEmpty, Default::default(), Default::default());

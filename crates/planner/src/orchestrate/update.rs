@@ -27,6 +27,10 @@ use crate::deployment::rollback_rules::decides_rollback;
 use crate::deployment::update_status;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::schedule::constraint::unmet_constraints;
+use crate::volumes::images::{blocks_return, retention_message};
+
+/// Start of the message of an automatic rollback. Its cause follows.
+pub(super) const ROLLED_BACK: &str = "update rolled back";
 
 /// Progress of the replacements in all slots of a service.
 pub(super) struct Rollout {
@@ -216,6 +220,13 @@ pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, 
     }
     let rolls_back = desired.config().failure_action == FailureAction::Rollback
         && !decides_rollback(builder.view, desired.service);
+    let service = desired.service;
+    let previous = service.previous.as_ref().filter(|_| rolls_back);
+    if let Some(volume) = previous.and_then(|it| blocks_return(builder.view, service, &it.spec)) {
+        let retention = retention_message(service, volume, service.spec.image());
+        let message = format!("update paused {why}; {retention}");
+        return set(builder, desired, UpdateState::Paused, message);
+    }
     let Some(changes) = rolls_back.then(|| rollback(builder, desired, why)).flatten() else {
         return set(builder, desired, UpdateState::Paused, format!("update paused {why}"));
     };
@@ -231,7 +242,7 @@ fn rollback(
     why: &str,
 ) -> Option<Vec<Change>> {
     let change = |warnings: &str| {
-        let message = format!("update rolled back {why}{warnings}");
+        let message = format!("{ROLLED_BACK} {why}{warnings}");
         let status = update_status(UpdateState::RollbackStarted, message, start(builder, desired));
         Change::RollbackService(desired.service.id, Box::new(status))
     };

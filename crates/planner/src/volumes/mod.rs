@@ -12,6 +12,7 @@
 pub(crate) mod folders;
 mod group;
 pub(crate) mod handover;
+pub(crate) mod images;
 mod labels;
 mod locate;
 pub(crate) mod mounts;

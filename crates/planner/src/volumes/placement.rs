@@ -354,6 +354,7 @@ pub(crate) fn new_volume(
         scope,
         slot,
         anonymous_path: anonymous.map(|it| it.target.clone()).unwrap_or_default(),
+        images: Vec::new(),
         node,
         removed_hostname: String::new(),
         generation: 1,

@@ -56,6 +56,7 @@ mirror!(Service {
     meta: need,
     spec: need,
     previous: maybe,
+    ordered_images: list,
     endpoint: need,
     update_status: maybe,
     job: maybe,

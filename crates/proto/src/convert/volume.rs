@@ -5,6 +5,9 @@ use swarm_types::object::folder::{FolderTie, HostFolder};
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, TaskVolume, VolumeMount, VolumeScope,
 };
+use swarm_types::object::volume_image::{
+    ImageGuard, ImageOrder, ImageRecord, OrderedImage, Predecessor,
+};
 
 use crate::codec::{id, mirror, words};
 use crate::v1::current_copy::{Copy as Wire, Recorded, Unrecorded};
@@ -26,6 +29,7 @@ mirror!(Volume {
     removed_hostname: same,
     generation: same,
     copy: need,
+    images: list,
     activity: filled,
 });
 mirror!(CopyMark { volume: id, generation: same, id: id, revision: same });
@@ -35,10 +39,30 @@ mirror!(ReportedVolume {
     is_unmanaged: same,
     scope: maybe_word,
     mark: maybe,
+    images: list,
     has_container_writer: same
 });
 mirror!(VolumeMount { name: same, target: same });
-mirror!(TaskVolume { mount: need, copy: maybe });
+mirror!(TaskVolume { mount: need, copy: maybe, image_guard: maybe });
+mirror!(ImageOrder { epoch: same, index: same });
+mirror!(OrderedImage { image: same, order: need });
+mirror!(ImageRecord {
+    service: same,
+    writer: same,
+    image: same,
+    order: need,
+    checkpoint: same,
+    predecessors: list,
+});
+mirror!(Predecessor { image: same, checkpoint: same });
+mirror!(ImageGuard {
+    service: same,
+    image: same,
+    order: need,
+    is_shared: same,
+    inherited: list,
+    removed: same,
+});
 mirror!(FolderTie { stack: same, service: same, node: id, hostname: same, folders: list });
 mirror!(HostFolder { path: same, target: same, is_writable: same });
 

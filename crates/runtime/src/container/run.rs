@@ -108,6 +108,11 @@ impl Runtime {
             self.delete_task(id).await?;
             return Err(Error::NoProcess { id: id.into() });
         }
+        if cut_off {
+            for volume in &extension.volumes {
+                self.renew_checkpoint(&volume.name, id).await;
+            }
+        }
         self.mark(id, STARTED, "1".into()).await?;
         let request = StartRequest { container_id: id.into(), exec_id: String::new() };
         let started = rpc("start task", PROCESS_TIMEOUT, self.link.tasks().start(request)).await;

@@ -18,7 +18,7 @@ use swarm_types::volume_names::stale_name;
 use swarm_types::{CopyId, IdSource};
 
 use super::store::{self, MARK};
-use super::{NewVolume, Volume};
+use super::{NewVolume, Volume, images};
 use crate::{Error, Runtime, Status};
 
 #[derive(Serialize, Deserialize)]
@@ -180,6 +180,8 @@ fn report(dir: &Path, volume: &Volume) -> Result<Option<ReportedVolume>, Error> 
         has_container_writer: false,
         scope: VolumeScope::of_labels(&volume.labels),
         mark: read_mark(dir, &volume.name).map_err(Error::io("read the mark of a volume"))?,
+        images: images::records(dir, &volume.name)
+            .map_err(Error::io("read the mark of a volume"))?,
     }))
 }
 
@@ -193,13 +195,14 @@ fn provide(dir: &Path, volume: &NewVolume, required: &RequiredCopy) -> Result<()
     let mark = CopyMark { volume: id, generation, id: IdSource::system().draw(), revision: 0 };
     match &required.copy {
         CurrentCopy::Recorded { .. } => return Ok(()),
-        CurrentCopy::Initial if present.is_some() => {}
+        CurrentCopy::Initial if present.is_some() => forget_foreign_images(dir, name, mark)?,
         CurrentCopy::Initial | CurrentCopy::Empty => {
             set_aside(dir, name, mark)?;
             store::create(dir, volume)?;
         }
         CurrentCopy::Adopted(source) => {
             find(dir, source)?.ok_or_else(|| Error::VolumeMissing { name: source.clone() })?;
+            forget_foreign_images(dir, source, mark)?;
             if source != name {
                 set_aside(dir, name, mark)?;
                 write_mark(dir, source, mark).map_err(Error::io("mark a volume"))?;
@@ -208,6 +211,15 @@ fn provide(dir: &Path, volume: &NewVolume, required: &RequiredCopy) -> Result<()
         }
     }
     write_mark(dir, name, mark).map_err(Error::io("mark a volume"))
+}
+
+/// The records of another volume may have the orders of another cluster, which no user could outdo.
+fn forget_foreign_images(dir: &Path, name: &str, next: CopyMark) -> Result<(), Error> {
+    let mark = read_mark(dir, name).map_err(Error::io("read the mark of a volume"))?;
+    if mark.is_some_and(|it| it.volume == next.volume) {
+        return Ok(());
+    }
+    images::forget(dir, name).map_err(Error::io("mark a volume"))
 }
 
 /// Renames a volume, if it exists. Its mark protects it from a prune.

@@ -6,6 +6,7 @@
 //! - [`store`]: creates and removes volumes, completely or not at all. [`clear`] removes deep
 //!   directories.
 //! - [`copies`]: marks a volume as the copy of a cluster's volume.
+//! - [`images`]: records which images ran on a copy. [`checkpoint`] finds changes since then.
 //! - [`staging`]: folders in which copies are made. [`activity`] counts starts and freezes for them.
 //! - [`options`]: mounts the file system that a volume's options name, while containers use it.
 //! - [`fill`]: copies an image's files into an empty volume.
@@ -19,10 +20,12 @@
 //! answer, the caller keeps the lock, and delays only others that need the same volume.
 
 mod activity;
+mod checkpoint;
 pub(crate) mod clear;
 mod copies;
 pub(crate) mod counters;
 pub(crate) mod fill;
+mod images;
 pub(crate) mod options;
 pub(crate) mod size;
 mod staging;

@@ -12,10 +12,11 @@ use super::store;
 use crate::{Error, Runtime};
 
 /// Maximum number of nested directories. Each level needs a file descriptor.
-const MAX_DEPTH: usize = 128;
+pub(super) const MAX_DEPTH: usize = 128;
 /// Unit of `stx_blocks`, in bytes.
 const BLOCK: u64 = 512;
-const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+pub(super) const DIRECTORY: OFlags =
+    OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 impl Runtime {
     /// Disk usage in bytes, by the name of the volume. Leaves out volumes with options, and those that

@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use swarm_types::object::volume::CopyMark;
+use swarm_types::object::volume_image::ImageRecord;
 
 use super::copies::{read_mark, write_mark};
-use super::{Held, NewVolume, clear, store};
+use super::{Held, NewVolume, clear, images, store};
 use crate::{Error, Runtime};
 
 const WORK: &str = ".work";
@@ -126,16 +127,23 @@ impl StagingDir {
         .await
     }
 
-    /// Makes a staged volume a volume of the node, with that mark. The caller has synced its files.
+    /// Makes a staged volume a volume of the node, with that mark and the `records` of its source. The
+    /// caller has synced its files.
     ///
     /// # Errors
     ///
     /// [`Error::Io`], also if the node has a volume of that name.
-    pub async fn publish(&self, name: &str, mark: CopyMark) -> Result<(), Error> {
+    pub async fn publish(
+        &self,
+        name: &str,
+        mark: CopyMark,
+        records: Vec<ImageRecord>,
+    ) -> Result<(), Error> {
         let held = self.runtime.hold_volumes([name.to_owned()].into()).await?;
         let name = name.to_owned();
         self.change(move |path, dir| {
             let _held = held;
+            images::replace(path, &name, &records).map_err(Error::io("mark a volume"))?;
             write_mark(path, &name, mark).map_err(Error::io("mark a volume"))?;
             let renamed = fs::rename(path.join(&name), dir.join(&name));
             renamed

@@ -25,6 +25,7 @@ mod slot;
 mod task;
 mod user;
 mod volume;
+mod volume_image;
 mod volume_operation;
 
 use std::any::Any;
@@ -59,6 +60,8 @@ pub(crate) struct Txn {
     defers_ports: bool,
     /// The caller that asked for the present group, if it is a deployer.
     deployer: Option<String>,
+    /// Whether a user asked for the present group, and not the leader.
+    is_from_user: bool,
 }
 
 /// Author of a change, which decides which versions of the object increase.
@@ -89,6 +92,7 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
         _ => None,
     });
     txn.deployer = origin.filter(|it| it.is_deployer).map(|it| it.caller.clone());
+    txn.is_from_user = origin.is_some();
     txn.defers_ports = changes.iter().filter(|change| writes_spec(change)).nth(1).is_some();
     changes.iter().try_for_each(|change| {
         txn.turn_to(change);
@@ -161,6 +165,7 @@ impl Txn {
             open: None,
             defers_ports: false,
             deployer: None,
+            is_from_user: false,
         }
     }
 

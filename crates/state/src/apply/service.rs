@@ -20,13 +20,10 @@ impl Txn {
             false => self.new_run(0, JobStatus::default()),
         });
         let deployer = self.deployer.as_ref().unwrap_or(&service.deployer).clone();
-        self.create(Service {
-            previous: None,
-            update_status: None,
-            job,
-            deployer,
-            ..service.clone()
-        })
+        let mut service =
+            Service { previous: None, update_status: None, job, deployer, ..service.clone() };
+        self.order_image(&mut service, "");
+        self.create(service)
     }
 
     /// Tasks remain for a while after their service was removed. If a service with the same id is
@@ -54,6 +51,8 @@ impl Txn {
         }
         // After a swap, the previous spec is the one that this update really replaces.
         let is_swapped = old.update_status == Some(UpdateStatus::swapped());
+        let present = old.previous.as_ref().filter(|_| is_swapped).map_or(&old.spec, |it| &it.spec);
+        let replaced_image = present.image().to_owned();
         let replaced = old.previous.as_ref().filter(|_| is_swapped && old.job.is_some());
         let replaced = replaced.map(|it| Service { spec: it.spec.clone(), ..(**old).clone() });
         let service = Service {
@@ -65,7 +64,7 @@ impl Txn {
             deployer: self.deployer_after(old, spec),
             ..(**old).clone()
         };
-        self.update(service, Writer::User)
+        self.update_spec(service, &replaced_image, Writer::User)
     }
 
     /// A version names one spec: tasks share their template by it.
@@ -102,7 +101,11 @@ impl Txn {
             ..(**old).clone()
         };
         service.meta.spec_version = spec_version;
-        self.update(service, Writer::Planner)
+        if *status == UpdateStatus::swapped() {
+            return self.update(service, Writer::Planner);
+        }
+        let replaced_image = old.spec.image().to_owned();
+        self.update_spec(service, &replaced_image, Writer::Planner)
     }
 
     /// An update runs a job again. A job with a schedule runs only when due, or when `force_update` changes;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use swarm_types::object::volume::{
     CurrentCopy, ReportedVolume, TaskVolume, VolumeMount, VolumeScope,
 };
+use swarm_types::object::volume_image::inherit;
 use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::{Node, NodeId, ObjectId, Refusal, SessionId, Task, TaskId, Volume, VolumeId};
 
@@ -20,7 +21,7 @@ impl Txn {
     ) -> Result<Vec<TaskVolume>, Refusal> {
         let bind = |mount: &VolumeMount| {
             let copy = self.bind_volume(node, &mount.name)?.required_copy();
-            Ok(TaskVolume { mount: mount.clone(), copy })
+            Ok(TaskVolume { mount: mount.clone(), copy, image_guard: None })
         };
         mounts.iter().map(bind).collect()
     }
@@ -65,6 +66,7 @@ impl Txn {
         let added = self.bind_volumes(node, &new)?;
         let mut task = Task::clone(self.need::<Task>(id)?);
         task.volumes.extend(added);
+        self.set_image_guards(&mut task);
         self.update(task, Writer::Planner)
     }
 
@@ -98,15 +100,19 @@ impl Txn {
     fn record_copy(&mut self, id: VolumeId) -> Result<(), Refusal> {
         let volume = self.need::<Volume>(id)?;
         let node = volume.node.and_then(|node| self.tables.nodes.get(&node));
-        let mark = node.and_then(|node| node.volume(volume.name())?.mark);
+        let reported = node.and_then(|node| node.volume(volume.name()));
+        let mark = reported.and_then(|it| it.mark);
         let is_current = |mark: &_| volume.required_copy().is_some_and(|it| it.accepts(mark));
         let Some(mark) = mark.filter(is_current) else { return Ok(()) };
         let copy = CurrentCopy::Recorded { id: mark.id, revision: mark.revision };
-        if copy == volume.copy {
+        let guarded = reported.filter(|_| !volume.policy().is_shared);
+        let mut images = guarded.map(|it| it.images.clone()).unwrap_or_default();
+        inherit(&mut images, &volume.images);
+        if copy == volume.copy && images == volume.images {
             return Ok(());
         }
         let is_first = !matches!(volume.copy, CurrentCopy::Recorded { .. });
-        let volume = Volume { copy, ..(**volume).clone() };
+        let volume = Volume { copy, images, ..(**volume).clone() };
         if is_first {
             self.update_required_copies(&volume, &volume)?;
         }
@@ -192,7 +198,8 @@ impl Txn {
         let (standby, moved_from, orphaned_writer) = Default::default();
         let activity = VolumeActivity { standby, moved_from, orphaned_writer, ..activity };
         let removed_hostname = String::new();
-        Ok(Volume { node, copy, generation, removed_hostname, activity, ..old.clone() })
+        let images = if copy.has_data() { old.images.clone() } else { Vec::new() };
+        Ok(Volume { node, copy, images, generation, removed_hostname, activity, ..old.clone() })
     }
 
     pub(super) fn remove_volume(&mut self, id: VolumeId) -> Result<(), Refusal> {

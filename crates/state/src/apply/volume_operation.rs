@@ -1,6 +1,8 @@
 //! Operations on volumes. These rules hold whatever a planner proposes: the last pass of a move begins
 //! only after all tasks on the current copy have ended, and no task is assigned until the move ends.
 
+use std::collections::BTreeSet;
+
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::{
     OperationPhase, OperationProgress, OrphanedWriter, VolumeActivity,
@@ -22,8 +24,16 @@ impl Txn {
         labels: &Annotations,
     ) -> Result<(), Refusal> {
         let mut volume = Volume::clone(self.need::<Volume>(id)?);
+        let was_shared = volume.policy().is_shared;
         volume.annotations.copy_labels(labels);
-        self.update(volume, Writer::Planner)
+        if volume.policy().is_shared == was_shared {
+            return self.update(volume, Writer::Planner);
+        }
+        volume.images.clear();
+        let tasks = self.tables.tasks_mounting(volume.name());
+        let services: BTreeSet<_> = tasks.filter_map(|task| task.service()).collect();
+        self.update(volume, Writer::Planner)?;
+        services.into_iter().try_for_each(|service| self.renew_image_guards(service))
     }
 
     pub(super) fn set_volume_activity(

@@ -100,6 +100,7 @@ pub(crate) mod tests {
             scope: VolumeScope::Single,
             slot: 1,
             anonymous_path: String::new(),
+            images: Vec::new(),
             node: Some(nodes[1].id),
             removed_hostname: String::new(),
             activity: Default::default(),

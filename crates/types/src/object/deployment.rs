@@ -236,8 +236,7 @@ pub struct ServiceStatus {
     pub failed_tasks: FailedTasks,
     /// End of the last of these tasks, on the cluster's clock.
     pub counted_until: ClusterTime,
-    /// A rollback cannot undo what the service did: a job has started, or a new image has started on a
-    /// volume with the scope `single`.
+    /// A job has started, and a rollback cannot undo its work.
     pub is_irreversible: bool,
 }
 

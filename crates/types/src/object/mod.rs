@@ -17,6 +17,7 @@ pub mod service;
 pub mod task;
 pub mod user;
 pub mod volume;
+pub mod volume_image;
 pub mod volume_job;
 pub mod volume_operation;
 

@@ -4,6 +4,7 @@ use ipnetwork::IpNetwork;
 
 use super::Meta;
 use super::job::JobStatus;
+use super::volume_image::{ImageOrder, OrderedImage};
 use crate::spec::service::{PortConfig, ServiceMode, ServiceSpec};
 use crate::{ClusterTime, NetworkId, ServiceId, Timestamp};
 
@@ -18,6 +19,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     /// The spec that a roll-back restores.
     pub previous: Option<PreviousSpec>,
+    /// The last images that users gave it, newest first. An automatic rollback is no order.
+    pub ordered_images: Vec<OrderedImage>,
     /// Ports and addresses that were worked out.
     pub endpoint: Endpoint,
     /// The running or last update.
@@ -35,7 +38,24 @@ impl Service {
     pub fn new(id: ServiceId, spec: ServiceSpec) -> Self {
         let (meta, endpoint) = (Meta::default(), Endpoint::default());
         let deployer = String::new();
-        Self { id, meta, spec, previous: None, endpoint, update_status: None, job: None, deployer }
+        Self {
+            id,
+            meta,
+            spec,
+            previous: None,
+            ordered_images: Vec::new(),
+            endpoint,
+            update_status: None,
+            job: None,
+            deployer,
+        }
+    }
+
+    /// When a user last gave the service that image.
+    #[must_use]
+    pub fn order_of(&self, image: &str) -> ImageOrder {
+        let ordered = self.ordered_images.iter().find(|it| it.image == image);
+        ordered.map(|it| it.order).unwrap_or_default()
     }
 
     /// True while an update or a rollback is under way.

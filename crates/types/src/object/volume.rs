@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::Meta;
+use super::volume_image::{ImageGuard, ImageRecord};
 use super::volume_operation::{Operation, OperationPhase, VolumeActivity};
 use crate::spec::Annotations;
 use crate::volume_policy::VolumePolicy;
@@ -47,6 +48,8 @@ pub struct Volume {
     pub generation: u64,
     /// The copy that holds the data.
     pub copy: CurrentCopy,
+    /// The images that ran on the data, as last reported. The next copy inherits them.
+    pub images: Vec<ImageRecord>,
     /// Moves, backups and standby copies.
     pub activity: VolumeActivity,
 }
@@ -293,6 +296,8 @@ pub struct ReportedVolume {
     pub mark: Option<CopyMark>,
     /// A running container without a service may write to this marked copy.
     pub has_container_writer: bool,
+    /// The images that ran on this copy.
+    pub images: Vec<ImageRecord>,
 }
 
 /// A volume and its place in a container.
@@ -311,6 +316,8 @@ pub struct TaskVolume {
     pub mount: VolumeMount,
     /// `None` for the scope `per-node`.
     pub copy: Option<RequiredCopy>,
+    /// `None` for the scope `per-node`, for a read-only mount, and for an attached command.
+    pub image_guard: Option<ImageGuard>,
 }
 
 #[cfg(test)]

@@ -172,7 +172,10 @@ fn check_writer(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
 
 fn check_image(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
     let (store, image) = (&witness.release.store, witness.release.image);
-    if found.image <= image {
+    let shares = |it: &Event| {
+        !it.is_refused && it.command.has("swarm.volume.shared=true") && it.command.has(store)
+    };
+    if found.image <= image || events.iter().any(shares) {
         return Ok(());
     }
     let service = format!("{}_{}", witness.release.stack, witness.release.service);

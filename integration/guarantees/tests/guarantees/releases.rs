@@ -313,7 +313,16 @@ impl Claim<'_> {
                 .lines()
                 .any(|it| it.contains(&full_name) && it.contains("not rolled back"))
             {
-                if self.started(name).iter().all(|it| it.release.mode == Mode::Crash) {
+                // The changes of another writer count too.
+                let has_other_writer = service["replicas"].parse::<u64>().unwrap() > 1
+                    || self
+                        .hosts
+                        .serving(self.stack)
+                        .iter()
+                        .any(|it| it.release.store == wanted.store);
+                if !has_other_writer
+                    && self.started(name).iter().all(|it| it.release.mode == Mode::Crash)
+                {
                     return Err(self.violation("G5/kept-without-write", name));
                 }
                 continue;

@@ -73,6 +73,7 @@ impl Container {
         match disk.provide(&self.task, ids) {
             Provided::Missing => self.reach(TaskState::Rejected),
             Provided::Unrecorded => {}
+            Provided::Recorded if disk.refuses_image(&self.task) => {}
             Provided::Recorded if next < TaskState::Starting => self.reach(next),
             Provided::Recorded if busy.iter().any(|name| self.task.mounts_volume(name)) => {}
             Provided::Recorded => {
@@ -198,6 +199,7 @@ impl Agent {
                     container.reach(Shutdown);
                 }
             } else if container.crashes() {
+                self.disk.compare_checkpoints(&container.copies);
                 container.reach(Failed);
             } else if failing && dice.roll(100) == 0 {
                 let ends = if container.runs() { [Complete, Failed] } else { [Rejected, Failed] };

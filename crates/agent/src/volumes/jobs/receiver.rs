@@ -121,7 +121,9 @@ impl NodeVolumes {
                 let completed = async {
                     swarm_transfer::sync(&staging.files(name)).await?;
                     if is_final {
-                        staging.publish(name, new_mark(volume, job.id)).await?;
+                        staging
+                            .publish(name, new_mark(volume, job.id), volume.images.clone())
+                            .await?;
                     }
                     Ok(End::default())
                 };

@@ -50,7 +50,7 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
         swarm_transfer::check_space(&folder, Usage { bytes, files: 0 })?;
         repository.restore(&snapshot.id, &folder).await?;
         swarm_transfer::sync(&folder).await?;
-        staging.publish(&name, mark).await?;
+        staging.publish(&name, mark, Vec::new()).await?;
     }
     job.node.task_mounters(replaced).await?;
     Ok(done(OperationPhase::Copying))

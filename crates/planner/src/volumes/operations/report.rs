@@ -159,6 +159,7 @@ fn restored_volume(
         meta: Meta::default(),
         annotations: Annotations { name, ..Annotations::default() },
         anonymous_path: String::new(),
+        images: Vec::new(),
         node: Some(operation.node),
         removed_hostname: String::new(),
         // As after `adopt`, a user has chosen this copy, so it waits for no node's report.

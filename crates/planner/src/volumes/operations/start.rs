@@ -183,6 +183,7 @@ fn start_on_new_volume(
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),
+        images: Vec::new(),
         node: None,
         removed_hostname: String::new(),
         generation: 1,

@@ -13,11 +13,8 @@ use swarm_types::spec::service::{FailureAction, PortConfig, ServiceMode, UpdateO
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Change, Reason, Task, TaskState};
-use testkit::is_known_failure;
 
-use super::{
-    MIGRATION_MODES, Rig, SECOND, container, image, service, stack, with_migration, with_secret,
-};
+use super::{Rig, SECOND, container, image, service, stack, with_secret};
 use crate::world::World;
 
 type Edit = fn(&mut StackServiceSpec);
@@ -29,7 +26,7 @@ fn release(app: &str, worker: &str, edit: Edit) -> StackSpec {
 }
 
 /// Makes it one task that writes to a `single` volume.
-fn database(service: &mut StackServiceSpec) {
+pub(super) fn database(service: &mut StackServiceSpec) {
     let (source, target) = ("pg".to_owned(), "/data".to_owned());
     container(&mut service.spec).mounts = vec![Mount { source, target, ..Mount::default() }];
     service.spec.mode = ServiceMode::Replicated { replicas: 1 };
@@ -255,7 +252,7 @@ fn rollback_whose_port_was_taken_meanwhile_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn service_that_started_a_new_image_on_a_single_volume_is_not_rolled_back() {
+fn service_whose_new_image_wrote_to_a_single_volume_is_not_rolled_back() {
     use RolloutState::{Retained, RolledBack as Returned};
     fn mount(service: &mut StackServiceSpec, read_only: bool) {
         let (source, target) = ("pg".to_owned(), "/data".to_owned());
@@ -277,7 +274,7 @@ fn service_that_started_a_new_image_on_a_single_volume_is_not_rolled_back() {
         (|it| mount(it, true), "app:8", "db:crash", Returned),
     ];
     for (case, (edit, app, db, state)) in cases.into_iter().enumerate() {
-        let mut rig = Rig::new(1);
+        let mut rig = Rig::with_disk();
         assert_eq!(rig.deploy(&with_secret(release("app:7", "db:16", edit), "old")), Completed);
         rig.submit(&with_secret(release("app:missing", db, edit), "new"), DeployOptions::default());
         rig.pass(20);
@@ -295,59 +292,14 @@ fn service_that_started_a_new_image_on_a_single_volume_is_not_rolled_back() {
 
 #[test]
 fn rollback_completes_a_partial_one_whose_service_was_returned_by_hand() {
-    let mut rig = Rig::new(1);
+    let mut rig = Rig::with_disk();
     rig.deploy(&release("app:7", "db:16", database));
     assert_eq!(rig.deploy(&release("app:7", "db:crash", database)), RolledBack);
     assert_eq!(rig.state_of("worker"), RolloutState::Retained);
-    rig.world.update(rig.service("worker").id, |it| container(it).image = "db:16".into());
+    rig.update("worker", |it| container(it).image = "db:16".into());
     rig.pass(60);
 
     assert_eq!(rig.roll_back(swarm_planner::RollbackTarget::Previous), Completed);
-}
-
-#[test]
-fn task_that_gets_its_volume_in_the_round_of_the_rollback_keeps_its_image() {
-    let files = |version: u8| {
-        let mut files =
-            with_migration(MIGRATION_MODES[1], &format!("m:{version}"), &format!("db:{version}"));
-        let db = &mut files.services[0].spec;
-        let (source, target) = ("pg".to_owned(), "/data".to_owned());
-        container(db).mounts = vec![Mount { source, target, ..Mount::default() }];
-        db.mode = ServiceMode::Replicated { replicas: 1 };
-        db.task.restart.condition = RestartCondition::None;
-        files.services.push(service("web", &format!("web:{version}")));
-        files
-    };
-    let end = |rig: &mut Rig, name: &str, state| {
-        let view = rig.world.view();
-        let task = view.tasks().find(|it| it.may_run() && image(it) == name).unwrap();
-        rig.world.report(task.id, state);
-    };
-    // The number of rounds between the end of the migration and the failure.
-    for lag in 0..5 {
-        let mut rig = Rig::new(1);
-        rig.submit(&files(1), DeployOptions::default());
-        rig.pass(3);
-        end(&mut rig, "m:1", TaskState::Complete);
-        assert_eq!(rig.finish(), Completed);
-        // Without an old task, the new one is created with the order to start.
-        end(&mut rig, "db:1", TaskState::Failed);
-        rig.submit(&files(2), DeployOptions::default());
-        rig.pass(4);
-
-        end(&mut rig, "m:2", TaskState::Complete);
-        (0..lag).for_each(|_| _ = rig.world.try_step());
-        end(&mut rig, "web:2", TaskState::Failed);
-        let mut may_have_written = false;
-        for _ in 0..10 {
-            rig.world.try_step();
-            let view = rig.world.view();
-            may_have_written |= view.tasks().any(|it| image(it) == "db:2" && it.may_have_started());
-        }
-
-        assert!(!rig.newest().failures.is_empty(), "{lag}");
-        assert_eq!(rig.state_of("app") == RolloutState::Retained, may_have_written, "{lag}");
-    }
 }
 
 #[test]
@@ -387,13 +339,7 @@ fn database_whose_node_went_down_before_it_reported_the_start_is_not_rolled_back
 
             let outcome = (rig.state_of("worker"), rig.service("worker").spec.image().to_owned());
             let retained = (RolloutState::Retained, "db:17".to_owned());
-            if (case, lag) == ("task restart", 0)
-                && is_known_failure("planner/restart-before-report")
-            {
-                assert_ne!(outcome, retained, "fixed: remove it from known-failures.txt");
-            } else {
-                assert_eq!(outcome, retained, "{case} {lag}");
-            }
+            assert_eq!(outcome, retained, "{case} {lag}");
         }
     }
 }

@@ -3,8 +3,10 @@
 mod admission;
 mod convergence;
 mod deploy;
+mod disk;
 mod failures;
 mod folders;
+mod images;
 mod migrations;
 mod references;
 mod rollback;
@@ -38,6 +40,8 @@ pub(crate) struct Rig {
     ids: IdSource,
     /// The image of each task that has started, in order.
     starts: Vec<(TaskId, String)>,
+    /// `None` if the nodes report no volumes.
+    disk: Option<disk::Disk>,
 }
 
 fn annotations(name: &str) -> Annotations {
@@ -105,8 +109,18 @@ impl Rig {
         Self::of(World::new(nodes))
     }
 
+    fn with_disk() -> Self {
+        Self { disk: Some(Default::default()), ..Self::new(1) }
+    }
+
     pub(crate) fn of(world: World) -> Self {
-        Self { world, caller: Caller::local_admin(), ids: IdSource::seeded(7), starts: Vec::new() }
+        Self {
+            world,
+            caller: Caller::local_admin(),
+            ids: IdSource::seeded(7),
+            starts: Vec::new(),
+            disk: None,
+        }
     }
 
     fn origin(&mut self) -> DeploymentOrigin {
@@ -130,7 +144,11 @@ impl Rig {
 
     fn propose(&mut self, plan: &DeployPlan) {
         assert_eq!(plan.blocked_by, None);
-        let (expect, changes) = (plan.expect.clone(), plan.changes.clone());
+        let (expect, mut changes) = (plan.expect.clone(), plan.changes.clone());
+        if self.disk.is_some() {
+            // Only a group with an origin orders an image.
+            changes.insert(0, Change::Origin(Box::default()));
+        }
         let group = Group { request: self.ids.draw(), expect, changes };
         self.world.apply(vec![group]).results.remove(0).expect("the plan was checked");
     }
@@ -212,7 +230,9 @@ impl Rig {
                 (TaskState::Running, _) if has("ends") => TaskState::Complete,
                 (_, desired) => desired.min(TaskState::Running),
             };
-            if next > task.status.state {
+            if next > task.status.state
+                && self.disk.as_mut().is_none_or(|it| it.step(&mut self.world, task, next))
+            {
                 self.world.report(task.id, next);
                 self.starts.extend((next == TaskState::Running).then(|| (task.id, image(task))));
             }

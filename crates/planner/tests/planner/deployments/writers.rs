@@ -55,7 +55,7 @@ fn new_writer_is_refused_only_beside_a_left_over_writer() {
 fn rollback_brings_no_pruned_writer_back_beside_a_retained_one() {
     let db = || writer("db", "db:1", "pg");
     for before in [stack([db()]), stack([db(), writer("new", "db:1", "other")])] {
-        let mut rig = Rig::new(1);
+        let mut rig = Rig::with_disk();
         rig.deploy(&before);
 
         let prune = DeployOptions { prune: true, ..DeployOptions::default() };

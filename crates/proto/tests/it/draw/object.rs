@@ -15,6 +15,7 @@ use swarm_types::object::service::*;
 use swarm_types::object::task::*;
 use swarm_types::object::user::*;
 use swarm_types::object::volume::*;
+use swarm_types::object::volume_image::*;
 use swarm_types::object::volume_operation::*;
 use swarm_types::problem::Severity;
 use swarm_types::{Config, Meta, Network, Object, Principal, Reason, Secret, TaskState};
@@ -76,7 +77,7 @@ fields! {
     NodeStatus { state, message, addr, hostname_taken, stopped_at, host_stops, down_at }
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
-    Service { id, meta, spec, previous, endpoint, update_status, job, deployer }
+    Service { id, meta, spec, previous, ordered_images, endpoint, update_status, job, deployer }
     PreviousSpec { spec, spec_version }
     Endpoint { ports, virtual_ips }
     VirtualIp { network, address }
@@ -103,7 +104,7 @@ fields! {
     Config { id, meta, spec }
     Volume {
         id, meta, annotations, stack, scope, slot, anonymous_path, node, removed_hostname,
-        generation, copy, activity
+        generation, copy, images, activity
     }
     Deployment {
         id, meta, annotations, revision, principal, caller, is_first, is_rollback, target_revision,
@@ -131,9 +132,14 @@ fields! {
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
     RequiredCopy { volume, generation, copy }
-    ReportedVolume { name, is_unmanaged, scope, mark, has_container_writer }
+    ReportedVolume { name, is_unmanaged, scope, mark, images, has_container_writer }
     VolumeMount { name, target }
-    TaskVolume { mount, copy }
+    TaskVolume { mount, copy, image_guard }
+    ImageOrder { epoch, index }
+    OrderedImage { image, order }
+    ImageRecord { service, writer, image, order, checkpoint, predecessors }
+    Predecessor { image, checkpoint }
+    ImageGuard { service, image, order, is_shared, inherited, removed }
 }
 
 cases! {

@@ -159,7 +159,7 @@ impl Fleet {
     }
 
     fn submit(&mut self, intent: Intent, plan: DeployPlan) -> Outcome {
-        let DeployPlan { expect, changes, warnings, blocked_by, .. } = plan;
+        let DeployPlan { expect, mut changes, warnings, blocked_by, .. } = plan;
         blocked_by.map_or(Ok(()), Err)?;
         let (request, command) = (self.cluster.ids.draw(), Command { intent, warnings });
         if changes.is_empty() {
@@ -167,6 +167,7 @@ impl Fleet {
             self.guarantees.accept(&view, &view, &command);
         } else {
             self.guarantees.in_flight = Some((request, command));
+            changes.insert(0, Change::Origin(Box::default()));
             self.unanswered.push(Group { request, expect, changes });
         }
         Ok(())

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use swarm_types::object::volume::{CopyMark, CurrentCopy, ReportedVolume, RequiredCopy};
+use swarm_types::object::volume::{
+    CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, TaskVolume,
+};
+use swarm_types::object::volume_image::ImageRecord;
 use swarm_types::{CopyId, IdSource, SessionId, Task, VolumeId};
 
 use super::Writes;
@@ -21,6 +24,13 @@ pub(crate) struct Disk {
 pub(super) struct LocalCopy {
     pub(super) mark: CopyMark,
     pub(super) writes: Writes,
+    images: Vec<ImageRecord>,
+}
+
+impl LocalCopy {
+    fn checkpoint(&self) -> u64 {
+        self.writes.len() as u64 + 1
+    }
 }
 
 /// Whether a node has the copies of a task, from the best case to the worst.
@@ -42,6 +52,7 @@ impl Disk {
         let report = |(name, copy): (&String, &LocalCopy)| ReportedVolume {
             name: name.clone(),
             mark: Some(copy.mark),
+            images: copy.images.clone(),
             ..ReportedVolume::default()
         };
         self.copies.iter().map(report).collect()
@@ -85,18 +96,40 @@ impl Disk {
         self.set_aside(name);
         let (volume, generation) = (required.volume, required.generation);
         let mark = CopyMark { volume, generation, id: ids.draw(), revision: 0 };
-        self.copies.insert(name.to_owned(), LocalCopy { mark, writes });
+        self.copies.insert(name.to_owned(), LocalCopy { mark, writes, images: Vec::new() });
         Provided::Unrecorded
+    }
+
+    /// True if a copy refuses the image of the task.
+    pub(crate) fn refuses_image(&mut self, task: &Task) -> bool {
+        task.volumes.iter().any(|volume| {
+            let Some(guard) = &volume.image_guard else { return false };
+            let copy = self.copies.get_mut(&volume.mount.name).unwrap();
+            let present = copy.checkpoint();
+            guard.check(&mut copy.images, |checkpoint| checkpoint != present).is_some()
+        })
+    }
+
+    /// Looks for changes of the copies of a task that has crashed.
+    pub(crate) fn compare_checkpoints(&mut self, copies: &[CopyId]) {
+        for copy in self.copies.values_mut().filter(|it| copies.contains(&it.mark.id)) {
+            let present = copy.checkpoint();
+            copy.images.iter_mut().for_each(|record| record.drop_changed(|it| it != present));
+        }
     }
 
     /// Raises the revisions of the copies of a task that starts, and returns their ids.
     pub(crate) fn mount(&mut self, task: &Task) -> Vec<CopyId> {
-        let advance = |name| {
-            let mark = &mut self.copies.get_mut(name).unwrap().mark;
-            mark.revision += 1;
-            mark.id
+        let advance = |volume: &TaskVolume| {
+            let copy = self.copies.get_mut(&volume.mount.name).unwrap();
+            if let Some(guard) = &volume.image_guard {
+                let checkpoint = copy.checkpoint();
+                guard.record_start(&mut copy.images, checkpoint);
+            }
+            copy.mark.revision += 1;
+            copy.mark.id
         };
-        task.volumes.iter().map(|it| &it.mount.name).map(advance).collect()
+        task.volumes.iter().map(advance).collect()
     }
 
     pub(super) fn set_aside(&mut self, name: &str) {
@@ -108,6 +141,10 @@ impl Disk {
     /// Stores a complete copy that no task accepts. A job that starts again leaves it as it is.
     pub(super) fn publish(&mut self, name: &str, volume: VolumeId, id: CopyId, writes: Writes) {
         let mark = CopyMark { volume, generation: 0, id, revision: 0 };
-        self.copies.entry(name.to_owned()).or_insert(LocalCopy { mark, writes });
+        self.copies.entry(name.to_owned()).or_insert(LocalCopy {
+            mark,
+            writes,
+            images: Vec::new(),
+        });
     }
 }

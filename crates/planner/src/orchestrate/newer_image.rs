@@ -1,0 +1,90 @@
+//! Handles a task that its node does not start, because a newer image has changed its volume.
+//!
+//! If the service's spec has the refused image, as after an automatic rollback or a restore of the
+//! managers, the service gets the newer image again. Its previous spec is then the refused one, so a
+//! user's rollback goes back. Any other refused task is replaced by one with the present spec.
+
+use std::sync::Arc;
+
+use swarm_state::Snapshot;
+use swarm_types::image::ImageRef;
+use swarm_types::object::service::UpdateState;
+use swarm_types::object::volume_image::{ImageRecord, is_same_image};
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::{Change, ObjectId, Reason, Service, Task, Volume};
+
+use super::stop;
+use super::update::ROLLED_BACK;
+use crate::admission::{Effect, HostPorts, conflicts};
+use crate::deployment::update_status;
+use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::volumes::images::{refusal, retention_message};
+
+/// Returns true after a decision. The service's tasks are then planned in the next round.
+pub(super) fn keep(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Arc<Task>]) -> bool {
+    let view = builder.view;
+    let waiting = tasks.iter().filter(|it| it.wanted() && it.may_run() && !it.status.has_process());
+    for task in waiting {
+        let Some((volume, record)) = refusal(view, service, task) else { continue };
+        if task.spec().container().is_some_and(|it| it.image != service.spec.image()) {
+            // Neither reason uses an attempt of the restart policy.
+            let is_job = service.spec.mode.is_job();
+            let reason = if is_job { Reason::RunAgain } else { Reason::Restarted };
+            stop(builder, task, reason, decided_service(service).into());
+            return true;
+        }
+        if let Some(changes) = roll_forward(builder, service, volume, record) {
+            let about = ObjectId::Service(service.id);
+            builder.decide(Reason::Update, about, decided_service(service).into(), changes);
+            return true;
+        }
+    }
+    false
+}
+
+/// `None` if the task must wait for a user. Its status then names the command.
+fn roll_forward(
+    builder: &PlanBuilder<'_>,
+    service: &Service,
+    volume: &Volume,
+    record: &ImageRecord,
+) -> Option<Vec<Change>> {
+    let (view, id, update) = (builder.view, service.id, service.update_status.as_ref());
+    // Two volumes with different images would change the spec back and forth.
+    if update.is_some_and(|it| it.state == UpdateState::Paused) {
+        return None;
+    }
+    let cause = update.and_then(|it| it.message.strip_prefix(ROLLED_BACK)).unwrap_or_default();
+    let retention = retention_message(service, volume, &record.image);
+    let message = format!("update paused{cause}; {retention}");
+    let status = Box::new(update_status(UpdateState::Paused, message, builder.now));
+    let changes = match &service.previous {
+        Some(it) if is_same_image(it.spec.image(), &record.image) => {
+            vec![Change::RollbackService(id, status)]
+        }
+        _ if is_trusted(view, service, volume, record) => {
+            let mut spec = Box::new(service.spec.clone());
+            if let TaskRuntime::Container(container) = &mut spec.task.runtime {
+                container.image.clone_from(&record.image);
+            }
+            vec![Change::UpdateService(id, spec), Change::SetUpdateStatus(id, status)]
+        }
+        _ => return None,
+    };
+    let effect = Effect::of(view, &changes).ok()?;
+    let review = conflicts::review(&effect, &HostPorts::default()).ok()?;
+    Some(changes.into_iter().chain(review.changes).collect())
+}
+
+/// A compromised node must not choose what other nodes run. So an image without a known order counts
+/// only after a restore, from the same repository, and for a service that runs on that node alone.
+fn is_trusted(view: &Snapshot, service: &Service, volume: &Volume, record: &ImageRecord) -> bool {
+    if service.ordered_images.iter().any(|it| it.image == record.image) {
+        return true;
+    }
+    let repository = |image: &str| image.parse().ok().map(|it: ImageRef| it.repository());
+    let mut tasks = view.tasks_of_service(&service.id).filter(|it| it.wanted());
+    view.cluster().is_some_and(|it| record.order.epoch < it.epoch)
+        && repository(&record.image) == repository(service.spec.image())
+        && tasks.all(|it| it.node.is_none() || it.node == volume.node)
+}

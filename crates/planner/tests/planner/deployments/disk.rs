@@ -1,0 +1,50 @@
+//! The copies on the only node of a rig, which applies the guards of images as an agent does.
+//!
+//! A task writes when it starts. With `flush` in its image it writes when it stops, and with `idle` never.
+
+use std::collections::BTreeMap;
+
+use swarm_types::object::volume::{CopyMark, ReportedVolume};
+use swarm_types::{Change, CopyId, Task, TaskState};
+
+use crate::world::World;
+
+/// Each copy by its name, with the number of its writes.
+#[derive(Default)]
+pub(super) struct Disk(BTreeMap<String, (ReportedVolume, u64)>);
+
+impl Disk {
+    /// Returns false if the task must wait before the state `next`.
+    pub(super) fn step(&mut self, world: &mut World, task: &Task, next: TaskState) -> bool {
+        let (view, mut may_go_on) = (world.view(), true);
+        for volume in &task.volumes {
+            let (Some(guard), Some(required)) = (&volume.image_guard, &volume.copy) else {
+                continue;
+            };
+            let (name, generation) = (volume.mount.name.clone(), required.generation);
+            let mut others = view.tasks_mounting(&name);
+            let is_busy = others.any(|it| !it.wanted() && it.status.has_process());
+            let (copy, writes) = self.0.entry(name.clone()).or_default();
+            let mark =
+                CopyMark { volume: required.volume, generation, id: CopyId::MIN, revision: 0 };
+            (copy.name, copy.mark) = (name, Some(mark));
+            let (checkpoint, has) = (*writes + 1, |word: &str| guard.image.contains(word));
+            let has_changed = |since: u64| since != checkpoint;
+            if next == TaskState::Failed {
+                copy.images.iter_mut().for_each(|it| it.drop_changed(has_changed));
+            } else if next.is_terminal() {
+                *writes += u64::from(has("flush") && task.status.has_process());
+            } else if is_busy || guard.check(&mut copy.images, has_changed).is_some() {
+                may_go_on = false;
+            } else if next == TaskState::Running {
+                guard.record_start(&mut copy.images, checkpoint);
+                *writes += u64::from(!has("flush") && !has("idle"));
+            }
+        }
+        let node = task.node.expect("the task is assigned");
+        let session = view.node(&node).and_then(|it| it.session.as_ref()).expect("a session").id;
+        let volumes = self.0.values().map(|(copy, _)| copy.clone()).collect();
+        world.change(Change::ReportVolumes { node, session, volumes });
+        may_go_on
+    }
+}

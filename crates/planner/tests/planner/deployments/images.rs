@@ -1,0 +1,123 @@
+//! No automatic way leads to an older image on changed files, and each order of a user does.
+
+use swarm_planner::{RollbackTarget, Submission};
+use swarm_types::labels::Kind;
+use swarm_types::object::deployment::{DeploymentState, RolloutState};
+use swarm_types::spec::Annotations;
+use swarm_types::spec::service::FailureAction;
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::{Change, Reason, TaskState};
+
+use super::failures::database;
+use super::{Rig, container, service, stack};
+
+fn files(app: &str, name: &str, image: &str) -> StackSpec {
+    let mut db = service(name, image);
+    database(&mut db);
+    stack([service("app", app), db])
+}
+
+fn deployed() -> Rig {
+    let mut rig = Rig::with_disk();
+    assert_eq!(rig.deploy(&files("app:1", "db", "db:1")), DeploymentState::Completed);
+    rig
+}
+
+fn update(rig: &mut Rig, image: &str, action: FailureAction) {
+    rig.update("db", |spec| {
+        container(spec).image = image.to_owned();
+        spec.update.get_or_insert_default().failure_action = action;
+    });
+    rig.pass(30);
+}
+
+#[test]
+fn failed_image_is_replaced_only_if_it_wrote_nothing_or_the_volume_is_shared() {
+    type Release = fn(&mut Rig, &str);
+    let releases: [(&str, Release); 3] = [
+        ("update", |rig, image| update(rig, image, FailureAction::Rollback)),
+        ("deploy", |rig, image| _ = rig.deploy(&files("app:1", "db", image))),
+        ("rename", |rig, image| {
+            let prune = DeployOptions { prune: true, ..DeployOptions::default() };
+            rig.submit(&files("app:1", "pg", image), prune);
+            rig.finish();
+        }),
+    ];
+    for (case, release) in releases {
+        for (image, is_shared, returns) in
+            [("db:crash", false, false), ("db:idle-crash", false, true), ("db:crash", true, true)]
+        {
+            let mut rig = deployed();
+            let labels = [("swarm.volume.shared".to_owned(), is_shared.to_string())].into();
+            let labels = Annotations::of(Kind::Volume, String::new(), labels);
+            let volume = rig.world.view().volume_by_name("pg").unwrap().id;
+            rig.world.change(Change::SetVolumeLabels(volume, labels));
+
+            release(&mut rig, image);
+
+            assert!(!rig.started(image).is_empty(), "{case} {image} {is_shared}");
+            assert_eq!(rig.started("db:1").len() > 1, returns, "{case} {image} {is_shared}");
+        }
+    }
+}
+
+#[test]
+fn working_database_is_stopped_only_if_unchanged_and_its_last_writes_count() {
+    for (image, state, starts) in [
+        ("db:2", RolloutState::Retained, &["db:1", "db:2"][..]),
+        ("db:flush", RolloutState::Retained, &["db:1", "db:flush", "db:flush"]),
+        ("db:idle", RolloutState::RolledBack, &["db:1", "db:idle", "db:1"]),
+    ] {
+        let mut rig = deployed();
+
+        assert_eq!(rig.deploy(&files("app:missing", "db", image)), DeploymentState::RolledBack);
+        rig.pass(30);
+
+        assert_eq!(rig.state_of("db"), state, "{image}");
+        assert_eq!(rig.started("db:"), starts, "{image}");
+        assert_eq!(rig.running(), ["app:1", "app:1", starts[starts.len() - 1]]);
+    }
+}
+
+#[test]
+fn restart_in_a_paused_update_keeps_the_newer_image() {
+    let mut rig = deployed();
+    update(&mut rig, "db:crash", FailureAction::Pause);
+    let (view, db) = (rig.world.view(), rig.service("db").id);
+    let task = view.tasks_of_service(&db).find(|it| it.wanted()).unwrap().id;
+    let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+    let tries = rig.started("db:crash").len();
+
+    rig.world.change(Change::SetDesired { task, desired, reason });
+    rig.pass(30);
+
+    assert_eq!(rig.started("db:1").len(), 1);
+    assert!(rig.started("db:crash").len() > tries);
+}
+
+#[test]
+fn each_order_of_a_user_returns_to_the_older_image() {
+    type Order = fn(&mut Rig);
+    let orders: [Order; 4] = [
+        |rig| _ = rig.roll_back(RollbackTarget::Previous),
+        |rig| _ = rig.deploy(&files("app:1", "db", "db:1")),
+        |rig| update(rig, "db:1", FailureAction::Pause),
+        |rig| {
+            let db = rig.service("db");
+            let plan = rig.admit(Submission::RollBackService(db.id, db.meta.spec_version));
+            rig.propose(&plan.unwrap());
+        },
+    ];
+    for (case, order) in orders.into_iter().enumerate() {
+        for (app, db) in [("app:1", "db:crash"), ("app:missing", "db:2")] {
+            let mut rig = deployed();
+            rig.deploy(&files(app, "db", db));
+            assert_eq!(rig.state_of("db"), RolloutState::Retained);
+
+            order(&mut rig);
+            rig.pass(30);
+
+            assert_eq!(rig.running(), ["app:1", "app:1", "db:1"], "{case} {db}");
+        }
+    }
+}

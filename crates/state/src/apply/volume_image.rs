@@ -1,0 +1,86 @@
+//! Records which images users order, and gives each task the guards for its volumes.
+
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::object::volume_image::{
+    ImageGuard, ImageOrder, ImageRecord, MAX_IMAGES, OrderedImage,
+};
+use swarm_types::{Refusal, Service, ServiceId, Task, TaskState};
+
+use super::{Txn, Writer};
+use crate::claims::{Claim, NameOf};
+
+impl Txn {
+    /// Records an order if a user gives the service another image than `replaced`. Returns true then.
+    pub(super) fn order_image(&self, service: &mut Service, replaced: &str) -> bool {
+        let image = service.spec.image().to_owned();
+        if !self.is_from_user || image == replaced {
+            return false;
+        }
+        let epoch = self.tables.cluster.as_ref().map_or(0, |it| it.epoch);
+        let order = ImageOrder { epoch, index: self.index };
+        service.ordered_images.retain(|it| it.image != image);
+        service.ordered_images.insert(0, OrderedImage { image, order });
+        service.ordered_images.truncate(MAX_IMAGES);
+        true
+    }
+
+    /// Stores a service whose image was `replaced`. An order also applies to its waiting tasks.
+    pub(super) fn update_spec(
+        &mut self,
+        mut service: Service,
+        replaced: &str,
+        writer: Writer,
+    ) -> Result<(), Refusal> {
+        let (id, is_ordered) = (service.id, self.order_image(&mut service, replaced));
+        self.update(service, writer)?;
+        if is_ordered { self.renew_image_guards(id) } else { Ok(()) }
+    }
+
+    /// Updates the guards of the service's tasks that have not started.
+    pub(super) fn renew_image_guards(&mut self, service: ServiceId) -> Result<(), Refusal> {
+        let tasks = self.tables.tasks.at_rows(self.tables.in_slots(service, 0, u64::MAX));
+        let waiting = tasks.filter(|it| {
+            !it.volumes.is_empty() && it.wanted() && it.status.state < TaskState::Running
+        });
+        let waiting: Vec<Task> = waiting.map(|it| Task::clone(it)).collect();
+        for mut task in waiting {
+            let before = task.volumes.clone();
+            self.set_image_guards(&mut task);
+            if task.volumes != before {
+                self.update(task, Writer::Planner)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_image_guards(&self, task: &mut Task) {
+        let mut volumes = std::mem::take(&mut task.volumes);
+        for volume in &mut volumes {
+            volume.image_guard = self.image_guard(task, &volume.mount.name, &volume.mount.target);
+        }
+        task.volumes = volumes;
+    }
+
+    fn image_guard(&self, task: &Task, volume: &str, target: &str) -> Option<ImageGuard> {
+        let volume = self.tables.volume_by_name(volume)?;
+        let service = self.tables.services.get(&task.service()?)?;
+        // A user starts an attached command by hand, and it replaces no image.
+        let container = task.spec().container().filter(|it| !it.attached)?;
+        let is_read_only = container.mounts.iter().any(|it| it.target == target && it.read_only);
+        if is_read_only || volume.scope != VolumeScope::Single {
+            return None;
+        }
+        let mut inherited = volume.images.clone();
+        inherited.iter_mut().for_each(ImageRecord::forget_checkpoints);
+        let is_removed =
+            |name: &String| self.tables.claims.get(&Claim::name(NameOf::Service, name)).is_none();
+        Some(ImageGuard {
+            service: service.spec.annotations.name.clone(),
+            image: container.image.clone(),
+            order: service.order_of(&container.image),
+            is_shared: volume.policy().is_shared,
+            removed: inherited.iter().map(|it| it.writer.clone()).filter(is_removed).collect(),
+            inherited,
+        })
+    }
+}
