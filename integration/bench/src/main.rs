@@ -19,6 +19,7 @@ mod ctr;
 mod dev_cluster;
 mod docker;
 mod figure;
+mod image_guard;
 mod images;
 mod large;
 mod library;
@@ -61,7 +62,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 29] = [
+const BENCHES: [Bench; 30] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -75,6 +76,7 @@ const BENCHES: [Bench; 29] = [
     Bench { name: "ready", run: networks::ready },
     Bench { name: "conntrack", run: conntrack::run },
     Bench { name: "volumes", run: volumes::run },
+    Bench { name: "image-guard", run: image_guard::run },
     Bench { name: "images", run: images::run },
     Bench { name: "builds", run: builds::run },
     Bench { name: "writes", run: writes::run },
