@@ -143,6 +143,10 @@ pub(crate) fn volume(cx: &Context<'_>, it: &mut v1::ListedVolume) -> Checked {
     cx.authorize(Action::Read(it.volume.as_ref().map_or("", |it| &it.stack)))
 }
 
+pub(crate) fn snapshot(cx: &Context<'_>, it: &mut v1::VolumeSnapshot) -> Checked {
+    cx.authorize(Action::Read(&it.stack))
+}
+
 pub(crate) fn local_volume(cx: &Context<'_>, it: &mut v1::LocalVolume) -> Checked {
     redact::option_values(&mut it.options);
     cx.authorize(Action::Read(cx.stack_of_volume(&it.name)))

@@ -12,6 +12,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::PREDEFINED_LABEL;
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::volume_names::is_incoming_copy;
+use swarm_types::volume_policy::BACKUP_KEEP_LABEL;
 use swarm_types::{Deployment, Object, Service, Volume};
 
 use crate::denied::{ADMIN, Grant};
@@ -144,6 +145,11 @@ fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), D
     if new_hook.is_some() && new_hook != old_hook {
         return Err(service::hook_refusal(own, name));
     }
+    let [old_rules, new_rules] = [old, new].map(|it| it.policy().retention.unwrap_or_default());
+    if new_rules.union(old_rules) != new_rules {
+        let action = format!("keep fewer backups of volume {name} ({BACKUP_KEEP_LABEL})");
+        return Err(own.caller.deny(action, ADMIN));
+    }
     let Some(started) = new.operation().filter(|it| old.operation() != Some(it)) else {
         return Ok(());
     };
@@ -154,6 +160,7 @@ fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), D
         OperationKind::Import if !is_upload => {
             Err(own.caller.deny(format!("import {} into volume {name}", started.copy), ADMIN))
         }
+        OperationKind::Expire => Err(own.caller.deny("remove snapshots", ADMIN)),
         OperationKind::RestoreAs => Err(own.caller.deny("restore into a new volume", ADMIN)),
         _ => Ok(()),
     }

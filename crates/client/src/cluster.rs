@@ -15,6 +15,8 @@ use crate::{Client, ClientError, Consistency};
 
 /// How long unlocking may take, including the start of the manager.
 const UNLOCK_DEADLINE: Duration = Duration::from_secs(60);
+/// How long a take-over may take, which runs restic several times.
+const TAKE_OVER_DEADLINE: Duration = Duration::from_secs(180);
 
 /// A cluster without its secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -138,6 +140,20 @@ impl Client {
             let request = v1::RotateBackupKeyRequest { request_id: request_id() };
             let answer = call!(self.control().rotate_backup_key(request))?;
             field::part(answer.key, "key").map_err(|error| self.unreadable(error))
+        })
+    }
+
+    /// Makes the cluster the owner of its backup repository. The former owner stops saving there.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] in a drill, or if the manager cannot write to the repository.
+    pub fn take_over_repository(&self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let request = self.request(v1::TakeOverRepositoryRequest { request_id: request_id() });
+            let mut control = self.control();
+            self.call_once(control.take_over_repository(request), TAKE_OVER_DEADLINE).await?;
+            Ok(())
         })
     }
 

@@ -31,12 +31,19 @@ pub struct VolumeSnapshot {
     pub path: String,
     /// Size of the files on disk.
     pub bytes: u64,
+    /// The same for snapshots that show the same data at different times.
+    pub origin: String,
+    /// The id under which its cluster owned the repository.
+    pub cluster: String,
+    /// The images of the tasks that mounted the volume.
+    pub images: Vec<String>,
 }
 
 impl From<v1::VolumeSnapshot> for VolumeSnapshot {
     fn from(it: v1::VolumeSnapshot) -> Self {
         let time = Timestamp(it.time_ns);
-        Self { id: it.id, time, backup: it.backup, path: it.path, bytes: it.bytes }
+        let v1::VolumeSnapshot { id, backup, path, bytes, origin, cluster, images, .. } = it;
+        Self { id, time, backup, path, bytes, origin, cluster, images }
     }
 }
 
@@ -59,6 +66,7 @@ impl Client {
                 volume: volume.to_owned(),
                 select: select.map(str::to_owned),
                 repository: None,
+                stack: String::new(),
             };
             let list = async {
                 let answer = self.task_service().list_snapshots(request).await?;

@@ -8,21 +8,30 @@ use std::time::Duration;
 use swarm_planner::NO_REPOSITORY;
 use swarm_state::Snapshot;
 use swarm_transfer::restic::Root;
-use swarm_types::Sensitive;
+use swarm_types::object::cluster::RepositoryState;
 use swarm_types::object::volume_job::BackupRepository;
 use swarm_types::spec::cluster::BackupConfig;
+use swarm_types::{Cluster, ClusterId, IdSource};
 
 /// Shorter than the 30 s that a client waits for an answer.
 const PROBE_DEADLINE: Duration = Duration::from_secs(20);
 
-/// The user's address and credentials.
+/// The user's address and credentials. Only a drill gets no id to write with.
 ///
 /// # Errors
 ///
 /// A message for the user if the cluster has no repository, or if its secret is missing or invalid.
 pub fn backup_root(snapshot: &Snapshot) -> Result<Root, String> {
-    let config = snapshot.cluster().and_then(|cluster| cluster.spec.backup.as_ref());
-    root_of(snapshot, config.ok_or(NO_REPOSITORY)?)
+    let cluster = snapshot.cluster().ok_or(NO_REPOSITORY)?;
+    let root = root_of(snapshot, cluster.spec.backup.as_ref().ok_or(NO_REPOSITORY)?)?;
+    Ok(if cluster.is_drill { root } else { root.writing_as(&cluster.repository_owner) })
+}
+
+/// Gives the cluster an id that no repository names as its owner.
+pub fn disown_repository(cluster: &mut Cluster) {
+    let id: ClusterId = IdSource::system().draw();
+    cluster.repository_owner = id.to_string();
+    cluster.repository = RepositoryState::Foreign.into();
 }
 
 /// As [`backup_root`], for settings that are not stored yet.
@@ -41,20 +50,18 @@ pub(crate) fn root_of(snapshot: &Snapshot, config: &BackupConfig) -> Result<Root
 ///
 /// As [`backup_root`].
 pub fn volume_repository(snapshot: &Snapshot, volume: &str) -> Result<BackupRepository, String> {
-    let repository = backup_root(snapshot)?.volume(volume);
-    let env_file = Sensitive::new(repository.env_file());
-    Ok(BackupRepository { address: repository.address().to_owned(), env_file })
+    Ok(BackupRepository::from(&backup_root(snapshot)?.volume(volume)))
 }
 
-/// Opens the repository of the cluster without a write. Returns the number of its backups.
+/// Opens the repository of the cluster without a write.
 ///
 /// # Errors
 ///
 /// A message for the user if the storage is missing or unreachable, or if the password is wrong.
-pub(crate) async fn probe(root: &Root) -> Result<usize, String> {
+pub(crate) async fn probe(root: &Root) -> Result<(), String> {
     let repository = root.cluster();
     match tokio::time::timeout(PROBE_DEADLINE, repository.snapshots()).await {
-        Ok(listed) => listed.map(|snapshots| snapshots.len()).map_err(|error| error.to_string()),
+        Ok(listed) => listed.map(drop).map_err(|error| error.to_string()),
         Err(_) => {
             let address = repository.address().to_owned();
             let message = format!("no answer within {} s", PROBE_DEADLINE.as_secs());

@@ -62,7 +62,7 @@ use access::Access;
 /// The audit log, for changes that a node makes without a manager.
 pub use audit::{Audit, for_user, local_caller};
 /// The certificate authority, for the manager's own node.
-pub use backup_repository::{backup_root, volume_repository};
+pub use backup_repository::{backup_root, disown_repository, volume_repository};
 pub use ca::{Authority, sign as sign_certificate};
 /// A metric for the page of a node.
 pub use cluster_metrics::metric_family;
@@ -219,6 +219,7 @@ impl Manager {
         loops.spawn(leader::network_keys::run(core.clone()));
         loops.spawn(leader::certificates::run(core.clone()));
         loops.spawn(leader::cluster_backup::run(core.clone()));
+        loops.spawn(leader::repository::run(core.clone()));
         loops.spawn(leader::alerts::run(core.clone()));
         loops.spawn(leader::cluster_level::run(core.clone()));
         loops.spawn(leader::heartbeat_forwarder::run(core.clone(), options.credentials.clone()));

@@ -174,7 +174,9 @@ pub(crate) fn restored_cluster(
     let refused = |why: &dyn ToString| BackupError::Refused(why.to_string());
     state.forget_sessions().map_err(|error| refused(&error))?;
     // Another cluster of the same backup may have encrypted packets with these keys.
-    let fresh = Cluster { data_path_keys: Vec::new(), ..Cluster::clone(cluster) };
+    let mut fresh = Cluster { data_path_keys: Vec::new(), ..Cluster::clone(cluster) };
+    // The original may still run, and still write to the backup repository.
+    swarm_manager::disown_repository(&mut fresh);
     let mut changes = vec![Change::SetCluster(Box::new(fresh)), Change::CreateNode(Box::new(node))];
     // Jobs have probably run since the backup, and must not run twice.
     let scheduled = before.services().filter(|service| service.spec.is_scheduled());

@@ -243,6 +243,8 @@ fn first_cluster(
         internal_root: None,
         acme_account: None,
         backup_key: None,
+        repository_owner: String::new(),
+        repository: Default::default(),
         removed_nodes: Vec::new(),
     })
 }

@@ -175,6 +175,7 @@ impl Dirty {
                     self.all |= old.spec.task_history_limit != new.spec.task_history_limit;
                     self.all |= old.spec.rebalance != new.spec.rebalance;
                     self.all |= old.spec.https != new.spec.https;
+                    self.all |= old.repository.state != new.repository.state;
                 }
                 Event::Updated { old: Object::Volume(old), new: object @ Object::Volume(new) } => {
                     let changed = new.images.iter().filter(|it| !old.images.contains(it));

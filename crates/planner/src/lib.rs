@@ -67,6 +67,6 @@ pub use volumes::{
     JobReport, NO_REPOSITORY, OperationRequest, VolumeDecision, VolumeReview, VolumeState,
     VolumeStatus, adopted_copies, cancel_operation, check_orphaned_writer, forget_volume,
     image_volumes, missing_repository, moved_copies, recovery_advice, release_volume, report_job,
-    review_volumes, scope_change, start_operation, tied_services, update_labels, volume_jobs,
-    volume_statuses,
+    repository_refusal, review_volumes, scope_change, start_operation, tied_services,
+    update_labels, volume_jobs, volume_statuses,
 };

@@ -38,7 +38,7 @@ pub(crate) struct Cli {
 const OUTPUT: [&str; 2] = ["format", "quiet"];
 
 /// Shared options that have no effect in these commands.
-const UNUSED: [(&str, &[&str]); 109] = [
+const UNUSED: [(&str, &[&str]); 110] = [
     ("alert create", &["format", "quiet"]),
     ("alert rm", &["format", "quiet"]),
     ("alert test", &["format", "quiet"]),
@@ -138,6 +138,7 @@ const UNUSED: [(&str, &[&str]); 109] = [
     ("volume backup", &["format"]),
     ("volume cancel", &["format", "quiet"]),
     ("volume create", &["format", "quiet"]),
+    ("volume expire", &["format"]),
     ("volume export", &["format"]),
     ("volume failover", &["format"]),
     ("volume import", &["format"]),

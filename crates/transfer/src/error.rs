@@ -4,6 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use swarm_types::object::volume_operation::DAMAGED_REPOSITORY;
+
 /// Why a copy failed. The source is unchanged in every case.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -79,7 +81,7 @@ pub enum Error {
     },
     /// Files of the repository are missing or corrupt.
     #[error(
-        "damaged backup repository {address}: {message}; \
+        "{DAMAGED_REPOSITORY} {address}: {message}; \
          examine it with `restic check --read-data`, or back up to another address"
     )]
     Damaged {
@@ -102,6 +104,24 @@ pub enum Error {
     /// The storage answers, but has no repository at the address.
     #[error("backup repository {address} not found: check the address, or make a backup first")]
     NoRepository {
+        /// Address of the repository.
+        address: String,
+    },
+    /// The repository does not name this cluster as its owner. Nothing was written.
+    #[error(
+        "cannot write to backup repository {address}: this cluster does not own it; unless \
+         another cluster still needs it, run `swarm update --take-over`"
+    )]
+    NotOwner {
+        /// Address of the repository.
+        address: String,
+    },
+    /// Another cluster or a user's restic holds a lock that may be live.
+    #[error(
+        "backup repository {address} is locked by another cluster or program: wait for its end; \
+         the lock of a dead program expires after 30 minutes"
+    )]
+    Locked {
         /// Address of the repository.
         address: String,
     },

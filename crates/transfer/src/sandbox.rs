@@ -27,6 +27,8 @@ pub(crate) struct Sandbox {
     has_network: bool,
     hides_proc: bool,
     is_low_priority: bool,
+    hostname: Option<String>,
+    is_pid_2_free: bool,
 }
 
 impl Sandbox {
@@ -58,6 +60,18 @@ impl Sandbox {
         self
     }
 
+    /// Gives the program this host name.
+    pub(crate) fn with_hostname(mut self, name: &str) -> Self {
+        self.hostname = Some(name.to_owned());
+        self
+    }
+
+    /// Gives no process or thread pid 2, which the program has in all other sandboxes.
+    pub(crate) const fn without_pid_2(mut self) -> Self {
+        self.is_pid_2_free = true;
+        self
+    }
+
     fn mount(mut self, option: &str, source: &Path, target: &str) -> Self {
         self.mounts.extend([option.into(), source.into(), target.into()]);
         self
@@ -75,6 +89,10 @@ impl Sandbox {
         let mut command = Command::new(find("bwrap")?);
         command.args(["--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc"]);
         command.args((!self.has_network).then_some("--unshare-net"));
+        if let Some(name) = &self.hostname {
+            command.args(["--unshare-uts", "--hostname"]).arg(name);
+        }
+        command.args(self.is_pid_2_free.then_some("--as-pid-1"));
         command.args(["--cap-drop", "ALL"]);
         command.args(CAPABILITIES.into_iter().flat_map(|name| ["--cap-add", name]));
         command.args(SYSTEM.into_iter().flat_map(|path| ["--ro-bind-try", path, path]));
@@ -85,6 +103,10 @@ impl Sandbox {
             command.args(["--tmpfs", "/proc/1", "--remount-ro", "/proc/1"]);
         }
         command.args(self.mounts).args(["--remount-ro", "/", "--"]);
+        if self.is_pid_2_free {
+            // `true` uses up pid 2, and the program replaces the shell as pid 1.
+            command.args(["sh", "-c", "/bin/true; exec \"$@\"", "sh"]);
+        }
         if self.is_low_priority {
             // The idle class could starve a copy until it times out.
             command.args(["nice", "-n10", "ionice", "--ignore", "--class=best-effort", "-n7"]);

@@ -29,14 +29,20 @@ pub struct Usage {
 ///
 /// [`Error::Program`] if the folder cannot be read.
 pub async fn usage(folder: &Path) -> Result<Usage, Error> {
-    let both = async { tokio::try_join!(du(folder, "--block-size=1"), du(folder, "--inodes")) };
+    let both =
+        async { tokio::try_join!(du(folder, "", "--block-size=1"), du(folder, "", "--inodes")) };
     let (bytes, files) = within(DISK_TIMEOUT, "measure the volume", both).await?;
     Ok(Usage { bytes, files })
 }
 
-async fn du(folder: &Path, unit: &str) -> Result<u64, Error> {
+/// The bytes of a folder within a volume. A link in `part` resolves within the sandbox.
+pub(crate) async fn bytes_of(folder: &Path, part: &str) -> Result<u64, Error> {
+    within(DISK_TIMEOUT, "measure the volume", du(folder, part, "--block-size=1")).await
+}
+
+async fn du(folder: &Path, part: &str, unit: &str) -> Result<u64, Error> {
     let mut command = Sandbox::default().read(folder, "/volume").command("du")?;
-    command.args(["--summarize", unit, "/volume"]).stdout(Stdio::piped());
+    command.args(["--summarize", unit]).arg(format!("/volume/{part}")).stdout(Stdio::piped());
     let mut process = Process::spawn("du", command)?;
     let stdout = process.child.stdout.take();
     let exit = process.wait().await?;

@@ -127,7 +127,7 @@ kinds! {
     Backup "backup" Volume,
     /// A standby copy has failed or is overdue.
     Standby "standby" Volume,
-    /// A volume has neither a backup nor a schedule.
+    /// A volume has no schedule for backups.
     NoBackup "no_backup" Volume,
     /// A stack writes to host folders or to volumes with options, which no backup contains.
     NotSaved "not_saved" Stack,

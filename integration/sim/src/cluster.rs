@@ -135,6 +135,8 @@ impl Cluster {
             internal_root: None,
             acme_account: None,
             backup_key: None,
+            repository_owner: String::new(),
+            repository: Default::default(),
             removed_nodes: Vec::new(),
         }))
     }

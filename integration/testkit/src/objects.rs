@@ -49,6 +49,8 @@ pub fn cluster(id: ClusterId) -> Cluster {
         internal_root: None,
         acme_account: None,
         backup_key: None,
+        repository_owner: String::new(),
+        repository: Default::default(),
         removed_nodes: Vec::new(),
     }
 }

@@ -215,6 +215,9 @@ pub static CALLS: &[Call] = &[
     Call::new("Tasks/ListSnapshots", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::ListSnapshotsRequest| {
             requests::use_volume(cx, &it.volume)
+        }))
+        .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListSnapshotsResponse| {
+            list(cx, &mut it.snapshots, answers::snapshot)
         })),
     Call::new("Volumes/Create", Admin)
         .alternative("a volume is created when a service mounts it"),
@@ -331,6 +334,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Control/RotateUnlockKey", Admin),
     Call::new("Control/GetBackupKey", Admin),
     Call::new("Control/RotateBackupKey", Admin),
+    Call::new("Control/TakeOverRepository", Admin),
     Call::new("Control/GetJoinToken", Admin),
     Call::new("Control/RotateJoinToken", Admin),
     Call::new("Control/CreateUser", Admin),

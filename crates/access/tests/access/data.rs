@@ -7,7 +7,7 @@ use swarm_types::object::volume_operation::{
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::VolumeOptions;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
+use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, BACKUP_KEEP_LABEL};
 use swarm_types::{Change, ClusterTime};
 
 use crate::world::*;
@@ -86,6 +86,28 @@ fn only_an_admin_sets_the_command_before_a_backup() {
 }
 
 #[test]
+fn a_deployer_only_lengthens_the_retention() {
+    for (old, new, expected) in [
+        (None, Some("last=1"), "fewer backups"),
+        (None, Some("all"), ""),
+        (Some("all"), None, "fewer backups"),
+        (Some("daily=7"), Some("last=100"), "fewer backups"),
+        (Some("daily=7"), Some("daily=8,last=1"), ""),
+    ] {
+        let mut world = World::new();
+        let volume = world.0.volume_by_name("shop_own").unwrap().id;
+        let keep = |rules: Option<&str>| {
+            let label = rules.map(|it| (BACKUP_KEEP_LABEL.to_owned(), it.to_owned()));
+            let labels = Annotations::of(Kind::Volume, String::new(), label.into_iter().collect());
+            [Change::SetVolumeLabels(volume, labels)]
+        };
+        world.apply(&keep(old));
+
+        assert_verdict(world.write(&ann(), &keep(new)), expected, new.unwrap_or("no label"));
+    }
+}
+
+#[test]
 fn names_that_an_admin_gave_within_the_stack_stay_usable() {
     let mut world = World::new();
     world.apply(&[create_secret(named("key", "shop")), create_volume("pgdata", "shop")]);
@@ -116,6 +138,7 @@ fn an_import_takes_only_an_upload_for_that_volume() {
         (OperationKind::Import, "shop_own.incoming-1", ""),
         (OperationKind::Import, "shop_manual", "import shop_manual"),
         (OperationKind::RestoreAs, "shop_own.incoming-1", "a new volume"),
+        (OperationKind::Expire, "", "remove snapshots"),
     ] {
         let operation = Operation {
             failover_began_as: None,
@@ -127,6 +150,7 @@ fn an_import_takes_only_an_upload_for_that_volume() {
             snapshot: String::new(),
             new_volume: String::new(),
             is_scheduled: false,
+            by_deployer: true,
             force: false,
             started_at: ClusterTime::default(),
             stopping_since: None,

@@ -111,6 +111,8 @@ pub(super) async fn add_repository(
     let no_manager = || Status::failed_precondition("no manager runs on this node: ask a manager");
     let snapshot = local.manager().await?.ok_or_else(no_manager)?.raft().snapshot();
     let repository = swarm_manager::volume_repository(&snapshot, &request.volume);
+    let volume = snapshot.volume_by_name(&request.volume);
+    request.stack = volume.map(|it| it.stack.clone()).unwrap_or_default();
     request.repository = Some((&repository.map_err(Status::failed_precondition)?).into());
     Ok(())
 }
@@ -126,20 +128,24 @@ pub(super) async fn list_snapshots(
         return remote.forward(client.list_snapshots(remote.request(request)?), sender).await;
     }
     let repository = field::part(request.repository, "repository");
-    let BackupRepository { address, env_file } =
+    let BackupRepository { address, env_file, writer, .. } =
         repository.map_err(|error| Status::invalid_argument(error.to_string()))?;
     let repository = Repository::new(address, env_file.expose()).map_err(failed)?;
     let mut snapshots = repository.snapshots().await.map_err(failed)?;
     if let Some(wanted) = &request.select {
-        let selected = restic::select(&snapshots, Some(wanted));
+        let selected = restic::select_for(&snapshots, Some(wanted), (&writer, &request.stack));
         snapshots = vec![selected.map_err(|error| Status::not_found(error.to_string()))?.clone()];
     }
     let snapshots = snapshots.into_iter().map(|it| v1::VolumeSnapshot {
+        origin: it.origin(),
         id: it.id,
         time_ns: nanos(it.time),
         backup: it.backup,
         path: it.path.unwrap_or_default(),
         bytes: it.bytes,
+        stack: it.stack,
+        cluster: it.cluster,
+        images: it.images,
     });
     // An error means that the caller is gone.
     let _ = sender.send(Ok(v1::ListSnapshotsResponse { snapshots: snapshots.collect() })).await;

@@ -1,11 +1,14 @@
-//! Checks the settings of backups, and serves the key that seals the cluster's backups.
+//! Checks the settings of backups, takes their repository over, and serves the backup key.
 //!
 //! The key is independent of the repository's password, and no worker gets it.
+
+use std::time::Duration;
 
 use swarm_crypto::backup::generate_passphrase;
 use swarm_proto::v1;
 use swarm_state::Snapshot;
 use swarm_transfer::restic::Root;
+use swarm_types::object::cluster::RepositoryState;
 use swarm_types::spec::cluster::BackupConfig;
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::{Change, Cluster, Expect, Expected, ObjectId, RequestId, Sensitive};
@@ -13,7 +16,12 @@ use tonic::Status;
 
 use super::read::cluster;
 use super::{Control, invalid};
-use crate::backup_repository::{probe, root_of};
+use crate::backup_repository::{backup_root, disown_repository, probe, root_of};
+use crate::leader::repository::refresh;
+
+/// How long a take-over waits for the leader's first look at a new address.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Control {
     pub(super) async fn backup_key(&self) -> Result<v1::BackupKeyResponse, Status> {
@@ -37,31 +45,82 @@ impl Control {
         }
         response(&self.core.raft.snapshot())
     }
+
+    pub(super) async fn take_over(
+        &self,
+        request: RequestId,
+    ) -> Result<v1::TakeOverRepositoryResponse, Status> {
+        let old = tokio::time::timeout(CLAIM_TIMEOUT, self.examined_cluster()).await;
+        let old =
+            old.map_err(|_| Status::aborted("the backup repository does not answer: try again"))??;
+        if old.repository.state == RepositoryState::Forced {
+            // The other part of the former cluster has the same id.
+            let what = Expected::Decided(old.meta.decided_version);
+            let expect = vec![Expect { object: ObjectId::Cluster(old.id), what }];
+            let mut next = old;
+            disown_repository(&mut next);
+            self.change(request, expect, Change::SetCluster(Box::new(next))).await?;
+        } else if old.repository.state == RepositoryState::Owned {
+            // The claim would hide a deletion of the repository that the leader has not seen yet.
+            self.refresh_repository().await?;
+        }
+        let root = backup_root(&self.core.raft.snapshot()).map_err(Status::failed_precondition)?;
+        root.claim().await.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        match self.refresh_repository().await? {
+            RepositoryState::Owned => Ok(v1::TakeOverRepositoryResponse {}),
+            _ => Err(Status::aborted(
+                "another cluster took the repository over meanwhile: try again",
+            )),
+        }
+    }
+
+    /// Waits while the leader may create the repository, because two `restic init` would break it.
+    async fn examined_cluster(&self) -> Result<Cluster, Status> {
+        loop {
+            let found = cluster(&self.view(false).await?.snapshot)?.clone();
+            let refusal = match found.repository.state {
+                _ if found.is_drill => "a drill never takes the backup repository over",
+                _ if found.spec.backup.is_none() => swarm_planner::NO_REPOSITORY,
+                RepositoryState::Unclaimed => found.repository.error.as_str(),
+                _ => return Ok(found),
+            };
+            if !refusal.is_empty() {
+                return Err(Status::failed_precondition(refusal));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Tries twice, because the leader may record the same result first.
+    async fn refresh_repository(&self) -> Result<RepositoryState, Status> {
+        match refresh(&self.core).await {
+            Ok(state) => Ok(state),
+            Err(_) => refresh(&self.core).await.map_err(Status::failed_precondition),
+        }
+    }
 }
 
-/// Tries new backup settings before they are stored. Returns warnings for the user.
+/// Tries new backup settings before they are stored.
 pub(super) async fn check_settings(
     snapshot: &Snapshot,
     new: Option<&BackupConfig>,
-) -> Result<Vec<String>, Status> {
+) -> Result<(), Status> {
     let old = cluster(snapshot)?;
-    let Some(new) = new.filter(|_| new != old.spec.backup.as_ref()) else { return Ok(Vec::new()) };
-    let count = probe(&root_of(snapshot, new).map_err(invalid)?).await.map_err(invalid)?;
-    // A cluster without a key has never saved a backup.
-    let warning = (count > 0 && old.backup_key.is_none()).then(|| {
-        format!(
-            "{} has backups of another cluster: this cluster's backups will expire them; if that \
-             cluster still runs, use another address",
-            new.repository
-        )
-    });
-    Ok(Vec::from_iter(warning))
+    let Some(new) = new.filter(|_| new != old.spec.backup.as_ref()) else { return Ok(()) };
+    probe(&root_of(snapshot, new).map_err(invalid)?).await.map_err(invalid)
 }
 
-/// Draws the key at the first setup. `next` has the new spec.
+/// Draws the key and the owner's id at the first setup. `next` has the new spec.
 pub(super) fn apply_settings(next: &mut Cluster, old: Option<&BackupConfig>) {
     if next.spec.backup.as_ref() != old {
         next.backup_key.get_or_insert_with(generate_passphrase);
+        next.repository.error.clear();
+    }
+    if next.spec.backup.as_ref().map(|it| &it.repository) != old.map(|it| &it.repository) {
+        if next.repository_owner.is_empty() {
+            disown_repository(next);
+        }
+        next.repository = RepositoryState::Unclaimed.into();
     }
 }
 
@@ -74,7 +133,7 @@ pub(super) async fn check_rotation(snapshot: &Snapshot, new: &SecretSpec) -> Res
         return Ok(());
     }
     let root = Root::parse(&config.repository, new.data.expose()).map_err(invalid)?;
-    probe(&root).await.map(drop).map_err(invalid)
+    probe(&root).await.map_err(invalid)
 }
 
 fn response(snapshot: &Snapshot) -> Result<v1::BackupKeyResponse, Status> {

@@ -40,10 +40,10 @@ impl Control {
         update: v1::UpdateClusterRequest,
     ) -> Result<v1::UpdateClusterResponse, Status> {
         let mut spec: ClusterSpec = field::part(update.spec, "spec").map_err(invalid)?;
-        let mut warnings = swarm_types::labels::parse(&mut spec).map_err(invalid)?;
+        let warnings = swarm_types::labels::parse(&mut spec).map_err(invalid)?;
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
-        warnings.extend(backup::check_settings(&snapshot, spec.backup.as_ref()).await?);
+        backup::check_settings(&snapshot, spec.backup.as_ref()).await?;
         // That check takes seconds. `spec_version` refuses the update if the settings have changed.
         let snapshot = self.core.raft.snapshot();
         let old = cluster(&snapshot)?;

@@ -344,6 +344,15 @@ impl v1::control_server::Control for Control {
         call.run(|id, _, _| self.rotate_backup_key(id)).await
     }
 
+    async fn take_over_repository(
+        &self,
+        request: Request<v1::TakeOverRepositoryRequest>,
+    ) -> Answer<v1::TakeOverRepositoryResponse> {
+        let call = self
+            .audit("TakeOverRepository", request, |it| named(&it.request_id, "backup repository"));
+        call.run(|id, _, _| self.take_over(id)).await
+    }
+
     async fn get_join_token(
         &self,
         request: Request<v1::GetJoinTokenRequest>,

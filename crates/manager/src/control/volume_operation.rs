@@ -58,6 +58,7 @@ impl Control {
             copy,
             force,
             with_group,
+            by_deployer: !self.principal.is_admin(),
         };
         let decide = |snapshot: &Snapshot, now| {
             // A repeated request finds its operation.

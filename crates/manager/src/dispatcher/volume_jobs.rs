@@ -33,8 +33,10 @@ pub(super) fn of_node(snapshot: &Snapshot, node: NodeId) -> v1::VolumeJobs {
 }
 
 fn uses_restic(volume: &Volume) -> bool {
-    use OperationKind::{Backup, Check, Restore, RestoreAs};
-    volume.operation().is_some_and(|it| matches!(it.kind, Backup | Check | Restore | RestoreAs))
+    use OperationKind::{Restore, RestoreAs};
+    volume
+        .operation()
+        .is_some_and(|it| it.kind.writes_repository() || matches!(it.kind, Restore | RestoreAs))
 }
 
 impl Dispatcher {

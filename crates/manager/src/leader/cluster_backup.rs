@@ -14,8 +14,9 @@ use swarm_crypto::backup::{BackupWriter, FILE_IN_REPOSITORY};
 use swarm_proto::records::RecordEncoder;
 use swarm_raft::{Lane, Leadership, WatchError};
 use swarm_state::Snapshot;
-use swarm_transfer::restic::{Keep, Repository};
+use swarm_transfer::restic::Repository;
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus, SavedBackup};
+use swarm_types::volume_policy::Retention;
 use swarm_types::{Change, Cluster, Expect, Expected, Group, IdSource, ObjectId};
 use tempfile::{NamedTempFile, TempDir};
 use tokio::time::{sleep, timeout};
@@ -32,7 +33,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const MAX_WAIT: Duration = Duration::from_secs(60);
 /// Bytes after which a chunk ends with the next record.
 const CHUNK: usize = 1 << 20;
-const KEEP: Keep = Keep {
+const KEEP: Retention = Retention {
     within: Duration::from_secs(48 * 3600),
     last: 0,
     hourly: 0,

@@ -9,6 +9,7 @@
 //! - [`certificates`] orders and renews the certificates of host names.
 //! - [`cluster_level`] ends an upgrade.
 //! - [`cluster_backup`] saves the state in the backup repository.
+//! - [`repository`] claims that repository, and notices another owner and lost backups.
 //! - [`alerts`] sends problems and heartbeats to webhooks.
 //!
 //! Followers run the [`heartbeat_forwarder`] instead.
@@ -25,6 +26,7 @@ mod manager_reachability;
 pub(crate) mod network_keys;
 pub(crate) mod node_monitor;
 pub(crate) mod outcome;
+pub(crate) mod repository;
 pub(crate) mod role_manager;
 pub(crate) mod root_rotation;
 mod stopped_nodes;

@@ -84,6 +84,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "RotateUnlockKey",
             "GetBackupKey",
             "RotateBackupKey",
+            "TakeOverRepository",
             "GetJoinToken",
             "RotateJoinToken",
             "CreateConfig",

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::object::cluster::ClusterBackupStatus;
+use swarm_types::object::cluster::{ClusterBackupStatus, RepositoryState};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::text::format_duration;
 use swarm_types::{ClusterTime, NodeId};
 
 use super::{Observations, fault, in_words, nodes, split_advice};
-use crate::volumes::node_name;
+use crate::volumes::{node_name, repository_refusal};
 
 /// Largest lead of the cluster's clock that is no problem.
 const MAX_CLOCK_AHEAD: Duration = Duration::from_secs(60);
@@ -86,26 +86,20 @@ fn backup(view: &Snapshot, observed: &Observations) -> Option<Problem> {
 /// The failed, overdue and paused backups of the cluster, for people. `now` is the cluster's time.
 #[must_use]
 pub fn cluster_backup_faults(view: &Snapshot, now: ClusterTime) -> Vec<String> {
-    if view.cluster().is_none_or(|it| it.spec.backup.is_none() || it.is_drill) {
+    let Some(cluster) = view.cluster().filter(|it| it.spec.backup.is_some() && !it.is_drill) else {
         return Vec::new();
+    };
+    let mut faults =
+        Vec::from_iter(Some(cluster.repository.error.clone()).filter(|it| !it.is_empty()));
+    match repository_refusal(view) {
+        Some(_) if cluster.repository.state == RepositoryState::Unclaimed => {}
+        Some(refusal) => faults.push(refusal.to_owned()),
+        None => faults.extend(backup_faults(&view.backup_status(), now)),
     }
-    let unreported = view.nodes().filter(|node| node.unreported_since != 0);
-    let unreported: Vec<&str> = unreported.map(|it| it.description.hostname.as_str()).collect();
-    backup_faults(&view.backup_status(), &unreported, now)
+    faults
 }
 
-fn backup_faults(
-    status: &ClusterBackupStatus,
-    unreported: &[&str],
-    now: ClusterTime,
-) -> Vec<String> {
-    if !unreported.is_empty() {
-        return vec![format!(
-            "backups of the cluster are paused: nodes have not connected since the restore or \
-             --force-new-cluster ({}); start them, or remove them as `swarm doctor` advises",
-            unreported.join(", ")
-        )];
-    }
+fn backup_faults(status: &ClusterBackupStatus, now: ClusterTime) -> Vec<String> {
     let errors = status.attempt.iter().chain(&status.check).map(|it| it.error.clone());
     let mut faults: Vec<String> = errors.filter(|error| !error.is_empty()).collect();
     let age = status.last.as_ref().map(|last| now.since(last.taken_at));
@@ -126,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_name_failed_overdue_and_paused_backups() {
+    fn faults_name_failed_and_overdue_backups() {
         let (start, day) = (ClusterTime(1 << 60), Duration::from_secs(24 * 3600));
         let last = SavedBackup {
             snapshot: "a".into(),
@@ -140,9 +134,8 @@ mod tests {
             ClusterBackupStatus { last: Some(last), attempt: Some(attempt("")), check: None };
         let failed = ClusterBackupStatus { check: Some(attempt("damaged")), ..saved.clone() };
 
-        assert!(backup_faults(&saved, &[], start.after(day)).is_empty());
-        assert_eq!(backup_faults(&failed, &[], start), ["damaged"]);
-        assert!(backup_faults(&saved, &[], start.after(2 * day))[0].contains("overdue"));
-        assert!(backup_faults(&saved, &["w1"], start)[0].contains("--force-new-cluster (w1)"));
+        assert!(backup_faults(&saved, start.after(day)).is_empty());
+        assert_eq!(backup_faults(&failed, start), ["damaged"]);
+        assert!(backup_faults(&saved, start.after(2 * day))[0].contains("overdue"));
     }
 }

@@ -7,7 +7,8 @@ use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Volume, VolumeId};
 
-use super::{Observations, fault, nodes, split_advice};
+use super::{Observations, fault, in_words, nodes, split_advice};
+use crate::volumes::group::VolumeGroup;
 use crate::{VolumeState, VolumeStatus, missing_repository};
 
 /// Key of the problem that tasks cannot use the volume.
@@ -27,6 +28,9 @@ pub(super) fn problems(
         let target = volume.activity.standby.as_ref().and_then(|it| nodes::cause(view, it.node));
         let mut backup = status.backup_faults(clock);
         backup.extend(missing_repository(view, volume.name(), volume.policy()));
+        // A drill saves nothing, so its backups cannot be late.
+        backup.retain(|_| view.cluster().is_none_or(|it| !it.is_drill));
+        backup.extend(damage(volume));
         let standby = status.standby_faults(clock);
         let faults = [
             (unavailable(status), cause.clone()),
@@ -35,6 +39,7 @@ pub(super) fn problems(
         ];
         all.extend(faults.into_iter().filter_map(|(it, cause)| Some(Problem { cause, ..it? })));
         all.extend(status.lacks_backup().then(|| no_backup(volume)));
+        all.extend(no_schedule(view, observed, status));
     }
     all
 }
@@ -80,6 +85,31 @@ fn no_backup(volume: &Volume) -> Problem {
     let text = format!("volume {name} has no backup");
     let missing = of_volume(volume, key, ProblemKind::NoBackup, &text, &advice);
     Problem { severity: Severity::Warning, ..missing }
+}
+
+/// The schedule of any volume saves its whole group.
+fn no_schedule(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -> Option<Problem> {
+    let (volume, name) = (&*status.volume, status.volume.name());
+    let last = volume.activity.last_backup.as_ref().filter(|_| status.lacks_schedule())?;
+    if VolumeGroup::of(view, volume).volumes.iter().any(|it| it.policy().schedule.is_some()) {
+        return None;
+    }
+    let age = in_words(observed.wall_now().since(last.taken_at));
+    let text = format!("volume {name} has no schedule for backups, and was last saved {age} ago");
+    let advice =
+        format!("run `swarm volume update --label-add swarm.backup.schedule='0 3 * * *' {name}`");
+    Some(Problem { text, advice, ..no_backup(volume) })
+}
+
+fn damage(volume: &Volume) -> Option<String> {
+    let (name, snapshot) = (volume.name(), &volume.activity.damaged_snapshot);
+    (!snapshot.is_empty()).then(|| {
+        format!(
+            "the backups of volume {name} are damaged: snapshot {snapshot:.12} could not be restored; \
+             save to a new address, or repair them with restic and run `swarm volume expire {name} \
+             {snapshot:.12}`"
+        )
+    })
 }
 
 /// Only a node that is ready can remove a copy. While a volume is lost, any copy may be needed.

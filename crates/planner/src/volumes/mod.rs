@@ -10,7 +10,7 @@
 //! another node. So a mistake here makes a task wait; it cannot separate a task from recorded data.
 
 pub(crate) mod folders;
-mod group;
+pub(crate) mod group;
 pub(crate) mod handover;
 pub(crate) mod images;
 mod labels;
@@ -20,6 +20,7 @@ pub(crate) mod operations;
 pub(crate) mod placement;
 mod recovery;
 mod release;
+mod repository;
 mod review;
 mod standby;
 pub(crate) mod writers;
@@ -38,6 +39,7 @@ pub use operations::{
 pub use placement::image_volumes;
 pub use recovery::recovery_advice;
 pub use release::{forget_volume, release_volume};
+pub use repository::repository_refusal;
 pub use review::{VolumeReview, review_volumes, scope_change};
 
 /// The name by which commands find the node.

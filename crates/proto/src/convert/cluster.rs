@@ -1,7 +1,8 @@
 //! The cluster, with its keys and without.
 
 use swarm_types::object::cluster::{
-    Attempt, ClusterBackupStatus, DataPathKey, RemovedNode, RootCa, RootRotation, SavedBackup,
+    Attempt, ClusterBackupStatus, DataPathKey, RemovedNode, RepositoryState, RepositoryStatus,
+    RootCa, RootRotation, SavedBackup,
 };
 use swarm_types::spec::cluster::{
     BackupConfig, CaConfig, ClusterSpec, ExternalCa, HttpsConfig, RaftConfig,
@@ -9,7 +10,7 @@ use swarm_types::spec::cluster::{
 use swarm_types::spec::quota::StackQuota;
 use swarm_types::{Cluster, Sensitive};
 
-use crate::codec::{addrs, id, mirror, need, small};
+use crate::codec::{addrs, id, mirror, need, small, words};
 use crate::v1;
 
 mirror!(BackupConfig { repository: same, secret: same });
@@ -85,8 +86,14 @@ mirror!(Cluster {
     key_clock: same,
     unlock_key: need,
     backup_key: maybe,
+    repository_owner: same,
+    repository: filled,
     removed_nodes: list,
 });
+words! {
+    RepositoryState { Unclaimed, Owned, Forced, Foreign, Missing }
+}
+mirror!(RepositoryStatus { state: word, error: same });
 mirror!(ClusterBackupStatus { last: maybe, attempt: maybe, check: maybe });
 mirror!(SavedBackup {
     snapshot: same,

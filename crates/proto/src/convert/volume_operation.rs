@@ -10,7 +10,9 @@ use swarm_types::object::volume_operation::{
 use crate::codec::{mirror, words};
 
 words! {
-    OperationKind { Move, Backup, Check, Restore, RestoreAs, Import, Standby, Failover, Cleanup }
+    OperationKind {
+        Move, Backup, Check, Expire, Restore, RestoreAs, Import, Standby, Failover, Cleanup
+    }
     OperationPhase { Copying, Stopping, Finishing }
 }
 
@@ -19,6 +21,9 @@ mirror!(VolumeActivity {
     standby_round: maybe,
     outcomes: list,
     last_backup: maybe,
+    lineage: same,
+    min_retention: maybe,
+    damaged_snapshot: same,
     standby: maybe,
     moved_from: list,
     old_copies: list,
@@ -35,6 +40,7 @@ mirror!(Operation {
     snapshot: same,
     new_volume: same,
     is_scheduled: same,
+    by_deployer: same,
     force: same,
     progress: filled,
 } as { started_at_ns = started_at: time, stopping_since_ns = stopping_since: maybe_time });
@@ -59,6 +65,12 @@ mirror!(VolumeJob {
     repository_error: same,
 });
 mirror!(ImagePull { image: same, registry_auth: need });
-mirror!(BackupRepository { address: same, env_file: need });
+mirror!(BackupRepository {
+    address: same,
+    env_file: need,
+    writer: same,
+    claims_address: same,
+    claims_env_file: need
+});
 mirror!(PhaseResult { phase: word, snapshots: same, warning: same }
     as { pause_ns = pause: span, age_ns = age: span });

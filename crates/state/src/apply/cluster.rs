@@ -1,6 +1,6 @@
 //! The cluster object: founded once, never removed, its counters only grow.
 
-use swarm_types::object::cluster::ClusterBackupStatus;
+use swarm_types::object::cluster::{ClusterBackupStatus, RepositoryState};
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::{Cluster, ObjectId, Refusal};
 
@@ -51,9 +51,21 @@ impl Txn {
             return invalid("epoch, level and key clock of the cluster only grow");
         }
         let removed_nodes = old.removed_nodes.clone();
-        let cluster = Cluster { meta: old.meta, removed_nodes, ..new.clone() };
+        let mut cluster = Cluster { meta: old.meta, removed_nodes, ..new.clone() };
+        let (before, after) = (old.repository.state, new.repository.state);
         if new.epoch > old.epoch {
+            if after == RepositoryState::Owned {
+                cluster.repository.state = RepositoryState::Forced;
+            }
             self.await_volume_reports()?;
+        }
+        if before != after && after == RepositoryState::Missing {
+            self.forget_backups()?;
+            self.tables.edit_side(|side| side.backup_status = None);
+        } else if before != after {
+            // An attempt that failed under another owner must not delay the next backup.
+            self.tables
+                .edit_side(|side| side.backup_status.iter_mut().for_each(|it| it.attempt = None));
         }
         self.update(cluster, Writer::Planner)
     }

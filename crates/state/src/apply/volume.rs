@@ -194,12 +194,25 @@ impl Txn {
         let mut activity = old.activity.clone();
         activity.leave_generation(old.generation, command, self.at);
         self.forget_removed_copies(old.id, &mut activity);
+        let lineage =
+            if self.has_same_data(old, node, &copy) { old.activity.lineage } else { generation };
         // These copies have the data of the old generation, which may now be their only trace.
         let (standby, moved_from, orphaned_writer) = Default::default();
-        let activity = VolumeActivity { standby, moved_from, orphaned_writer, ..activity };
+        let activity = VolumeActivity { lineage, standby, moved_from, orphaned_writer, ..activity };
         let removed_hostname = String::new();
         let images = if copy.has_data() { old.images.clone() } else { Vec::new() };
         Ok(Volume { node, copy, images, generation, removed_hostname, activity, ..old.clone() })
+    }
+
+    /// True if the copy stems from the volume's present lineage. The copies that moves, standby rounds
+    /// and restores make have generation 0.
+    fn has_same_data(&self, old: &Volume, node: Option<NodeId>, copy: &CurrentCopy) -> bool {
+        let CurrentCopy::Adopted(name) = copy else { return false };
+        let mark = node.and_then(|node| self.tables.nodes.get(&node)?.volume(name)?.mark);
+        let lineage = old.activity.lineage..=old.generation;
+        mark.is_some_and(|it| {
+            it.volume == old.id && (it.generation == 0 || lineage.contains(&it.generation))
+        })
     }
 
     pub(super) fn remove_volume(&mut self, id: VolumeId) -> Result<(), Refusal> {

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::{
-    OperationPhase, OperationProgress, OrphanedWriter, VolumeActivity,
+    OperationKind, OperationPhase, OperationProgress, OrphanedWriter, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
+use swarm_types::volume_policy::Retention;
 use swarm_types::{Node, NodeId, OperationId, Refusal, Task, Volume, VolumeId};
 
 use super::{Txn, Writer, invalid};
@@ -25,15 +26,36 @@ impl Txn {
     ) -> Result<(), Refusal> {
         let mut volume = Volume::clone(self.need::<Volume>(id)?);
         let was_shared = volume.policy().is_shared;
+        let old_retention = volume.policy().retention;
         volume.annotations.copy_labels(labels);
-        if volume.policy().is_shared == was_shared {
-            return self.update(volume, Writer::Planner);
+        let changes_guards = volume.policy().is_shared != was_shared;
+        if changes_guards {
+            volume.images.clear();
         }
-        volume.images.clear();
-        let tasks = self.tables.tasks_mounting(volume.name());
+        self.update(volume.clone(), Writer::Planner)?;
+        if self.is_by_admin && volume.policy().retention != old_retention {
+            self.reset_min_retention(&volume)?;
+        }
+        let tasks = self.tables.tasks_mounting(volume.name()).filter(|_| changes_guards);
         let services: BTreeSet<_> = tasks.filter_map(|task| task.service()).collect();
-        self.update(volume, Writer::Planner)?;
         services.into_iter().try_for_each(|service| self.renew_image_guards(service))
+    }
+
+    /// Applies an admin's new retention to the volume, and to those that were last saved with it.
+    fn reset_min_retention(&mut self, labeled: &Volume) -> Result<(), Refusal> {
+        let backup = |it: &Volume| it.activity.outcome(OperationKind::Backup).map(|it| it.id);
+        let neighbors = labeled.node.into_iter().flat_map(|it| self.tables.volumes_concerning(it));
+        let mut volumes: Vec<Volume> = neighbors.map(|it| Volume::clone(it)).collect();
+        volumes.retain(|it| {
+            it.id != labeled.id && backup(it).is_some() && backup(it) == backup(labeled)
+        });
+        volumes.push(Volume::clone(self.need::<Volume>(labeled.id)?));
+        for mut volume in volumes {
+            let policies = [labeled.policy().clone(), volume.policy().clone()];
+            volume.activity.min_retention = Some(Retention::of_group(&policies));
+            self.update(volume, Writer::Planner)?;
+        }
+        Ok(())
     }
 
     pub(super) fn set_volume_activity(
@@ -137,9 +159,12 @@ impl Txn {
     /// No restore finds the backups in a former repository, so they must not count.
     pub(super) fn forget_backups(&mut self) -> Result<(), Refusal> {
         let volumes = self.tables.volumes.into_iter().map(|(_, volume)| volume);
-        let saved = volumes.filter(|it| it.activity.last_backup.is_some());
+        let saved = volumes.filter(|it| {
+            it.activity.last_backup.is_some() || !it.activity.damaged_snapshot.is_empty()
+        });
         for mut volume in saved.map(|it| Volume::clone(it)).collect::<Vec<_>>() {
             volume.activity.last_backup = None;
+            volume.activity.damaged_snapshot.clear();
             self.update(volume, Writer::Planner)?;
         }
         Ok(())

@@ -43,6 +43,9 @@ pub(crate) struct Restore {
     /// Test the backup in an isolated swarm, which cannot affect the original
     #[arg(long)]
     drill: bool,
+    /// Also become the owner of the backup repository; the former swarm stops saving there
+    #[arg(long)]
+    take_over: bool,
     #[command(flatten)]
     from: RepositoryFlags,
     /// Backup to read; - reads standard input
@@ -96,7 +99,28 @@ pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> an
         false => Box::new(File::open(file).with_context(|| format!("open {name}"))?),
     };
     let restored = restore_state(&args, (input, &name), client, out).await?;
-    if args.drill { drill::report(client, out).await } else { next_steps(&restored, out) }
+    next_steps(&restored, out)?;
+    settle_ownership(&args, client, out).await
+}
+
+/// Takes the backup repository over, or says that the swarm saves nothing.
+async fn settle_ownership(
+    args: &Restore,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    match (client.cluster().await?.spec.backup.is_some(), args.take_over) {
+        (true, true) => super::update::backup::take_over(client, out).await.context(
+            "the swarm is restored, but saves no backups until you run `swarm update --take-over`",
+        )?,
+        (true, false) => out.warn(
+            "this swarm only reads the backup repository, and saves no backups; if the former swarm \
+             is gone, run `swarm update --take-over`",
+        ),
+        (false, true) => out.warn("--take-over has no effect: the swarm has no backup repository"),
+        (false, false) => {}
+    }
+    Ok(())
 }
 
 async fn from_repository(
@@ -117,19 +141,15 @@ async fn from_repository(
         volumes::restore(source.root(), &recorded?, restored.node, wait, client, out).await
     };
     let volumes = volumes.await;
-    if args.drill {
-        drill::report(client, out).await?;
-    } else if !out.quiet() {
-        next_steps(&restored, out)?;
-        out.line(
-            "Backups of the swarm are paused until each of them has connected or is removed.",
-        )?;
+    next_steps(&restored, out)?;
+    if !out.quiet() {
         out.line("To spread the volumes over new nodes, run `swarm volume move VOLUME NODE`.")?;
     }
+    let owned = settle_ownership(args, client, out).await;
     volumes.context(
         "the swarm is restored, but not all volumes; run `swarm volume restore --force --node NODE \
          VOLUME` for the others",
-    )
+    ).and(owned)
 }
 
 /// Makes this node the only manager of the swarm in `input`. `name` is for messages.

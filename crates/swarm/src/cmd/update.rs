@@ -2,7 +2,7 @@
 //!
 //! Changes settings of the cluster. Without flags it prints its help.
 
-mod backup;
+pub(super) mod backup;
 mod https;
 
 use swarm_client::Client;
@@ -51,6 +51,9 @@ pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
     if spec.autolock && !cluster.spec.autolock {
         let key = client.unlock_key().await?;
         out.line(format_args!("\n{}", unlock_key::Command(&key)))?;
+    }
+    if args.backup.take_over {
+        backup::take_over(client, out).await?;
     }
     match spec.backup.as_ref().filter(|_| spec.backup != cluster.spec.backup) {
         Some(config) => backup::report_setup(config, client, out).await,

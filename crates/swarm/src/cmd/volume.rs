@@ -41,6 +41,8 @@ pub(crate) enum Command {
     Snapshots(snapshots::Snapshots),
     /// Restore a volume from a backup
     Restore(snapshots::Restore),
+    /// Delete backups of a volume
+    Expire(snapshots::Expire),
     /// Start the services of a volume on its standby copy
     Failover(operation::Failover),
     /// Cancel the move, backup or restore of a volume
@@ -115,6 +117,7 @@ pub(crate) async fn run(
         Command::Backup(args) => operation::backup(&args, client, out).await,
         Command::Snapshots(args) => snapshots::run(&args, client, out).await,
         Command::Restore(args) => snapshots::restore(&args, client, out).await,
+        Command::Expire(args) => snapshots::expire(&args, client, out).await,
         Command::Failover(args) => operation::failover(&args, client, out).await,
         Command::Cancel(args) => operation::cancel(&args, client, out).await,
         Command::Export(args) => archive::export(&args, client, out).await,

@@ -6,18 +6,22 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use serde_json::Value;
+use swarm_types::object::volume_operation::INCOMPLETE_SNAPSHOT;
+use swarm_types::volume_policy::Retention;
 
 use super::run::{self, Access, Run};
 use super::snapshot::{self, BACKUP_TAG, BYTES_TAG, FILES_TAG};
-use super::{BackupOptions, DATA, Keep, Repository, Snapshot, folder};
+use super::{BackupOptions, DATA, Repository, Snapshot, Tags, expired, folder};
 use crate::sandbox::Sandbox;
 use crate::{Error, changes};
 
 /// `--force` reads every file, because a write through `mmap` can leave its times unchanged.
-const BACKUP: [&str; 4] = ["backup", "--json", "--force", "--host=swarm"];
+pub(super) const BACKUP: [&str; 4] = ["backup", "--json", "--force", "--host=swarm"];
 /// Levels between the user's address and a repository.
 const VOLUME_DEPTH: usize = 2;
-const CLUSTER_DEPTH: usize = 1;
+pub(super) const CLUSTER_DEPTH: usize = 1;
+/// Maximum number of snapshots that one call removes, because a command line has a limit.
+const MAX_REMOVED: usize = 1000;
 
 impl Repository {
     /// Saves `folder` as `/data`, or a part of it as `/data/PATH`. Creates a missing repository.
@@ -29,7 +33,7 @@ impl Repository {
     ///
     /// [`Error::Invalid`] if the path is missing, empty or a link. [`Error::Program`] if a file
     /// cannot be read; no snapshot stays then. [`Error::TrustedAttribute`] before any write.
-    /// Otherwise as [`Self::snapshots`].
+    /// Otherwise as [`Self::check`].
     pub async fn backup(
         &self,
         folder: &Path,
@@ -47,14 +51,19 @@ impl Repository {
         let files = changes::check_and_count(folder, part).await?;
         // A part is read from the live volume, where files may vanish.
         let files_tag = options.path.is_none().then(|| format!("--tag={FILES_TAG}{files}"));
+        let bytes = match options.path {
+            Some(path) => crate::space::bytes_of(folder, path).await?,
+            None => options.bytes,
+        };
         self.unlock_or_create(VOLUME_DEPTH).await?;
         let rate_limit = options.rate_limit.map(|rate| rate.div_ceil(1024));
         let run = self
             .restic(Sandbox::default().read(folder, DATA), Access::Write(Some(options.cache)))?
             .args(BACKUP)
             .args(rate_limit.map(|kibibytes| format!("--limit-upload={kibibytes}")))
-            .args([format!("--tag={BACKUP_TAG}{},{BYTES_TAG}{}", options.id, options.bytes)])
+            .args([format!("--tag={BACKUP_TAG}{},{BYTES_TAG}{bytes}", options.id)])
             .args(files_tag)
+            .args(options.tags.arguments(&self.writer()?.id))
             .args([target]);
         self.save(run, options.id, on_progress).await
     }
@@ -71,6 +80,7 @@ impl Repository {
         self.unlock_or_create(CLUSTER_DEPTH).await?;
         let tag = format!("--tag={BYTES_TAG}{}", metadata.len());
         let run = self.restic(sandbox, Access::Write(None))?.args(BACKUP).args([&tag, DATA]);
+        let run = run.args(Tags::default().arguments(&self.writer()?.id));
         self.save(run, "", &|_| ()).await
     }
 
@@ -116,33 +126,38 @@ impl Repository {
         run.args(snapshots.iter().map(|snapshot| &snapshot.id)).short().finish().await
     }
 
-    /// Removes the snapshots that `keep` does not keep, and the data that only they use.
+    /// Removes the snapshots that have [`expired`] with the newest one.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if `keep` has no rule. Otherwise as [`Self::check`].
-    pub async fn forget(&self, keep: &Keep, cache: &Path) -> Result<(), Error> {
-        let rules = keep.arguments();
-        if rules.is_empty() {
-            return Err(Error::invalid("retention", "it keeps no snapshot; set at least one rule"));
-        }
-        let forget = || async {
+    /// As [`Self::check`].
+    pub async fn forget(&self, keep: &Retention, cache: &Path) -> Result<(), Error> {
+        let (all, now) = (self.list(None).await?, SystemTime::now());
+        let Some(newest) = all.iter().rfind(|it| it.time <= now) else { return Ok(()) };
+        self.remove(&expired(&all, newest, *keep), cache).await
+    }
+
+    /// Removes these snapshots, and the data that only they use.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::check`].
+    pub async fn remove(&self, snapshots: &[&Snapshot], cache: &Path) -> Result<(), Error> {
+        for batch in snapshots.chunks(MAX_REMOVED) {
+            let ids: Vec<&str> = batch.iter().map(|it| it.id.as_str()).collect();
+            self.unlock().await?;
             let run = self.restic(Sandbox::default(), Access::Write(Some(cache)))?;
-            run.args(["forget", "--prune", "--group-by=paths"]).args(&rules).finish().await
-        };
-        // The backup before it has removed stale locks, so one call is usually enough.
-        match forget().await {
-            Err(Error::Program { .. }) => self.unlock().await?,
-            ended => return ended,
+            run.args(["forget", "--prune"]).args(ids).finish().await?;
         }
-        forget().await
+        Ok(())
     }
 
     /// Checks the structure of the repository, and reads a random 5 % of its data.
     ///
     /// # Errors
     ///
-    /// [`Error::NoRepository`] before the first backup. Otherwise as [`Self::snapshots`].
+    /// [`Error::NotOwner`], [`Error::Locked`], or [`Error::NoRepository`] before the first backup.
+    /// Otherwise as [`Self::snapshots`].
     pub async fn check(&self, cache: &Path) -> Result<(), Error> {
         self.unlock().await?;
         let run = self.restic(Sandbox::default(), Access::Write(Some(cache)))?;
@@ -191,7 +206,7 @@ impl Repository {
             return Ok(());
         }
         let reason = format!(
-            "{snapshot:.12} has only {files} of {expected} files, because its backup failed; choose \
+            "{snapshot:.12} has only {files} of {expected} files, {INCOMPLETE_SNAPSHOT}; choose \
              an older one with `swarm volume restore --snapshot ID VOLUME`"
         );
         Err(Error::invalid("snapshot", reason))
@@ -244,15 +259,29 @@ impl Repository {
         folder::blocking(move || file.sync_all()).await.map_err(Error::io("sync the restored file"))
     }
 
-    /// Removes all locks. restic finds stale locks by pid, which is the same in each sandbox.
+    /// Checks the owner, and removes dead locks. Each job that writes begins with this.
     async fn unlock(&self) -> Result<(), Error> {
-        self.check_folder().await?;
-        let run = self.restic(Sandbox::default(), Access::Write(None))?;
-        run.args(["unlock", "--remove-all"]).short().finish().await
+        self.require_owner().await?;
+        self.remove_dead_locks().await
     }
 
+    /// As [`Self::unlock`], and creates a missing repository.
     async fn unlock_or_create(&self, depth: usize) -> Result<(), Error> {
-        match self.unlock().await {
+        self.require_owner().await?;
+        self.unlock_or_init(depth).await
+    }
+
+    /// restic removes the locks with its own host name whose process is gone: all of this cluster,
+    /// because they name pid 2. Other locks go only after 30 minutes without a refresh.
+    async fn remove_dead_locks(&self) -> Result<(), Error> {
+        self.check_folder().await?;
+        let run = self.restic(Sandbox::default().without_pid_2(), Access::Write(None))?;
+        run.args(["unlock"]).short().finish().await
+    }
+
+    /// Does not check the owner, so that the first claim can use it.
+    pub(super) async fn unlock_or_init(&self, depth: usize) -> Result<(), Error> {
+        match self.remove_dead_locks().await {
             Err(Error::NoRepository { .. }) => {
                 self.create_folder(depth).await?;
                 // No short limit: a kill between the key and the config leaves a broken repository.

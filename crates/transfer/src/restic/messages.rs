@@ -41,6 +41,7 @@ const MAX_OPEN_RETRIES: u32 = 3;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Failure {
     SkippedFile,
+    Locked,
     Unreachable,
     NoRepository,
     Damaged,
@@ -111,6 +112,7 @@ impl<'a> Messages<'a> {
         match self.failure {
             Some(Failure::WrongPassword) => Error::WrongPassword { address },
             Some(Failure::Damaged) => Error::Damaged { address, message },
+            Some(Failure::Locked) => Error::Locked { address },
             Some(Failure::NoRepository) => Error::NoRepository { address },
             Some(Failure::Unreachable) => Error::Unreachable { address, message },
             Some(Failure::SkippedFile) | None => Error::Program { program: "restic", message },
@@ -132,6 +134,8 @@ fn classify(text: &str) -> Option<Failure> {
         None
     } else if text.starts_with("fatal: wrong password") {
         Some(Failure::WrongPassword)
+    } else if text.contains("repository is already locked") {
+        Some(Failure::Locked)
     } else if has(&DAMAGE) || (text.starts_with("pack ") && has(&PACK_DAMAGE)) {
         Some(Failure::Damaged)
     } else if text.starts_with("fatal: ") && text.contains("unable to open config file") {

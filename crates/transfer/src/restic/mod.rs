@@ -2,7 +2,7 @@
 //!
 //! Each volume has its own [`Repository`] below the user's [`Root`], with a derived password. So a
 //! node can read only the backups of its own volumes. The caller runs one job at a time for each
-//! repository: jobs that write remove all locks first.
+//! repository: jobs that write check the owner, and then remove the locks of this cluster.
 //!
 //! All futures are safe to drop, which kills restic. Start reading in `jobs.rs`.
 
@@ -11,6 +11,8 @@ mod environment;
 mod folder;
 mod jobs;
 mod messages;
+mod owner;
+mod retention;
 mod run;
 mod snapshot;
 
@@ -21,7 +23,9 @@ use sha2::Sha256;
 use zeroize::Zeroizing;
 
 use self::environment::Environment;
-pub use self::snapshot::{Keep, Snapshot, select};
+use self::owner::Writer;
+pub use self::retention::{DEPLOYER_SERIES, expired};
+pub use self::snapshot::{Snapshot, Tags, select, select_for};
 use crate::Error;
 
 /// Where a volume is in the sandbox, and so in each snapshot.
@@ -33,10 +37,11 @@ pub struct Root {
     address: String,
     environment: Environment,
     mac: Hmac<Sha256>,
+    writer: Option<Writer>,
 }
 
 impl Root {
-    /// Reads an address and a secret with lines `KEY=VALUE`.
+    /// Reads an address and a secret with lines `KEY=VALUE`. Writes also need [`Self::writing_as`].
     ///
     /// A line may begin with `export`, and a value may be in quotes. Values have no escapes, and
     /// `#` begins a comment only at the start of a line.
@@ -50,7 +55,7 @@ impl Root {
         let environment = Environment::parse(env_file)?;
         let mac = Hmac::new_from_slice(environment.password().as_bytes())
             .map_err(|_| Error::invalid("backup secret", "RESTIC_PASSWORD is not a valid key"))?;
-        Ok(Self { address: address.to_owned(), environment, mac })
+        Ok(Self { address: address.to_owned(), environment, mac, writer: None })
     }
 
     /// The repository `ADDRESS/volumes/NAME`. Its password is the output of
@@ -72,6 +77,7 @@ impl Root {
         Repository {
             address: address::join(&self.address, path),
             environment: self.environment.with_password(password),
+            writer: self.writer.clone(),
         }
     }
 }
@@ -81,17 +87,19 @@ impl Root {
 pub struct Repository {
     address: String,
     environment: Environment,
+    /// `None` if this cluster only reads.
+    writer: Option<Writer>,
 }
 
 impl Repository {
-    /// Rebuilds a repository from its [`address`](Self::address) and [`env_file`](Self::env_file).
+    /// Opens for reading, by [`address`](Self::address) and [`env_file`](Self::env_file).
     ///
     /// # Errors
     ///
     /// As [`Root::parse`].
     pub fn new(address: String, env_file: &[u8]) -> Result<Self, Error> {
         address::validate(&address)?;
-        Ok(Self { address, environment: Environment::parse(env_file)? })
+        Ok(Self { address, environment: Environment::parse(env_file)?, writer: None })
     }
 
     /// The address, which contains no secret.
@@ -112,12 +120,14 @@ pub struct BackupOptions<'a> {
     pub id: &'a str,
     /// Saves only this folder, relative to the volume. A restore puts it at the same path.
     pub path: Option<&'a str>,
-    /// Size on disk. Stored as a tag, so that a restore can check for space.
+    /// Size of the whole volume on disk.
     pub bytes: u64,
     /// Maximum upload rate, in bytes per second. `None` and zero mean no limit.
     pub rate_limit: Option<u64>,
     /// An existing private folder for restic's cache and temporary files.
     pub cache: &'a Path,
+    /// Whose data it is.
+    pub tags: Tags<'a>,
 }
 
 #[cfg(test)]

@@ -56,6 +56,10 @@ impl Repository {
     /// Prepares restic in `sandbox`, with low CPU and I/O priority.
     pub(super) fn restic(&self, mut sandbox: Sandbox, access: Access) -> Result<Run<'_>, Error> {
         address::validate(&self.address)?;
+        if let Access::Write(_) = access {
+            // restic writes the host name into its locks.
+            sandbox = sandbox.with_hostname(&self.writer()?.id);
+        }
         sandbox = match (self.folder(), access) {
             (Some(folder), Access::Read) => sandbox.read(folder, "/repository"),
             (Some(folder), Access::Write(_)) => sandbox.write(folder, "/repository"),

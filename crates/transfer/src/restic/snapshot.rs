@@ -1,6 +1,6 @@
-//! Snapshots, and the rules that select and retain them.
+//! Snapshots, their tags, and the rules that select one.
 
-use std::time::{Duration, SystemTime};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
 
@@ -12,6 +12,47 @@ pub(super) const BYTES_TAG: &str = "swarm.bytes=";
 /// The number of files that a snapshot of a whole volume must have. If restic cannot read a file, it
 /// saves the snapshot without that file, and with no sign of the failure.
 pub(super) const FILES_TAG: &str = "swarm.files=";
+const CLUSTER_TAG: &str = "swarm.cluster=";
+const STACK_TAG: &str = "swarm.stack=";
+const VOLUME_TAG: &str = "swarm.volume=";
+const GENERATION_TAG: &str = "swarm.generation=";
+const LINEAGE_TAG: &str = "swarm.lineage=";
+const SERIES_TAG: &str = "swarm.series=";
+const IMAGE_TAG: &str = "swarm.image=";
+
+/// What a backup records in its snapshot.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Tags<'a> {
+    /// See [`Snapshot::stack`].
+    pub stack: &'a str,
+    /// See [`Snapshot::volume`].
+    pub volume: &'a str,
+    /// See [`Snapshot::generation`].
+    pub generation: u64,
+    /// See [`Snapshot::lineage`].
+    pub lineage: u64,
+    /// See [`Snapshot::series`].
+    pub series: &'a str,
+    /// See [`Snapshot::images`].
+    pub images: &'a [String],
+}
+
+impl Tags<'_> {
+    pub(super) fn arguments(&self, cluster: &str) -> Vec<String> {
+        let (generation, lineage) = (self.generation.to_string(), self.lineage.to_string());
+        let tags = [
+            (CLUSTER_TAG, cluster),
+            (STACK_TAG, self.stack),
+            (VOLUME_TAG, self.volume),
+            (GENERATION_TAG, generation.as_str()),
+            (LINEAGE_TAG, lineage.as_str()),
+            (SERIES_TAG, self.series),
+        ];
+        let tags = tags.into_iter().chain(self.images.iter().map(|it| (IMAGE_TAG, it.as_str())));
+        // restic begins another tag at each comma.
+        tags.map(|(tag, value)| format!("--tag={tag}{}", value.replace(',', ";"))).collect()
+    }
+}
 
 /// One saved state of a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,8 +65,52 @@ pub struct Snapshot {
     pub backup: String,
     /// The folder that was saved, or `None` for the whole volume.
     pub path: Option<String>,
-    /// [`BackupOptions::bytes`](super::BackupOptions::bytes), or zero if unknown.
+    /// Size of the saved files on disk, or zero if unknown.
     pub bytes: u64,
+    /// The id under which its cluster owned the repository. Missing tags read as empty or zero.
+    pub cluster: String,
+    /// The stack of the volume.
+    pub stack: String,
+    /// The id of the volume.
+    pub volume: String,
+    /// The generation of the volume.
+    pub generation: u64,
+    /// The generation in which unrelated data, as of a reset, last replaced that of the volume.
+    pub lineage: u64,
+    /// [`DEPLOYER_SERIES`](super::DEPLOYER_SERIES), or else the schedules that its group had.
+    pub series: String,
+    /// The images of the tasks that mounted the volume.
+    pub images: Vec<String>,
+}
+
+impl Default for Snapshot {
+    fn default() -> Self {
+        let (id, backup, path, bytes, cluster, stack, volume) = Default::default();
+        let (generation, lineage, series, images) = Default::default();
+        Self {
+            id,
+            time: UNIX_EPOCH,
+            backup,
+            path,
+            bytes,
+            cluster,
+            stack,
+            volume,
+            generation,
+            lineage,
+            series,
+            images,
+        }
+    }
+}
+
+impl Snapshot {
+    /// Such as `shop/k3f09xq2.0`. Snapshots of one origin show the same data at different times.
+    pub fn origin(&self) -> String {
+        let slash = if self.stack.is_empty() { "" } else { "/" };
+        let volume = if self.volume.is_empty() { "unknown" } else { self.volume.as_str() };
+        format!("{}{slash}{volume:.8}.{}", self.stack, self.lineage)
+    }
 }
 
 #[derive(Deserialize)]
@@ -42,11 +127,21 @@ pub(super) fn parse_list(json: &str) -> Option<Vec<Snapshot>> {
     let snapshots = listed.into_iter().flatten().map(|listed| {
         let tag = |prefix| listed.tags.iter().flatten().find_map(|tag| tag.strip_prefix(prefix));
         let path = listed.paths.iter().flatten().find(|path| *path != DATA);
+        let text = |prefix| tag(prefix).unwrap_or_default().to_owned();
+        let number = |prefix| tag(prefix).and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
+        let images = listed.tags.iter().flatten().filter_map(|tag| tag.strip_prefix(IMAGE_TAG));
         Some(Snapshot {
             time: listed.time.parse::<jiff::Timestamp>().ok()?.try_into().ok()?,
-            backup: tag(BACKUP_TAG).unwrap_or_default().to_owned(),
+            backup: text(BACKUP_TAG),
             path: path.map(|path| path.strip_prefix("/data/").unwrap_or(path).to_owned()),
-            bytes: tag(BYTES_TAG).and_then(|bytes| bytes.parse().ok()).unwrap_or(0),
+            bytes: number(BYTES_TAG),
+            cluster: text(CLUSTER_TAG),
+            stack: text(STACK_TAG),
+            volume: text(VOLUME_TAG),
+            generation: number(GENERATION_TAG),
+            lineage: number(LINEAGE_TAG),
+            series: text(SERIES_TAG),
+            images: images.map(str::to_owned).collect(),
             id: listed.id,
         })
     });
@@ -83,45 +178,33 @@ pub fn select<'s>(snapshots: &'s [Snapshot], wanted: Option<&str>) -> Result<&'s
     }
 }
 
-/// Which snapshots stay. A snapshot stays if any rule keeps it, and zero turns a rule off.
+/// As [`select`], for a restore by `cluster` into a volume of `stack`, which is empty for none.
 ///
-/// The rules count for each saved path alone, so dumps never push out the last whole backup.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Keep {
-    /// All snapshots this close to the newest, rounded up to hours.
-    pub within: Duration,
-    /// This many of the newest.
-    pub last: u32,
-    /// The newest of each hour, for this many hours with a snapshot.
-    pub hourly: u32,
-    /// The same for days.
-    pub daily: u32,
-    /// The same for weeks.
-    pub weekly: u32,
-    /// The same for months.
-    pub monthly: u32,
-    /// The same for years.
-    pub yearly: u32,
-}
-
-impl Keep {
-    /// restic overflows at 292 years.
-    const MAX_HOURS: u128 = 100 * 365 * 24;
-
-    pub(super) fn arguments(&self) -> Vec<String> {
-        let hours = self.within.as_nanos().div_ceil(3_600_000_000_000).min(Self::MAX_HOURS);
-        let counts = [
-            ("last", self.last),
-            ("hourly", self.hourly),
-            ("daily", self.daily),
-            ("weekly", self.weekly),
-            ("monthly", self.monthly),
-            ("yearly", self.yearly),
-        ];
-        let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-        let counts = counts.map(|(rule, count)| format!("--keep-{rule}={count}"));
-        counts.chain((hours > 0).then(|| format!("--keep-within={hours}h"))).collect()
-    }
+/// # Errors
+///
+/// Also [`Error::NoSnapshot`] if `latest` is in doubt.
+pub fn select_for<'s>(
+    snapshots: &'s [Snapshot],
+    wanted: Option<&str>,
+    (cluster, stack): (&str, &str),
+) -> Result<&'s Snapshot, Error> {
+    let found = select(snapshots, wanted)?;
+    let doubt = if wanted.is_some_and(|wanted| wanted != "latest") {
+        return Ok(found);
+    } else if !stack.is_empty() && found.stack != stack {
+        "the newest snapshot belongs to another stack, so only an admin can restore it"
+    } else if snapshots.iter().any(|it| it.origin() != found.origin()) {
+        "the snapshots have several origins, because the volume was reset, replaced or created again"
+    } else if found.cluster != cluster && snapshots.iter().any(|it| it.cluster == cluster) {
+        "another cluster has saved the newest snapshot"
+    } else {
+        return Ok(found);
+    };
+    let reason = format!(
+        "\"latest\" is in doubt: {doubt}; choose one of `swarm volume snapshots VOLUME`, and add \
+         --snapshot ID"
+    );
+    Err(Error::NoSnapshot { reason })
 }
 
 #[cfg(test)]
@@ -156,9 +239,27 @@ mod tests {
     }
 
     #[test]
-    fn keep_partial_hour_rounds_up() {
-        let keep = Keep { within: Duration::from_secs(3601), daily: 7, ..Keep::default() };
+    fn latest_needs_an_id_if_it_may_be_other_data() {
+        let (id, cluster, stack, volume) = ("1".into(), "a".into(), "shop".into(), "v".into());
+        let old = Snapshot { id, cluster, stack, volume, ..Snapshot::default() };
+        let new = || Snapshot { id: "2".into(), ..old.clone() };
+        for (new, cluster, doubt) in [
+            (Snapshot { generation: 2, ..new() }, "a", None),
+            (new(), "restored", None),
+            (Snapshot { cluster: "b".into(), ..new() }, "b", None),
+            (Snapshot { cluster: "b".into(), ..new() }, "a", Some("another cluster")),
+            (Snapshot { lineage: 2, ..new() }, "a", Some("several origins")),
+            (Snapshot { volume: "w".into(), ..new() }, "a", Some("several origins")),
+            (Snapshot { stack: "blog".into(), ..new() }, "a", Some("another stack")),
+        ] {
+            let all = [old.clone(), new];
+            let select = |wanted| select_for(&all, wanted, (cluster, "shop"));
 
-        assert_eq!(keep.arguments(), ["--keep-daily=7", "--keep-within=2h"]);
+            assert_eq!(select(Some("2")).unwrap().id, "2");
+            match doubt {
+                Some(doubt) => assert!(select(None).unwrap_err().to_string().contains(doubt)),
+                None => assert_eq!(select(None).unwrap().id, "2"),
+            }
+        }
     }
 }

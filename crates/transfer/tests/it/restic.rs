@@ -8,13 +8,16 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use swarm_transfer::Error;
-use swarm_transfer::restic::{BackupOptions, Keep, Repository, Root, Snapshot};
+use swarm_transfer::restic::{BackupOptions, Repository, Root, Snapshot, Tags};
+use swarm_types::object::volume_job::BackupRepository;
+use swarm_types::volume_policy::Retention;
 use tempfile::{TempDir, tempdir};
 use tokio::sync::Notify;
 
 use crate::fixture::{Folders, new_folder, sh};
 
 const SECRET: &[u8] = b"RESTIC_PASSWORD=hunter2";
+const LAST: Retention = Retention { last: 1, ..Retention::ALL };
 
 struct Fixture {
     folders: Folders,
@@ -29,12 +32,13 @@ impl Fixture {
         let [cache, root] = ["cache", "root"].map(|name| new_folder(folders.root.path(), name));
         sh(&folders.source, "mkdir dump; echo rows > dump/db.sql; chown -R 70 dump");
         folders.fill();
-        let root = Root::parse(root.to_str().unwrap(), SECRET).unwrap();
+        let root = Root::parse(root.to_str().unwrap(), SECRET).unwrap().writing_as("first");
         Self { repository: root.volume("pg"), folders, cache, root }
     }
 
-    fn with_repository() -> Self {
+    async fn with_repository() -> Self {
         let fixture = Self::new();
+        fixture.root.claim().await.unwrap();
         fs::create_dir_all(fixture.repository.address()).unwrap();
         sh(fixture.repository.address().as_ref(), include_str!("empty-repository.sh"));
         fixture
@@ -50,7 +54,14 @@ impl Fixture {
     }
 
     fn options<'a>(&'a self, id: &'a str, path: Option<&'a str>) -> BackupOptions<'a> {
-        BackupOptions { id, path, bytes: 42, rate_limit: None, cache: &self.cache }
+        BackupOptions {
+            id,
+            path,
+            bytes: 42,
+            rate_limit: None,
+            cache: &self.cache,
+            tags: Tags::default(),
+        }
     }
 
     async fn backup(&self, id: &str, path: Option<&str>) -> Result<Snapshot, Error> {
@@ -62,6 +73,19 @@ impl Fixture {
         self.repository.restore(&snapshot.id, copy.path()).await.map(|()| copy)
     }
 
+    /// Leaves the lock of a backup.
+    async fn kill_backup(&self) {
+        sh(&self.folders.source, "head -c 1M /dev/urandom > large");
+        let slow = BackupOptions { rate_limit: Some(10_000), ..self.options("killed", None) };
+        let started = Notify::new();
+        let on_progress = |_| started.notify_one();
+        let (repository, volume) = (&self.repository, &self.folders.source);
+        tokio::select! {
+            ended = repository.backup(volume, &slow, &on_progress) => panic!("{ended:?}"),
+            () = started.notified() => assert_eq!(self.count("locks"), 1),
+        }
+    }
+
     fn count(&self, folder: &str) -> usize {
         fs::read_dir(format!("{}/{folder}", self.repository.address())).unwrap().count()
     }
@@ -69,15 +93,16 @@ impl Fixture {
 
 #[tokio::test]
 async fn restore_keeps_attributes_and_fails_on_wrong_password_or_damage() {
-    let fixture = Fixture::with_repository();
+    let fixture = Fixture::with_repository().await;
 
     let snapshot = fixture.backup("b1", None).await.unwrap();
 
     assert_eq!((snapshot.backup.as_str(), &snapshot.path, snapshot.bytes), ("b1", &None, 42));
     fixture.assert_restores_all(&snapshot).await;
 
-    let other_password = fixture.root.volume("other").env_file();
-    let thief = Repository::new(fixture.repository.address().into(), &other_password).unwrap();
+    let env_file = BackupRepository::from(&fixture.root.volume("other")).env_file;
+    let stolen = BackupRepository { env_file, ..BackupRepository::from(&fixture.repository) };
+    let thief = Repository::try_from(&stolen).unwrap();
     let refused =
         thief.backup(&fixture.folders.source, &fixture.options("b2", None), &|_| ()).await;
     assert!(matches!(refused, Err(Error::WrongPassword { .. })), "{refused:?}");
@@ -95,21 +120,13 @@ async fn restore_keeps_attributes_and_fails_on_wrong_password_or_damage() {
 
 #[tokio::test]
 async fn forget_after_killed_backup_keeps_last_of_each_path() {
-    let fixture = Fixture::with_repository();
+    let fixture = Fixture::with_repository().await;
     let whole = fixture.backup("b1", None).await.unwrap();
     fixture.backup("b2", Some("dump")).await.unwrap();
     let dump = fixture.backup("b3", Some("./dump/")).await.unwrap();
-    sh(&fixture.folders.source, "head -c 1M /dev/urandom > large");
-    let slow = BackupOptions { rate_limit: Some(10_000), ..fixture.options("b4", None) };
-    let started = Notify::new();
-    let on_progress = |_| started.notify_one();
-    let (repository, volume) = (&fixture.repository, &fixture.folders.source);
-    tokio::select! {
-        ended = repository.backup(volume, &slow, &on_progress) => panic!("{ended:?}"),
-        () = started.notified() => assert_eq!(fixture.count("locks"), 1),
-    }
+    fixture.kill_backup().await;
 
-    fixture.repository.forget(&Keep { last: 1, ..Keep::default() }, &fixture.cache).await.unwrap();
+    fixture.repository.forget(&LAST, &fixture.cache).await.unwrap();
 
     assert_eq!(fixture.repository.snapshots().await.unwrap(), [whole, dump.clone()]);
     assert_eq!(dump.path.as_deref(), Some("dump"));
@@ -119,8 +136,36 @@ async fn forget_after_killed_backup_keeps_last_of_each_path() {
 }
 
 #[tokio::test]
+async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
+    let fixture = Fixture::with_repository().await;
+    let (source, cache) = (&fixture.folders.source, &fixture.cache);
+    let saved = fixture.backup("b1", None).await.unwrap();
+    fixture.kill_backup().await;
+    let second = fixture.root.clone().writing_as("second");
+    let unclaimed = second.volume("pg").remove(&[&saved], cache).await;
+
+    second.claim().await.unwrap();
+
+    let (options, unsaved) = (fixture.options("b2", None), fixture.root.volume("unsaved"));
+    for refused in [
+        unclaimed,
+        unsaved.backup(source, &options, &|_| ()).await.map(drop),
+        fixture.repository.remove(&[&saved], cache).await,
+        fixture.repository.check(cache).await,
+        fixture.root.cluster().save_file("state", &source.join("link")).await.map(drop),
+    ] {
+        assert!(matches!(refused, Err(Error::NotOwner { .. })), "{refused:?}");
+    }
+    let new = second.volume("pg").backup(source, &options, &|_| ()).await.unwrap();
+    assert_eq!([saved.cluster, new.cluster], ["first", "second"]);
+    let pruned = second.volume("pg").forget(&LAST, cache).await;
+    assert!(matches!(pruned, Err(Error::Locked { .. })), "{pruned:?}");
+    assert_eq!((fixture.count("locks"), fixture.count("snapshots")), (1, 2));
+}
+
+#[tokio::test]
 async fn backup_unreadable_file_leaves_no_snapshot() {
-    let fixture = Fixture::with_repository();
+    let fixture = Fixture::with_repository().await;
     // Even root cannot open a path of over 4096 bytes.
     sh(&fixture.folders.source, "mkdir -p $(for i in $(seq 20); do printf '%0250d/' 0; done)");
 
@@ -132,7 +177,7 @@ async fn backup_unreadable_file_leaves_no_snapshot() {
 
 #[tokio::test]
 async fn restore_of_snapshot_that_lacks_a_file_fails() {
-    let fixture = Fixture::with_repository();
+    let fixture = Fixture::with_repository().await;
     // restic saves no socket, and that is no failure.
     let _socket = UnixListener::bind(fixture.folders.source.join("socket")).unwrap();
     let complete = fixture.backup("b1", None).await.unwrap();
@@ -165,7 +210,7 @@ async fn backup_bad_path_is_refused() {
 
 #[tokio::test]
 async fn backup_of_trusted_attribute_is_refused_only_within_its_path() {
-    let fixture = Fixture::with_repository();
+    let fixture = Fixture::with_repository().await;
     fixture.folders.set_attribute("deep/er", "trusted.overlay.opaque", b"y");
 
     for path in [None, Some("deep")] {
@@ -215,6 +260,7 @@ async fn save_file_creates_repository_and_load_file_returns_bytes() {
     let fixture = Fixture::new();
     let (cluster, copy) = (fixture.root.cluster(), fixture.folders.root.path().join("copy"));
     assert_eq!(cluster.snapshots().await.unwrap(), []);
+    fixture.root.claim().await.unwrap();
 
     let snapshot = cluster.save_file("state", &fixture.folders.source.join("link")).await.unwrap();
     cluster.load_file(&snapshot.id, "state", &copy).await.unwrap();
@@ -227,11 +273,18 @@ fn futures_are_send() {
     fn assert_send(_: impl Future + Send) {}
     let Fixture { repository, folders: Folders { source: volume, .. }, cache, .. } =
         &Fixture::new();
-    let options = BackupOptions { id: "", path: None, bytes: 0, rate_limit: None, cache };
+    let options = BackupOptions {
+        id: "",
+        path: None,
+        bytes: 0,
+        rate_limit: None,
+        cache,
+        tags: Tags::default(),
+    };
 
     assert_send(async {
         repository.backup(volume, &options, &|_| ()).await?;
-        repository.forget(&Keep::default(), cache).await?;
+        repository.forget(&LAST, cache).await?;
         repository.check(cache).await?;
         repository.snapshots().await?;
         repository.restore("", volume).await?;
@@ -274,14 +327,17 @@ async fn s3_server_round_trip_succeeds_and_wrong_key_fails() {
     let root = |key: &str| {
         let secret =
             format!("RESTIC_PASSWORD=p4ss\nAWS_ACCESS_KEY_ID=swarm\nAWS_SECRET_ACCESS_KEY={key}");
-        Root::parse(&format!("s3:http://localhost:{port}/backups"), secret.as_bytes()).unwrap()
+        Root::parse(&format!("s3:http://localhost:{port}/backups"), secret.as_bytes())
+            .unwrap()
+            .writing_as("first")
     };
     fixture.repository = root("s3-secret").volume("pg");
     assert_eq!(fixture.repository.snapshots().await.unwrap(), []);
+    root("s3-secret").claim().await.unwrap();
 
     fixture.backup("b1", None).await.unwrap();
     let snapshot = fixture.backup("b2", None).await.unwrap();
-    fixture.repository.forget(&Keep { last: 1, ..Keep::default() }, &fixture.cache).await.unwrap();
+    fixture.repository.forget(&LAST, &fixture.cache).await.unwrap();
     fixture.repository.check(&fixture.cache).await.unwrap();
 
     fixture.assert_restores_all(&snapshot).await;

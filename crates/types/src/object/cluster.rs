@@ -49,6 +49,11 @@ pub struct Cluster {
     pub unlock_key: Sensitive,
     /// Key that seals the cluster's backups in the repository; `None` before the first setup.
     pub backup_key: Option<Sensitive>,
+    /// The random id under which this cluster owns a backup repository; empty before the first setup.
+    /// Each restore draws another one.
+    pub repository_owner: String,
+    /// What the leader last found in that repository.
+    pub repository: RepositoryStatus,
     /// Certificates of removed nodes, refused until they expire.
     pub removed_nodes: Vec<RemovedNode>,
 }
@@ -116,6 +121,37 @@ pub struct DataPathKey {
     pub generation: u64,
     /// When it was made.
     pub created_at: ClusterTime,
+}
+
+/// A cached view of the backup repository. Each write also reads the owner from the repository.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct RepositoryStatus {
+    /// Whether this cluster is the owner.
+    pub state: RepositoryState,
+    /// Why the leader cannot read or claim the repository; empty if it can.
+    pub error: String,
+}
+
+impl From<RepositoryState> for RepositoryStatus {
+    fn from(state: RepositoryState) -> Self {
+        Self { state, error: String::new() }
+    }
+}
+
+/// Whether a cluster owns its backup repository.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum RepositoryState {
+    /// The address is new. The leader claims the repository if no cluster has used it.
+    Unclaimed,
+    /// The repository names this cluster, or the cluster has no repository.
+    #[default]
+    Owned,
+    /// Owned before `--force-new-cluster`. Unreported nodes may still write under the same id.
+    Forced,
+    /// Another cluster is the owner.
+    Foreign,
+    /// The claim of this cluster has vanished.
+    Missing,
 }
 
 /// Results of the leader's jobs on the repository with the cluster's backups.

@@ -42,4 +42,10 @@ pub struct BackupRepository {
     pub address: String,
     /// Lines `KEY=VALUE`, with the password that managers derive for this volume.
     pub env_file: Sensitive,
+    /// The id under which the cluster writes; empty if it only reads.
+    pub writer: String,
+    /// The address of the repository that names the owner.
+    pub claims_address: String,
+    /// As `env_file`, for that repository.
+    pub claims_env_file: Sensitive,
 }

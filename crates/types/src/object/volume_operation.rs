@@ -7,7 +7,13 @@
 use std::time::Duration;
 
 use super::old_copy::OldCopy;
+use crate::volume_policy::Retention;
 use crate::{ClusterTime, CopyId, NodeId, OperationId, Timestamp};
+
+/// Begins the error of a job that found missing or corrupt files. The address follows.
+pub const DAMAGED_REPOSITORY: &str = "damaged backup repository";
+/// Part of the error of a restore whose snapshot lacks files.
+pub const INCOMPLETE_SNAPSHOT: &str = "because its backup failed";
 
 /// The running operation of a volume, and the results of earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -20,6 +26,14 @@ pub struct VolumeActivity {
     pub outcomes: Vec<OperationOutcome>,
     /// The newest backup.
     pub last_backup: Option<BackupRecord>,
+    /// The generation in which unrelated data, as of a reset or an import, last replaced that of the
+    /// volume; 0 before. Snapshots of another lineage never expire by themselves.
+    pub lineage: u64,
+    /// The rules under which backups were saved. They apply until an admin changes the label,
+    /// whatever happens to labels and groups otherwise.
+    pub min_retention: Option<Retention>,
+    /// The snapshot whose restore found damage in the repository; empty for none.
+    pub damaged_snapshot: String,
     /// The newest complete standby copy.
     pub standby: Option<StandbyCopy>,
     /// Sources of completed moves that still exist, oldest first.
@@ -56,6 +70,12 @@ impl VolumeActivity {
         activity
     }
 
+    /// The rules that keep the backups of the volume, if the labels of its group ask for `labeled`.
+    #[must_use]
+    pub fn retention(&self, labeled: Retention) -> Retention {
+        self.min_retention.map_or(labeled, |min| min.union(labeled))
+    }
+
     /// The standby copy, unless a backup of the whole volume has newer data.
     #[must_use]
     pub fn standby_unless_older(&self) -> Option<&StandbyCopy> {
@@ -81,6 +101,8 @@ pub enum OperationKind {
     Backup,
     /// Runs `restic check` on the repository of the volume.
     Check,
+    /// Removes snapshots from the repository of the volume, by the order of an admin.
+    Expire,
     /// Restores a snapshot as a new copy, and makes that copy current.
     Restore,
     /// Restores a snapshot as a new volume.
@@ -103,6 +125,7 @@ impl OperationKind {
             Self::Move => "move",
             Self::Backup => "backup",
             Self::Check => "repository check",
+            Self::Expire => "snapshot removal",
             Self::Restore | Self::RestoreAs => "restore",
             Self::Import => "import",
             Self::Standby => "standby copy",
@@ -125,6 +148,12 @@ impl OperationKind {
             (Self::Standby, kind) | (kind, Self::Standby) => kind.switches_copy(),
             _ => true,
         }
+    }
+
+    /// True if the operation locks or changes a backup repository.
+    #[must_use]
+    pub const fn writes_repository(self) -> bool {
+        matches!(self, Self::Backup | Self::Check | Self::Expire)
     }
 
     /// True if the operation ends with another current copy.
@@ -161,12 +190,14 @@ pub struct Operation {
     /// Name of the other copy on that node. For a cleanup, the id in its mark. Empty for a backup and a
     /// check.
     pub copy: String,
-    /// For a restore: the id of the snapshot.
+    /// For a restore: the id of the snapshot. For [`OperationKind::Expire`]: an id or an origin.
     pub snapshot: String,
     /// For [`OperationKind::RestoreAs`]: the name of the new volume.
     pub new_volume: String,
     /// The leader has started it, so an operation of a user may replace it.
     pub is_scheduled: bool,
+    /// A user who is no admin has started it.
+    pub by_deployer: bool,
     /// The user accepts that a task on a node that is down may still write to the old copy.
     pub force: bool,
     /// When it began.
@@ -262,6 +293,7 @@ pub struct PhaseResult {
     /// Time since the moment that a backup or standby copy shows.
     pub age: Duration,
     /// For a backup: the id of each volume's snapshot, in the order of the job's volumes.
+    /// For [`OperationKind::Expire`]: the last backup, if it was removed.
     pub snapshots: Vec<String>,
     /// As [`OperationOutcome::warning`].
     pub warning: String,

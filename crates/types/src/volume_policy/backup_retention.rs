@@ -50,7 +50,9 @@ impl Retention {
         policies.iter().filter_map(|it| it.retention).reduce(Self::union).unwrap_or_default()
     }
 
-    fn union(self, other: Self) -> Self {
+    /// The rules that keep what either keeps.
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
         if self == Self::ALL || other == Self::ALL {
             return Self::ALL;
         }

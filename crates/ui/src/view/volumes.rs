@@ -159,12 +159,13 @@ fn snapshots(snapshots: &[VolumeSnapshot]) -> Markup {
             tr {
                 td.mono { (short_id(&it.id)) }
                 td { (time(it.time)) }
-                td { @if it.path.is_empty() { (decimal_size(it.bytes)) } @else { "only " (it.path) } }
+                td { (decimal_size(it.bytes)) @if !it.path.is_empty() { ", only " (it.path) } }
+                td.mono { (it.origin) }
             }
         }
     };
     html! {
-        (parts::table(&["Snapshot", "Taken", "Size"], rows))
+        (parts::table(&["Snapshot", "Taken", "Size", "Origin"], rows))
         (parts::more(snapshots.len(), MAX_SNAPSHOTS, None))
     }
 }

@@ -90,5 +90,5 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
         if read.stdout == "rows\nhunter2" { Ok(()) } else { Err(read.to_string()) }
     });
     let doctor = run(&node, "doctor");
-    assert!(doctor.stdout.contains("backups of the cluster are paused"), "{doctor}");
+    assert!(doctor.stdout.contains("another cluster owns the backup repository"), "{doctor}");
 }

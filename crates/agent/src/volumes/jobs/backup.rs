@@ -1,10 +1,12 @@
-//! Saves a group of volumes with restic, and checks a repository.
+//! Saves a group of volumes with restic, removes snapshots, and checks a repository.
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use swarm_runtime::{ExecConfig, ProbeEnd};
-use swarm_transfer::restic::{BackupOptions, Keep, Repository};
+use swarm_transfer::restic::{self, BackupOptions, Repository, Snapshot, Tags};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use swarm_types::text::ellipsis;
 use swarm_types::volume_policy::{BACKUP_SERVICE_LABEL, Retention, VolumePolicy};
@@ -41,31 +43,96 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
     // A job that starts again saves another moment, so the id of the operation will not do.
     let backup: OperationId = IdSource::system().draw();
     let mut result = PhaseResult { pause: snapshot.pause, ..done(OperationPhase::Copying) };
-    for ((repository, policy), (folder, usage)) in
-        repositories.iter().zip(&policies).zip(folders.iter().zip(usages))
+    let (series, mut saved) = (series(job, &policies), Vec::new());
+    for ((repository, volume), (folder, usage)) in
+        repositories.iter().zip(&job.spec.volumes).zip(folders.iter().zip(usages))
     {
+        let (policy, images) = (volume.policy(), images(job, volume));
+        let tags = Tags {
+            stack: &volume.stack,
+            volume: volume.id.as_str(),
+            generation: volume.generation,
+            lineage: volume.activity.lineage,
+            series: &series,
+            images: &images,
+        };
         let (id, path, rate_limit) = (backup.as_str(), policy.path.as_deref(), policy.rate_limit);
-        let options = BackupOptions { id, path, bytes: usage.bytes, rate_limit, cache: &cache };
+        let options =
+            BackupOptions { id, path, bytes: usage.bytes, rate_limit, cache: &cache, tags };
         let counted = AtomicU64::new(0);
         let on_progress = |bytes: u64| {
             job.copied.add(bytes.saturating_sub(counted.fetch_max(bytes, Ordering::Relaxed)))
         };
-        result.snapshots.push(repository.backup(folder, &options, &on_progress).await?.id);
+        saved.push(repository.backup(folder, &options, &on_progress).await?);
     }
     // Old backups go only after all volumes of the group have a new one.
     let retention = Retention::of_group(&policies);
-    for repository in repositories.iter().filter(|_| retention != Retention::ALL) {
-        if let Err(error) = repository.forget(&keep(retention), &cache).await {
-            result.warning = format!("old backups were not removed: {error}");
+    for ((repository, volume), new) in repositories.iter().zip(&job.spec.volumes).zip(saved) {
+        if let Err(warning) = remove_expired(repository, volume, &new, retention, &cache).await {
+            result.warning = warning;
         }
+        result.snapshots.push(new.id);
     }
     result.age = Instant::now().duration_since(snapshot.taken_at);
     Ok(result)
 }
 
-const fn keep(retention: Retention) -> Keep {
-    let Retention { within, last, hourly, daily, weekly, monthly, yearly } = retention;
-    Keep { within, last, hourly, daily, weekly, monthly, yearly }
+/// See [`Snapshot::series`].
+fn series(job: &Job, policies: &[VolumePolicy]) -> String {
+    if job.operation.by_deployer {
+        return restic::DEPLOYER_SERIES.to_owned();
+    }
+    let schedules = policies.iter().filter_map(|it| it.schedule.as_ref());
+    let schedules =
+        schedules.map(|it| format!("{} {}", it.line, it.zone.as_deref().unwrap_or("UTC")));
+    Vec::from_iter(schedules).join(";")
+}
+
+/// The images of the tasks that should run on the volume.
+fn images(job: &Job, volume: &Volume) -> Vec<String> {
+    let receiver = job.node.tasks.subscribe();
+    let all = receiver.borrow();
+    let tasks =
+        all.values().map(|it| &it.task).filter(|it| it.wanted() && it.mounts_volume(volume.name()));
+    let images = tasks.filter_map(|it| Some(it.spec().container()?.image.clone()));
+    Vec::from_iter(BTreeSet::from_iter(images))
+}
+
+/// Applies the retention after the backup `new`. The error is a warning for the user.
+async fn remove_expired(
+    repository: &Repository,
+    volume: &Volume,
+    new: &Snapshot,
+    labeled: Retention,
+    cache: &Path,
+) -> Result<(), String> {
+    let failed = |error: swarm_transfer::Error| format!("old backups were not removed: {error}");
+    let all = repository.snapshots().await.map_err(failed)?;
+    if all.len() == 1 && volume.activity.last_backup.is_some() {
+        return Err(format!(
+            "the earlier snapshots of {} were deleted from the repository",
+            volume.name()
+        ));
+    }
+    let expired = restic::expired(&all, new, volume.activity.retention(labeled));
+    repository.remove(&expired, cache).await.map_err(failed)
+}
+
+/// Removes the snapshot that an admin has named, or all snapshots of the named origin.
+pub(super) async fn expire(job: &Job) -> Result<PhaseResult, CopyFailure> {
+    let (wanted, staging) = (job.operation.snapshot.as_str(), job.staging_dir().await?);
+    let mut result = done(OperationPhase::Copying);
+    for (repository, volume) in repositories(job)?.iter().zip(&job.spec.volumes) {
+        let all = repository.snapshots().await?;
+        // The client has resolved the name. A job that starts again may find nothing left.
+        let named =
+            Vec::from_iter(all.iter().filter(|it| it.id == wanted || it.origin() == wanted));
+        repository.remove(&named, &staging.empty_folder(CACHE).await?).await?;
+        let last = volume.activity.last_backup.as_ref().map(|it| it.snapshot.clone());
+        let stays = |id: &String| all.iter().any(|it| it.id == *id && !named.contains(&it));
+        result.snapshots.extend(last.filter(|id| !stays(id)));
+    }
+    Ok(result)
 }
 
 /// Runs the command of `swarm.backup.before`, if the volume has one.
@@ -137,5 +204,5 @@ pub(super) fn repositories(job: &Job) -> Result<Vec<Repository>, CopyFailure> {
         return Err(CopyFailure(format!("cannot use the backup repository: {why}")));
     }
     let repositories = job.spec.repositories.iter();
-    repositories.map(|it| Ok(Repository::new(it.address.clone(), it.env_file.expose())?)).collect()
+    repositories.map(|it| Ok(Repository::try_from(it)?)).collect()
 }

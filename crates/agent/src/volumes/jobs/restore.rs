@@ -17,7 +17,23 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
     for (name, repository) in job.names().into_iter().zip(&repositories) {
         listings.push((name, repository.snapshots().await?));
     }
+    if ["", "latest"].contains(&job.operation.snapshot.as_str()) {
+        for ((volume, sent), (_, all)) in
+            job.spec.volumes.iter().zip(&job.spec.repositories).zip(&listings)
+        {
+            restic::select_for(all, None, (&sent.writer, &volume.stack))?;
+        }
+    }
     let snapshots = select_backup(&listings, &job.operation.snapshot)?;
+    for (volume, snapshot) in job.spec.volumes.iter().zip(&snapshots) {
+        if job.operation.by_deployer && snapshot.stack != volume.stack {
+            return Err(CopyFailure(format!(
+                "snapshot {} belongs to another stack: only an admin can restore it into volume {}",
+                short_id(&snapshot.id),
+                volume.name()
+            )));
+        }
+    }
     let replaces = job.operation.kind == OperationKind::Restore;
     if let Some(path) = snapshots.iter().find_map(|it| it.path.as_ref()).filter(|_| replaces) {
         return Err(CopyFailure(format!(
@@ -45,9 +61,7 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
         staging.discard(&name).await?;
         let folder =
             staging.stage(NewVolume { name: name.clone(), labels, ..NewVolume::default() }).await?;
-        // The size of a partial snapshot is that of its whole volume.
-        let bytes = if snapshot.path.is_none() { snapshot.bytes } else { 0 };
-        swarm_transfer::check_space(&folder, Usage { bytes, files: 0 })?;
+        swarm_transfer::check_space(&folder, Usage { bytes: snapshot.bytes, files: 0 })?;
         repository.restore(&snapshot.id, &folder).await?;
         swarm_transfer::sync(&folder).await?;
         staging.publish(&name, mark, Vec::new()).await?;
@@ -99,8 +113,7 @@ mod tests {
             id: format!("{volume}{backup}"),
             time: UNIX_EPOCH,
             backup: format!("backup{backup}"),
-            path: None,
-            bytes: 0,
+            ..Snapshot::default()
         };
         (volume.to_owned(), backups.iter().map(snapshot).collect())
     }

@@ -70,6 +70,7 @@ impl Job {
             OperationKind::Backup => Box::pin(backup::back_up(self)),
             OperationKind::Restore | OperationKind::RestoreAs => Box::pin(restore::restore(self)),
             OperationKind::Check => Box::pin(backup::check(self)),
+            OperationKind::Expire => Box::pin(backup::expire(self)),
             OperationKind::Cleanup => Box::pin(self.remove_moved_copy()),
             OperationKind::Failover => Box::pin(self.prepare_failover()),
             OperationKind::Import => {

@@ -71,10 +71,10 @@ fn content_hash(state: &Snapshot) -> u64 {
     hasher.finish()
 }
 
-/// The next job and its time; `None` without a repository, and while backups are paused.
+/// The next job and its time; `None` without a repository, and while the cluster must not write there.
 pub(super) fn next_job(state: &Snapshot) -> Option<(Job, ClusterTime)> {
-    let status = status(state).filter(|_| !state.is_drill())?;
-    (!has_unreported_nodes(state)).then(|| due(&status, Hashes::of(state)))
+    let status = status(state)?;
+    swarm_planner::repository_refusal(state).is_none().then(|| due(&status, Hashes::of(state)))
 }
 
 fn due(status: &ClusterBackupStatus, hashes: Hashes) -> (Job, ClusterTime) {
@@ -98,14 +98,6 @@ fn has_failed(attempt: &Attempt) -> bool {
 /// `None` without a repository.
 fn status(state: &Snapshot) -> Option<ClusterBackupStatus> {
     state.cluster()?.spec.backup.as_ref().map(|_| state.backup_status())
-}
-
-/// Whether nodes have not connected since a restore or `--force-new-cluster`.
-///
-/// Until an admin removes them, this cluster may be a test or a mistake, and the original may still
-/// run. Its backups must not become the newest ones, nor expire those of the original.
-fn has_unreported_nodes(state: &Snapshot) -> bool {
-    state.nodes().any(|node| node.unreported_since != 0)
 }
 
 /// The state of the backups for users; `None` without a repository.

@@ -9,6 +9,7 @@ use swarm_types::object::volume_operation::{
     StandbyCopy, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
+use swarm_types::volume_policy::Retention;
 use swarm_types::{Change, ClusterTime, IdSource, Meta, NodeId, OperationId, Volume};
 
 use super::advance::fault;
@@ -124,6 +125,12 @@ fn record(
                 let is_partial = volume.policy().path.is_some();
                 let taken_at = taken_at.wall(ahead);
                 activity.last_backup = Some(BackupRecord { snapshot, taken_at, is_partial });
+                let policies =
+                    Vec::from_iter(running.volumes.iter().map(|it| it.0.policy().clone()));
+                activity.min_retention = Some(activity.retention(Retention::of_group(&policies)));
+            }
+            OperationKind::Expire => {
+                activity.last_backup.take_if(|it| result.snapshots.contains(&it.snapshot));
             }
             OperationKind::Standby => {
                 if activity.standby.as_ref().is_some_and(|it| it.node != node) {

@@ -22,7 +22,7 @@ use crate::schedule::{NodeSet, best_node_for, group_refusal};
 use crate::volumes::folders::check_move;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::{activation, locate};
-use crate::volumes::{hostname, node_name};
+use crate::volumes::{hostname, node_name, repository_refusal};
 
 /// What a user asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,6 +45,8 @@ pub struct OperationRequest {
     pub force: bool,
     /// For a restore: also restore the other volumes of the group, from the same backup.
     pub with_group: bool,
+    /// As [`Operation::by_deployer`].
+    pub by_deployer: bool,
 }
 
 impl OperationRequest {
@@ -63,14 +65,15 @@ impl OperationRequest {
             copy,
             force: false,
             with_group: false,
+            by_deployer: false,
         }
     }
 
     pub(super) fn operation(&self, volume: &Volume, node: NodeId, now: ClusterTime) -> Operation {
-        use OperationKind::{Backup, Check, Cleanup, Failover, Import};
+        use OperationKind::{Backup, Check, Cleanup, Expire, Failover, Import};
         let is_copied = self.kind == Import;
         let copy = match self.kind {
-            Backup | Check | Cleanup | Import => self.copy.clone(),
+            Backup | Check | Cleanup | Expire | Import => self.copy.clone(),
             Failover => volume.activity.standby.iter().map(|it| it.name.as_str()).collect(),
             _ => copy_name(volume.name(), self.kind, self.id),
         };
@@ -84,6 +87,7 @@ impl OperationRequest {
             snapshot: self.snapshot.clone(),
             new_volume: self.new_volume.clone(),
             is_scheduled: false,
+            by_deployer: self.by_deployer,
             force: self.force,
             started_at: now,
             stopping_since: is_copied.then_some(now),
@@ -169,9 +173,9 @@ fn start_on_new_volume(
     ids: &mut IdSource,
     now: ClusterTime,
 ) -> Result<VolumeDecision, String> {
-    use OperationKind::{Import, Restore, RestoreAs};
+    use OperationKind::{Expire, Import, Restore, RestoreAs};
     let name = &request.volume;
-    if !matches!(request.kind, Import | Restore | RestoreAs) {
+    if !matches!(request.kind, Expire | Import | Restore | RestoreAs) {
         return Err(format!("volume {name} not found: `swarm volume ls` lists the volumes"));
     }
     check_free_name(view, name)?;
@@ -212,7 +216,7 @@ pub(super) fn check<'v>(
     now: ClusterTime,
 ) -> Result<Checked<'v>, String> {
     use OperationKind::{
-        Backup, Check, Cleanup, Failover, Import, Move, Restore, RestoreAs, Standby,
+        Backup, Check, Cleanup, Expire, Failover, Import, Move, Restore, RestoreAs, Standby,
     };
     let (name, kind) = (volume.name(), request.kind);
     if volume.scope == VolumeScope::PerNode {
@@ -222,8 +226,11 @@ pub(super) fn check<'v>(
         ));
     }
     let has_repository = view.cluster().is_some_and(|it| it.spec.backup.is_some());
-    if matches!(kind, Backup | Check | Restore | RestoreAs) && !has_repository {
+    if matches!(kind, Backup | Check | Expire | Restore | RestoreAs) && !has_repository {
         return Err(NO_REPOSITORY.to_owned());
+    }
+    if let Some(refusal) = repository_refusal(view).filter(|_| kind.writes_repository()) {
+        return Err(refusal.to_owned());
     }
     let (mut group, mut warnings) = (VolumeGroup::of(view, volume), Vec::new());
     if kind == Move && request.node.is_some() {
@@ -234,7 +241,7 @@ pub(super) fn check<'v>(
         Move | Standby => target(view, volume, &group, request)?,
         Backup => source(view, &group)?.id,
         Failover => standby_node(view, volume, now, &mut warnings)?,
-        Check | Cleanup | Restore | RestoreAs | Import => {
+        Check | Cleanup | Expire | Restore | RestoreAs | Import => {
             let node = request.node.or_else(|| view.volume_node(volume));
             let node = node.ok_or_else(|| format!("volume {name} is on no node: add --node"))?;
             let has_choice = !matches!(kind, Check | Cleanup);

@@ -21,6 +21,7 @@ use super::{CANCELLED, Step, VolumeDecision, ended};
 use crate::plan_builder::PlanBuilder;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::{VolumeStatus, locate};
+use crate::volumes::repository_refusal;
 use crate::volumes::standby::needs_early_round;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -48,13 +49,12 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     }
     let (view, now) = (builder.view, builder.now);
     let is_recorded = matches!(volume.copy, CurrentCopy::Recorded { .. });
-    let due =
-        due_times(builder, volume).into_iter().filter(|it| is_recorded && !is_busy(volume, it.0));
+    let due = due_times(builder, volume)
+        .into_iter()
+        .filter(|(kind, _)| is_recorded && !is_busy(volume, *kind) && may_start(view, *kind));
     let (due, later): (Vec<_>, Vec<_>) = due.partition(|(_, at)| *at <= now);
     let wait = Step::Wait(later.into_iter().map(|(_, at)| at).min());
-    // A restored cluster may share the repositories with its original, until a user removes the old nodes.
-    let is_restored = || view.unreported_nodes().next().is_some();
-    if due.is_empty() || !is_readable(view, volume) || is_restored() {
+    if due.is_empty() || !is_readable(view, volume) {
         return wait;
     }
     // Without a service the data does not change, and new backups would only expire old ones.
@@ -110,6 +110,14 @@ fn start(
 
 fn is_busy(volume: &Volume, kind: OperationKind) -> bool {
     volume.operations().any(|it| it.kind.excludes(kind))
+}
+
+/// The other operations overwrite or delete copies, of which a restored state may know too little.
+fn may_start(view: &Snapshot, kind: OperationKind) -> bool {
+    match kind.writes_repository() {
+        true => repository_refusal(view).is_none(),
+        false => view.unreported_nodes().next().is_none(),
+    }
 }
 
 /// True if the node of the volume is about to adopt a new copy.
@@ -205,8 +213,12 @@ impl VolumeStatus {
     /// True if the volume is in use, and has neither a backup nor a schedule.
     #[must_use]
     pub fn lacks_backup(&self) -> bool {
-        let volume = &self.volume;
-        self.is_used() && volume.activity.last_backup.is_none() && policy(volume).schedule.is_none()
+        self.lacks_schedule() && self.volume.activity.last_backup.is_none()
+    }
+
+    /// True if the volume is in use, and has no schedule of its own.
+    pub(crate) fn lacks_schedule(&self) -> bool {
+        self.is_used() && policy(&self.volume).schedule.is_none()
     }
 
     /// [`Self::backup_faults`] and [`Self::standby_faults`].

@@ -362,25 +362,6 @@ fn failed_standby_round_is_repeated_after_its_interval_and_at_least_30_seconds()
 }
 
 #[test]
-fn restored_cluster_starts_no_backup_until_its_old_nodes_are_accounted_for() {
-    let (mut rig, _) = Rig::with_database(&["pg"]);
-    rig.label("pg", "swarm.backup.schedule", "@hourly").expect("it is valid");
-    rig.world.state.forget_sessions().expect("the nodes do not conflict");
-    rig.world.dirty.mark(swarm_planner::Scope::All);
-    (0..2).for_each(|node| rig.up(node));
-    let (volume, node) = (rig.id("pg"), rig.nodes[0]);
-    rig.world.change(swarm_types::Change::AdoptVolume { volume, node, name: "pg".to_owned() });
-    rig.finish();
-
-    rig.wait(2 * HOUR);
-    assert_eq!(rig.kind("pg"), None);
-    rig.up(2);
-    rig.run();
-
-    assert_eq!(rig.kind("pg"), Some(Backup));
-}
-
-#[test]
 fn forced_cluster_neither_backs_up_nor_prunes_until_its_lost_nodes_are_removed() {
     let (mut rig, _) = Rig::with_database(&["pg"]);
     rig.label("pg", "swarm.backup.schedule", "@hourly").expect("it is valid");

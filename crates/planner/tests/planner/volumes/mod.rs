@@ -11,6 +11,7 @@ mod operations;
 mod placement;
 mod problems;
 mod removal;
+mod repository;
 mod restores;
 mod review;
 mod sidecars;

@@ -31,7 +31,8 @@ fields! {
     Cluster {
         internal_root, acme_account, is_drill, former_unmanaged_volumes,
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
-        vni_base, data_path_keys, key_clock, unlock_key, backup_key, removed_nodes
+        vni_base, data_path_keys, key_clock, unlock_key, backup_key, repository_owner, repository,
+        removed_nodes
     }
     Alert { id, name, kind, url, delivery, sent }
     Delivery { since, error }
@@ -41,6 +42,7 @@ fields! {
     Attempts { inputs_hash, checks, orders, last_at, retry_at, error }
     KeyPair { chain, key }
     AcmeAccount { key, thumbprint, root_digest }
+    RepositoryStatus { state, error }
     ClusterBackupStatus { last, attempt, check }
     SavedBackup { snapshot, taken_at, clock_ahead, content_hash, keys_hash }
     Attempt { ended_at, error, keys_hash }
@@ -117,12 +119,12 @@ fields! {
     DeploymentFailure { reason, service, message, task, is_of_rollback }
     VolumeActivity {
         operation, standby_round, outcomes, last_backup, standby, moved_from, old_copies,
-        orphaned_writer
+        orphaned_writer, lineage, min_retention, damaged_snapshot
     }
     OrphanedWriter { service, lease_ends_at }
     Operation {
         id, kind, phase, node, copy, snapshot, new_volume, is_scheduled, force, started_at,
-        stopping_since, progress, failover_began_as
+        stopping_since, progress, failover_began_as, by_deployer
     }
     OperationProgress { bytes, total_bytes, rate, expected_pause }
     OperationOutcome { id, kind, ended_at, error, warning, pause }
@@ -167,10 +169,15 @@ cases! {
         |_| RunOutcome::Replaced,
     ]
     Gaps [|_| Gaps::default(), |from| Gaps::before(from.draw()).with(from.draw())]
+    RepositoryState [
+        |_| RepositoryState::Unclaimed, |_| RepositoryState::Owned, |_| RepositoryState::Forced,
+        |_| RepositoryState::Foreign, |_| RepositoryState::Missing,
+    ]
     OperationKind [
         |_| OperationKind::Move, |_| OperationKind::Backup, |_| OperationKind::Check,
         |_| OperationKind::Restore, |_| OperationKind::RestoreAs, |_| OperationKind::Import,
         |_| OperationKind::Standby, |_| OperationKind::Failover, |_| OperationKind::Cleanup,
+        |_| OperationKind::Expire,
     ]
     OperationPhase [
         |_| OperationPhase::Copying, |_| OperationPhase::Stopping, |_| OperationPhase::Finishing,

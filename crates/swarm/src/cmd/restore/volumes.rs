@@ -268,8 +268,7 @@ mod tests {
             id: String::new(),
             time: std::time::UNIX_EPOCH,
             backup: (*backup).to_owned(),
-            path: None,
-            bytes: 0,
+            ..Snapshot::default()
         };
         backups.iter().map(snapshot).collect()
     }

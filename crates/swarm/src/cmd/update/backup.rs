@@ -20,11 +20,14 @@ pub(super) struct BackupFlags {
     /// Secret with the password of the repository and the keys of the storage, as lines KEY=VALUE
     #[arg(long, value_name = "SECRET")]
     backup_secret: Option<String>,
+    /// Make this swarm the owner of its backup repository; the former owner stops saving there
+    #[arg(long)]
+    pub(super) take_over: bool,
 }
 
 impl BackupFlags {
     pub(super) const fn is_empty(&self) -> bool {
-        self.backup_repository.is_none() && self.backup_secret.is_none()
+        self.backup_repository.is_none() && self.backup_secret.is_none() && !self.take_over
     }
 
     /// Returns the settings after the flags.
@@ -45,6 +48,13 @@ impl BackupFlags {
             _ => bail!("backups are not set up: pass both --backup-repository and --backup-secret"),
         }
     }
+}
+
+/// Makes the swarm the owner of its backup repository.
+pub(crate) async fn take_over(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    client.take_over_repository().await.context("cannot take the backup repository over")?;
+    out.note("This swarm now owns the backup repository. No other swarm can save there.");
+    Ok(())
 }
 
 /// Says what a restore needs, and waits for the first backup with the new settings.
@@ -88,6 +98,7 @@ mod tests {
         let flags = |repository: Option<&str>, secret: Option<&str>| BackupFlags {
             backup_repository: repository.map(Into::into),
             backup_secret: secret.map(Into::into),
+            take_over: false,
         };
         let old = || Some(config("/a", "x"));
 

@@ -50,6 +50,7 @@ pub(super) fn progress(operation: &Operation) -> String {
         OperationPhase::Copying if operation.kind == OperationKind::Failover => {
             "preparing the standby node".to_owned()
         }
+        OperationPhase::Copying if operation.kind == OperationKind::Expire => "deleting".to_owned(),
         OperationPhase::Copying => copied(operation.progress),
         OperationPhase::Stopping => "stopping the tasks".to_owned(),
         OperationPhase::Finishing => "copying the last changes".to_owned(),
@@ -95,7 +96,7 @@ pub(super) fn success(
     ended: &EndedOperation,
     old_host: Option<&str>,
 ) -> Vec<String> {
-    use OperationKind::{Backup, RestoreAs};
+    use OperationKind::{Backup, Expire, RestoreAs};
     let place =
         |it: &ClusterVolume| format!("volume {} is now on {}", it.volume.name(), it.hostname);
     let saved = |it: &ClusterVolume| {
@@ -105,6 +106,10 @@ pub(super) fn success(
     let is_new = |it: &&ClusterVolume| it.volume.name() == wanted.new_volume;
     let mut lines: Vec<String> = match wanted.kind {
         Backup => ended.group().map(saved).collect(),
+        Expire => vec![format!(
+            "deleted {} from the backups of volume {}",
+            wanted.snapshot, wanted.volume
+        )],
         RestoreAs => ended.volumes.iter().filter(is_new).map(place).collect(),
         _ => ended.group().map(place).collect(),
     };

@@ -1,6 +1,7 @@
-//! `swarm volume snapshots VOLUME`, `swarm volume restore [--snapshot ID] [--as NAME] VOLUME`
+//! `swarm volume snapshots VOLUME`, `swarm volume restore [--snapshot ID] [--as NAME] VOLUME`,
+//! `swarm volume expire VOLUME ID|ORIGIN`
 //!
-//! Both work for a volume that the cluster does not know, because its repository outlives it.
+//! All work for a volume that the cluster does not know, because its repository outlives it.
 
 use anyhow::{Context, ensure};
 use swarm_client::{Client, VolumeOperation, VolumeSnapshot};
@@ -14,12 +15,15 @@ use crate::output::{List, ListKind, Printer, Row};
 use crate::view::{ago, json};
 
 const SNAPSHOTS: ListKind = ListKind {
-    table: "{{.ID}}\t{{.Time}}\t{{.Created}}\t{{.Size}}\t{{.Path}}",
+    table: "{{.ID}}\t{{.Time}}\t{{.Created}}\t{{.Size}}\t{{.Origin}}\t{{.Cluster}}\t{{.Path}}",
     headers: &[
         ("ID", "ID"),
         ("Time", "TIME"),
         ("Created", "CREATED"),
         ("Size", "SIZE"),
+        ("Origin", "ORIGIN"),
+        ("Cluster", "CLUSTER"),
+        ("Images", "IMAGES"),
         ("Path", "PATH"),
         ("Backup", "BACKUP"),
     ],
@@ -31,6 +35,7 @@ const SNAPSHOTS: ListKind = ListKind {
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "PATH is the only folder that a snapshot has; it is empty for the whole volume.
+ORIGIN changes when a volume is reset, imported or created again. CLUSTER changes with `swarm restore`.
 
 Examples:
   swarm volume snapshots pg
@@ -74,6 +79,27 @@ pub(crate) struct Restore {
     volume: String,
 }
 
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Snapshots from before a reset, an import or a removal never expire by themselves.
+
+Examples:
+  swarm volume expire pg 4f1c09ab
+  swarm volume expire shop_pg shop/k3f09xq2.0"
+)]
+pub(crate) struct Expire {
+    /// Node that deletes them; `self` is this one [default: the volume's node]
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    #[command(flatten)]
+    wait: Wait,
+    #[arg(value_name = "VOLUME")]
+    volume: String,
+    /// One snapshot, or all snapshots of an origin, as `swarm volume snapshots` shows them
+    #[arg(value_name = "ID|ORIGIN")]
+    snapshots: String,
+}
+
 pub(super) async fn run(
     args: &Snapshots,
     client: &Client,
@@ -93,7 +119,10 @@ fn list(snapshots: Vec<VolumeSnapshot>, now: Timestamp) -> List {
             ("ID", short_id(&it.id).to_owned()),
             ("Time", time(it.time)),
             ("Created", ago(it.time, now)),
-            ("Size", if it.path.is_empty() { decimal_size(it.bytes) } else { "N/A".to_owned() }),
+            ("Size", decimal_size(it.bytes)),
+            ("Origin", it.origin),
+            ("Cluster", format!("{:.8}", it.cluster)),
+            ("Images", it.images.join(",")),
             ("Path", it.path),
             ("Backup", it.backup),
         ])
@@ -139,6 +168,28 @@ pub(super) async fn restore(
         ..VolumeOperation::new(kind, name)
     };
     args.wait.run(client, &wanted, out).await
+}
+
+pub(super) async fn expire(
+    args: &Expire,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let (cluster, name) = (target::cluster("expire", client).await?, &args.volume);
+    let node =
+        target::node(&cluster, name, args.node.as_deref(), IfDown::UseThisNode, client).await?;
+    let mut snapshot = args.snapshots.clone();
+    let all = client.volume_snapshots(node, name, None).await?;
+    // A damaged snapshot stays a problem after it has expired, until an admin names it here.
+    let damaged = cluster.volume(name).map(|it| &it.volume.activity.damaged_snapshot);
+    if let Some(id) = damaged.filter(|id| !id.is_empty() && short_id(id) == snapshot) {
+        snapshot.clone_from(id);
+    } else if all.iter().all(|it| it.origin != snapshot) {
+        let found = client.volume_snapshots(node, name, Some(&snapshot)).await?.pop();
+        snapshot = found.with_context(|| format!("no such snapshot: {snapshot}"))?.id;
+    }
+    let wanted = VolumeOperation::new(OperationKind::Expire, name);
+    args.wait.run(client, &VolumeOperation { node: Some(node), snapshot, ..wanted }, out).await
 }
 
 #[cfg(test)]

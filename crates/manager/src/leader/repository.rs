@@ -1,0 +1,157 @@
+//! Claims an unused backup repository, and notices another owner and lost backups.
+//!
+//! No write to the repository relies on this loop, because each write checks the owner itself.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use swarm_raft::Lane;
+use swarm_state::Snapshot;
+use swarm_transfer::Error;
+use swarm_transfer::restic::Root;
+use swarm_types::object::cluster::{Attempt, RepositoryState, RepositoryStatus};
+use swarm_types::object::volume_operation::{OperationKind, OperationOutcome};
+use swarm_types::{Change, Cluster, Expect, Expected, Group, IdSource, Meta, ObjectId};
+use tokio::time::{sleep, timeout};
+
+use super::while_leading;
+use crate::{Core, backup_root};
+
+/// How long a read of the state or a commit may take.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// Time between two rounds. A round runs restic twice, for about 1 s of CPU.
+const INTERVAL: Duration = Duration::from_secs(60);
+/// The backups of the cluster are listed once in this many rounds.
+const CLUSTER_ROUNDS: usize = 5;
+/// Time until the next round after a failure.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// Examines the repository whenever this manager leads, until it stops.
+pub(crate) async fn run(core: Arc<Core>) {
+    while_leading(&core, |_| lead(&core)).await;
+}
+
+async fn lead(core: &Core) {
+    for round in 0..usize::MAX {
+        let (state, mut watch) = core.raft.watch();
+        let is_needed = state.cluster().is_some_and(|it| it.spec.backup.is_some() && !it.is_drill);
+        drop(state);
+        let mut wait = INTERVAL;
+        if is_needed && let Err(error) = examine(core, round).await {
+            tracing::debug!(%error, "cannot examine the backup repository");
+            wait = RETRY;
+        }
+        let cluster_changed = async {
+            while let Ok(batch) = watch.next().await {
+                if batch.events.iter().any(|it| matches!(it.object(), ObjectId::Cluster(_))) {
+                    return;
+                }
+            }
+            sleep(RETRY).await;
+        };
+        // Both a change and the timeout begin the next round.
+        let _ = timeout(wait, cluster_changed).await;
+    }
+}
+
+async fn examine(core: &Core, round: usize) -> Result<(), String> {
+    if refresh(core).await? != RepositoryState::Owned {
+        return Ok(());
+    }
+    if round.is_multiple_of(CLUSTER_ROUNDS) {
+        examine_cluster(core).await?;
+    }
+    examine_volume(core, round).await
+}
+
+/// Reads the owner from the repository, and records the result.
+pub(crate) async fn refresh(core: &Core) -> Result<RepositoryState, String> {
+    let state = read(core).await?;
+    let cluster = state.cluster().ok_or(swarm_planner::NO_REPOSITORY)?;
+    let (old, is_split) = (&cluster.repository, state.unreported_nodes().next().is_some());
+    let found = match backup_root(&state) {
+        Ok(root) => observe(&root, cluster).await.map_err(|error| error.to_string()),
+        Err(error) => Err(error),
+    };
+    let repository = match found.clone() {
+        Ok(RepositoryState::Owned) if old.state == RepositoryState::Forced && is_split => {
+            old.state.into()
+        }
+        Ok(new) => new.into(),
+        // Both are faults already. The text of an error can differ in each round.
+        Err(_) if old.state == RepositoryState::Foreign || !old.error.is_empty() => old.clone(),
+        Err(error) => RepositoryStatus { state: old.state, error },
+    };
+    if repository != *old {
+        let change =
+            Change::SetCluster(Box::new(Cluster { repository, ..Cluster::clone(cluster) }));
+        commit(core, ObjectId::Cluster(cluster.id), cluster.meta, change).await?;
+    }
+    found
+}
+
+async fn observe(root: &Root, cluster: &Cluster) -> Result<RepositoryState, Error> {
+    use RepositoryState::{Forced, Foreign, Missing, Owned, Unclaimed};
+    Ok(match (root.owner().await?, cluster.repository.state) {
+        (Some(owner), _) if owner == cluster.repository_owner => Owned,
+        (Some(_), _) | (None, Foreign) => Foreign,
+        (None, Owned | Forced | Missing) => Missing,
+        (None, Unclaimed) => {
+            let is_unused = root.cluster().snapshots().await?.is_empty();
+            if is_unused { root.claim().await.map(|()| Owned)? } else { Foreign }
+        }
+    })
+}
+
+/// If the backups of the cluster are lost, their check counts as failed, and a backup becomes due.
+async fn examine_cluster(core: &Core) -> Result<(), String> {
+    let state = read(core).await?;
+    let mut status = state.backup_status();
+    let (Some(cluster), Some(last)) = (state.cluster(), status.last.take()) else { return Ok(()) };
+    let snapshots = backup_root(&state)?.cluster().snapshots().await;
+    if !snapshots.map_err(|error| error.to_string())?.is_empty() {
+        return Ok(());
+    }
+    let error = "earlier backups of the cluster were deleted from the repository".to_owned();
+    status.check = Some(Attempt { ended_at: core.raft.now(), error, keys_hash: last.keys_hash });
+    let change = Change::SetBackupStatus(Box::new(status));
+    commit(core, ObjectId::Cluster(cluster.id), cluster.meta, change).await
+}
+
+/// Lists the snapshots of one saved volume. If they are lost, its last backup counts as failed.
+async fn examine_volume(core: &Core, round: usize) -> Result<(), String> {
+    let state = read(core).await?;
+    let saved = Vec::from_iter(state.volumes().filter(|it| it.activity.last_backup.is_some()));
+    let volume = saved.get(round % saved.len().max(1)).filter(|it| it.operation().is_none());
+    let Some(volume) = volume else { return Ok(()) };
+    let error = match backup_root(&state)?.volume(volume.name()).snapshots().await {
+        Ok(snapshots) if snapshots.is_empty() => format!(
+            "its snapshots were deleted from the repository; run `swarm volume backup {}`",
+            volume.name()
+        ),
+        Err(error @ (Error::Damaged { .. } | Error::WrongPassword { .. })) => error.to_string(),
+        listed => return listed.map(drop).map_err(|error| error.to_string()),
+    };
+    let (id, kind, ended_at) = (IdSource::system().draw(), OperationKind::Backup, core.raft.now());
+    let (warning, pause) = Default::default();
+    let mut activity = volume.activity.clone();
+    activity.last_backup = None;
+    activity.outcomes.retain(|it| it.kind != kind);
+    activity.outcomes.push(OperationOutcome { id, kind, ended_at, error, warning, pause });
+    let change = Change::SetVolumeActivity(volume.id, Box::new(activity));
+    commit(core, ObjectId::Volume(volume.id), volume.meta, change).await
+}
+
+async fn read(core: &Core) -> Result<Snapshot, String> {
+    core.raft.read(Instant::now() + DEADLINE).await.map_err(|error| error.to_string())
+}
+
+/// Fails if the object has changed since it had `meta`.
+async fn commit(core: &Core, object: ObjectId, meta: Meta, change: Change) -> Result<(), String> {
+    let versions =
+        [Expected::Decided(meta.decided_version), Expected::SpecVersion(meta.spec_version)];
+    let expect = versions.map(|what| Expect { object, what }).into();
+    let group = Group { request: IdSource::system().draw(), expect, changes: vec![change] };
+    let proposed = core.raft.propose(Lane::Control, group, Instant::now() + DEADLINE).await;
+    proposed.map(drop).map_err(|error| error.to_string())
+}

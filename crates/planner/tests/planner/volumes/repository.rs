@@ -1,0 +1,125 @@
+//! Who may write to the backup repository, which backups stay, and the problems of both.
+
+use swarm_planner::JobReport;
+use swarm_types::labels::Kind;
+use swarm_types::object::cluster::RepositoryState::{self, Foreign, Missing, Owned};
+use swarm_types::object::volume_operation::OperationKind::{Backup, Expire, Move, Restore};
+use swarm_types::spec::Annotations;
+use swarm_types::volume_policy::{BACKUP_KEEP_LABEL, BACKUP_SCHEDULE_LABEL, Retention};
+use swarm_types::{Change, Cluster, Origin, ServiceId};
+
+use super::Rig;
+use super::operations::{HOUR, assert_has};
+
+fn saved() -> (Rig, ServiceId) {
+    let (mut rig, db) = Rig::with_database(&["pg", "wal"]);
+    rig.begin(Backup, "pg", None);
+    rig.finish();
+    (rig, db)
+}
+
+fn set_state(rig: &mut Rig, state: RepositoryState, is_drill: bool) {
+    let old = Cluster::clone(rig.world.view().cluster().expect("it is founded"));
+    rig.world.change(Change::SetCluster(Box::new(Cluster {
+        repository: state.into(),
+        is_drill,
+        ..old
+    })));
+}
+
+fn has_problem(rig: &Rig, words: &str) -> bool {
+    rig.world.problems().iter().any(|it| it.text.contains(words))
+}
+
+#[test]
+fn only_the_owner_writes_to_the_repository() {
+    for (state, is_drill, reason) in [
+        (Foreign, false, "another cluster owns"),
+        (Missing, false, "was deleted"),
+        (Foreign, true, "drill"),
+    ] {
+        let (mut rig, _) = saved();
+        set_state(&mut rig, state, is_drill);
+        rig.label("pg", BACKUP_SCHEDULE_LABEL, "@hourly").expect("it is valid");
+
+        rig.wait(3 * HOUR);
+
+        assert_eq!(rig.kind("pg"), None);
+        for kind in [Backup, Expire] {
+            assert_has(&rig.start(kind, "pg", None, |_| {}).expect_err("it writes"), reason);
+        }
+        assert_eq!(has_problem(&rig, "no backups are saved"), !is_drill);
+        assert_eq!(rig.activity("pg").last_backup.is_none(), state == Missing);
+        set_state(&mut rig, Owned, is_drill);
+        rig.run();
+        assert_eq!(rig.kind("pg"), (!is_drill).then_some(Backup));
+    }
+}
+
+#[test]
+fn lineage_survives_a_move_and_a_restore_but_no_reset() {
+    let (mut rig, db) = saved();
+    for kind in [Move, Restore] {
+        rig.begin(kind, "pg", None);
+        rig.finish();
+    }
+    assert_eq!(rig.activity("pg").lineage, 0);
+    rig.world.change(Change::RemoveService(db));
+    rig.run();
+
+    rig.world.change(Change::ResetVolume(rig.id("pg")));
+
+    assert_eq!(rig.activity("pg").lineage, 4);
+}
+
+#[test]
+fn only_the_label_of_an_admin_shortens_the_retention_of_a_group() {
+    let (short, long) = (Retention { last: 1, ..Retention::ALL }, Retention::default());
+    // The leader's rollbacks have no origin.
+    for (is_deployer, expected) in [(Some(false), short), (Some(true), long), (None, long)] {
+        let (rig, _) = saved();
+        let origin = is_deployer.map(|is_deployer| Origin { is_deployer, ..Origin::default() });
+        let mut changes = Vec::from_iter(origin.map(|it| Change::Origin(Box::new(it))));
+        let labels = [(BACKUP_KEEP_LABEL.to_owned(), "last=1".to_owned())].into();
+        changes.push(Change::SetVolumeLabels(
+            rig.id("pg"),
+            Annotations::of(Kind::Volume, "pg".to_owned(), labels),
+        ));
+
+        let after = rig.world.view().after(&changes).expect("it is valid");
+
+        let minimums = Vec::from_iter(after.volumes().map(|it| it.activity.min_retention));
+        assert_eq!(minimums, [Some(expected); 2], "{is_deployer:?}");
+    }
+}
+
+#[test]
+fn manual_backup_is_a_problem_until_the_group_has_a_schedule() {
+    let (mut rig, _) = saved();
+    assert!(has_problem(&rig, "volume wal has no schedule"));
+
+    rig.label("pg", BACKUP_SCHEDULE_LABEL, "@daily").expect("it is valid");
+
+    assert!(!has_problem(&rig, "no schedule"));
+}
+
+#[test]
+fn damage_is_a_problem_until_that_snapshot_is_restored_or_removed() {
+    for (kind, snapshot, stays) in [
+        (Backup, "", true),
+        (Restore, "older", true),
+        (Restore, "bad", false),
+        (Expire, "bad", false),
+    ] {
+        let (mut rig, _) = saved();
+        rig.start(Restore, "pg", None, |it| it.snapshot = "bad".into()).expect("it is accepted");
+        let running = rig.operation("pg");
+        let error = "damaged backup repository /backups/volumes/pg: pack is missing".to_owned();
+        rig.send(running.node, running.id, &JobReport::Failed(error));
+
+        rig.start(kind, "pg", None, |it| it.snapshot = snapshot.into()).expect("it is accepted");
+        rig.finish();
+
+        assert_eq!(has_problem(&rig, "of volume pg are damaged"), stays, "{kind:?} {snapshot}");
+    }
+}

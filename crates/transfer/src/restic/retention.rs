@@ -1,0 +1,128 @@
+//! Decides which snapshots expire.
+//!
+//! The rules are those of `restic forget`, in UTC. restic cannot apply them itself, because a new
+//! snapshot may displace only some of the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use swarm_types::volume_policy::Retention;
+
+use super::Snapshot;
+
+/// The [`Snapshot::series`] of the backups that deployers start.
+pub const DEPLOYER_SERIES: &str = "deployer";
+
+/// The snapshots that `rules` no longer keep after the backup `new`. `all` is oldest first.
+///
+/// Only snapshots with the origin and the path of `new` expire. So an empty database never displaces
+/// the data from before a reset, and a dump never displaces a whole backup.
+pub fn expired<'s>(all: &'s [Snapshot], new: &Snapshot, rules: Retention) -> Vec<&'s Snapshot> {
+    if rules == Retention::ALL {
+        return Vec::new();
+    }
+    let competes =
+        |it: &&Snapshot| it.origin() == new.origin() && it.path == new.path && it.time <= new.time;
+    let mut candidates: Vec<&Snapshot> = all.iter().rev().filter(competes).collect();
+    let (of_deployers, regular): (Vec<&Snapshot>, Vec<&Snapshot>) =
+        candidates.iter().copied().partition(|it| it.series == DEPLOYER_SERIES);
+    // Deployers can start any number of backups, so only the passing of time may expire theirs.
+    let by_time =
+        Retention { within: Retention::default().within, daily: rules.last, ..Retention::ALL };
+    let mut retained = retained_by(rules, &regular);
+    retained.extend(retained_by(rules.union(by_time), &of_deployers));
+    candidates.retain(|it| !retained.contains(it.id.as_str()));
+    candidates
+}
+
+/// Numbers the hour, day, week, month or year of a time.
+type Period = fn(DateTime) -> (i16, i16);
+
+/// The ids that any rule keeps. `snapshots` is newest first.
+fn retained_by<'s>(rules: Retention, snapshots: &[&'s Snapshot]) -> BTreeSet<&'s str> {
+    let mut periods: [(u32, Period); 5] = [
+        (rules.hourly, |at| (at.year(), at.day_of_year() * 24 + i16::from(at.hour()))),
+        (rules.daily, |at| (at.year(), at.day_of_year())),
+        (rules.weekly, |at| {
+            let date = at.date().iso_week_date();
+            (date.year(), i16::from(date.week()))
+        }),
+        (rules.monthly, |at| (at.year(), i16::from(at.month()))),
+        (rules.yearly, |at| (at.year(), 0)),
+    ];
+    let (mut retained, mut counts) = (BTreeSet::new(), BTreeMap::<&str, u32>::new());
+    let mut newer: Option<DateTime> = None;
+    for &snapshot in snapshots {
+        // Each series counts alone, so that a faster schedule cannot displace earlier backups.
+        let count = counts.entry(&snapshot.series).or_default();
+        *count += 1;
+        let age = snapshots[0].time.duration_since(snapshot.time).unwrap_or_default();
+        let mut stays = *count <= rules.last || age < rules.within;
+        let at =
+            Offset::UTC.to_datetime(jiff::Timestamp::try_from(snapshot.time).unwrap_or_default());
+        for (left, period) in &mut periods {
+            if *left > 0 && newer.map(*period) != Some(period(at)) {
+                *left -= 1;
+                stays = true;
+            }
+        }
+        newer = Some(at);
+        retained.extend(stays.then_some(snapshot.id.as_str()));
+    }
+    retained
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+
+    const NONE: Retention = Retention::ALL;
+
+    /// A snapshot at that hour after Thursday, 1970-01-01.
+    fn at(hour: u64) -> Snapshot {
+        let time = UNIX_EPOCH + Duration::from_secs(hour * 3600);
+        Snapshot { id: hour.to_string(), time, volume: "v".into(), ..Snapshot::default() }
+    }
+
+    fn expired_ids(all: &[Snapshot], rules: Retention) -> String {
+        let expired = expired(all, all.last().unwrap(), rules);
+        Vec::from_iter(expired.iter().rev().map(|it| it.id.as_str())).join(" ")
+    }
+
+    #[test]
+    fn each_rule_keeps_the_newest_snapshot_of_its_periods() {
+        let all = [1, 30, 100, 800, 801].map(at);
+        for (rules, expected) in [
+            (NONE, ""),
+            (Retention { last: 2, ..NONE }, "1 30 100"),
+            (Retention { within: Duration::from_secs(7200), ..NONE }, "1 30 100"),
+            (Retention { hourly: 3, ..NONE }, "1 30"),
+            (Retention { daily: 4, ..NONE }, "800"),
+            (Retention { weekly: 9, ..NONE }, "1 800"),
+            (Retention { monthly: 9, ..NONE }, "1 30 800"),
+            (Retention { yearly: 9, ..NONE }, "1 30 100 800"),
+        ] {
+            assert_eq!(expired_ids(&all, rules), expected, "{rules:?}");
+        }
+    }
+
+    #[test]
+    fn new_backups_displace_only_those_of_their_origin_path_and_series() {
+        for (case, new, expected) in [
+            ("move", Snapshot { generation: 2, ..at(0) }, "1 2"),
+            ("reset", Snapshot { lineage: 2, ..at(0) }, "2"),
+            ("created again", Snapshot { volume: "w".into(), ..at(0) }, "2"),
+            ("dump", Snapshot { path: Some("dumps".into()), ..at(0) }, "2"),
+            ("other schedule", Snapshot { series: "* * * * *".into(), ..at(0) }, "2"),
+            ("flood", Snapshot { series: DEPLOYER_SERIES.into(), ..at(0) }, ""),
+        ] {
+            let new = |hour| Snapshot { id: at(hour).id, time: at(hour).time, ..new.clone() };
+            let rules = Retention { last: 1, ..NONE };
+
+            assert_eq!(expired_ids(&[at(1), new(2), new(3)], rules), expected, "{case}");
+        }
+    }
+}
