@@ -85,6 +85,8 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "swarm volume update --label-add swarm.volume.shared=true {volume}; swarm service scale --timeout 30s STACK_{service}=2",
     "swarm volume {move|backup} --detach {volume}; swarm volume cancel {volume}",
     "interrupt=40000ms swarm volume reset --force {volume}",
+    "deployer swarm volume expire {volume} latest",
+    "deployer swarm volume update --label-add swarm.backup.keep=last=1 {volume}",
     "{swarm|docker} volume rm {volume}",
 ];
 
@@ -99,6 +101,7 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; power-off {each-node}; heal",
     "WORK; swarm {image|network|volume} prune --force",
     "WORK; swarm node lead {node}",
+    "WORK; ALL: swarm volume backup --detach {volume}; swarm update --take-over",
     "swarm update --stack-quota {tasks=3|services=2|files=3}; WORK",
     "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill --drill",
     "save-state; WORK; restore-state; heal",

@@ -76,7 +76,7 @@ pub(crate) fn restore_state(hosts: &mut Hosts) -> Verdict {
     heal(hosts)?;
     let former = hosts.admin("node inspect --format {{.ID}} m1");
     let _ = hosts.admin("leave --force").ok();
-    let restore = format!("restore --advertise-addr eth0 --key-file {key} {file}");
+    let restore = format!("restore --take-over --advertise-addr eth0 --key-file {key} {file}");
     succeeded("G3/state-not-restored", &hosts.admin(&restore))?;
     succeeded("G3/state-not-restored", &hosts.admin(&format!("node rm --force {}", former.ok())))
 }

@@ -113,6 +113,9 @@ impl Claim<'_> {
         if command.is_deployer && is_foreign && self.event.code == Some(0) {
             return Err(self.violation("G7/foreign-stack-changed", command.object()));
         }
+        if command.is_deployer && self.event.name == "volume expire" && self.event.code == Some(0) {
+            return Err(self.violation("G3/expired-by-deployer", command.object()));
+        }
         Ok(())
     }
 
@@ -122,7 +125,18 @@ impl Claim<'_> {
         let must_work = event.name == "volume restore"
             && previous.and_then(Event::saved_volume) == Some(event.command.object())
             && self.hosts.faulty.is_empty();
+        // After these commands, the snapshots of a name may show unrelated data.
+        let replaces = ["volume reset", "volume rm", "volume prune"];
+        let has_replaced = |it: &Event| {
+            let removes_volumes = it.command.has("--volumes") || it.command.has("-v");
+            !it.is_refused && (removes_volumes || replaces.contains(&&*it.name))
+        };
+        // `restore-state` forgets the volumes that are newer than the saved state.
+        let may_forget = std::path::Path::new(&self.hosts.file("state")).exists();
+        let needs_id = event.output.contains("several origins")
+            && (may_forget || self.earlier.iter().any(has_replaced));
         if must_work
+            && !needs_id
             && event.code.is_some()
             && ![" is now on ", " is busy"].iter().any(|it| event.output.contains(it))
         {
