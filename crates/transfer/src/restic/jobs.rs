@@ -68,23 +68,26 @@ impl Repository {
         self.save(run, options.id, on_progress).await
     }
 
-    /// Saves one file as `/data/NAME`. Creates the repository if needed.
+    /// Saves each file as `/data/NAME`, all in one snapshot. Creates the repository if needed.
     ///
     /// # Errors
     ///
     /// As [`Self::backup`].
-    pub async fn save_file(&self, name: &str, file: &Path) -> Result<Snapshot, Error> {
-        let sandbox = Sandbox::default().read(file, &file_path(name)?);
-        let metadata =
-            tokio::fs::metadata(file).await.map_err(Error::io("read the file to save"))?;
+    pub async fn save_files(&self, files: &[(&str, &Path)]) -> Result<Snapshot, Error> {
+        let (mut sandbox, mut bytes) = (Sandbox::default(), 0);
+        for &(name, file) in files {
+            sandbox = sandbox.read(file, &file_path(name)?);
+            let metadata = tokio::fs::metadata(file).await;
+            bytes += metadata.map_err(Error::io("read the file to save"))?.len();
+        }
         self.unlock_or_create(CLUSTER_DEPTH).await?;
-        let tag = format!("--tag={BYTES_TAG}{}", metadata.len());
+        let tag = format!("--tag={BYTES_TAG}{bytes}");
         let run = self.restic(sandbox, Access::Write(None))?.args(BACKUP).args([&tag, DATA]);
         let run = run.args(Tags::default().arguments(&self.writer()?.id));
         self.save(run, "", &|_| ()).await
     }
 
-    async fn save(
+    pub(super) async fn save(
         &self,
         run: Run<'_>,
         backup: &str,
@@ -236,7 +239,7 @@ impl Repository {
         Err(Error::NoSnapshot { reason })
     }
 
-    /// Writes the file that [`Self::save_file`] saved to `to`, and syncs it. A new file gets mode
+    /// Writes a file that [`Self::save_files`] saved to `to`, and syncs it. A new file gets mode
     /// 0600.
     ///
     /// # Errors
@@ -266,7 +269,7 @@ impl Repository {
     }
 
     /// As [`Self::unlock`], and creates a missing repository.
-    async fn unlock_or_create(&self, depth: usize) -> Result<(), Error> {
+    pub(super) async fn unlock_or_create(&self, depth: usize) -> Result<(), Error> {
         self.require_owner().await?;
         self.unlock_or_init(depth).await
     }

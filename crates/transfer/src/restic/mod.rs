@@ -7,8 +7,10 @@
 //! All futures are safe to drop, which kills restic. Start reading in `jobs.rs`.
 
 mod address;
+mod catalog;
 mod environment;
 mod folder;
+mod images;
 mod jobs;
 mod messages;
 mod owner;
@@ -22,6 +24,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
+pub use self::catalog::Catalog;
 use self::environment::Environment;
 use self::owner::Writer;
 pub use self::retention::{DEPLOYER_SERIES, expired};
@@ -67,6 +70,11 @@ impl Root {
     /// The repository `ADDRESS/cluster`. Its password is derived from the message `cluster`.
     pub fn cluster(&self) -> Repository {
         self.derive("cluster")
+    }
+
+    /// The repository `ADDRESS/images`. Its password is derived from the message `images`.
+    pub fn images(&self) -> Repository {
+        self.derive("images")
     }
 
     fn derive(&self, path: &str) -> Repository {

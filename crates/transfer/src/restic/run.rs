@@ -108,6 +108,11 @@ impl Run<'_> {
         self
     }
 
+    pub(super) fn input_from(mut self, file: std::fs::File) -> Self {
+        self.command.stdin(file);
+        self
+    }
+
     pub(super) fn output_to(mut self, file: std::fs::File) -> Self {
         self.command.stdout(file);
         self

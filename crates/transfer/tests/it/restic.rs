@@ -262,7 +262,8 @@ async fn save_file_creates_repository_and_load_file_returns_bytes() {
     assert_eq!(cluster.snapshots().await.unwrap(), []);
     fixture.root.claim().await.unwrap();
 
-    let snapshot = cluster.save_file("state", &fixture.folders.source.join("link")).await.unwrap();
+    let link = fixture.folders.source.join("link");
+    let snapshot = cluster.save_files(&[("state", link.as_path())]).await.unwrap();
     cluster.load_file(&snapshot.id, "state", &copy).await.unwrap();
 
     assert_eq!(fs::read(copy).unwrap(), b"data\n");
@@ -288,7 +289,7 @@ fn futures_are_send() {
         repository.check(cache).await?;
         repository.snapshots().await?;
         repository.restore("", volume).await?;
-        repository.save_file("", volume).await?;
+        repository.save_files(&[("", volume.as_path())]).await?;
         repository.load_file("", "", volume).await?;
         swarm_transfer::archive::export(volume, tokio::io::sink()).await?;
         swarm_transfer::archive::import(volume, tokio::io::empty()).await

@@ -1,0 +1,80 @@
+//! Archives of images, one in each snapshot. Pipes carry them, so they need no disk space.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use tokio::net::unix::pipe::{Receiver, Sender, pipe};
+
+use super::jobs::{BACKUP, CLUSTER_DEPTH};
+use super::run::Access;
+use super::{Repository, Snapshot, Tags};
+use crate::Error;
+use crate::sandbox::Sandbox;
+
+impl Snapshot {
+    /// The newest of `snapshots` that has the image with this name.
+    pub fn of_image<'s>(snapshots: &'s [Self], name: &str) -> Option<&'s Self> {
+        snapshots.iter().rfind(|it| it.images.iter().any(|image| image == name))
+    }
+}
+
+impl Repository {
+    /// Saves the archive that `write` produces, with `names` as [`Snapshot::images`].
+    ///
+    /// restic takes the death of the writer for the end of the file. So the snapshot gets its names
+    /// only after `write` has succeeded.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Io`] if `write` fails. Otherwise as [`Self::backup`].
+    pub async fn save_image<F: Future<Output = io::Result<()>>>(
+        &self,
+        names: &[String],
+        cache: &Path,
+        write: impl FnOnce(Sender) -> F,
+    ) -> Result<(), Error> {
+        self.unlock_or_create(CLUSTER_DEPTH).await?;
+        let (sender, receiver) = pipe().map_err(Error::io("create a pipe"))?;
+        let input = receiver.into_blocking_fd().map_err(Error::io("create a pipe"))?;
+        let run = self.restic(Sandbox::default(), Access::Write(Some(cache)))?.args(BACKUP);
+        let run = run.args(["--stdin", "--stdin-filename=image.tar"]).input_from(File::from(input));
+        let writing = write(sender);
+        let writing = async move {
+            match writing.await {
+                Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(unread(error)),
+                // If restic has closed the pipe, its error has the cause.
+                written => Ok(written),
+            }
+        };
+        let (written, snapshot) = tokio::try_join!(writing, self.save(run, "", &ignore_progress))?;
+        written.map_err(unread)?;
+        self.require_owner().await?;
+        let tags = Tags { images: names, ..Tags::default() }.arguments(&self.writer()?.id);
+        let tags: Vec<String> = tags.iter().map(|it| it.replacen("--tag=", "--add=", 1)).collect();
+        let run = self.restic(Sandbox::default(), Access::Write(None))?;
+        run.args(["tag", snapshot.id.as_str()]).args(tags).finish().await
+    }
+
+    /// Returns a pipe, and the future that writes the archive of a snapshot into it. Takes no lock.
+    ///
+    /// # Errors
+    ///
+    /// If restic cannot start. The future fails as [`Self::load_file`].
+    pub fn read_image(
+        &self,
+        snapshot: &Snapshot,
+    ) -> Result<(Receiver, impl Future<Output = Result<(), Error>>), Error> {
+        let (sender, receiver) = pipe().map_err(Error::io("create a pipe"))?;
+        let output = sender.into_blocking_fd().map_err(Error::io("create a pipe"))?;
+        let run = self.restic(Sandbox::default(), Access::Read)?;
+        let run = run.args(["dump", snapshot.id.as_str(), "/image.tar"]);
+        Ok((receiver, run.output_to(File::from(output)).finish()))
+    }
+}
+
+const fn ignore_progress(_: u64) {}
+
+fn unread(cause: io::Error) -> Error {
+    Error::io("read the image")(cause)
+}
