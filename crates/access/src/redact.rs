@@ -143,6 +143,7 @@ pub(crate) fn image_document(document: &mut Vec<u8>) {
 /// The settings of the cluster, without the addresses and options of its servers.
 pub(crate) fn cluster(cluster: &mut v1::ClusterView) {
     cluster.backup = None;
+    cluster.restored = None;
     let Some(spec) = &mut cluster.spec else { return };
     let v1::ClusterSpec {
         ca,

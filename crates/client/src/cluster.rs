@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_proto::v1;
 use swarm_proto::{DecodeError, field};
+use swarm_types::object::cluster::RestorePoint;
 use swarm_types::object::node::TlsInfo;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::{ClusterId, Meta, Sensitive};
@@ -27,6 +28,8 @@ pub struct ClusterSettings {
     pub meta: Meta,
     /// The settings, without any key.
     pub spec: ClusterSpec,
+    /// The last restore of the cluster. Only admins see it.
+    pub restored: Option<RestorePoint>,
     /// PEM of the root certificate.
     pub root_cert: String,
     /// The root certificate for nodes to trust, and the issuer of their certificates. During a
@@ -118,6 +121,19 @@ impl Client {
         })
     }
 
+    /// Makes the leader save the cluster in the repository. [`ClusterSettings::backup`] has the result.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the cluster has no repository that it may write to.
+    pub fn request_backup(&self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let request = v1::RequestBackupRequest { request_id: request_id() };
+            call!(self.control().request_backup(request))?;
+            Ok(())
+        })
+    }
+
     /// The key that seals the cluster's backups in the repository.
     ///
     /// # Errors
@@ -177,6 +193,7 @@ fn read(cluster: v1::ClusterView) -> Result<ClusterSettings, DecodeError> {
         id: field::id(&cluster.id, "id")?,
         meta: field::part(Some(cluster.meta.unwrap_or_default()), "meta")?,
         spec: field::part(cluster.spec, "spec")?,
+        restored: cluster.restored.map(RestorePoint::try_from).transpose()?,
         root_cert: cluster.root_cert,
         tls: field::part(Some(cluster.tls.unwrap_or_default()), "tls")?,
         root_rotation_in_progress: cluster.root_rotation_in_progress,

@@ -19,6 +19,8 @@ pub struct VolumeOperation {
     pub kind: OperationKind,
     /// Name of the volume. A restore and an import create an unknown one.
     pub volume: String,
+    /// The stack of a volume that the operation creates.
+    pub stack: String,
     /// The node of the new copy. Without it, a move chooses one, and a restore takes the volume's.
     pub node: Option<NodeId>,
     /// For a restore: the id of the snapshot.
@@ -42,6 +44,7 @@ impl VolumeOperation {
         Self {
             kind,
             volume,
+            stack: String::new(),
             node: None,
             snapshot,
             new_volume,
@@ -95,6 +98,7 @@ impl Client {
             let request = v1::StartVolumeOperationRequest {
                 request_id: request_id(),
                 volume: wanted.volume.clone(),
+                stack: wanted.stack.clone(),
                 kind: field::put_word(wanted.kind),
                 node: wanted.node.map(field::put_id),
                 snapshot: wanted.snapshot.clone(),

@@ -218,7 +218,7 @@ impl Manager {
         loops.spawn(leader::root_rotation::run(core.clone()));
         loops.spawn(leader::network_keys::run(core.clone()));
         loops.spawn(leader::certificates::run(core.clone()));
-        loops.spawn(leader::cluster_backup::run(core.clone()));
+        loops.spawn(leader::cluster_backup::run(core.clone(), options.credentials.clone()));
         loops.spawn(leader::repository::run(core.clone()));
         loops.spawn(leader::alerts::run(core.clone()));
         loops.spawn(leader::cluster_level::run(core.clone()));

@@ -239,6 +239,8 @@ fn first_cluster(
         vni_base: VNI_STEP * ids.between(1, 255),
         data_path_keys: Vec::new(),
         key_clock: 0,
+        restored: None,
+        backup_requests: 0,
         unlock_key,
         internal_root: None,
         acme_account: None,

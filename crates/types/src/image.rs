@@ -92,8 +92,13 @@ impl ImageRef {
     /// The names that a node may store the image under: `REPOSITORY:TAG` and `REPOSITORY@DIGEST`, as
     /// far as they are known.
     pub fn local_names(&self) -> impl Iterator<Item = String> + use<> {
-        let tagged = self.tag.as_ref().map(|tag| format!("{}:{tag}", self.repository()));
-        tagged.into_iter().chain(self.pinned_name())
+        self.tagged_name().into_iter().chain(self.pinned_name())
+    }
+
+    /// `REPOSITORY:TAG` in the full form; `None` without a tag.
+    #[must_use]
+    pub fn tagged_name(&self) -> Option<String> {
+        self.tag.as_ref().map(|tag| format!("{}:{tag}", self.repository()))
     }
 
     /// `REPOSITORY@DIGEST` in the full form; `None` without a digest.

@@ -131,6 +131,8 @@ impl Cluster {
             vni_base: 4096,
             data_path_keys: Vec::new(),
             key_clock: 0,
+            restored: None,
+            backup_requests: 0,
             unlock_key: Sensitive::default(),
             internal_root: None,
             acme_account: None,

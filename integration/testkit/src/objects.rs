@@ -45,6 +45,8 @@ pub fn cluster(id: ClusterId) -> Cluster {
         vni_base: 4096,
         data_path_keys: Vec::new(),
         key_clock: 0,
+        restored: None,
+        backup_requests: 0,
         unlock_key: Default::default(),
         internal_root: None,
         acme_account: None,

@@ -185,6 +185,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Control/CancelVolumeOperation", Deployer),
     Call::new("Control/StartVolumeOperation", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::StartVolumeOperationRequest| {
+            it.stack.clear();
             requests::use_volume(cx, &it.volume)
         })),
     Call::new("Control/AdoptVolume", Admin),
@@ -332,6 +333,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Control/UpdateCluster", Admin),
     Call::new("Control/GetUnlockKey", Admin),
     Call::new("Control/RotateUnlockKey", Admin),
+    Call::new("Control/RequestBackup", Admin),
     Call::new("Control/GetBackupKey", Admin),
     Call::new("Control/RotateBackupKey", Admin),
     Call::new("Control/TakeOverRepository", Admin),

@@ -17,6 +17,7 @@ use tonic::Status;
 use super::read::cluster;
 use super::{Control, invalid};
 use crate::backup_repository::{backup_root, disown_repository, probe, root_of};
+use crate::leader::cluster_backup::schedule;
 use crate::leader::repository::refresh;
 
 /// How long a take-over waits for the leader's first look at a new address.
@@ -24,6 +25,27 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Control {
+    /// The request is part of the state, so it survives a change of the leader.
+    pub(super) async fn count_backup_request(
+        &self,
+        request: RequestId,
+    ) -> Result<v1::RequestBackupResponse, Status> {
+        let snapshot = self.view(false).await?.snapshot;
+        if let Some(why) = schedule::refusal(&snapshot) {
+            return Err(Status::failed_precondition(why));
+        }
+        let old = cluster(&snapshot)?;
+        let next = Cluster { backup_requests: old.backup_requests + 1, ..old.clone() };
+        let what = Expected::Decided(old.meta.decided_version);
+        let expect = vec![Expect { object: ObjectId::Cluster(old.id), what }];
+        let counted = self.change(request, expect, Change::SetCluster(Box::new(next))).await;
+        // The backup for a concurrent request also begins after this call, and serves both.
+        if cluster(&self.core.raft.snapshot())?.backup_requests == old.backup_requests {
+            counted?;
+        }
+        Ok(v1::RequestBackupResponse {})
+    }
+
     pub(super) async fn backup_key(&self) -> Result<v1::BackupKeyResponse, Status> {
         response(&self.view(false).await?.snapshot)
     }

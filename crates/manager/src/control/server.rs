@@ -322,6 +322,14 @@ impl v1::control_server::Control for Control {
         call.run(|id, _, _| self.rotate_unlock_key(id)).await
     }
 
+    async fn request_backup(
+        &self,
+        request: Request<v1::RequestBackupRequest>,
+    ) -> Answer<v1::RequestBackupResponse> {
+        let call = self.audit("RequestBackup", request, |it| named(&it.request_id, "cluster"));
+        call.run(|id, _, _| self.count_backup_request(id)).await
+    }
+
     async fn get_backup_key(
         &self,
         request: Request<v1::GetBackupKeyRequest>,

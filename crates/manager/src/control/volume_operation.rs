@@ -35,6 +35,7 @@ impl Control {
         use OperationKind::{Check, Cleanup, Standby};
         let v1::StartVolumeOperationRequest {
             volume,
+            stack,
             snapshot,
             new_volume,
             copy,
@@ -52,6 +53,7 @@ impl Control {
             id,
             kind,
             volume,
+            stack,
             node,
             snapshot,
             new_volume,

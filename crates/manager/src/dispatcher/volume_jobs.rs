@@ -13,6 +13,7 @@ use super::reported_text::{clean_name, clean_text};
 use super::{Dispatcher, check_epoch};
 use crate::backup_repository::volume_repository;
 use crate::errors::invalid;
+use crate::leader::cluster_backup::first_backup;
 
 /// All work of a node on volumes.
 pub(super) fn of_node(snapshot: &Snapshot, node: NodeId) -> v1::VolumeJobs {
@@ -49,12 +50,15 @@ impl Dispatcher {
         check_epoch(snapshot, request.epoch)?;
         self.live(node, &request.session_id)?;
         let id: OperationId = field::id(&request.operation, "operation").map_err(invalid)?;
-        let report = decode(request.report.ok_or_else(|| invalid("a report is missing"))?)?;
+        let mut report = decode(request.report.ok_or_else(|| invalid("a report is missing"))?)?;
         let snapshot = match report {
             JobReport::Progress(_) => snapshot.clone(),
             // The node has just reported its new copies, and its job may be newer than this replica.
             JobReport::Done(_) | JobReport::Failed(_) => self.current().await?,
         };
+        if let JobReport::Done(result) = &mut report {
+            first_backup::confirm(&snapshot, (node, id), result)?;
+        }
         let (ids, clock) = (&mut IdSource::system(), self.core.raft.now_and_ahead());
         let decision = report_job(&snapshot, (node, id), &report, ids, clock);
         if !decision.changes.is_empty() {

@@ -50,7 +50,7 @@ pub fn pinned_images(snapshot: &Snapshot) -> BTreeMap<String, BTreeSet<String>> 
 }
 
 /// SHA-256 of each public key that a node may show.
-pub(super) fn keys(node: &Node) -> Vec<Vec<u8>> {
+pub(crate) fn keys(node: &Node) -> Vec<Vec<u8>> {
     [&node.key_fingerprint, &node.manager_key]
         .into_iter()
         .filter(|it| !it.is_empty())
@@ -81,6 +81,17 @@ pub(super) enum Grant {
     Runs,
     /// It keeps the image if no registry has it.
     Keeps,
+    /// It is a manager, and saves the image in the backup repository if no registry has it.
+    Saves,
+}
+
+/// Whether [`Grant::Saves`] is the widest grant of the node. No task gets an image by it, because
+/// the managers name no holder for it.
+pub(super) fn saves(snapshot: &Snapshot, node: NodeId, image: &str) -> bool {
+    let runs = |image: ImageRef| grant(snapshot, node, &image) == Some(Grant::Runs);
+    snapshot.cluster().is_some_and(|it| it.spec.backup.is_some())
+        && snapshot.node(&node).is_some_and(|it| it.is_manager() && it.revoked_at.is_none())
+        && !image.parse::<ImageRef>().is_ok_and(runs)
 }
 
 pub(super) fn grant(snapshot: &Snapshot, node: NodeId, image: &ImageRef) -> Option<Grant> {

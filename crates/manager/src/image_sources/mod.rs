@@ -23,6 +23,7 @@ use tonic::{Request, Status};
 
 use crate::{Core, FOR_NODE, relay};
 use decide::Grant;
+pub(crate) use decide::keys;
 pub use decide::pinned_images;
 use keepers::Keepers;
 
@@ -50,7 +51,7 @@ pub struct Holder {
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     /// The nodes that have answered.
-    responsive: BTreeSet<NodeId>,
+    pub(crate) responsive: BTreeSet<NodeId>,
     /// For each image, ordered by node.
     pub(crate) holders: Vec<Vec<Holder>>,
 }
@@ -113,7 +114,8 @@ impl ImageSources {
     ) -> Result<v1::AuthorizeImageReadResponse, Status> {
         let peer: NodeId = field::id(&request.node, "node")
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let (_, grant) = self.granted(peer, &request.image).await?;
+        let saves = decide::saves(&self.core.raft.snapshot(), peer, &request.image);
+        let grant = if saves { Grant::Saves } else { self.granted(peer, &request.image).await?.1 };
         let snapshot = self.core.raft.snapshot();
         if !snapshot.node(&peer).is_some_and(|it| decide::keys(it).contains(&request.key)) {
             return Err(Status::permission_denied(format!("node {peer} shows an unknown key")));
@@ -122,7 +124,7 @@ impl ImageSources {
         if grant == Grant::Keeps && !decide::is_alike(&snapshot, holder, peer) {
             return Err(Status::permission_denied(format!("node {peer} has another platform")));
         }
-        Ok(v1::AuthorizeImageReadResponse { only_if_loaded: grant == Grant::Keeps })
+        Ok(v1::AuthorizeImageReadResponse { only_if_loaded: grant != Grant::Runs })
     }
 
     pub(crate) async fn kept(&self, node: NodeId) -> Vec<String> {
@@ -138,7 +140,7 @@ impl ImageSources {
 
     /// In a large cluster, finds only the holders of loaded images: thousands of names to thousands of
     /// nodes would be gigabytes.
-    async fn survey_for_keepers(&self, images: &[String]) -> Survey {
+    pub(crate) async fn survey_for_keepers(&self, images: &[String]) -> Survey {
         if images.is_empty() || decide::is_small(&self.core.raft.snapshot()) {
             return survey(&self.core, &self.credentials, images, None).await;
         }
@@ -152,6 +154,12 @@ impl ImageSources {
         let mut by_image: BTreeMap<_, _> = found.into_iter().zip(second.holders).collect();
         let holders = images.iter().map(|it| by_image.remove(it).unwrap_or_default()).collect();
         Survey { responsive, holders }
+    }
+
+    /// The holders of each tag. In a large cluster, only managers are asked.
+    pub(crate) async fn tag_holders(&self, tags: &[String]) -> Vec<Vec<Holder>> {
+        let only = decide::likely_holders(&self.core.raft.snapshot(), "");
+        survey(&self.core, &self.credentials, tags, only).await.holders
     }
 
     /// Fails unless the node may read the image.

@@ -3,7 +3,12 @@
 //! [`schedule`] decides from the replicated state which job is due. This loop runs one job at a
 //! time and records the result. The file has the format of `swarm backup`, and the backup key seals
 //! it: the repository's credentials alone do not open it.
+//!
+//! A second loop saves the [`images`], so that no upload of theirs delays the state.
 
+pub(crate) mod first_backup;
+mod image_archive;
+mod images;
 pub(crate) mod schedule;
 
 use std::io::{self, BufWriter};
@@ -11,14 +16,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use swarm_crypto::backup::{BackupWriter, FILE_IN_REPOSITORY};
+use swarm_crypto::tls::Credentials;
 use swarm_proto::records::RecordEncoder;
 use swarm_raft::{Lane, Leadership, WatchError};
 use swarm_state::Snapshot;
-use swarm_transfer::restic::Repository;
+use swarm_transfer::restic::{Catalog, Repository};
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus, SavedBackup};
 use swarm_types::volume_policy::Retention;
 use swarm_types::{Change, Cluster, Expect, Expected, Group, IdSource, ObjectId};
 use tempfile::{NamedTempFile, TempDir};
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use self::schedule::{Hashes, Job};
@@ -44,11 +51,19 @@ const KEEP: Retention = Retention {
 };
 
 /// Runs the jobs whenever this manager leads, until it stops.
-pub(crate) async fn run(core: Arc<Core>) {
-    while_leading(&core, |led| lead(&core, led)).await;
+pub(crate) async fn run(core: Arc<Core>, credentials: Credentials) {
+    let (core, credentials) = (&core, &credentials);
+    let both = |led| async move {
+        let recorder = Recorder { led, turn: Mutex::new(()) };
+        tokio::select! {
+            () = lead(core, &recorder) => {}
+            () = images::lead(core, credentials, &recorder) => {}
+        }
+    };
+    while_leading(core, both).await;
 }
 
-async fn lead(core: &Core, led: Leadership) {
+async fn lead(core: &Core, recorder: &Recorder) {
     loop {
         let (snapshot, mut watch) = core.raft.watch();
         let next = schedule::next_job(&snapshot).map(|(_, at)| at.since(core.raft.now()));
@@ -56,13 +71,14 @@ async fn lead(core: &Core, led: Leadership) {
         drop(snapshot);
         if next == Some(Duration::ZERO) {
             drop(watch);
-            run_due_job(core, led).await;
+            run_due_job(core, recorder).await;
             continue;
         }
         let changed = async {
             loop {
                 match watch.next().await {
-                    Ok(batch) if !batch.events.iter().any(|event| is_about(event.object())) => {}
+                    Ok(batch)
+                        if !batch.events.iter().any(|event| is_about(core, event.object())) => {}
                     other => return other.map(drop),
                 }
             }
@@ -74,11 +90,14 @@ async fn lead(core: &Core, led: Leadership) {
     }
 }
 
-const fn is_about(object: ObjectId) -> bool {
+fn is_about(core: &Core, object: ObjectId) -> bool {
+    if let ObjectId::Volume(id) = object {
+        return core.raft.snapshot().volume(&id).is_some_and(|it| first_backup::of(it).is_some());
+    }
     matches!(object, ObjectId::Cluster(_) | ObjectId::Secret(_) | ObjectId::Node(_))
 }
 
-async fn run_due_job(core: &Core, led: Leadership) {
+async fn run_due_job(core: &Core, recorder: &Recorder) {
     // A deposed leader must not save its old state as the newest backup.
     let Ok(state) = core.raft.read(Instant::now() + DEADLINE).await else {
         return sleep(PAUSE).await;
@@ -95,6 +114,7 @@ async fn run_due_job(core: &Core, led: Leadership) {
     };
     match job {
         Job::Backup => {
+            status.served_requests = cluster.backup_requests;
             status.attempt = ended(back_up(core, &state, hashes, &mut status.last).await);
             status.check = status.check.or_else(|| status.last.as_ref().and(ended(Ok(()))));
         }
@@ -103,12 +123,41 @@ async fn run_due_job(core: &Core, led: Leadership) {
             status.check = ended(check(&state).await.map_err(failed));
         }
     }
-    while let Some(group) = recording(&core.raft.snapshot(), cluster, &status) {
-        match core.raft.propose_as(led, Lane::Control, group, Instant::now() + DEADLINE).await {
-            Ok(_) => return,
-            Err(error) => tracing::debug!(%error, "the backup status is not recorded yet"),
+    let edit = |stored: ClusterBackupStatus| ClusterBackupStatus {
+        images: stored.images,
+        ..status.clone()
+    };
+    recorder.record(core, cluster, edit).await;
+}
+
+/// Writes the status. Each loop changes only its own fields, so the loops take turns.
+struct Recorder {
+    led: Leadership,
+    turn: Mutex<()>,
+}
+
+impl Recorder {
+    /// Writes nothing if the backup settings differ from those in `before`.
+    async fn record(
+        &self,
+        core: &Core,
+        before: &Cluster,
+        edit: impl Fn(ClusterBackupStatus) -> ClusterBackupStatus,
+    ) {
+        let _turn = self.turn.lock().await;
+        loop {
+            let now = core.raft.snapshot();
+            let Some(group) = recording(&now, before, &edit(now.backup_status())) else { return };
+            match core
+                .raft
+                .propose_as(self.led, Lane::Control, group, Instant::now() + DEADLINE)
+                .await
+            {
+                Ok(_) => return,
+                Err(error) => tracing::debug!(%error, "the backup status is not recorded yet"),
+            }
+            sleep(PAUSE).await;
         }
-        sleep(PAUSE).await;
     }
 }
 
@@ -137,9 +186,12 @@ async fn back_up(
 
 /// Returns the id of restic's snapshot.
 async fn save(repository: &Repository, state: Snapshot) -> Result<String, String> {
+    let volumes = state.volumes().map(|it| (it.name().to_owned(), it.id.to_string())).collect();
+    let images = images::needed(&state).iter().map(|it| it.canonical()).collect();
+    let catalog = Catalog { volumes, images };
     let sealed = tokio::task::spawn_blocking(move || seal(&state)).await;
     let file = sealed.unwrap_or_else(|panic| Err(io::Error::other(panic))).map_err(no_temporary)?;
-    let saved = repository.save_file(FILE_IN_REPOSITORY, file.path()).await;
+    let saved = repository.save_state(FILE_IN_REPOSITORY, file.path(), &catalog).await;
     saved.map(|snapshot| snapshot.id).map_err(|error| error.to_string())
 }
 

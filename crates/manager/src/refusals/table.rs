@@ -82,6 +82,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "UpdateCluster",
             "GetUnlockKey",
             "RotateUnlockKey",
+            "RequestBackup",
             "GetBackupKey",
             "RotateBackupKey",
             "TakeOverRepository",

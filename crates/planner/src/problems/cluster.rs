@@ -101,6 +101,7 @@ pub fn cluster_backup_faults(view: &Snapshot, now: ClusterTime) -> Vec<String> {
 
 fn backup_faults(status: &ClusterBackupStatus, now: ClusterTime) -> Vec<String> {
     let errors = status.attempt.iter().chain(&status.check).map(|it| it.error.clone());
+    let errors = errors.chain(status.images.iter().map(|it| it.error.clone()));
     let mut faults: Vec<String> = errors.filter(|error| !error.is_empty()).collect();
     let age = status.last.as_ref().map(|last| now.since(last.taken_at));
     faults.extend(age.filter(|age| *age > MAX_BACKUP_AGE).map(|age| {
@@ -130,8 +131,11 @@ mod tests {
             keys_hash: 1,
         };
         let attempt = |error: &str| Attempt { ended_at: start, error: error.into(), keys_hash: 1 };
-        let saved =
-            ClusterBackupStatus { last: Some(last), attempt: Some(attempt("")), check: None };
+        let saved = ClusterBackupStatus {
+            last: Some(last),
+            attempt: Some(attempt("")),
+            ..Default::default()
+        };
         let failed = ClusterBackupStatus { check: Some(attempt("damaged")), ..saved.clone() };
 
         assert!(backup_faults(&saved, start.after(day)).is_empty());

@@ -1,8 +1,8 @@
 //! The cluster, with its keys and without.
 
 use swarm_types::object::cluster::{
-    Attempt, ClusterBackupStatus, DataPathKey, RemovedNode, RepositoryState, RepositoryStatus,
-    RootCa, RootRotation, SavedBackup,
+    Attempt, ClusterBackupStatus, DataPathKey, ImageAttempt, RemovedNode, RepositoryState,
+    RepositoryStatus, RestorePoint, RootCa, RootRotation, SavedBackup,
 };
 use swarm_types::spec::cluster::{
     BackupConfig, CaConfig, ClusterSpec, ExternalCa, HttpsConfig, RaftConfig,
@@ -10,7 +10,7 @@ use swarm_types::spec::cluster::{
 use swarm_types::spec::quota::StackQuota;
 use swarm_types::{Cluster, Sensitive};
 
-use crate::codec::{addrs, id, mirror, need, small, words};
+use crate::codec::{addrs, id, maybe, mirror, need, small, words};
 use crate::v1;
 
 mirror!(BackupConfig { repository: same, secret: same });
@@ -84,6 +84,8 @@ mirror!(Cluster {
     vni_base: same,
     data_path_keys: list,
     key_clock: same,
+    restored: maybe,
+    backup_requests: same,
     unlock_key: need,
     backup_key: maybe,
     repository_owner: same,
@@ -94,7 +96,15 @@ words! {
     RepositoryState { Unclaimed, Owned, Forced, Foreign, Missing }
 }
 mirror!(RepositoryStatus { state: word, error: same });
-mirror!(ClusterBackupStatus { last: maybe, attempt: maybe, check: maybe });
+mirror!(RestorePoint { node: id, backup: same, index: same } as { written_at_ns = written_at: time });
+mirror!(ClusterBackupStatus {
+    last: maybe,
+    attempt: maybe,
+    check: maybe,
+    served_requests: same,
+    images: maybe,
+});
+mirror!(ImageAttempt { snapshot: same, error: same } as { ended_at_ns = ended_at: time });
 mirror!(SavedBackup {
     snapshot: same,
     content_hash: same,
@@ -129,6 +139,7 @@ impl From<&Cluster> for v1::ClusterView {
             root_rotation_in_progress: it.root_ca.rotation.is_some(),
             epoch: it.epoch,
             level: it.level,
+            restored: maybe::enc(&it.restored),
             address_pools: addrs::enc(&it.address_pools),
             subnet_size: small::enc(&it.subnet_size),
             data_path_port: small::enc(&it.data_path_port),

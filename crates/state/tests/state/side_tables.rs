@@ -40,7 +40,8 @@ fn backup_status_leaves_the_cluster_unchanged_and_follows_its_settings() {
         Change::UpdateCluster(Box::new(ClusterSpec { backup, ..ClusterSpec::default() }))
     };
     let failed = Some(Attempt { ended_at: Default::default(), error: "full".into(), keys_hash: 1 });
-    let status = ClusterBackupStatus { last: None, attempt: failed.clone(), check: failed };
+    let status =
+        ClusterBackupStatus { attempt: failed.clone(), check: failed, ..Default::default() };
     let mut world = World::new();
     world.must(Change::CreateCluster(Box::new(cluster(ClusterId::MIN))));
     world.must(settings("/a", "one"));

@@ -1,6 +1,8 @@
-//! `swarm backup [--key-file FILE] FILE|-`
+//! `swarm backup`, `swarm backup [--key-file FILE] FILE|-`
 //!
 //! The file is encrypted here: the daemon never learns the passphrase.
+
+pub(super) mod repository;
 
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Read, Write};
@@ -24,9 +26,10 @@ pub(super) const STREAM: &str = "-";
 pub(crate) struct Backup {
     #[command(flatten)]
     key: Key,
-    /// File to create; - writes to standard output
+    /// File to create; - writes to standard output [default: save the swarm and its images in the
+    /// backup repository]
     #[arg(value_name = "FILE|-")]
-    file: PathBuf,
+    file: Option<PathBuf>,
 }
 
 #[derive(clap::Args, Debug)]
@@ -68,15 +71,23 @@ pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> any
         _ if info.is_manager => {}
         _ => bail!("this node is not a manager: run `swarm backup` on one"),
     }
-    if args.file == Path::new(STREAM) {
+    let Some(file) = args.file.as_deref() else {
+        ensure!(
+            args.key.key_file.is_none(),
+            "conflicting options: the backup key seals backups in the repository; name a file, or \
+             leave out --key-file"
+        );
+        return repository::save(client, out).await;
+    };
+    if file == Path::new(STREAM) {
         ensure!(!io::stdout().is_terminal(), "a backup is not text: redirect it, or name a file");
         let passphrase = new_passphrase(&args.key, out)?;
         return write(io::stdout().lock(), &passphrase, client).await.map(drop);
     }
-    let name = args.file.display();
-    ensure!(!args.file.exists(), "{name} exists already: remove it, or name another file");
+    let name = file.display();
+    ensure!(!file.exists(), "{name} exists already: remove it, or name another file");
     let passphrase = new_passphrase(&args.key, out)?;
-    let folder = args.file.parent().filter(|folder| !folder.as_os_str().is_empty());
+    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = folder.unwrap_or(Path::new("."));
     // Only its owner can read it, and it is removed when this fails.
     let unfinished = NamedTempFile::with_prefix_in(".swarm-backup-", folder)
@@ -86,7 +97,7 @@ pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> any
         unfinished.flush()?;
         let unfinished = unfinished.into_inner().map_err(io::IntoInnerError::into_error)?;
         unfinished.as_file().sync_all()?;
-        unfinished.persist_noclobber(&args.file)?;
+        unfinished.persist_noclobber(file)?;
         File::open(folder)?.sync_all()
     };
     persist().with_context(|| format!("write {name}"))

@@ -85,7 +85,7 @@ pub(crate) enum Command {
     UnlockKey(unlock_key::UnlockKey),
     /// Show or replace the root certificate
     Ca(ca::Ca),
-    /// Write the state of the swarm to an encrypted file
+    /// Save the swarm in its backup repository, or in an encrypted file
     Backup(backup::Backup),
     /// Save or replace the key of the swarm's backups in the repository
     BackupKey(backup_key::BackupKey),

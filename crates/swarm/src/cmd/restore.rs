@@ -1,9 +1,14 @@
 //! `swarm restore [...] FILE|-`, `swarm restore --repository ADDRESS --env-file FILE [...]`
 //!
 //! The backup is decrypted here: the daemon gets only its records.
+//!
+//! The restored state records its [`RestorePoint`]. Each later step looks at the cluster and does
+//! only what is missing, so the same command continues an interrupted restore.
 
 mod drill;
+mod images;
 mod repository;
+mod services;
 mod volumes;
 
 use std::fs::File;
@@ -12,15 +17,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use swarm_client::{Client, Founded, LocalState, Restoring};
-use swarm_crypto::backup::LockedBackup;
+use sha2::{Digest, Sha256};
+use swarm_client::{Client, LocalState, Restoring};
+use swarm_crypto::backup::{BackupReader, LockedBackup};
+use swarm_types::Sensitive;
+use swarm_types::object::cluster::RestorePoint;
 use swarm_types::spec::node::{Availability, NodeRole};
 
-use self::repository::Source;
+use self::repository::{Source, describe};
 use super::backup::{Key, NO_TERMINAL, STREAM};
+use crate::cmd::all_done;
 use crate::cmd::join_token::Command;
 use crate::flags::grammar;
-use crate::output::Printer;
+use crate::output::{Exit, Printer};
+
+const IN_A_SWARM: &str = "this node is already part of a swarm: restore on another host, or first run \
+    `swarm leave`, on a manager `swarm leave --force`; the state of a swarm is lost with its last manager";
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Restore {
@@ -41,7 +53,7 @@ pub(crate) struct Restore {
     )]
     availability: Availability,
     /// Test the backup in an isolated swarm, which cannot affect the original
-    #[arg(long)]
+    #[arg(long, conflicts_with = "take_over")]
     drill: bool,
     /// Also become the owner of the backup repository; the former swarm stops saving there
     #[arg(long)]
@@ -83,14 +95,38 @@ pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> an
         args.file.is_none() || args.from.repository.is_none(),
         "conflicting options: name either a file or --repository"
     );
-    ensure!(
-        client.info().await?.state == LocalState::Inactive,
-        "this node is already part of a swarm: restore on another host, or first run `swarm leave`, \
-         on a manager `swarm leave --force`; the state of a swarm is lost with its last manager"
-    );
-    if let (Some(address), Some(env_file)) = (&args.from.repository, &args.from.env_file) {
-        return from_repository(&args, &Source::open(address, env_file)?, client, out).await;
+    let earlier = earlier_restore(&args, client).await?;
+    match (&args.from.repository, &args.from.env_file) {
+        (Some(address), Some(env_file)) => {
+            from_repository(&args, &Source::open(address, env_file)?, earlier, client, out).await
+        }
+        _ => from_file(&args, earlier, client, out).await,
     }
+}
+
+/// The restore that has made this node a manager; `None` if the node is in no swarm.
+async fn earlier_restore(args: &Restore, client: &Client) -> anyhow::Result<Option<RestorePoint>> {
+    let info = client.info().await?;
+    if info.state == LocalState::Inactive {
+        return Ok(None);
+    }
+    ensure!(
+        info.state != LocalState::Locked,
+        "{IN_A_SWARM}; to continue a restore, run `swarm unlock` first"
+    );
+    ensure!(info.is_manager && info.is_drill == args.drill, IN_A_SWARM);
+    let cluster = client.cluster().await.context(IN_A_SWARM)?;
+    let (given, stored) = (&args.from.repository, cluster.spec.backup.map(|it| it.repository));
+    ensure!(given.is_none() || *given == stored, IN_A_SWARM);
+    cluster.restored.filter(|it| Some(it.node) == info.node).context(IN_A_SWARM).map(Some)
+}
+
+async fn from_file(
+    args: &Restore,
+    earlier: Option<RestorePoint>,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
     let file = args.file.as_deref().context("no backup given: name a file, or --repository")?;
     let (name, from_stdin) = (file.display().to_string(), file == Path::new(STREAM));
     ensure!(!from_stdin || args.key.key_file.is_some(), "pass --key-file to read from stdin");
@@ -98,9 +134,148 @@ pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> an
         true => Box::new(io::stdin()),
         false => Box::new(File::open(file).with_context(|| format!("open {name}"))?),
     };
-    let restored = restore_state(&args, (input, &name), client, out).await?;
-    next_steps(&restored, out)?;
-    settle_ownership(&args, client, out).await
+    let mut backup = unlock(args, input, &name, out)?;
+    // The first chunk has the hash of the whole state.
+    let mut first = backup.chunk().with_context(|| format!("read {name}"))?;
+    let hash = Sha256::digest(first.as_ref().map(Sensitive::expose).unwrap_or_default());
+    let id: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    let next = || match first.take() {
+        None => backup.chunk().map_err(io::Error::other),
+        chunk => Ok(chunk),
+    };
+    match earlier {
+        Some(point) => resume(point, &id, out)?,
+        None => restore_state(args, &id, next, client, out).await?,
+    };
+    finish(args, Vec::new(), client, out).await
+}
+
+async fn from_repository(
+    args: &Restore,
+    source: &Source,
+    earlier: Option<RestorePoint>,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    // After a take-over, the newest snapshot is one of the restored swarm.
+    let wanted = args.from.snapshot.as_deref().filter(|it| *it != "latest");
+    let wanted = wanted.or(earlier.as_ref().map(|it| it.backup.as_str()));
+    let (snapshot, newest) = source.choose(wanted).await?;
+    let (root, id) = (source.root(), snapshot.id.as_str());
+    let (point, images) = match earlier {
+        Some(point) => (resume(point, id, out)?, images::load(root, id, client, out).await),
+        None => {
+            let name = describe(&snapshot);
+            out.note(format_args!("Restoring the swarm from {name}."));
+            let mut backup = unlock(args, source.download(id).await?, &name, out)?;
+            // Images come first: a task without its image would use up its attempts.
+            let images = images::load(root, id, client, out).await;
+            let next = || backup.chunk().map_err(io::Error::other);
+            (restore_state(args, id, next, client, out).await?, images)
+        }
+    };
+    let mut failed = Vec::from_iter(images.context("not all images are restored").err());
+    source.store_secret(client).await.context("store the backup secret")?;
+    if !args.from.no_volumes {
+        let wait = args.from.wait_for_nodes;
+        match volumes::restore(root, &newest, &point, wait, client, out).await {
+            Ok(()) => {}
+            Err(error) if error.is::<Exit>() => return Err(error),
+            Err(error) => failed.push(error.context(
+                "the swarm is restored, but not all volumes; repeat this command, or run `swarm \
+                 volume restore --force --node NODE VOLUME` for the others",
+            )),
+        }
+    }
+    finish(args, failed, client, out).await
+}
+
+/// `name` is for messages.
+fn unlock<R: Read>(
+    args: &Restore,
+    input: R,
+    name: &str,
+    out: &mut Printer,
+) -> anyhow::Result<BackupReader<io::BufReader<R>>> {
+    let locked = LockedBackup::read(io::BufReader::new(input));
+    let locked = locked.with_context(|| format!("read {name}"))?;
+    let passphrase = args.key.read("Passphrase of the backup: ", out)?.context(NO_TERMINAL)?;
+    locked.unlock(&passphrase).with_context(|| format!("open {name}"))
+}
+
+/// Makes this node the only manager of the swarm whose chunks `next` returns.
+async fn restore_state(
+    args: &Restore,
+    backup: &str,
+    next: impl FnMut() -> io::Result<Option<Sensitive>>,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<RestorePoint> {
+    let settings = Restoring {
+        backup: backup.to_owned(),
+        repository: args.from.repository.clone().unwrap_or_default(),
+        advertise: args.advertise_addr.clone(),
+        listen: String::new(),
+        data_path: args.data_path_addr.clone(),
+        availability: args.availability,
+        is_drill: args.drill,
+    };
+    let node = client.restore(&settings, next).await.context("cannot restore the swarm")?.node;
+    match out.quiet() {
+        true => out.line(node)?,
+        false => {
+            out.line(format_args!(
+                "Swarm restored: current node ({node}) is now its only manager."
+            ))?;
+        }
+    }
+    client.cluster().await?.restored.context(IN_A_SWARM)
+}
+
+/// Refuses another backup than that of the earlier restore.
+fn resume(point: RestorePoint, backup: &str, out: &mut Printer) -> anyhow::Result<RestorePoint> {
+    ensure!(point.backup == backup, IN_A_SWARM);
+    match out.quiet() {
+        true => out.line(point.node)?,
+        false => out.line("Continuing the restore of this swarm. All changes since then stay.")?,
+    }
+    Ok(point)
+}
+
+/// Waits for the services, and prints the next steps. `failed` has the errors of the earlier steps.
+async fn finish(
+    args: &Restore,
+    mut failed: Vec<anyhow::Error>,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    // Not before the volumes: this swarm's first backup replaces the newest catalog.
+    if !args.drill {
+        failed.extend(settle_ownership(args, client, out).await.err());
+    }
+    let with_volumes = args.from.repository.is_some() && !args.from.no_volumes;
+    match services::wait(client, out).await {
+        Ok(()) => {}
+        Err(error) if error.is::<Exit>() => return Err(error),
+        Err(error) if with_volumes && args.availability == Availability::Active => {
+            failed.push(error)
+        }
+        // The user has asked for a restore after which services need other nodes.
+        Err(error) => out.warn(format_args!("{error:#}")),
+    }
+    if args.drill {
+        drill::report(client, out).await?;
+    } else if !out.quiet() {
+        let token = client.join_token(NodeRole::Worker).await?;
+        out.line(format_args!("\n{}", Command { role: NodeRole::Worker, token: &token }))?;
+        out.line(
+            "The former nodes are listed as down. Copy their labels, then remove them as `swarm doctor` advises.",
+        )?;
+        if with_volumes {
+            out.line("To spread the volumes over new nodes, run `swarm volume move VOLUME NODE`.")?;
+        }
+    }
+    all_done(&Vec::from_iter(failed.iter().map(|error| format!("{error:#}"))))
 }
 
 /// Takes the backup repository over, or says that the swarm saves nothing.
@@ -119,80 +294,6 @@ async fn settle_ownership(
         ),
         (false, true) => out.warn("--take-over has no effect: the swarm has no backup repository"),
         (false, false) => {}
-    }
-    Ok(())
-}
-
-async fn from_repository(
-    args: &Restore,
-    source: &Source,
-    client: &Client,
-    out: &mut Printer,
-) -> anyhow::Result<()> {
-    let (file, name) = source.download(args.from.snapshot.as_deref(), out).await?;
-    let restored = restore_state(args, (file, &name), client, out).await?;
-    let volumes = async {
-        let recorded = volumes::volumes(client).await;
-        source.store_settings(client).await.context("store the backup settings")?;
-        if args.from.no_volumes {
-            return Ok(());
-        }
-        let wait = args.from.wait_for_nodes;
-        volumes::restore(source.root(), &recorded?, restored.node, wait, client, out).await
-    };
-    let volumes = volumes.await;
-    next_steps(&restored, out)?;
-    if !out.quiet() {
-        out.line("To spread the volumes over new nodes, run `swarm volume move VOLUME NODE`.")?;
-    }
-    let owned = settle_ownership(args, client, out).await;
-    volumes.context(
-        "the swarm is restored, but not all volumes; run `swarm volume restore --force --node NODE \
-         VOLUME` for the others",
-    ).and(owned)
-}
-
-/// Makes this node the only manager of the swarm in `input`. `name` is for messages.
-async fn restore_state(
-    args: &Restore,
-    (input, name): (impl Read + Send, &str),
-    client: &Client,
-    out: &mut Printer,
-) -> anyhow::Result<Founded> {
-    let locked = LockedBackup::read(io::BufReader::new(input));
-    let locked = locked.with_context(|| format!("read {name}"))?;
-    let passphrase = args.key.read("Passphrase of the backup: ", out)?.context(NO_TERMINAL)?;
-    let mut backup = locked.unlock(&passphrase).with_context(|| format!("open {name}"))?;
-    let settings = Restoring {
-        advertise: args.advertise_addr.clone(),
-        listen: String::new(),
-        data_path: args.data_path_addr.clone(),
-        availability: args.availability,
-        is_drill: args.drill,
-    };
-    let restored = client.restore(&settings, || backup.chunk().map_err(io::Error::other)).await;
-    let restored = restored.context("cannot restore the swarm")?;
-    let node = restored.node;
-    match out.quiet() {
-        true => out.line(node)?,
-        false => {
-            out.line(format_args!(
-                "Swarm restored: current node ({node}) is now its only manager."
-            ))?;
-        }
-    }
-    Ok(restored)
-}
-
-fn next_steps(restored: &Founded, out: &mut Printer) -> anyhow::Result<()> {
-    if !out.quiet() {
-        out.line(format_args!(
-            "\n{}",
-            Command { role: NodeRole::Worker, token: &restored.worker }
-        ))?;
-        out.line(
-            "The former nodes are listed as down. Copy their labels, then remove them as `swarm doctor` advises.",
-        )?;
     }
     Ok(())
 }

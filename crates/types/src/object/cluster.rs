@@ -7,7 +7,7 @@ use ipnetwork::{IpNetwork, Ipv4Network};
 use super::Meta;
 use super::certificate::{AcmeAccount, KeyPair};
 use crate::spec::cluster::ClusterSpec;
-use crate::{ClusterId, ClusterTime, NodeId, Sensitive, Timestamp, defaults};
+use crate::{ClusterId, ClusterTime, Node, NodeId, Sensitive, Timestamp, defaults};
 
 /// The whole cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,6 +45,10 @@ pub struct Cluster {
     pub data_path_keys: Vec<DataPathKey>,
     /// Generation of the newest key there ever was.
     pub key_clock: u64,
+    /// The last restore of the cluster; `None` if there was none.
+    pub restored: Option<RestorePoint>,
+    /// How often users have asked for a backup in the repository.
+    pub backup_requests: u64,
     /// Key that unlocks managers; empty without autolock.
     pub unlock_key: Sensitive,
     /// Key that seals the cluster's backups in the repository; `None` before the first setup.
@@ -66,6 +70,13 @@ impl Cluster {
             defaults::ENCRYPTED_DATA_PATH_PORT => defaults::DATA_PATH_PORT,
             _ => defaults::ENCRYPTED_DATA_PATH_PORT,
         }
+    }
+
+    /// Whether the node is known only from the backup: it has not connected since the restore.
+    #[must_use]
+    pub fn is_former_node(&self, node: &Node) -> bool {
+        let is_in_backup = |it: &RestorePoint| node.meta.created_at <= it.written_at;
+        node.unreported_since != 0 && self.restored.as_ref().is_some_and(is_in_backup)
     }
 
     /// The pools that networks get their subnets from.
@@ -154,6 +165,19 @@ pub enum RepositoryState {
     Missing,
 }
 
+/// Where a restored cluster began. A repeated `swarm restore` continues from it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestorePoint {
+    /// The manager that the restore made.
+    pub node: NodeId,
+    /// Id of restic's snapshot, or a hash that identifies the file.
+    pub backup: String,
+    /// Log index of the restore. Objects with a higher version were written since.
+    pub index: u64,
+    /// Time of the last write that the backup has.
+    pub written_at: ClusterTime,
+}
+
 /// Results of the leader's jobs on the repository with the cluster's backups.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterBackupStatus {
@@ -163,6 +187,21 @@ pub struct ClusterBackupStatus {
     pub attempt: Option<Attempt>,
     /// The last `restic check`. Before the first one, the time of the first backup.
     pub check: Option<Attempt>,
+    /// [`Cluster::backup_requests`] when the last attempt began.
+    pub served_requests: u64,
+    /// The last attempt to save the images that no registry has.
+    pub images: Option<ImageAttempt>,
+}
+
+/// How a backup of the images ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ImageAttempt {
+    /// The newest backup of the state when the attempt began, as [`SavedBackup::snapshot`].
+    pub snapshot: String,
+    /// When it ended.
+    pub ended_at: ClusterTime,
+    /// Why it failed; empty after a success.
+    pub error: String,
 }
 
 /// A backup of the cluster in the repository.

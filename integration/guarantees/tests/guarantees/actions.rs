@@ -102,6 +102,7 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; swarm {image|network|volume} prune --force",
     "WORK; swarm node lead {node}",
     "WORK; ALL: swarm volume backup --detach {volume}; swarm update --take-over",
+    "WORK; heal; swarm backup",
     "swarm update --stack-quota {tasks=3|services=2|files=3}; WORK",
     "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill --drill",
     "save-state; WORK; restore-state; heal",

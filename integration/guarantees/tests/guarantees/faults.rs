@@ -89,9 +89,9 @@ pub(crate) fn drill(hosts: &mut Hosts, saved: &[&str], is_isolated: bool) -> Ver
     let (spare, key, start) = (Cluster::of(1, 0), hosts.file("backup.key"), Instant::now());
     let on_spare =
         |line: &str| spare.dev(&format!("exec m1 -- {line}").split(' ').collect::<Vec<_>>());
-    // A new key makes the leader save the cluster at once.
     let _ = fs::remove_file(&key);
-    succeeded("G3/state-not-saved", &hosts.admin(&format!("backup-key --rotate {key}")))?;
+    succeeded("G3/state-not-saved", &hosts.admin(&format!("backup-key {key}")))?;
+    succeeded("G3/state-not-saved", &hosts.admin("backup"))?;
     let _ = on_spare("swarm leave --force").ok();
     let judge = hosts.witnesses.address.ip();
     let _ = on_spare(&format!("ip route add {judge} via {}", gateway(&spare))).ok();

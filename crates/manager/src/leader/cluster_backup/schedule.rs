@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use swarm_proto::v1;
 use swarm_state::Snapshot;
-use swarm_types::object::cluster::{Attempt, ClusterBackupStatus};
+use swarm_types::object::cluster::{Attempt, ClusterBackupStatus, ImageAttempt};
 use swarm_types::{ClusterTime, Sensitive};
+
+use super::first_backup;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -74,7 +76,40 @@ fn content_hash(state: &Snapshot) -> u64 {
 /// The next job and its time; `None` without a repository, and while the cluster must not write there.
 pub(super) fn next_job(state: &Snapshot) -> Option<(Job, ClusterTime)> {
     let status = status(state)?;
-    swarm_planner::repository_refusal(state).is_none().then(|| due(&status, Hashes::of(state)))
+    swarm_planner::repository_refusal(state)
+        .is_none()
+        .then(|| awaited(state, &status).unwrap_or_else(|| due(&status, Hashes::of(state))))
+}
+
+/// The backup that a user or the first backup of a volume waits for.
+fn awaited(state: &Snapshot, status: &ClusterBackupStatus) -> Option<(Job, ClusterTime)> {
+    let requested = is_requested(state, status).then(ClusterTime::default);
+    Some((Job::Backup, requested.or_else(|| first_backup::waiting_since(state, status))?))
+}
+
+fn is_requested(state: &Snapshot, status: &ClusterBackupStatus) -> bool {
+    state.cluster().is_some_and(|it| it.backup_requests > status.served_requests)
+}
+
+/// Why the leader saves no backups; `None` if it does.
+pub(crate) fn refusal(state: &Snapshot) -> Option<String> {
+    if state.cluster().is_none_or(|it| it.spec.backup.is_none()) {
+        return Some(format!("{}, or name a file", swarm_planner::NO_REPOSITORY));
+    }
+    swarm_planner::repository_refusal(state).map(str::to_owned)
+}
+
+/// When the images are due: after each backup of the state, and again for nodes that were away.
+pub(super) fn images_due(status: &ClusterBackupStatus) -> Option<ClusterTime> {
+    status.last.as_ref()?;
+    Some(current_images(status).map_or(ClusterTime::default(), |it| {
+        it.ended_at.after(if it.error.is_empty() { DAY / 24 } else { MIN_INTERVAL })
+    }))
+}
+
+fn current_images(status: &ClusterBackupStatus) -> Option<&ImageAttempt> {
+    let last = status.last.as_ref()?;
+    status.images.as_ref().filter(|it| it.snapshot == last.snapshot)
 }
 
 fn due(status: &ClusterBackupStatus, hashes: Hashes) -> (Job, ClusterTime) {
@@ -105,6 +140,9 @@ pub(crate) fn view(state: &Snapshot, now: ClusterTime) -> Option<v1::ClusterBack
     let status = status(state)?;
     let last = status.last.as_ref();
     Some(v1::ClusterBackupView {
+        is_requested: is_requested(state, &status),
+        error: status.attempt.as_ref().map(|it| it.error.clone()).unwrap_or_default(),
+        images: current_images(&status).map(Into::into),
         snapshot: last.map(|last| last.snapshot.clone()).unwrap_or_default(),
         taken_at_ns: last.map_or(0, |last| last.taken_at.wall(last.clock_ahead).0),
         has_current_keys: last.is_some_and(|last| last.keys_hash == keys_hash(state)),
@@ -138,7 +176,12 @@ mod tests {
             keys_hash: 1,
         };
         let success = Some(attempt(START, ""));
-        ClusterBackupStatus { last: Some(last), attempt: success.clone(), check: success }
+        ClusterBackupStatus {
+            last: Some(last),
+            attempt: success.clone(),
+            check: success,
+            ..Default::default()
+        }
     }
 
     #[test]
@@ -158,6 +201,23 @@ mod tests {
 
         assert_eq!(due(&status, HASHES), (Job::Backup, failed_at.after(MIN_INTERVAL)));
         assert_eq!(due(&status, Hashes { keys: 2, ..HASHES }), AT_ONCE);
+    }
+
+    #[test]
+    fn images_are_due_after_each_backup_and_their_failure_delays_none() {
+        assert_eq!(images_due(&ClusterBackupStatus::default()), None);
+        for (snapshot, error, at) in [
+            ("earlier", "full", AT_ONCE.1),
+            ("a", "full", START.after(MIN_INTERVAL)),
+            ("a", "", START.after(DAY / 24)),
+        ] {
+            let images =
+                ImageAttempt { snapshot: snapshot.into(), ended_at: START, error: error.into() };
+            let status = ClusterBackupStatus { images: Some(images), ..saved() };
+
+            assert_eq!(images_due(&status), Some(at));
+            assert_eq!(due(&status, HASHES), due(&saved(), HASHES));
+        }
     }
 
     #[test]

@@ -33,6 +33,8 @@ pub struct OperationRequest {
     pub kind: OperationKind,
     /// Name of the volume. A restore and an import create an unknown one.
     pub volume: String,
+    /// The stack of a volume that the operation creates.
+    pub stack: String,
     /// The node of the new copy. Without it, a move chooses one, and a restore takes the volume's.
     pub node: Option<NodeId>,
     /// As [`Operation::snapshot`].
@@ -59,6 +61,7 @@ impl OperationRequest {
             id,
             kind,
             volume,
+            stack: String::new(),
             node: None,
             snapshot,
             new_volume,
@@ -109,7 +112,10 @@ pub fn start_operation(
     now: ClusterTime,
 ) -> Result<VolumeDecision, String> {
     let is_invalid = |text: &&String| text.len() > 255 || text.contains(char::is_control);
-    if [&request.snapshot, &request.new_volume, &request.copy].iter().any(is_invalid) {
+    if [&request.snapshot, &request.stack, &request.new_volume, &request.copy]
+        .iter()
+        .any(is_invalid)
+    {
         return Err(
             "invalid name of a snapshot or volume: use at most 255 printable bytes".to_owned()
         );
@@ -183,7 +189,7 @@ fn start_on_new_volume(
         id: ids.draw(),
         meta: Meta::default(),
         annotations: Annotations { name: name.clone(), ..Annotations::default() },
-        stack: String::new(),
+        stack: request.stack.clone(),
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),

@@ -29,7 +29,7 @@ fields! {
         updated_ahead_secs
     }
     Cluster {
-        internal_root, acme_account, is_drill, former_unmanaged_volumes,
+        internal_root, acme_account, is_drill, former_unmanaged_volumes, restored, backup_requests,
         id, meta, spec, root_ca, epoch, level, address_pools, subnet_size, data_path_port,
         vni_base, data_path_keys, key_clock, unlock_key, backup_key, repository_owner, repository,
         removed_nodes
@@ -43,7 +43,9 @@ fields! {
     KeyPair { chain, key }
     AcmeAccount { key, thumbprint, root_digest }
     RepositoryStatus { state, error }
-    ClusterBackupStatus { last, attempt, check }
+    ClusterBackupStatus { last, attempt, check, served_requests, images }
+    ImageAttempt { snapshot, ended_at, error }
+    RestorePoint { node, backup, index, written_at }
     SavedBackup { snapshot, taken_at, clock_ahead, content_hash, keys_hash }
     Attempt { ended_at, error, keys_hash }
     RootCa {

@@ -71,7 +71,9 @@ pub(super) async fn report_setup(
     let snapshot =
         saved.context("the first backup has not ended: `swarm info` shows its result")?;
     let snapshot = snapshot.context("the settings are stored, but no backup was saved")?;
-    Ok(out.line(format_args!("Saved the swarm as snapshot {snapshot:.8}."))?)
+    out.line(format_args!("Saved the swarm as snapshot {snapshot:.8}."))?;
+    crate::cmd::backup::repository::wait_for_images(client, out).await;
+    Ok(())
 }
 
 async fn first_backup(client: &Client) -> anyhow::Result<String> {

@@ -1,0 +1,104 @@
+//! Ties the first backup of a volume to a backup of the cluster.
+//!
+//! restic cannot list the repositories below an address, so a restore finds volumes by the catalog
+//! in the cluster's backup. A volume's first backup therefore makes a backup of the cluster due, and
+//! is reported as done only after that one.
+
+use swarm_state::Snapshot;
+use swarm_types::object::cluster::ClusterBackupStatus;
+use swarm_types::object::volume_operation::{Operation, OperationKind, PhaseResult};
+use swarm_types::{ClusterTime, NodeId, OperationId, Volume};
+use tonic::Status;
+
+use super::schedule;
+
+/// Whether the catalog in the repository has a volume.
+#[derive(PartialEq, Eq, Debug)]
+enum Listing {
+    Listed,
+    Pending,
+    Failed,
+}
+
+/// The volume's first backup, while it runs.
+pub(super) fn of(volume: &Volume) -> Option<&Operation> {
+    let is_first = volume.activity.last_backup.is_none();
+    volume.operation().filter(|it| is_first && it.kind == OperationKind::Backup)
+}
+
+fn listing(status: &ClusterBackupStatus, started_at: ClusterTime) -> Listing {
+    if status.last.as_ref().is_some_and(|it| it.taken_at >= started_at) {
+        return Listing::Listed;
+    }
+    match &status.attempt {
+        Some(it) if it.ended_at >= started_at && !it.error.is_empty() => Listing::Failed,
+        _ => Listing::Pending,
+    }
+}
+
+/// The start of the oldest first backup that waits for a backup of the cluster.
+pub(super) fn waiting_since(state: &Snapshot, status: &ClusterBackupStatus) -> Option<ClusterTime> {
+    let starts = state.volumes().filter_map(|volume| Some(of(volume)?.started_at));
+    starts.filter(|at| listing(status, *at) == Listing::Pending).min()
+}
+
+/// Checks the result of a node's job. Adds a warning if the backup of the cluster has failed.
+///
+/// # Errors
+///
+/// `UNAVAILABLE` until the backup of the cluster has ended. The node repeats its report.
+pub(crate) fn confirm(
+    state: &Snapshot,
+    (node, id): (NodeId, OperationId),
+    result: &mut PhaseResult,
+) -> Result<(), Status> {
+    let mut volumes = state.volumes_concerning(node);
+    let Some(operation) = volumes.find_map(|it| of(it).filter(|it| it.id == id)) else {
+        return Ok(());
+    };
+    match listing(&state.backup_status(), operation.started_at) {
+        Listing::Pending if schedule::next_job(state).is_some() => {
+            return Err(Status::unavailable("the backup of the cluster lacks the volume"));
+        }
+        Listing::Failed => "a restore of the cluster may not find the volume: the backup of the \
+                               cluster failed; `swarm doctor` shows an admin why"
+            .clone_into(&mut result.warning),
+        Listing::Listed | Listing::Pending => {}
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::object::cluster::{Attempt, SavedBackup};
+
+    use super::*;
+
+    #[test]
+    fn volume_is_listed_only_by_a_backup_that_began_after_its_own() {
+        for (taken_at, ended_at, error, expected) in [
+            (1, 2, "", Listing::Pending),
+            (1, 9, "", Listing::Pending),
+            (1, 2, "full", Listing::Pending),
+            (1, 9, "full", Listing::Failed),
+            (6, 9, "", Listing::Listed),
+            (6, 9, "not pruned", Listing::Listed),
+        ] {
+            let (snapshot, clock_ahead, content_hash, keys_hash) = Default::default();
+            let (taken_at, ended_at) = (ClusterTime(taken_at), ClusterTime(ended_at));
+            let status = ClusterBackupStatus {
+                last: Some(SavedBackup {
+                    snapshot,
+                    taken_at,
+                    clock_ahead,
+                    content_hash,
+                    keys_hash,
+                }),
+                attempt: Some(Attempt { ended_at, error: error.into(), keys_hash }),
+                ..ClusterBackupStatus::default()
+            };
+
+            assert_eq!(listing(&status, ClusterTime(5)), expected, "{status:?}");
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! Saves the images of services that were built or loaded, because no registry has them.
+//!
+//! Each image is one snapshot. It streams from a node through the leader into restic, so it takes no
+//! disk space here, and no worker gets the password of this repository.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use swarm_crypto::tls::Credentials;
+use swarm_state::{Referrer, Snapshot};
+use swarm_transfer::restic::{Repository, Snapshot as SavedImage};
+use swarm_types::NodeId;
+use swarm_types::image::{ImageRef, familiar};
+use swarm_types::object::cluster::{ClusterBackupStatus, ImageAttempt};
+use swarm_types::object::node::NodeState;
+use swarm_types::text::ellipsis;
+use tokio::time::sleep;
+
+use super::{PAUSE, Recorder, cache, image_archive, schedule};
+use crate::image_sources::{Holder, ImageSources};
+use crate::{Core, backup_root};
+
+/// An image in use gets a new snapshot at this age, so its time says how long backups named it.
+const RENEWAL: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Characters of the errors in the status.
+const MAX_ERROR: usize = 1000;
+
+/// An image to save.
+#[derive(Default, PartialEq, Eq, Debug)]
+struct Loaded {
+    holders: BTreeSet<NodeId>,
+    /// Names in specs that a manager resolves to this image.
+    tags: BTreeSet<String>,
+}
+
+/// What the nodes have of the needed images.
+#[derive(Default, Debug)]
+struct Inventory {
+    /// By `REPOSITORY@DIGEST`.
+    loaded: BTreeMap<String, Loaded>,
+    /// Images that no answering node has.
+    unlocated: Vec<ImageRef>,
+    errors: Vec<String>,
+}
+
+/// The images of present specs, then those of previous specs and of tasks.
+pub(super) fn needed(state: &Snapshot) -> Vec<ImageRef> {
+    let referrers = state.referrers().filter(|it| !matches!(it, Referrer::Revision(..)));
+    let names = referrers.filter_map(|it| Some(it.task_spec().container()?.image.as_str()));
+    let mut seen = BTreeSet::new();
+    names.filter(|name| seen.insert(*name)).filter_map(|name| name.parse().ok()).collect()
+}
+
+/// Saves the images whenever they are due. Never returns.
+pub(super) async fn lead(core: &Arc<Core>, credentials: &Credentials, recorder: &Recorder) {
+    loop {
+        sleep(PAUSE).await;
+        let state = core.raft.snapshot();
+        let status = state.backup_status();
+        let is_due = schedule::images_due(&status).is_some_and(|at| at <= core.raft.now());
+        let (Some(cluster), Some(last)) = (state.cluster(), &status.last) else { continue };
+        if !is_due || schedule::next_job(&state).is_none() {
+            continue;
+        }
+        let error = save_all(core, credentials, &state).await.err().map(|why| {
+            tracing::warn!(%why, "the backup of the images failed");
+            let why = why.replace(char::is_control, " ");
+            let why = ellipsis(&why, MAX_ERROR);
+            format!("the backup of the images failed: {why}; fix that, then run `swarm backup`")
+        });
+        let (snapshot, error) = (last.snapshot.clone(), error.unwrap_or_default());
+        let images = Some(ImageAttempt { snapshot, ended_at: core.raft.now(), error });
+        let edit = |stored| ClusterBackupStatus { images: images.clone(), ..stored };
+        recorder.record(core, cluster, edit).await;
+    }
+}
+
+async fn save_all(
+    core: &Arc<Core>,
+    credentials: &Credentials,
+    state: &Snapshot,
+) -> Result<(), String> {
+    let (root, needed) = (backup_root(state)?, needed(state));
+    let repository = root.images();
+    let saved = repository.snapshots().await.map_err(|error| error.to_string())?;
+    let sources = ImageSources::new(Arc::clone(core), credentials.clone());
+    let (Inventory { loaded, unlocated, mut errors }, silent) =
+        survey(&sources, state, &needed).await;
+    if let Some(host) = silent
+        && let Some(image) = unlocated.iter().find(|it| find(&saved, it).is_none())
+    {
+        errors.push(format!("node {host} does not say whether it has {image}"));
+    }
+    // Damage must stay a fault until a check passes.
+    let mut must_check = state.backup_status().images.is_some_and(|it| !it.error.is_empty());
+    for (name, image) in &loaded {
+        let last = current(&saved, name, image);
+        if last.is_none_or(|it| it.time + RENEWAL < SystemTime::now()) {
+            must_check |= last.is_some();
+            errors.extend(save(&repository, credentials, state, name, image).await.err());
+        }
+    }
+    let cache = cache()?;
+    let maintain = async {
+        // Until an image is this old, it cannot have expired.
+        if saved.first().is_some_and(|it| it.time + 2 * RENEWAL < SystemTime::now())
+            && let Some(oldest) = root.cluster().snapshots().await?.first()
+        {
+            repository.remove(&expired(&saved, &needed, oldest.time), cache.path()).await?;
+        }
+        if must_check && !saved.is_empty() { repository.check(cache.path()).await } else { Ok(()) }
+    };
+    errors.extend(maintain.await.err().map(|error| error.to_string()));
+    if errors.is_empty() { Ok(()) } else { Err(errors.join(", and ")) }
+}
+
+/// Also returns the host name of a ready node that has not answered.
+async fn survey(
+    sources: &ImageSources,
+    state: &Snapshot,
+    needed: &[ImageRef],
+) -> (Inventory, Option<String>) {
+    let pinned: Vec<String> = needed.iter().filter_map(ImageRef::pinned_name).collect();
+    let tags: Vec<String> = needed.iter().filter_map(ImageRef::tagged_name).collect();
+    let by_digest = sources.survey_for_keepers(&pinned).await;
+    let by_tag = sources.tag_holders(&tags).await;
+    let mut ready = state.nodes().filter(|it| it.status.state == NodeState::Ready);
+    let silent = ready.find(|it| !pinned.is_empty() && !by_digest.responsive.contains(&it.id));
+    let holders = pinned.into_iter().zip(by_digest.holders).chain(tags.into_iter().zip(by_tag));
+    let is_manager = |node: NodeId| state.node(&node).is_some_and(|it| it.is_manager());
+    let inventory = inventory(needed, &holders.collect(), is_manager);
+    (inventory, silent.map(|it| it.description.hostname.clone()))
+}
+
+/// Only a manager says what a tag means: a restore must not put a worker's tag on a manager.
+fn inventory(
+    needed: &[ImageRef],
+    holders: &BTreeMap<String, Vec<Holder>>,
+    is_manager: impl Fn(NodeId) -> bool,
+) -> Inventory {
+    let mut found = Inventory::default();
+    let of = |name: Option<String>| name.and_then(|it| holders.get(&it)).into_iter().flatten();
+    for image in needed {
+        let mut tagged = of(image.tagged_name()).filter(|it| it.image.is_loaded);
+        let has_loaded_tag = tagged.clone().next().is_some();
+        let manager = tagged.find(|it| {
+            is_manager(it.node) && image.digest().is_none_or(|digest| digest == it.image.digest)
+        });
+        let pinned = of(image.pinned_name()).filter(|it| it.image.is_loaded);
+        let nodes: Vec<NodeId> = pinned.chain(manager).map(|it| it.node).collect();
+        match image.digest().or(manager.map(|it| it.image.digest.as_str())) {
+            Some(digest) if !nodes.is_empty() => {
+                let loaded = found.loaded.entry(format!("{}@{digest}", image.repository())).or_default();
+                loaded.holders.extend(nodes);
+                loaded.tags.extend(manager.and(image.tagged_name()));
+            }
+            Some(_) if of(image.pinned_name()).next().is_none() => found.unlocated.push(image.clone()),
+            None if has_loaded_tag => found.errors.push(format!(
+                "a service names {image} without a digest, and only workers have it: load it on a manager"
+            )),
+            _ => {}
+        }
+    }
+    found
+}
+
+/// Tries each holder.
+async fn save(
+    repository: &Repository,
+    credentials: &Credentials,
+    state: &Snapshot,
+    name: &str,
+    image: &Loaded,
+) -> Result<(), String> {
+    let (cache, mut failure) = (cache()?, format!("{}: its nodes are unknown", familiar(name)));
+    let names: Vec<String> = image.tags.iter().cloned().chain([name.to_owned()]).collect();
+    for id in &image.holders {
+        let Some(node) = state.node(id) else { continue };
+        let write = |pipe| image_archive::write(node, credentials, name, pipe);
+        let Err(error) = repository.save_image(&names, cache.path(), write).await else {
+            tracing::info!(image = name, "saved an image in the backup repository");
+            return Ok(());
+        };
+        failure = format!("{} from node {}: {error}", familiar(name), node.description.hostname);
+    }
+    Err(failure)
+}
+
+/// The snapshot of an image, unless one of its tags leads to another snapshot.
+fn current<'s>(saved: &'s [SavedImage], name: &str, image: &Loaded) -> Option<&'s SavedImage> {
+    let last = SavedImage::of_image(saved, name);
+    last.filter(|_| image.tags.iter().all(|tag| SavedImage::of_image(saved, tag) == last))
+}
+
+fn find<'s>(saved: &'s [SavedImage], image: &ImageRef) -> Option<&'s SavedImage> {
+    SavedImage::of_image(saved, &image.local_names().last()?)
+}
+
+/// The snapshots that neither a spec nor a backup of the state since `oldest_backup` can name. The
+/// second period allows for renewals that have failed.
+fn expired<'s>(
+    saved: &'s [SavedImage],
+    needed: &[ImageRef],
+    oldest_backup: SystemTime,
+) -> Vec<&'s SavedImage> {
+    let used: BTreeSet<&String> =
+        needed.iter().filter_map(|it| Some(&find(saved, it)?.id)).collect();
+    let is_expired =
+        |it: &&SavedImage| it.time + 2 * RENEWAL < oldest_backup && !used.contains(&it.id);
+    saved.iter().filter(is_expired).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_proto::v1;
+
+    use super::*;
+
+    const TAG: &str = "r.io/web:1";
+
+    fn digest(digit: &str) -> String {
+        format!("sha256:{}", digit.repeat(64))
+    }
+
+    #[test]
+    fn loaded_images_are_saved_and_only_tags_of_managers() {
+        let (manager, worker) = (NodeId::MIN, NodeId::MAX);
+        let (pinned, both) =
+            (format!("r.io/web@{}", digest("1")), format!("{TAG}@{}", digest("1")));
+        // The digit is that of the digest behind the node's tag.
+        for (spec, node, digit, is_loaded, tags, errors) in [
+            (both.as_str(), manager, "1", true, Some(1), 0),
+            (both.as_str(), manager, "2", true, Some(0), 0),
+            (both.as_str(), worker, "1", true, Some(0), 0),
+            (both.as_str(), manager, "1", false, None, 0),
+            (TAG, manager, "1", true, Some(1), 0),
+            (TAG, worker, "1", true, None, 1),
+            (TAG, worker, "1", false, None, 0),
+        ] {
+            let held = |digit| {
+                let image =
+                    v1::HeldImage { digest: digest(digit), is_loaded, ..Default::default() };
+                vec![Holder { node, image }]
+            };
+            let holders = BTreeMap::from([(pinned.clone(), held("1")), (TAG.into(), held(digit))]);
+
+            let found = inventory(&[spec.parse().unwrap()], &holders, |it| it == manager);
+
+            let saved = found.loaded.get(&pinned).map(|it| it.tags.len());
+            assert_eq!((saved, found.errors.len()), (tags, errors), "{spec} {holders:?}");
+        }
+    }
+
+    #[test]
+    fn snapshot_expires_when_neither_specs_nor_backups_name_it() {
+        let week = |count: u32| SystemTime::UNIX_EPOCH + count * RENEWAL;
+        let saved = [("renewed", "1", 0), ("used", "1", 1), ("unused", "2", 1), ("recent", "3", 8)];
+        let saved = saved.map(|(id, digit, at)| SavedImage {
+            id: id.into(),
+            time: week(at),
+            images: vec![format!("r.io/web@{}", digest(digit))],
+            ..SavedImage::default()
+        });
+
+        let gone = expired(&saved, &[saved[0].images[0].parse().unwrap()], week(9));
+
+        assert_eq!(gone, [&saved[0], &saved[2]]);
+    }
+}

@@ -1,0 +1,51 @@
+//! Asks the leader for a backup in the repository, and waits for it.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use swarm_client::{Client, ClusterBackupView};
+use tokio::time::{Instant, sleep};
+
+use crate::output::Printer;
+
+const STATE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const IMAGES_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) async fn save(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    client.request_backup().await?;
+    let backup = wait_until(|it| !it.is_requested, STATE_TIMEOUT, client).await?;
+    ensure!(backup.error.is_empty(), backup.error);
+    out.line(format_args!("Saved the swarm as snapshot {:.8}.", backup.snapshot))?;
+    wait_for_images(client, out).await;
+    Ok(())
+}
+
+/// Only warns, because the state is saved.
+pub(in crate::cmd) async fn wait_for_images(client: &Client, out: &mut Printer) {
+    let ended = wait_until(|it| it.images.is_some(), IMAGES_TIMEOUT, client).await;
+    match ended.map(|it| it.images.unwrap_or_default().error) {
+        Ok(error) if error.is_empty() => {}
+        Ok(error) => out.warn(error),
+        Err(error) => out.warn(format_args!("the images may not be saved yet: {error:#}")),
+    }
+}
+
+async fn wait_until(
+    has_ended: fn(&ClusterBackupView) -> bool,
+    timeout: Duration,
+    client: &Client,
+) -> anyhow::Result<ClusterBackupView> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let backup = client.cluster().await?.backup.context("backups were turned off")?;
+        if has_ended(&backup) {
+            return Ok(backup);
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "the backup still runs: `swarm doctor` reports a failure"
+        );
+        sleep(POLL_INTERVAL).await;
+    }
+}
