@@ -40,6 +40,10 @@ impl Backup {
 /// Settings of the node that becomes the manager of a restored cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Restoring {
+    /// Identifies the backup for a repeated restore.
+    pub backup: String,
+    /// Present address of the backup repository; empty keeps the one in the backup.
+    pub repository: String,
     /// As in [`crate::NewCluster`].
     pub advertise: String,
     /// As in [`crate::Joining`].
@@ -103,6 +107,8 @@ async fn send(
     sender: mpsc::Sender<v1::RestoreRequest>,
 ) -> io::Result<()> {
     let mut part = Part::Settings(Settings {
+        backup: settings.backup.clone(),
+        repository: settings.repository.clone(),
         listen_addr: settings.listen.clone(),
         advertise_addr: settings.advertise.clone(),
         data_path_addr: settings.data_path.clone(),

@@ -124,6 +124,23 @@ impl Client {
         self.load_images_without(source, name, Vec::new()).await
     }
 
+    /// As [`Self::load_images`] for a deployer: the node names the image `REPOSITORY@DIGEST`, with the
+    /// digest that it computes.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::load_images`].
+    pub async fn load_image_by_digest(
+        &self,
+        source: impl AsyncRead + Send + Unpin,
+        name: &str,
+    ) -> Result<Vec<Image>, ClientError> {
+        let (mut store, header) =
+            (self.direct_image_store(), Header { by_digest: true, ..header(Some(name)) });
+        let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
+        self.send_archive(source, header, load).await
+    }
+
     /// Makes an image of a tar of files, compressed or not.
     ///
     /// # Errors

@@ -14,6 +14,7 @@ use swarm_crypto::ca::{NodeCertificate, NodeKey};
 use swarm_proto::records::{RecordEncoder, records};
 use swarm_proto::{DecodeError, v1};
 use swarm_state::{RestoreError, Snapshot, State};
+use swarm_types::object::cluster::RestorePoint;
 use swarm_types::object::job::JobStatus;
 use swarm_types::spec::node::Availability;
 use swarm_types::text::with_causes;
@@ -157,6 +158,7 @@ fn read(mut next_chunk: impl FnMut() -> Option<Vec<u8>>) -> Result<State, Backup
 /// Makes a new manager for the cluster in a backup, and keys for it.
 pub(crate) fn restored_cluster(
     mut state: State,
+    settings: &Settings,
     availability: Availability,
     now: Timestamp,
 ) -> Result<NewCluster, NodeError> {
@@ -173,6 +175,13 @@ pub(crate) fn restored_cluster(
     let (id, root_pem) = (node.id, cluster.root_ca.cert.clone());
     let refused = |why: &dyn ToString| BackupError::Refused(why.to_string());
     state.forget_sessions().map_err(|error| refused(&error))?;
+    let restored = Some(RestorePoint {
+        node: id,
+        backup: settings.backup.clone(),
+        index: state.snapshot().applied() + 1,
+        written_at: before.at(),
+    });
+    let cluster = &Cluster { restored, ..Cluster::clone(cluster) };
     // Another cluster of the same backup may have encrypted packets with these keys.
     let mut fresh = Cluster { data_path_keys: Vec::new(), ..Cluster::clone(cluster) };
     // The original may still run, and still write to the backup repository.
@@ -186,6 +195,7 @@ pub(crate) fn restored_cluster(
             JobStatus { scheduled_until: job.scheduled_until.max(now), queued: false, ..job };
         Some(Change::SetJobStatus(service.id, status))
     }));
+    changes.extend(moved_repository(&state.snapshot(), &settings.repository));
     let group = Arc::new(Group { request: ids.draw(), expect: Vec::new(), changes });
     let entry = Entry {
         level: LEVEL,
@@ -206,6 +216,18 @@ pub(crate) fn restored_cluster(
         unlock_key: cluster.unlock_key.clone(),
         content: Content::Backup { state: state.snapshot(), epoch: next_epoch(cluster.epoch) },
     })
+}
+
+/// The changes for a repository that was copied to `address` since the backup.
+fn moved_repository(state: &Snapshot, address: &str) -> Vec<Change> {
+    let Some(mut spec) = state.cluster().map(|it| it.spec.clone()) else { return Vec::new() };
+    let config = spec.backup.as_mut().filter(|it| !address.is_empty() && it.repository != address);
+    let Some(config) = config else { return Vec::new() };
+    address.clone_into(&mut config.repository);
+    // Another address makes volumes forget their backups, but these have moved with it.
+    let saved = state.volumes().filter(|it| it.activity.last_backup.is_some());
+    let saved = saved.map(|it| Change::SetVolumeActivity(it.id, Box::new(it.activity.clone())));
+    [Change::UpdateCluster(Box::new(spec))].into_iter().chain(saved).collect()
 }
 
 /// The epoch of a restored cluster is the current time in seconds. The old cluster may have raised its
@@ -267,7 +289,9 @@ mod tests {
     fn a_restored_cluster_has_a_new_manager_and_the_same_authority() {
         let (old, state) = cluster();
 
-        let new = restored_cluster(state, Availability::Drain, Timestamp::now()).unwrap();
+        let new =
+            restored_cluster(state, &Settings::default(), Availability::Drain, Timestamp::now())
+                .unwrap();
 
         assert_eq!((new.cluster, &new.root_pem), (old.cluster, &old.root_pem));
         assert_eq!(new.unlock_key, old.unlock_key);
@@ -279,6 +303,9 @@ mod tests {
         assert_eq!(state.nodes().count(), 2);
         let lost = state.node(&old.node).unwrap();
         assert_eq!((lost.status.state, &lost.session), (NodeState::Unknown, &None));
+        let cluster = state.cluster().unwrap();
+        assert_eq!(cluster.restored.as_ref().map(|it| it.node), Some(new.node));
+        assert!(cluster.is_former_node(lost));
         // The manager reads the state again at each start.
         assert!(State::restore(state.records()).is_ok());
     }

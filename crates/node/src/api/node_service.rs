@@ -352,7 +352,7 @@ impl NodeService {
         let mut state = backup::receive(parts).await?;
         let prepared = crate::drill::prepare(&mut state, settings.is_drill);
         prepared.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let new = backup::restored_cluster(state, availability, Timestamp::now());
+        let new = backup::restored_cluster(state, &settings, availability, Timestamp::now());
         let new = Box::new(new.map_err(|error| refused(&error))?);
         let (listen, data_path) = (settings.listen_addr, settings.data_path_addr);
         let addresses = Addresses { advertise: settings.advertise_addr, data_path, listen };

@@ -42,7 +42,11 @@ pub(super) fn problems(
         if node.status.state != NodeState::Ready {
             // Its description is old.
             let volumes = by_node.remove(&Some(node.id)).unwrap_or_default();
-            all.push(down(view, observed, node, &volumes));
+            let mut problem = down(view, observed, node, &volumes);
+            if view.cluster().is_some_and(|it| it.is_former_node(node)) {
+                problem.advice = former_node_advice(view, node, &volumes);
+            }
+            all.push(problem);
             continue;
         }
         all.extend(unreachable(node, observed));
@@ -92,6 +96,20 @@ fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str])
     };
     let since = status.down_at.or(status.stopped_at).map(|at| observed.wall(at));
     Problem { since, ..of_node(node, "", ProblemKind::NodeDown, &text, &advice) }
+}
+
+/// A user restores a cluster because hosts are lost, so starting them is no advice.
+fn former_node_advice(view: &Snapshot, node: &Node, volumes: &[&str]) -> String {
+    let command = node.removal_command(view.namesakes(node), volumes.len());
+    let recovery = crate::recovery_advice(view, node.id).map(|it| format!("{it}; "));
+    let loss = match volumes {
+        [] => String::new(),
+        names => format!(", with the data of the volumes {}", names.join(", ")),
+    };
+    format!(
+        "{}it has not connected since the restore; if its host is lost{loss}: `{command}`",
+        recovery.unwrap_or_default()
+    )
 }
 
 /// It has the key of [`down`], which usually follows it.

@@ -228,9 +228,11 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
     {
         ways.reverse();
     }
+    let is_former = view.cluster().is_some_and(|it| it.is_former_node(first));
+    let condition = if is_former { "if these hosts are lost," } else { "start these nodes, or" };
     let message = format!(
         "volume {} may have a newer copy on a node that has not reported since the restore of the \
-         cluster or --force-new-cluster ({}): start these nodes, or {}",
+         cluster or --force-new-cluster ({}): {condition} {}",
         volume.name(),
         hostnames(unreported),
         ways.join(", or ")

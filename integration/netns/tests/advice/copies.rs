@@ -139,7 +139,7 @@ fn newer_copy(rig: &Rig) {
     // The other volumes wait for the former manager.
     let is_waiting = |ran: &Ran| ran.stdout.contains("has not reported since the restore");
     let mut doctor = rig.until("m1", "doctor", is_waiting);
-    doctor.stdout = doctor.stdout.split_once("start these nodes").unwrap().1.to_owned();
+    doctor.stdout = doctor.stdout.split_once("if these hosts are lost").unwrap().1.to_owned();
     rig.run_chain(&doctor, "node rm");
     rig.until("m1", "doctor", |ran| !is_waiting(ran));
 }

@@ -84,7 +84,6 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
     let _ = run(&node, &format!("{restore} --key-file {key}")).ok();
 
     assert_eq!(node.swarm(&["ca"]).ok(), root);
-    let _ = run(&node, "service update --detach --image busybox:test db").ok();
     until("the task has its data and its secret", || {
         let read = node.inside("db.1", "cat /data/table /run/secrets/key");
         if read.stdout == "rows\nhunter2" { Ok(()) } else { Err(read.to_string()) }

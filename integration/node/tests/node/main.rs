@@ -26,6 +26,7 @@ mod labels;
 mod largest_specs;
 mod leftovers;
 mod locked;
+mod lost_hosts;
 mod managers;
 mod mtu;
 mod options;

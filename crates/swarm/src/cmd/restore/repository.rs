@@ -8,13 +8,10 @@ use anyhow::{Context, bail};
 use swarm_client::Client;
 use swarm_crypto::backup::FILE_IN_REPOSITORY;
 use swarm_transfer::restic::{Root, Snapshot, select};
-use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::text::human_duration;
 use swarm_types::{Secret, Sensitive};
 use tempfile::NamedTempFile;
-
-use crate::output::Printer;
 
 /// Number of snapshots that an error offers.
 const MAX_LISTED: usize = 20;
@@ -38,14 +35,12 @@ impl Source {
         &self.root
     }
 
-    /// Returns the sealed backup in a file without a name, and a description for messages.
-    pub(super) async fn download(
+    /// Returns the `wanted` snapshot of the swarm, and the newest one.
+    pub(super) async fn choose(
         &self,
         wanted: Option<&str>,
-        out: &mut Printer,
-    ) -> anyhow::Result<(File, String)> {
-        let repository = self.root.cluster();
-        let snapshots = repository.snapshots().await?;
+    ) -> anyhow::Result<(Snapshot, Snapshot)> {
+        let snapshots = self.root.cluster().snapshots().await?;
         if snapshots.is_empty() {
             bail!("no backup of a swarm in {}: check the address", self.address);
         }
@@ -54,39 +49,26 @@ impl Source {
             let newest = Vec::from_iter(newest).join("\n  ");
             bail!("--snapshot matches no single backup: choose one of these:\n  {newest}");
         };
-        let name = describe(snapshot);
-        out.note(format_args!("Restoring the swarm from {name}."));
-        let file =
-            NamedTempFile::with_prefix("swarm-backup-").context("create a temporary file")?;
-        repository.load_file(&snapshot.id, FILE_IN_REPOSITORY, file.path()).await?;
-        Ok((file.into_file(), name))
+        Ok((snapshot.clone(), select(&snapshots, None)?.clone()))
     }
 
-    /// Gives the restored swarm this address and env file. The repository may have been copied to
-    /// another place since the backup, and the keys of the storage may have been replaced.
-    pub(super) async fn store_settings(&self, client: &Client) -> anyhow::Result<()> {
+    /// Returns the sealed backup in a file without a name.
+    pub(super) async fn download(&self, snapshot: &str) -> anyhow::Result<File> {
+        let file =
+            NamedTempFile::with_prefix("swarm-backup-").context("create a temporary file")?;
+        self.root.cluster().load_file(snapshot, FILE_IN_REPOSITORY, file.path()).await?;
+        Ok(file.into_file())
+    }
+
+    /// Gives the restored swarm this env file, because the keys of the storage may have been replaced.
+    pub(super) async fn store_secret(&self, client: &Client) -> anyhow::Result<()> {
         let stored = client.cluster().await?.spec.backup;
         let stored = stored.context("the restored swarm has no backup repository")?;
-        let has_moved = stored.repository != self.address;
-        if has_moved {
-            // Managers would try the new secret at the old address.
-            set_backup(client, None).await?;
-        }
         let secret = client.payload::<Secret>(&stored.secret).await?;
         let spec = SecretSpec { data: self.env_file.clone(), ..secret.spec.clone() };
         client.roll_out(&secret, &spec).await?;
-        if has_moved {
-            let config = BackupConfig { repository: self.address.clone(), ..stored };
-            set_backup(client, Some(config)).await?;
-        }
         Ok(())
     }
-}
-
-async fn set_backup(client: &Client, backup: Option<BackupConfig>) -> anyhow::Result<()> {
-    let cluster = client.cluster().await?;
-    client.update_cluster(&cluster, &ClusterSpec { backup, ..cluster.spec.clone() }).await?;
-    Ok(())
 }
 
 /// For example "snapshot 4f1c9a02, taken 2 hours ago".

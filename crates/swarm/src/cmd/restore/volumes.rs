@@ -1,18 +1,21 @@
 //! Restores the volumes of lost nodes on the manager of a restored swarm.
 //!
 //! A backup is older than the data on a node that has survived. So a volume is restored only if its
-//! node neither connects nor answers at its address, and no other node has a copy.
+//! node neither connects nor answers at its address, and no other node has a copy. A volume that has
+//! got a copy since the restore of the swarm stays as it is.
 
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use swarm_client::Consistency::Linearizable;
-use swarm_client::{Client, ClusterVolume, VolumeOperation};
+use swarm_client::{Client, ClusterVolume, StartedOperation, VolumeOperation};
 use swarm_transfer::restic::{Root, Snapshot};
+use swarm_types::object::cluster::RestorePoint;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::format_duration;
-use swarm_types::{Node, NodeId};
+use swarm_types::{Node, NodeId, Timestamp, Volume};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -26,67 +29,187 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a former node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A volume whose data no node has.
-struct Lost<'v> {
-    listed: &'v ClusterVolume,
-    /// Its snapshots of the whole volume, oldest first.
+/// A volume of the state or of the repository.
+struct Saved<'v> {
+    name: String,
+    /// `None` if the swarm has no record of it.
+    listed: Option<&'v ClusterVolume>,
+    /// The snapshots with its data, oldest first.
     snapshots: Vec<Snapshot>,
 }
 
-/// Restores each lost volume on the node `here`, and says why it skips others. `recorded` are the
-/// volumes from before a change of the repository's address.
+/// Restores each lost volume on the restored manager, and says why it skips others. `newest` is the
+/// newest backup of the swarm, whose catalog may have more volumes than the restored one.
 pub(super) async fn restore(
     root: &Root,
-    recorded: &[ClusterVolume],
-    here: NodeId,
+    newest: &Snapshot,
+    point: &RestorePoint,
     wait: Duration,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    if recorded.is_empty() {
-        return Ok(());
-    }
-    out.note(format_args!(
-        "Waiting up to {} for former nodes. Then the volumes of the others are restored here.",
-        format_duration(wait)
-    ));
-    let nodes = wait_for_nodes(here, wait, client).await?;
-    let volumes = with_backups_of(recorded, volumes(client).await?);
-    let local = client.volumes().await?;
-    let (mut lost, mut failed) = (Vec::new(), Vec::new());
-    for listed in &volumes {
-        let name = listed.volume.name();
-        // This node may not have reported its volumes yet.
-        let is_here = local.iter().any(|it| it.name == name);
-        let reason = match surviving_copy(listed, &nodes, is_here.then_some(here)) {
-            None => running_node(listed, &nodes).await,
-            reason => reason,
-        };
-        if let Some(reason) = reason {
-            out.note(format_args!("Volume {name} is not restored: {reason}."));
+    let volumes = client.cluster_volumes(Linearizable).await?.value;
+    let written_at = system_time(point.written_at.wall(client.cluster().await?.clock_ahead));
+    let (mut saved, mut failed) = (Vec::new(), Vec::new());
+    let catalog = root.cluster().catalog(&newest.id).await.map(|it| it.volumes);
+    let catalog = catalog.unwrap_or_else(|error| {
+        failed.push(format!("the list of newer volumes: {error}"));
+        BTreeMap::new()
+    });
+    let mut names: BTreeSet<String> = root.volume_folders().await?;
+    names.extend(
+        catalog.keys().cloned().chain(volumes.iter().map(|it| it.volume.name().to_owned())),
+    );
+    for name in names {
+        let listed = volumes.iter().find(|it| it.volume.name() == name);
+        let record = listed.map(|it| &it.volume);
+        if record.is_some_and(|it| it.scope == VolumeScope::PerNode) {
             continue;
         }
-        match root.volume(name).snapshots().await {
-            Ok(snapshots) => lost.extend(restorable(listed, snapshots, out)),
+        match root.volume(&name).snapshots().await {
+            Ok(mut snapshots) => {
+                snapshots.retain(|it| has_data_of(it, record, catalog.get(&name), written_at));
+                saved.push(Saved { name, listed, snapshots });
+            }
             Err(error) => failed.push(format!("volume {name}: {error}")),
         }
     }
-    for volume in &lost {
-        let (name, Some(snapshot)) = (volume.listed.volume.name(), choose(volume, &lost)) else {
-            failed.extend(volume.snapshots.last().map(|_| no_common_backup(volume.listed)));
-            continue;
-        };
-        out.note(format_args!("Restoring volume {name} from {}.", describe(snapshot)));
-        let mut operation = VolumeOperation::new(OperationKind::Restore, name);
-        (operation.node, operation.force) = (Some(here), true);
-        operation.snapshot.clone_from(&snapshot.id);
-        match run(&operation, client, out).await {
-            Ok(()) => out.note(format_args!("Volume {name} restored.")),
+    saved.retain(|it| {
+        !it.snapshots.is_empty() || it.listed.is_some_and(|it| it.volume.copy.has_data())
+    });
+    if saved.iter().any(|it| it.listed.is_none_or(|it| !has_new_copy(&it.volume, point))) {
+        out.note(format_args!(
+            "Waiting up to {} for former nodes. Then the volumes of the others are restored here.",
+            format_duration(wait)
+        ));
+        wait_for_nodes(point.node, wait, client).await?;
+    }
+    for volume in &saved {
+        match restore_one(volume, &saved, point, client, out).await {
+            Ok(()) => {}
             Err(error) if error.is::<Exit>() => return Err(error),
-            Err(error) => failed.push(format!("volume {name}: {error:#}")),
+            Err(error) => failed.push(format!("volume {}: {error:#}", volume.name)),
         }
     }
     all_done(&failed)
+}
+
+fn system_time(time: Timestamp) -> SystemTime {
+    UNIX_EPOCH + Duration::from_nanos(time.0.unsigned_abs())
+}
+
+/// Whether a snapshot is of this volume, and not of one that was reset or removed before the state
+/// was `written_at`. `cataloged` is the volume's id in the newest catalog.
+fn has_data_of(
+    snapshot: &Snapshot,
+    record: Option<&Volume>,
+    cataloged: Option<&String>,
+    written_at: SystemTime,
+) -> bool {
+    match record {
+        Some(it) if it.id.as_str() == snapshot.volume => {
+            it.copy != CurrentCopy::Empty || snapshot.generation >= it.generation
+        }
+        Some(it) if it.stack != snapshot.stack => false,
+        Some(it) if it.copy.has_data() => true,
+        _ => cataloged == Some(&snapshot.volume) || snapshot.time >= written_at,
+    }
+}
+
+/// Whether a user or an earlier run has chosen the volume's copy since the restore of the swarm.
+fn has_new_copy(volume: &Volume, point: &RestorePoint) -> bool {
+    volume.meta.spec_version > point.index && volume.copy != CurrentCopy::Initial
+}
+
+async fn restore_one(
+    volume: &Saved<'_>,
+    all: &[Saved<'_>],
+    point: &RestorePoint,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let name = &volume.name;
+    // The volumes before this one may have taken hours, so the decision needs the present state.
+    let listed = when_idle(name, client, out).await?;
+    if listed.as_ref().is_some_and(|it| has_new_copy(&it.volume, point)) {
+        out.note(format_args!("Volume {name} keeps its present data."));
+        return Ok(());
+    }
+    if let Some(reason) = survivor(name, listed.as_ref(), point.node, client).await? {
+        out.note(format_args!("Volume {name} is not restored: {reason}."));
+        return Ok(());
+    }
+    if let Some(reason) = unrestorable(volume) {
+        out.warn(format_args!("volume {name} is not restored: {reason}"));
+        return Ok(());
+    }
+    let Some(snapshot) = choose(volume, all) else {
+        anyhow::bail!(
+            "no backup has it together with the other volumes of its services; to mix moments, run \
+             `swarm volume restore --only --force --node NODE {name}`"
+        );
+    };
+    out.note(format_args!("Restoring volume {name} from {}.", describe(snapshot)));
+    let mut operation = VolumeOperation::new(OperationKind::Restore, name);
+    (operation.node, operation.force) = (Some(point.node), true);
+    (operation.snapshot, operation.stack) = (snapshot.id.clone(), snapshot.stack.clone());
+    run(&operation, client, out).await?;
+    out.note(format_args!("Volume {name} restored."));
+    if listed.is_none() {
+        out.warn(format_args!(
+            "volume {name} is newer than the swarm's backup, so no service mounts it; deploy its \
+             services again"
+        ));
+    }
+    Ok(())
+}
+
+/// The record of a volume, after the end of an operation that an interrupted run has started.
+async fn when_idle(
+    name: &str,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<Option<ClusterVolume>> {
+    let listed = record(name, client).await?;
+    let running = listed.as_ref().and_then(|it| it.volume.operation());
+    let Some(running) = running.filter(|it| it.kind.switches_copy()) else { return Ok(listed) };
+    let started = StartedOperation { id: running.id, warnings: Vec::new() };
+    let operation = VolumeOperation::new(running.kind, name);
+    match volume::operation::follow(client, &operation, &started, out).await {
+        Ok(_) => {}
+        Err(error) if error.is::<Exit>() => return Err(error),
+        Err(error) => out.warn(format_args!("{error:#}")),
+    }
+    record(name, client).await
+}
+
+async fn record(name: &str, client: &Client) -> anyhow::Result<Option<ClusterVolume>> {
+    let volumes = client.cluster_volumes(Linearizable).await?.value;
+    Ok(volumes.into_iter().find(|it| it.volume.name() == name))
+}
+
+/// Names a node that has the volume's data, or may have it.
+async fn survivor(
+    name: &str,
+    listed: Option<&ClusterVolume>,
+    here: NodeId,
+    client: &Client,
+) -> anyhow::Result<Option<String>> {
+    let nodes = client.nodes(Linearizable).await?.value;
+    // This node may not have reported its volumes yet.
+    let local = client.volumes().await?.iter().any(|it| it.name == name).then_some(here);
+    let Some(listed) = listed else {
+        let has_copy =
+            |it: &&Node| has_reported(it) && it.volume(name).is_some() || local == Some(it.id);
+        return Ok(nodes
+            .iter()
+            .find(has_copy)
+            .map(|it| format!("{} has a copy", it.description.hostname)));
+    };
+    Ok(match surviving_copy(listed, &nodes, local) {
+        None => running_node(listed, &nodes).await,
+        reason => reason,
+    })
 }
 
 /// Does not wait for the services: they may need other volumes, images or labels of nodes.
@@ -100,40 +223,14 @@ async fn run(
     volume::operation::follow(client, operation, &started, out).await.map(drop)
 }
 
-/// The `single` volumes, without those that a user has reset.
-pub(super) async fn volumes(client: &Client) -> anyhow::Result<Vec<ClusterVolume>> {
-    let mut volumes = client.cluster_volumes(Linearizable).await?.value;
-    volumes.retain(|it| it.volume.scope == VolumeScope::Single);
-    volumes.retain(|it| it.volume.copy != CurrentCopy::Empty);
-    Ok(volumes)
-}
-
-/// Managers forget the backups when the repository gets another address. Here it has only moved, and its
-/// backups still tell whether a standby copy is outdated.
-fn with_backups_of(
-    recorded: &[ClusterVolume],
-    mut volumes: Vec<ClusterVolume>,
-) -> Vec<ClusterVolume> {
-    for ClusterVolume { volume, .. } in &mut volumes {
-        if let Some(before) = recorded.iter().find(|it| it.volume.id == volume.id) {
-            volume.activity.last_backup.clone_from(&before.volume.activity.last_backup);
-        }
-    }
-    volumes
-}
-
-/// Returns the nodes when `here` is ready, and all former nodes have reported or `wait` is over.
-async fn wait_for_nodes(
-    here: NodeId,
-    wait: Duration,
-    client: &Client,
-) -> anyhow::Result<Vec<Node>> {
+/// Returns when `here` is ready, and all former nodes have reported or `wait` is over.
+async fn wait_for_nodes(here: NodeId, wait: Duration, client: &Client) -> anyhow::Result<()> {
     let start = Instant::now();
     loop {
         let nodes = client.nodes(Linearizable).await?.value;
         let is_ready = nodes.iter().any(|it| it.id == here && it.status.state == NodeState::Ready);
         if is_ready && (nodes.iter().all(has_reported) || start.elapsed() >= wait) {
-            return Ok(nodes);
+            return Ok(());
         }
         anyhow::ensure!(
             is_ready || start.elapsed() < wait.max(READY_TIMEOUT),
@@ -191,58 +288,41 @@ async fn running_node(listed: &ClusterVolume, nodes: &[Node]) -> Option<String> 
     ))
 }
 
-/// Keeps the snapshots that can replace the volume. Warns if a volume with data has none.
-fn restorable<'v>(
-    listed: &'v ClusterVolume,
-    mut snapshots: Vec<Snapshot>,
-    out: &mut Printer,
-) -> Option<Lost<'v>> {
-    let (name, has_data) = (listed.volume.name(), listed.volume.copy.has_data());
-    // The volume may have got its data after the swarm's backup. Older snapshots are of a namesake.
-    let created_at = Duration::from_nanos(listed.volume.meta.wall_created_at().0.unsigned_abs());
-    snapshots.retain(|it| has_data || it.time >= std::time::UNIX_EPOCH + created_at);
-    let newest_dump = snapshots.last().filter(|it| it.path.is_some()).map(describe);
-    snapshots.retain(|it| it.path.is_none());
-    if let Some(dump) = newest_dump {
-        // An older snapshot of the whole volume would silently lose the writes that the dump has.
-        out.warn(format_args!(
-            "volume {name} is not restored: its newest backup ({dump}) has only a folder; run \
-             `swarm volume restore --node NODE --as {name}-dump {name}`, and load the dump"
+/// Why no snapshot can replace the volume, and what to do.
+fn unrestorable(Saved { name, snapshots, .. }: &Saved<'_>) -> Option<String> {
+    let Some(newest) = snapshots.last() else {
+        return Some(format!(
+            "it has no backup; its tasks wait until you remove its former node, make sure that its \
+             host is off, and run `swarm volume import --force --node NODE -i FILE {name}` or `swarm \
+             volume reset --force {name}`"
         ));
-        return None;
-    }
-    if snapshots.is_empty() && has_data {
-        out.warn(format_args!(
-            "volume {name} is not restored: it has no backup; its tasks wait until you remove its \
-             former node, make sure that its host is off, and run `swarm volume import --force --node \
-             NODE -i FILE {name}` or `swarm volume reset --force {name}`"
-        ));
-    }
-    Some(Lost { listed, snapshots })
+    };
+    // An older snapshot of the whole volume would silently lose the writes that the dump has.
+    newest.path.is_some().then(|| {
+        format!(
+            "its newest backup ({}) has only a folder; run `swarm volume restore --node NODE --as \
+             {name}-dump {name}`, and load the dump",
+            describe(newest)
+        )
+    })
 }
 
-fn no_common_backup(listed: &ClusterVolume) -> String {
-    format!(
-        "volume {0} is not restored: no backup has it together with the other volumes of its \
-         services; to mix moments, run `swarm volume restore --only --force --node NODE {0}`",
-        listed.volume.name()
-    )
-}
-
-/// The newest snapshot of a backup that also has the volumes mounted with this one.
-fn choose<'l>(volume: &'l Lost<'_>, all: &[Lost<'_>]) -> Option<&'l Snapshot> {
-    let mut group = vec![volume.listed];
+/// The newest snapshot of a backup that also has the volumes mounted with this one. Volumes that an
+/// earlier run has restored count too, so each run chooses the same backup.
+fn choose<'l>(volume: &'l Saved<'_>, all: &[Saved<'_>]) -> Option<&'l Snapshot> {
+    let candidates = || all.iter().filter(|it| unrestorable(it).is_none());
+    let mut group = Vec::from_iter(volume.listed);
     let is_in = |group: &[&ClusterVolume], it: &ClusterVolume| {
         group.iter().any(|member| member.volume.id == it.volume.id)
     };
     while let Some(next) = all
         .iter()
-        .map(|it| it.listed)
+        .filter_map(|it| it.listed)
         .find(|other| !is_in(&group, other) && group.iter().any(|member| share_task(member, other)))
     {
         group.push(next);
     }
-    let members = all.iter().filter(|it| is_in(&group, it.listed));
+    let members = candidates().filter(|it| it.listed.is_some_and(|it| is_in(&group, it)));
     newest_common(&volume.snapshots, &Vec::from_iter(members.map(|it| it.snapshots.as_slice())))
 }
 
@@ -256,7 +336,7 @@ fn newest_common<'s>(own: &'s [Snapshot], group: &[&[Snapshot]]) -> Option<&'s S
         let mut saved = group.iter().filter(|snapshots| !snapshots.is_empty());
         saved.all(|snapshots| snapshots.iter().any(|it| it.backup == snapshot.backup))
     };
-    own.iter().rev().find(is_common)
+    own.iter().rev().filter(|it| it.path.is_none()).find(is_common)
 }
 
 #[cfg(test)]
@@ -264,13 +344,27 @@ mod tests {
     use super::*;
 
     fn snapshots(backups: &[&str]) -> Vec<Snapshot> {
-        let snapshot = |backup: &&str| Snapshot {
-            id: String::new(),
-            time: std::time::UNIX_EPOCH,
-            backup: (*backup).to_owned(),
-            ..Snapshot::default()
-        };
+        let snapshot =
+            |backup: &&str| Snapshot { backup: (*backup).to_owned(), ..Snapshot::default() };
         backups.iter().map(snapshot).collect()
+    }
+
+    #[test]
+    fn unknown_volume_returns_if_cataloged_or_saved_after_the_state() {
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        for (saved_at, cataloged, returns) in
+            [(9, None, true), (1, Some("id"), true), (1, Some("namesake"), false), (1, None, false)]
+        {
+            let snapshot =
+                Snapshot { time: at(saved_at), volume: "id".into(), ..Snapshot::default() };
+            let cataloged = cataloged.map(str::to_owned);
+
+            assert_eq!(
+                has_data_of(&snapshot, None, cataloged.as_ref(), at(5)),
+                returns,
+                "{cataloged:?}"
+            );
+        }
     }
 
     #[test]

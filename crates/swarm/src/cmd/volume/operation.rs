@@ -182,7 +182,7 @@ impl Wait {
     }
 }
 
-pub(super) fn interrupted(why: String) -> anyhow::Error {
+pub(crate) fn interrupted(why: String) -> anyhow::Error {
     Exit { code: INTERRUPTED, why }.into()
 }
 

@@ -1,0 +1,68 @@
+//! Loads the saved images of the services on this node. Other nodes copy them from here.
+//!
+//! An image gets its digest as its name. It gets a tag only if a manager had that tag, and no tag of
+//! this node moves.
+
+use std::collections::BTreeSet;
+
+use anyhow::{bail, ensure};
+use swarm_client::Client;
+use swarm_transfer::restic::{Repository, Root, Snapshot};
+use swarm_types::image::ImageRef;
+
+use crate::cmd::all_done;
+use crate::output::Printer;
+
+/// Loads the images that the swarm's backup with the id `backup` names.
+pub(super) async fn load(
+    root: &Root,
+    backup: &str,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let repository = root.images();
+    let saved = repository.snapshots().await?;
+    if saved.is_empty() {
+        return Ok(());
+    }
+    let mut present: BTreeSet<String> =
+        client.images().await?.into_iter().map(|it| it.name).collect();
+    let mut failed = Vec::new();
+    for image in root.cluster().catalog(backup).await?.images {
+        let image: ImageRef = image.parse()?;
+        let snapshot = image.local_names().last().and_then(|it| Snapshot::of_image(&saved, &it));
+        // Images from a registry have no snapshot.
+        let Some(snapshot) = snapshot else { continue };
+        let Some(pinned) = snapshot.images.iter().find(|it| it.contains('@')) else { continue };
+        if !present.contains(pinned) {
+            out.note(format_args!("Restoring image {image}."));
+            if let Err(error) = load_one(&repository, snapshot, pinned, client).await {
+                failed.push(format!("image {image}: {error:#}"));
+                continue;
+            }
+            present.insert(pinned.clone());
+        }
+        if let Some(tag) = image.tagged_name().filter(|it| snapshot.images.contains(it))
+            && present.insert(tag.clone())
+        {
+            client.tag_image(pinned, &tag).await?;
+        }
+    }
+    all_done(&failed)
+}
+
+async fn load_one(
+    repository: &Repository,
+    snapshot: &Snapshot,
+    pinned: &str,
+    client: &Client,
+) -> anyhow::Result<()> {
+    let (archive, read) = repository.read_image(snapshot)?;
+    let images = match tokio::join!(client.load_image_by_digest(archive, pinned), read) {
+        // The failure of either side breaks the pipe for the other.
+        (Err(load), Err(read)) => bail!("{load}; {read}"),
+        (loaded, _) => loaded?,
+    };
+    ensure!(images.iter().any(|it| it.name == pinned), "its snapshot has another digest");
+    Ok(())
+}
