@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
+use swarm_types::object::volume_image::{ImageOrder, ImageRecord};
 
 use super::DATA;
 use crate::Error;
@@ -19,6 +20,8 @@ const GENERATION_TAG: &str = "swarm.generation=";
 const LINEAGE_TAG: &str = "swarm.lineage=";
 const SERIES_TAG: &str = "swarm.series=";
 const IMAGE_TAG: &str = "swarm.image=";
+/// Its value is `SERVICE WRITER EPOCH INDEX IMAGE`.
+const RECORD_TAG: &str = "swarm.record=";
 
 /// What a backup records in its snapshot.
 #[derive(Clone, Copy, Default, Debug)]
@@ -35,6 +38,8 @@ pub struct Tags<'a> {
     pub series: &'a str,
     /// See [`Snapshot::images`].
     pub images: &'a [String],
+    /// See [`Snapshot::records`].
+    pub records: &'a [ImageRecord],
 }
 
 impl Tags<'_> {
@@ -49,6 +54,8 @@ impl Tags<'_> {
             (SERIES_TAG, self.series),
         ];
         let tags = tags.into_iter().chain(self.images.iter().map(|it| (IMAGE_TAG, it.as_str())));
+        let records: Vec<String> = self.records.iter().map(format_record).collect();
+        let tags = tags.chain(records.iter().map(|it| (RECORD_TAG, it.as_str())));
         // restic begins another tag at each comma.
         tags.map(|(tag, value)| format!("--tag={tag}{}", value.replace(',', ";"))).collect()
     }
@@ -81,6 +88,8 @@ pub struct Snapshot {
     pub series: String,
     /// The images of the tasks that mounted the volume.
     pub images: Vec<String>,
+    /// The image records of the copy, for managers whose restored state is older.
+    pub records: Vec<ImageRecord>,
 }
 
 impl Default for Snapshot {
@@ -90,6 +99,7 @@ impl Default for Snapshot {
         Self {
             id,
             time: UNIX_EPOCH,
+            records: Vec::new(),
             backup,
             path,
             bytes,
@@ -113,6 +123,18 @@ impl Snapshot {
     }
 }
 
+fn format_record(ImageRecord { service, writer, image, order, .. }: &ImageRecord) -> String {
+    format!("{service} {writer} {} {} {image}", order.epoch, order.index)
+}
+
+fn parse_record(tag: &str) -> Option<ImageRecord> {
+    let words: Vec<&str> = tag.split(' ').collect();
+    let [service, writer, epoch, index, image] = words[..] else { return None };
+    let order = ImageOrder { epoch: epoch.parse().ok()?, index: index.parse().ok()? };
+    let [service, writer, image] = [service, writer, image].map(str::to_owned);
+    Some(ImageRecord { service, writer, image, order, ..ImageRecord::default() })
+}
+
 #[derive(Deserialize)]
 struct Listed {
     id: String,
@@ -130,6 +152,7 @@ pub(super) fn parse_list(json: &str) -> Option<Vec<Snapshot>> {
         let text = |prefix| tag(prefix).unwrap_or_default().to_owned();
         let number = |prefix| tag(prefix).and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
         let images = listed.tags.iter().flatten().filter_map(|tag| tag.strip_prefix(IMAGE_TAG));
+        let records = listed.tags.iter().flatten().filter_map(|tag| tag.strip_prefix(RECORD_TAG));
         Some(Snapshot {
             time: listed.time.parse::<jiff::Timestamp>().ok()?.try_into().ok()?,
             backup: text(BACKUP_TAG),
@@ -142,6 +165,7 @@ pub(super) fn parse_list(json: &str) -> Option<Vec<Snapshot>> {
             lineage: number(LINEAGE_TAG),
             series: text(SERIES_TAG),
             images: images.map(str::to_owned).collect(),
+            records: records.filter_map(parse_record).collect(),
             id: listed.id,
         })
     });

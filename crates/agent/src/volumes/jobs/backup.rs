@@ -48,6 +48,7 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         repositories.iter().zip(&job.spec.volumes).zip(folders.iter().zip(usages))
     {
         let (policy, images) = (volume.policy(), images(job, volume));
+        let copy = job.runtime().reported_volume(volume.name()).await?.unwrap_or_default();
         let tags = Tags {
             stack: &volume.stack,
             volume: volume.id.as_str(),
@@ -55,6 +56,7 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
             lineage: volume.activity.lineage,
             series: &series,
             images: &images,
+            records: &copy.images,
         };
         let (id, path, rate_limit) = (backup.as_str(), policy.path.as_deref(), policy.rate_limit);
         let options =
