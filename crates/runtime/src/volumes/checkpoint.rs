@@ -2,6 +2,9 @@
 //!
 //! A checkpoint is a ctime, in nanoseconds since the Unix epoch. No container can set a ctime, and a
 //! deletion or rename changes that of the folder. So a checkpoint reads no file of the volume.
+//!
+//! The ctime of the top folder also changes without a write: PostgreSQL's image sets its mode at each
+//! start, and each new container fills an empty volume. [`TopFolder`] tells these from a deletion.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -9,6 +12,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, StatxFlags, openat, statx};
+use serde::{Deserialize, Serialize};
 
 use super::size::{DIRECTORY, MAX_DEPTH};
 
@@ -16,6 +20,28 @@ use super::size::{DIRECTORY, MAX_DEPTH};
 const TICK_TIMEOUT: Duration = Duration::from_secs(3);
 /// A longer walk gives no answer. Other callers wait 30 s for the lock of the volume.
 const WALK_TIMEOUT: Duration = Duration::from_secs(25);
+/// A release does not wait for a longer listing. The ctime of the top folder then decides.
+const MAX_ENTRIES: usize = 10_000;
+
+/// What the ctimes of its entries do not say about the top folder. A new or renamed entry has a new
+/// ctime, so their number shows each other deletion.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct TopFolder {
+    entries: usize,
+    /// Owner, group and mode. `None` for an empty folder, which takes those of each image.
+    access: Option<[u32; 3]>,
+}
+
+impl TopFolder {
+    /// `None` if it is unreadable or too large.
+    pub(super) fn read(top: &Path) -> Option<Self> {
+        let mut listing = fs::read_dir(top).ok()?.take(MAX_ENTRIES);
+        let entries = listing.try_fold(0, |count: usize, it| it.ok().map(|_| count + 1))?;
+        let stat = fs::metadata(top).ok()?;
+        let access = (entries > 0).then(|| [stat.uid(), stat.gid(), stat.mode()]);
+        (entries < MAX_ENTRIES).then_some(Self { entries, access })
+    }
+}
 
 /// Returns a ctime that all earlier changes precede, and no later one. The kernel's timestamps advance
 /// in steps, so this touches `probe` until the next step. `probe` is on the volume's file system.
@@ -34,16 +60,17 @@ pub(super) fn take(probe: &Path) -> io::Result<u64> {
     }
 }
 
-/// True if `top` or an entry below it has changed, or if the walk cannot tell.
-pub(super) fn has_changed(top: &Path, checkpoint: u64) -> bool {
-    find_change(top, checkpoint).unwrap_or_else(|error| {
+/// True if `top` or an entry below it has changed, or if the walk cannot tell. `before` is the top
+/// folder at the checkpoint, if that is known.
+pub(super) fn has_changed(top: &Path, checkpoint: u64, before: Option<TopFolder>) -> bool {
+    find_change(top, checkpoint, before).unwrap_or_else(|error| {
         tracing::warn!(folder = %top.display(), %error, "cannot tell whether a volume has changed");
         true
     })
 }
 
-fn find_change(top: &Path, checkpoint: u64) -> io::Result<bool> {
-    if ctime(top)? >= checkpoint {
+fn find_change(top: &Path, checkpoint: u64, before: Option<TopFolder>) -> io::Result<bool> {
+    if ctime(top)? >= checkpoint && (before.is_none() || before != TopFolder::read(top)) {
         return Ok(true);
     }
     let deadline = Instant::now() + WALK_TIMEOUT;
@@ -82,16 +109,23 @@ pub(super) fn nanos(seconds: i64, nanos: i64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::File;
+    use std::fs::{File, Permissions};
+    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 
     #[test]
     fn change_directly_after_a_checkpoint_counts_and_one_directly_before_does_not() {
         type Edit = fn(&Path) -> io::Result<()>;
-        let cases: [(&str, Edit); 6] = [
+        let cases: [(&str, Edit); 9] = [
             ("read", |top| fs::read(top.join("deep/file")).map(drop)),
             ("delete at the top", |top| fs::remove_file(top.join("file"))),
+            ("same mode", |top| fs::set_permissions(top, fs::metadata(top)?.permissions())),
+            ("other mode", |top| fs::set_permissions(top, Permissions::from_mode(0o701))),
+            ("replace at the top", |top| {
+                fs::remove_file(top.join("file"))?;
+                fs::write(top.join("other"), "a")
+            }),
             ("delete below", |top| fs::remove_file(top.join("deep/file"))),
             ("rename", |top| fs::rename(top.join("deep"), top.join("other"))),
             ("lose the folder", |top| fs::remove_dir_all(top)),
@@ -109,10 +143,12 @@ mod tests {
             fs::write(top.join("file"), "a").unwrap();
             fs::write(top.join("deep/file"), "a").unwrap();
 
-            let checkpoint = take(dir.path()).unwrap();
+            let (checkpoint, before) = (take(dir.path()).unwrap(), TopFolder::read(&top));
             edit(&top).unwrap();
 
-            assert_eq!(has_changed(&top, checkpoint), case != "read", "{case}");
+            let is_change = !["read", "same mode"].contains(&case);
+            assert_eq!(has_changed(&top, checkpoint, before), is_change, "{case}");
+            assert_eq!(has_changed(&top, checkpoint, None), case != "read", "{case}");
         }
     }
 }

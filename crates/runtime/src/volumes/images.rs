@@ -14,7 +14,8 @@ use swarm_types::object::volume_image::{
     ImageGuard, ImageOrder, ImageRecord, Predecessor, inherit,
 };
 
-use super::{checkpoint, store};
+use super::checkpoint::{self, TopFolder};
+use super::store;
 use crate::{Error, Runtime};
 
 const FILE: &str = "images.json";
@@ -178,16 +179,16 @@ impl Images {
             Err(absent) if absent.kind() == ErrorKind::NotFound => Stored::default(),
             bytes => serde_json::from_slice(&bytes?).unwrap_or_default(),
         };
-        let Stored { records, empty_since, starting, booted_at } = stored;
+        let Stored { records, top, starting, booted_at } = stored;
         let records = records.into_iter().map(StoredRecord::into_record).collect();
-        let files = Files { volume: dir.join(name), data: store::data(dir, name), empty_since };
+        let files = Files { volume: dir.join(name), data: store::data(dir, name), top };
         Ok(Self { records, files, starting, booted_at })
     }
 
     fn write(self) -> io::Result<()> {
         let Self { records, files, starting, booted_at } = self;
         let records = records.into_iter().map(StoredRecord::of).collect();
-        let stored = Stored { records, empty_since: files.empty_since, starting, booted_at };
+        let stored = Stored { records, top: files.top, starting, booted_at };
         let path = files.volume.join(FILE);
         let draft = path.with_extension("new");
         let write = AtomicWrite { draft: &draft, mode: 0o600, durability: Durability::Full };
@@ -200,32 +201,30 @@ impl Images {
 struct Files {
     volume: PathBuf,
     data: PathBuf,
-    /// The volume was empty at this checkpoint and at all later ones. Each new container fills an
-    /// empty volume from its image, which changes the ctime of the top folder.
-    empty_since: Option<u64>,
+    /// A checkpoint, and the top folder at that one and at all later ones.
+    top: Option<(u64, TopFolder)>,
 }
 
 impl Files {
     fn take_checkpoint(&mut self) -> io::Result<u64> {
+        let present = TopFolder::read(&self.data);
         let checkpoint = checkpoint::take(&self.volume)?;
-        self.empty_since = self.is_empty().then_some(self.empty_since.unwrap_or(checkpoint));
+        if self.top.map(|(_, top)| top) != present {
+            self.top = present.map(|top| (checkpoint, top));
+        }
         Ok(checkpoint)
     }
 
     fn has_changed(&self, checkpoint: u64) -> bool {
-        let stayed_empty = self.empty_since.is_some_and(|it| it <= checkpoint) && self.is_empty();
-        !stayed_empty && checkpoint::has_changed(&self.data, checkpoint)
-    }
-
-    fn is_empty(&self) -> bool {
-        fs::read_dir(&self.data).is_ok_and(|mut entries| entries.next().is_none())
+        let before = self.top.filter(|(since, _)| *since <= checkpoint).map(|(_, top)| top);
+        checkpoint::has_changed(&self.data, checkpoint, before)
     }
 }
 
 #[derive(Default, Serialize, Deserialize)]
 struct Stored {
     records: Vec<StoredRecord>,
-    empty_since: Option<u64>,
+    top: Option<(u64, TopFolder)>,
     starting: Option<(String, u64)>,
     booted_at: u64,
 }
@@ -276,6 +275,7 @@ mod tests {
             ("release renew create", false),
             ("create release renew delete", false),
             ("release renew fill", true),
+            ("create release renew fill", true),
             ("release create renew", true),
             ("release replica create renew", false),
             ("create release renew clock", false),
