@@ -16,12 +16,24 @@ impl Txn {
         if !self.is_from_user || image == replaced {
             return false;
         }
-        let epoch = self.tables.cluster.as_ref().map_or(0, |it| it.epoch);
-        let order = ImageOrder { epoch, index: self.index };
+        let order = self.next_order(service);
         service.ordered_images.retain(|it| it.image != image);
         service.ordered_images.insert(0, OrderedImage { image, order });
         service.ordered_images.truncate(MAX_IMAGES);
         true
+    }
+
+    /// The present log entry, unless a copy has a later order, as from a snapshot that a restored
+    /// cluster has saved. A user's order must outrank that too.
+    fn next_order(&self, service: &Service) -> ImageOrder {
+        let tasks = self.tables.tasks.at_rows(self.tables.in_slots(service.id, 0, u64::MAX));
+        let mounts = tasks.flat_map(|it| &it.volumes);
+        let volumes = mounts.filter_map(|it| self.tables.volume_by_name(&it.mount.name));
+        let recorded = volumes.flat_map(|it| &it.images).map(|it| it.order);
+        let known = recorded.chain(service.ordered_images.iter().map(|it| it.order));
+        let later = known.map(|it| ImageOrder { index: it.index.saturating_add(1), ..it });
+        let epoch = self.tables.cluster.as_ref().map_or(0, |it| it.epoch);
+        later.fold(ImageOrder { epoch, index: self.index }, ImageOrder::max)
     }
 
     /// Stores a service whose image was `replaced`. An order also applies to its waiting tasks.

@@ -14,6 +14,13 @@ use crate::world::World;
 pub(super) struct Disk(BTreeMap<String, (ReportedVolume, u64)>);
 
 impl Disk {
+    /// Gives all records the orders of a cluster that was restored from this one.
+    pub(super) fn raise_epochs(&mut self) {
+        for record in self.0.values_mut().flat_map(|(copy, _)| &mut copy.images) {
+            record.order.epoch += 1;
+        }
+    }
+
     /// Returns false if the task must wait before the state `next`.
     pub(super) fn step(&mut self, world: &mut World, task: &Task, next: TaskState) -> bool {
         let (view, mut may_go_on) = (world.view(), true);

@@ -96,6 +96,20 @@ fn restart_in_a_paused_update_keeps_the_newer_image() {
 }
 
 #[test]
+fn order_of_a_user_outranks_the_records_of_a_later_cluster() {
+    let mut rig = deployed();
+    rig.disk.as_mut().unwrap().raise_epochs();
+    rig.update("db", |spec| spec.task.force_update += 1);
+    rig.pass(30);
+
+    update(&mut rig, "db:2", FailureAction::Rollback);
+    assert_eq!(rig.running(), ["app:1", "app:1", "db:2"]);
+
+    update(&mut rig, "db:crash", FailureAction::Rollback);
+    assert_eq!(rig.started("db:2").len(), 1);
+}
+
+#[test]
 fn each_order_of_a_user_returns_to_the_older_image() {
     type Order = fn(&mut Rig);
     let orders: [Order; 4] = [
