@@ -252,6 +252,20 @@ mod tests {
     }
 
     #[test]
+    fn image_records_return_from_the_tags_without_checkpoints() {
+        let (service, writer, image) = ("db".into(), "pg".into(), "pg:17@sha256:ab".into());
+        let order = ImageOrder { epoch: 2, index: 7 };
+        let record = ImageRecord { service, writer, image, order, ..ImageRecord::default() };
+        let records = [ImageRecord { checkpoint: 5, ..record.clone() }];
+        let arguments = Tags { records: &records, ..Tags::default() }.arguments("a");
+        let tags = arguments.iter().filter_map(|it| it.strip_prefix("--tag="));
+        let tags = Vec::from_iter(tags.chain(["swarm.record=db db x 1 pg:16"]));
+        let list = serde_json::json!([{"id": "1", "time": "2026-01-01T11:00:00Z", "tags": tags}]);
+
+        assert_eq!(parse_list(&list.to_string()).unwrap()[0].records, [record]);
+    }
+
+    #[test]
     fn select_none_or_several_fails() {
         let snapshots = parse_list(LIST).unwrap();
 
