@@ -5,7 +5,7 @@ use std::time::Duration;
 use guarantees::{Mode, Release};
 
 use crate::hosts::Hosts;
-use crate::project::{MIGRATION, Project, image_number};
+use crate::project::{MIGRATION, Project, image_number, is_folder};
 use crate::service::Service;
 use crate::stack::Event;
 use crate::violation::{Verdict, Violation};
@@ -328,15 +328,16 @@ impl Claim<'_> {
                 .any(|it| it.contains(&full_name) && it.contains("not rolled back"))
             {
                 // The changes of another writer count too.
-                let has_other_writer = service["replicas"].parse::<u64>().unwrap() > 1
-                    || self
-                        .hosts
-                        .serving(self.stack)
-                        .iter()
-                        .any(|it| it.release.store == wanted.store);
-                if !has_other_writer
-                    && self.started(name).iter().all(|it| it.release.mode == Mode::Crash)
-                {
+                let started = self.started(name);
+                let since = started.first().map_or(self.event.end, |it| it.started);
+                let is_volume = !wanted.store.is_empty() && !is_folder(&wanted.store);
+                let has_written = |it: &Witness| {
+                    it.release.store == wanted.store
+                        && (it.is_serving() || it.last_served > Some(since))
+                };
+                let has_other_writer =
+                    is_volume && self.hosts.history(self.stack).iter().any(has_written);
+                if !has_other_writer && started.iter().all(|it| it.release.mode == Mode::Crash) {
                     return Err(self.violation("G5/kept-without-write", name));
                 }
                 continue;
