@@ -266,11 +266,6 @@ impl<'a> Ownership<'a> {
         self.check_mount(name, stack, false)
     }
 
-    /// Whether a service with host access has this secret or config.
-    pub(crate) fn is_needed_with_host_access(&self, payload: ObjectId) -> bool {
-        self.with_host_access.iter().any(|spec| spec.task.payloads().any(|it| it == payload))
-    }
-
     fn check_unreserved(&self, source: &str) -> Result<(), Denied> {
         // Copies of a volume, and anonymous volumes of a service.
         let is_below = |name: &str| overlap(&(derived_prefix(name) + PLACEHOLDER), source);
@@ -296,6 +291,13 @@ impl<'a> Ownership<'a> {
         );
         self.caller.deny(action, ADMIN)
     }
+}
+
+/// Whether a present or restorable spec with host access has this secret or config.
+pub(crate) fn is_needed_with_host_access(state: &Snapshot, payload: ObjectId) -> bool {
+    state.referrers().filter_map(Referrer::spec).any(|spec| {
+        spec.task.payloads().any(|it| it == payload) && !service_host_access(spec).is_empty()
+    })
 }
 
 /// Whether this is a version of a secret with the service's certificate or its key.

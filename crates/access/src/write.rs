@@ -16,7 +16,7 @@ use swarm_types::volume_policy::BACKUP_KEEP_LABEL;
 use swarm_types::{Deployment, Object, Service, Volume};
 
 use crate::denied::{ADMIN, Grant};
-use crate::ownership::{Ownership, check_owner, deploys};
+use crate::ownership::{Ownership, check_owner, deploys, is_needed_with_host_access};
 use crate::{Denied, service};
 
 pub(crate) fn check(own: &Ownership<'_>, after: &Snapshot, events: &[Event]) -> Result<(), Denied> {
@@ -71,7 +71,9 @@ fn check_object(
             Ok(())
         }
         (Some(Object::Network(old)), None) if !old.spec.ingress => Ok(()),
-        _ if matches!(first, Object::Secret(_) | Object::Config(_)) => check_payload(own, old, new),
+        _ if matches!(first, Object::Secret(_) | Object::Config(_)) => {
+            check_payload(own, after, old, new)
+        }
         // Managers begin to track a volume that a checked spec names.
         (None, Some(Object::Volume(new))) if new.operation().is_none() => Ok(()),
         (Some(Object::Volume(old)), Some(Object::Volume(new))) => check_volume(own, old, new),
@@ -107,13 +109,14 @@ fn check_update(
 
 fn check_payload(
     own: &Ownership<'_>,
+    after: &Snapshot,
     old: Option<&Object>,
     new: Option<&Object>,
 ) -> Result<(), Denied> {
     let Some(new) = new else {
-        // A deploy removes the older versions that no spec has.
+        // A deploy removes an older version together with the last revision that has it.
         let is_unused = |old: &Object| {
-            old.annotations().version_of().is_some() && !own.is_needed_with_host_access(old.id())
+            old.annotations().version_of().is_some() && !is_needed_with_host_access(after, old.id())
         };
         let present = old.filter(|old| !is_unused(old));
         return present.map_or(Ok(()), |old| own.check_payload(old));

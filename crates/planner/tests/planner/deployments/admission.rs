@@ -1,6 +1,6 @@
 //! All paths by which a spec enters the state have the same checks.
 
-use swarm_planner::authorize_write;
+use swarm_planner::{REVISION_HISTORY_LIMIT, authorize_write};
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
@@ -283,6 +283,25 @@ fn reservations_of_stopping_tasks_allow_no_spec_beyond_the_quota() {
     });
 
     assert_refused([again], "memory-percent=100");
+}
+
+#[test]
+fn deployer_expires_a_revision_with_the_old_secret_of_an_admin() {
+    let (mut rig, mut agent) = (cluster(), service("s_agent", "agent:1"));
+    let (source, target) = ("/proc".to_owned(), "/host".to_owned());
+    container(&mut agent.spec).mounts =
+        vec![Mount { kind: MountKind::Bind, source, target, ..Mount::default() }];
+    for data in ["1", "2", "3"] {
+        rig.deploy(&with_secret(stack([agent.clone()]), data));
+    }
+    let mut rig = as_deployer(rig);
+    let before = rig.world.view().secrets().count();
+
+    for version in 0..=REVISION_HISTORY_LIMIT {
+        rig.deploy(&stack([service("s_web", &format!("web:{version}"))]));
+    }
+
+    assert!(rig.world.view().secrets().count() < before);
 }
 
 #[test]
