@@ -9,7 +9,7 @@ use swarm_planner::{
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
-use swarm_types::object::volume::{VolumeScope, is_volume_option};
+use swarm_types::object::volume::{VolumeScope, copy_option};
 use swarm_types::{
     Change, ClusterTime, Node, NodeId, Reason, RequestId, Task, TaskState, Volume, VolumeId,
 };
@@ -48,7 +48,7 @@ impl Control {
                     volume.name()
                 ));
             }
-            let option = volume.annotations.labels.keys().find(|key| is_volume_option(key));
+            let option = copy_option(&volume.annotations.labels);
             if let Some(key) = option.filter(|_| scope == VolumeScope::PerNode) {
                 return Err(format!(
                     "label {key} needs the scope single: run `swarm volume update --label-rm {key} \

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::labels::{Kind, check};
-use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
+use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, copy_option};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, SHARED_LABEL, VolumePolicy};
+use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
 use swarm_types::{Change, ServiceId, Volume};
 
 use super::mounts::{Mounter, is_unmanaged, options};
@@ -39,7 +39,7 @@ pub fn update_labels(
     let mut warnings = check(Kind::Volume, &labels)?;
     let labels = Annotations::of(Kind::Volume, name.to_owned(), labels);
     if let Some(key) = copy_option(set).filter(|_| was_created_with_options(view, name)) {
-        return Err(not_owned(&key, name));
+        return Err(not_owned(key, name));
     }
     check_scope(name, volume.scope, set)?;
     if set.contains_key(BACKUP_SCHEDULE_LABEL) {
@@ -95,7 +95,7 @@ pub(super) fn ineffective_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Vec<
     let refusals = mounter.volume_mounts().filter_map(|mount| {
         let key = copy_option(&mount.volume.as_ref()?.labels)?;
         if is_unmanaged(mount) || was_created_with_options(view, &mount.source) {
-            return Some(not_owned(&key, &mount.source));
+            return Some(not_owned(key, &mount.source));
         }
         mounter.of_spec_in(1).iter().all(|it| it.target != mount.target).then(|| {
             format!(
@@ -106,11 +106,6 @@ pub(super) fn ineffective_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Vec<
         })
     });
     refusals.collect()
-}
-
-/// The key of a label about backups, standby copies or moves.
-fn copy_option(labels: &Labels) -> Option<String> {
-    options(labels).into_keys().find(|key| key != SHARED_LABEL)
 }
 
 fn was_created_with_options(view: &Snapshot, name: &str) -> bool {
@@ -127,7 +122,7 @@ fn not_owned(key: &str, name: &str) -> String {
 
 /// Backups and standby copies need one current copy.
 pub(super) fn check_scope(name: &str, scope: VolumeScope, labels: &Labels) -> Result<(), String> {
-    match options(labels).keys().next().filter(|_| scope == VolumeScope::PerNode) {
+    match copy_option(labels).filter(|_| scope == VolumeScope::PerNode) {
         Some(key) => Err(format!(
             "label {key} needs the scope single, but volume {name} has a copy on each node: remove \
              the label, or give the volume the label {SCOPE_LABEL}=single"

@@ -9,7 +9,7 @@ use super::Meta;
 use super::volume_image::{ImageGuard, ImageRecord};
 use super::volume_operation::{Operation, OperationPhase, VolumeActivity};
 use crate::spec::Annotations;
-use crate::volume_policy::VolumePolicy;
+use crate::volume_policy::{SHARED_LABEL, VolumePolicy};
 use crate::{CopyId, NodeId, VolumeId};
 
 /// Label of a volume that sets its [`VolumeScope`].
@@ -215,6 +215,13 @@ pub fn is_volume_name(name: &str) -> bool {
 #[must_use]
 pub fn is_volume_option(key: &str) -> bool {
     key.starts_with("swarm.volume.") || key.starts_with("swarm.backup.")
+}
+
+/// The key of a label about backups, standby copies or moves. Those need one current copy.
+#[must_use]
+pub fn copy_option(labels: &BTreeMap<String, String>) -> Option<&str> {
+    let mut keys = labels.keys().map(String::as_str);
+    keys.find(|key| is_volume_option(key) && !matches!(*key, SCOPE_LABEL | SHARED_LABEL))
 }
 
 /// The authoritative copy of a `single` volume.

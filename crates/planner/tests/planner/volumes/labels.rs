@@ -4,7 +4,7 @@ use swarm_planner::review_volumes;
 use swarm_types::ServiceId;
 use swarm_types::object::volume::SCOPE_LABEL;
 use swarm_types::spec::mount::VolumeOptions;
-use swarm_types::volume_policy::{MAX_PAUSE_LABEL, STANDBY_LABEL};
+use swarm_types::volume_policy::{MAX_PAUSE_LABEL, SHARED_LABEL, STANDBY_LABEL};
 
 use super::operations::assert_has;
 use super::{Rig, mounts_of};
@@ -57,5 +57,18 @@ fn invalid_label_is_refused() {
         ("tmp", STANDBY_LABEL, "5m", "needs the scope single"),
     ] {
         assert_has(&rig.label(name, key, value).expect_err(error), error);
+    }
+}
+
+#[test]
+fn volume_without_a_current_copy_can_be_shared_but_has_no_standby() {
+    let (mut rig, _) = Rig::with_database(&["nfs"]);
+    rig.service("cache", 1, &["tmp:per-node"], |_| {});
+    rig.run();
+    rig.edit_disk(0, |disk| disk.get_mut("nfs").expect("n0 has it").is_unmanaged = true);
+
+    for (name, error) in [("tmp", "needs the scope single"), ("nfs", "without driver_opts")] {
+        assert_has(&rig.label(name, STANDBY_LABEL, "5m").expect_err(error), error);
+        rig.label(name, SHARED_LABEL, "true").expect("it needs no current copy");
     }
 }
