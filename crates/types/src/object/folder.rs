@@ -24,6 +24,8 @@ const SYSTEM: [&str; 10] = [
     "/var/lib/docker",
     "/var/run",
 ];
+/// System folders in which users also keep projects.
+const PROJECT_PARENTS: [&str; 4] = ["/etc", "/run/media", "/usr/local", "/usr/src"];
 /// File systems that several nodes mount at the same time, although their device is a path.
 const SHARED_FILE_SYSTEMS: [&str; 7] = ["ceph", "cifs", "gfs2", "nfs", "nfs4", "ocfs2", "smb3"];
 
@@ -31,6 +33,14 @@ const SHARED_FILE_SYSTEMS: [&str; 7] = ["ceph", "cifs", "gfs2", "nfs", "nfs4", "
 #[must_use]
 pub fn is_system_path(path: &str) -> bool {
     path == "/" || SYSTEM.iter().any(|folder| Path::new(path).starts_with(folder))
+}
+
+/// Whether a bind in a system folder has the form of `./data:/data` in a project such as `/etc/shop`.
+fn is_project_data(source: &str, mount: &Mount) -> bool {
+    let mut below = PROJECT_PARENTS.iter().filter_map(|it| Path::new(source).strip_prefix(it).ok());
+    !mount.read_only
+        && Path::new(source) != Path::new(&mount.target)
+        && below.any(|it| it.iter().count() > 1)
 }
 
 /// The node that has the host folders of a service. The record outlives the service and the node.
@@ -64,7 +74,8 @@ impl HostFolder {
     #[must_use]
     pub fn of(mount: &Mount) -> Option<Self> {
         let path = match mount.kind {
-            MountKind::Bind => clean_target(&mount.source).filter(|it| !is_system_path(it))?,
+            MountKind::Bind => clean_target(&mount.source)
+                .filter(|it| !is_system_path(it) || is_project_data(it, mount))?,
             MountKind::Volume => {
                 let options = &mount.volume.as_ref()?.driver.as_ref()?.options;
                 options.get("type").filter(|it| !SHARED_FILE_SYSTEMS.contains(&it.as_str()))?;
@@ -198,6 +209,11 @@ mod tests {
             (bind("/library"), Some("/library")),
             (bind("/var/run/docker.sock"), None),
             (bind("/"), None),
+            (bind("/etc/localtime"), None),
+            (bind("/etc/shop/pg"), Some("/etc/shop/pg")),
+            (bind("/usr/local/shop/pg"), Some("/usr/local/shop/pg")),
+            (Mount { read_only: true, ..bind("/etc/ssl/certs") }, None),
+            (Mount { target: "/etc/ssl/certs/".into(), ..bind("/etc/ssl/certs") }, None),
             (volume("none", "/srv/pg"), Some("/srv/pg")),
             (volume("ext4", "/dev/sdb1"), Some("/dev/sdb1")),
             (volume("nfs", ":/pg"), None),
