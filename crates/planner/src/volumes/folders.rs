@@ -84,12 +84,16 @@ impl<'v> Home<'v> {
     /// Why the node takes no task of the service, and what to do.
     fn fault(&self, view: &Snapshot) -> Option<(&'static str, String)> {
         let host = &self.host;
+        let replacement = || format!("join a host that has these files and the name {host}");
         let (cause, remedy) = match self.node {
-            None => ("which was removed", format!("join {host} again")),
+            None => ("which was removed", replacement()),
             Some(_) if self.is_excluded => {
                 ("which its constraints exclude", format!("allow {host}"))
             }
             Some(node) if node.takes_tasks() => return None,
+            Some(node) if view.cluster().is_some_and(|it| it.is_former_node(node)) => {
+                ("which has not connected since the restore", replacement())
+            }
             Some(node) => match (node.status.state, node.spec.availability) {
                 (NodeState::Down, _) => ("which is down", format!("start {host} again")),
                 (_, Availability::Drain) => ("which is drained", activation(view, node)),

@@ -4,6 +4,7 @@ mod agents;
 mod backups;
 mod copies;
 mod failovers;
+mod folders;
 mod labels;
 mod laws;
 mod moves;
