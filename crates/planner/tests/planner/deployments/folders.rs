@@ -109,6 +109,21 @@ fn leaving_a_folder_takes_an_order() {
 }
 
 #[test]
+fn move_to_any_node_frees_only_replicas_with_constraints() {
+    let (mut rig, nodes) = cluster();
+    up(&mut rig, &stack([db("db", "!=n2")]), nodes[0]);
+    let mut freed = StackServiceSpec { move_to: "any".to_owned(), ..db("db", "!=n2") };
+    let refusal = rig.plan(&stack([freed.clone()]), on(nodes[0])).err().unwrap().to_string();
+    assert!(refusal.contains("needs one node"), "{refusal}");
+    freed.spec.mode = ServiceMode::Replicated { replicas: 2 };
+
+    let warnings = up(&mut rig, &stack([freed]), nodes[0]);
+
+    assert!(warnings.contains("moves to any node"), "{warnings}");
+    assert!(rig.world.view().folder_ties("s").is_empty());
+}
+
+#[test]
 fn services_with_one_folder_share_a_node_if_their_constraints_allow() {
     for (hosts, expected) in [
         (["", ""], [0, 0]),
