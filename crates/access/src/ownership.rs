@@ -13,7 +13,7 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::volume_names::{SLOT, derived_prefix, original};
+use swarm_types::volume_names::{SLOT, derived_prefix, is_incoming_copy, original};
 use swarm_types::{Object, ObjectId, Principal, Role};
 
 use crate::denied::{ADMIN, Grant};
@@ -78,6 +78,16 @@ fn volume_sources(task: &TaskSpec) -> impl Iterator<Item = &str> {
 pub(crate) fn stack_of_volume<'s>(state: &'s Snapshot, name: &str) -> &'s str {
     let volume = state.volume_by_name(name).or_else(|| state.volume_by_name(original(name)?));
     volume.map_or("", |it| &it.stack)
+}
+
+/// Copies outlive their volume, and another stack may then take its name. The mark of an upload names no
+/// volume yet.
+fn is_copy_of_former_volume(state: &Snapshot, name: &str) -> bool {
+    let Some(volume) = original(name).and_then(|it| state.volume_by_name(it)) else { return false };
+    let mut marks = state.nodes().filter_map(|node| node.volume(name)?.mark);
+    state.volume_by_name(name).is_none()
+        && !is_incoming_copy(name, volume.name())
+        && marks.any(|it| it.volume != volume.id)
 }
 
 /// Whether two sources can name the same volume. A placeholder can stand for any text.
@@ -263,6 +273,10 @@ impl<'a> Ownership<'a> {
     pub(crate) fn check_volume_data(&self, name: &str) -> Result<(), Denied> {
         let stack = stack_of_volume(self.state, name);
         check_owner(self.caller, "volume", name, stack)?;
+        if is_copy_of_former_volume(self.state, name) {
+            let action = format!("use volume {name}, which is a copy of a removed volume");
+            return Err(self.caller.deny(action, ADMIN));
+        }
         self.check_mount(name, stack, false)
     }
 

@@ -1,14 +1,17 @@
 //! Which volumes, secrets and configs a deployer may use.
 
+use swarm_access::{Action, authorize};
 use swarm_types::labels::Kind;
+use swarm_types::object::volume::{CopyMark, ReportedVolume};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::VolumeOptions;
+use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, BACKUP_KEEP_LABEL};
-use swarm_types::{Change, ClusterTime};
+use swarm_types::{Change, ClusterTime, Node};
 
 use crate::world::*;
 
@@ -59,6 +62,26 @@ fn a_volume_of_a_service_in_another_stack_is_reserved() {
     world.apply(&[world.update("bank_db", |it| mount(it, "shop_later{{.Task.Slot}}"))]);
     for source in ["shop_later1", "shop_later{{.Task.Slot}}", "shop_later1{{.Task.Slot}}"] {
         assert_spec(&world, |it| mount(it, source), "service bank_db", source);
+    }
+}
+
+#[test]
+fn the_name_of_a_removed_volume_opens_none_of_its_copies() {
+    for (name, is_own, expected) in [
+        ("shop_own.stale-1", true, ""),
+        ("shop_own.stale-1", false, "copy of a removed volume"),
+        ("shop_own.standby-1", false, "copy of a removed volume"),
+        ("shop_own.incoming-1", false, ""),
+    ] {
+        let mut world = World::new();
+        let volume = if is_own { world.0.volume_by_name("shop_own").unwrap().id } else { id() };
+        let mark = Some(CopyMark { volume, generation: 1, id: id(), revision: 0 });
+        let volumes =
+            vec![ReportedVolume { name: name.to_owned(), mark, ..ReportedVolume::default() }];
+        let node = Node { volumes, ..testkit::objects::node(id(), NodeRole::Worker) };
+        world.apply(&[Change::CreateNode(Box::new(node))]);
+
+        assert_verdict(authorize(&ann(), Action::UseVolume(name, &world.0)), expected, name);
     }
 }
 

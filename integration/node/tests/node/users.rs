@@ -1,5 +1,6 @@
 //! Users on other machines: contexts, ssh and OIDC, against one cluster of three managers.
 
+mod backups;
 mod external;
 mod isolation;
 mod oidc;
