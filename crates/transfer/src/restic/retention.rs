@@ -4,6 +4,7 @@
 //! snapshot may displace only some of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
@@ -13,6 +14,8 @@ use super::Snapshot;
 
 /// The [`Snapshot::series`] of the backups that deployers start.
 pub const DEPLOYER_SERIES: &str = "deployer";
+/// This long after its last backup, a series counts as part of the present one.
+const SERIES_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The snapshots that `rules` no longer keep after the backup `new`. `all` is oldest first.
 ///
@@ -22,25 +25,46 @@ pub fn expired<'s>(all: &'s [Snapshot], new: &Snapshot, rules: Retention) -> Vec
     if rules == Retention::ALL {
         return Vec::new();
     }
-    let competes =
-        |it: &&Snapshot| it.origin() == new.origin() && it.path == new.path && it.time <= new.time;
+    let competes = |it: &&Snapshot| {
+        let may_displace = new.series != DEPLOYER_SERIES || it.series == DEPLOYER_SERIES;
+        may_displace && it.origin() == new.origin() && it.path == new.path && it.time <= new.time
+    };
     let mut candidates: Vec<&Snapshot> = all.iter().rev().filter(competes).collect();
-    let (of_deployers, regular): (Vec<&Snapshot>, Vec<&Snapshot>) =
-        candidates.iter().copied().partition(|it| it.series == DEPLOYER_SERIES);
+    // Each series counts alone, so that a faster schedule cannot displace earlier backups.
+    let mut series = BTreeMap::<&str, Vec<&Snapshot>>::new();
+    for &it in &candidates {
+        let counts_alone =
+            series.contains_key(it.series.as_str()) || age(it, new) < SERIES_LIFETIME;
+        series
+            .entry(if counts_alone { it.series.as_str() } else { new.series.as_str() })
+            .or_default()
+            .push(it);
+    }
     // Deployers can start any number of backups, so only the passing of time may expire theirs.
     let by_time =
         Retention { within: Retention::default().within, daily: rules.last, ..Retention::ALL };
-    let mut retained = retained_by(rules, &regular);
-    retained.extend(retained_by(rules.union(by_time), &of_deployers));
+    let mut retained = BTreeSet::new();
+    for (name, snapshots) in series {
+        let rules = if name == DEPLOYER_SERIES { rules.union(by_time) } else { rules };
+        retained.extend(retained_by(rules, &snapshots, new));
+    }
     candidates.retain(|it| !retained.contains(it.id.as_str()));
     candidates
+}
+
+fn age(snapshot: &Snapshot, new: &Snapshot) -> Duration {
+    new.time.duration_since(snapshot.time).unwrap_or_default()
 }
 
 /// Numbers the hour, day, week, month or year of a time.
 type Period = fn(DateTime) -> (i16, i16);
 
 /// The ids that any rule keeps. `snapshots` is newest first.
-fn retained_by<'s>(rules: Retention, snapshots: &[&'s Snapshot]) -> BTreeSet<&'s str> {
+fn retained_by<'s>(
+    rules: Retention,
+    snapshots: &[&'s Snapshot],
+    new: &Snapshot,
+) -> BTreeSet<&'s str> {
     let mut periods: [(u32, Period); 5] = [
         (rules.hourly, |at| (at.year(), at.day_of_year() * 24 + i16::from(at.hour()))),
         (rules.daily, |at| (at.year(), at.day_of_year())),
@@ -51,14 +75,10 @@ fn retained_by<'s>(rules: Retention, snapshots: &[&'s Snapshot]) -> BTreeSet<&'s
         (rules.monthly, |at| (at.year(), i16::from(at.month()))),
         (rules.yearly, |at| (at.year(), 0)),
     ];
-    let (mut retained, mut counts) = (BTreeSet::new(), BTreeMap::<&str, u32>::new());
+    let mut retained = BTreeSet::new();
     let mut newer: Option<DateTime> = None;
-    for &snapshot in snapshots {
-        // Each series counts alone, so that a faster schedule cannot displace earlier backups.
-        let count = counts.entry(&snapshot.series).or_default();
-        *count += 1;
-        let age = snapshots[0].time.duration_since(snapshot.time).unwrap_or_default();
-        let mut stays = *count <= rules.last || age < rules.within;
+    for (count, &snapshot) in (1..).zip(snapshots) {
+        let mut stays = rules.last >= count || age(snapshot, new) < rules.within;
         let at =
             Offset::UTC.to_datetime(jiff::Timestamp::try_from(snapshot.time).unwrap_or_default());
         for (left, period) in &mut periods {
@@ -75,7 +95,7 @@ fn retained_by<'s>(rules: Retention, snapshots: &[&'s Snapshot]) -> BTreeSet<&'s
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
+    use std::time::UNIX_EPOCH;
 
     use super::*;
 
@@ -106,6 +126,23 @@ mod tests {
             (Retention { yearly: 9, ..NONE }, "1 30 100 800"),
         ] {
             assert_eq!(expired_ids(&all, rules), expected, "{rules:?}");
+        }
+    }
+
+    #[test]
+    fn other_schedule_displaces_nothing_for_a_year_and_deployers_never() {
+        for rules in [
+            Retention { last: 1, ..NONE },
+            Retention { hourly: 1, ..NONE },
+            Retention { daily: 1, ..NONE },
+        ] {
+            for (series, hour, expected) in
+                [("@hourly", 2, ""), ("@hourly", 9000, "1"), (DEPLOYER_SERIES, 9000, "")]
+            {
+                let all = [at(1), Snapshot { series: series.into(), ..at(hour) }];
+
+                assert_eq!(expired_ids(&all, rules), expected, "{rules:?} {series} {hour}");
+            }
         }
     }
 
