@@ -184,6 +184,8 @@ pub(super) async fn expire(
     let damaged = cluster.volume(name).map(|it| &it.volume.activity.damaged_snapshot);
     if let Some(id) = damaged.filter(|id| !id.is_empty() && short_id(id) == snapshot) {
         snapshot.clone_from(id);
+    } else if let Some(newest) = all.last().filter(|_| snapshot == "latest") {
+        snapshot.clone_from(&newest.id);
     } else if all.iter().all(|it| it.origin != snapshot) {
         let found = client.volume_snapshots(node, name, Some(&snapshot)).await?.pop();
         snapshot = found.with_context(|| format!("no such snapshot: {snapshot}"))?.id;
