@@ -11,7 +11,7 @@ use crate::drill::skipped;
 
 /// Replaces the problems that follow from a drill by warnings that name it.
 pub(super) fn revise(view: &Snapshot, all: &mut Vec<Problem>) {
-    use ProblemKind::{Backup, ClusterBackup, Drill, NoBackup, SkippedInDrill, Standby};
+    use ProblemKind::{ClusterBackup, Drill, NoBackup, SkippedInDrill, Standby};
     if !view.is_drill() {
         return;
     }
@@ -21,7 +21,7 @@ pub(super) fn revise(view: &Snapshot, all: &mut Vec<Problem>) {
     let mut warnings: Vec<Problem> = services.collect();
     let names: BTreeSet<String> = warnings.iter().map(|it| it.object.clone()).collect();
     all.retain(|it| match it.kind {
-        ClusterBackup | Backup | NoBackup | Standby => false,
+        ClusterBackup | NoBackup | Standby => false,
         kind => kind.subject() != Subject::Service || !names.contains(&it.object),
     });
     let text = format!("this swarm is a drill: {LIMITS}");

@@ -28,8 +28,8 @@ pub(super) fn problems(
         let target = volume.activity.standby.as_ref().and_then(|it| nodes::cause(view, it.node));
         let mut backup = status.backup_faults(clock);
         backup.extend(missing_repository(view, volume.name(), volume.policy()));
-        // A drill saves nothing, so its backups cannot be late.
-        backup.retain(|_| view.cluster().is_none_or(|it| !it.is_drill));
+        // A drill saves nothing, so its backups cannot be late. But it must show damage.
+        backup.retain(|_| !view.is_drill());
         backup.extend(damage(volume));
         let standby = status.standby_faults(clock);
         let faults = [
@@ -106,8 +106,8 @@ fn damage(volume: &Volume) -> Option<String> {
     (!snapshot.is_empty()).then(|| {
         format!(
             "the backups of volume {name} are damaged: snapshot {snapshot:.12} could not be restored; \
-             save to a new address, or repair them with restic and run `swarm volume expire {name} \
-             {snapshot:.12}`"
+             in the cluster that owns them, save to a new address, or repair them with restic and run \
+             `swarm volume expire {name} {snapshot:.12}`"
         )
     })
 }

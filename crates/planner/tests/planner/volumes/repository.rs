@@ -121,5 +121,7 @@ fn damage_is_a_problem_until_that_snapshot_is_restored_or_removed() {
         rig.finish();
 
         assert_eq!(has_problem(&rig, "of volume pg are damaged"), stays, "{kind:?} {snapshot}");
+        set_state(&mut rig, Foreign, true);
+        assert_eq!(has_problem(&rig, "of volume pg are damaged"), stays, "in a drill");
     }
 }
