@@ -62,8 +62,6 @@ pub(crate) struct Txn {
     deployer: Option<String>,
     /// Whether a user asked for the present group, and not the leader.
     is_from_user: bool,
-    /// False for the groups of deployers, of nodes and of the leader.
-    is_by_admin: bool,
 }
 
 /// Author of a change, which decides which versions of the object increase.
@@ -93,7 +91,6 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
         Change::Origin(origin) => Some(origin),
         _ => None,
     });
-    txn.is_by_admin = origin.is_some_and(|it| !it.is_deployer);
     txn.deployer = origin.filter(|it| it.is_deployer).map(|it| it.caller.clone());
     txn.is_from_user = origin.is_some();
     txn.defers_ports = changes.iter().filter(|change| writes_spec(change)).nth(1).is_some();
@@ -169,7 +166,6 @@ impl Txn {
             defers_ports: false,
             deployer: None,
             is_from_user: false,
-            is_by_admin: false,
         }
     }
 

@@ -33,7 +33,8 @@ impl Txn {
             volume.images.clear();
         }
         self.update(volume.clone(), Writer::Planner)?;
-        if self.is_by_admin && volume.policy().retention != old_retention {
+        let is_by_admin = self.is_from_user && self.deployer.is_none();
+        if is_by_admin && volume.policy().retention != old_retention {
             self.reset_min_retention(&volume)?;
         }
         let tasks = self.tables.tasks_mounting(volume.name()).filter(|_| changes_guards);
