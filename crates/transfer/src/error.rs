@@ -116,6 +116,15 @@ pub enum Error {
         /// Address of the repository.
         address: String,
     },
+    /// This node finds no claim of any cluster. Nothing was written.
+    #[error(
+        "cannot write to backup repository {address}: it was deleted, or this node does not share \
+         its storage; mount a folder at the same path on all nodes, or follow `swarm doctor`"
+    )]
+    NoOwner {
+        /// Address of the repository.
+        address: String,
+    },
     /// Another cluster or a user's restic holds a lock that may be live.
     #[error(
         "backup repository {address} is locked by another cluster or program: wait for its end; \

@@ -159,8 +159,8 @@ impl Repository {
     ///
     /// # Errors
     ///
-    /// [`Error::NotOwner`], [`Error::Locked`], or [`Error::NoRepository`] before the first backup.
-    /// Otherwise as [`Self::snapshots`].
+    /// [`Error::NotOwner`], [`Error::NoOwner`], [`Error::Locked`], or [`Error::NoRepository`] before
+    /// the first backup. Otherwise as [`Self::snapshots`].
     pub async fn check(&self, cache: &Path) -> Result<(), Error> {
         self.unlock().await?;
         let run = self.restic(Sandbox::default(), Access::Write(Some(cache)))?;

@@ -72,7 +72,8 @@ impl Repository {
         let claims = Self { address, environment, writer: None };
         match claims.winning_claim().await? {
             Some(claim) if claim.cluster == id => Ok(()),
-            _ => Err(Error::NotOwner { address: self.address.clone() }),
+            Some(_) => Err(Error::NotOwner { address: self.address.clone() }),
+            None => Err(Error::NoOwner { address: self.address.clone() }),
         }
     }
 

@@ -152,7 +152,12 @@ async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
         unsaved.backup(source, &options, &|_| ()).await.map(drop),
         fixture.repository.remove(&[&saved], cache).await,
         fixture.repository.check(cache).await,
-        fixture.root.cluster().save_file("state", &source.join("link")).await.map(drop),
+        fixture
+            .root
+            .cluster()
+            .save_files(&[("state", source.join("link").as_path())])
+            .await
+            .map(drop),
     ] {
         assert!(matches!(refused, Err(Error::NotOwner { .. })), "{refused:?}");
     }
@@ -161,6 +166,16 @@ async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
     let pruned = second.volume("pg").forget(&LAST, cache).await;
     assert!(matches!(pruned, Err(Error::Locked { .. })), "{pruned:?}");
     assert_eq!((fixture.count("locks"), fixture.count("snapshots")), (1, 2));
+}
+
+#[tokio::test]
+async fn backup_to_an_unshared_folder_names_the_cause_and_writes_nothing() {
+    let fixture = Fixture::new();
+
+    let refused = fixture.backup("b1", None).await;
+
+    assert!(matches!(refused, Err(Error::NoOwner { .. })), "{refused:?}");
+    assert!(!fs::exists(fixture.repository.address()).unwrap());
 }
 
 #[tokio::test]

@@ -91,3 +91,34 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
     let doctor = run(&node, "doctor");
     assert!(doctor.stdout.contains("another cluster owns the backup repository"), "{doctor}");
 }
+
+#[test]
+fn deleted_backups_and_a_used_address_are_faults_that_the_advice_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    let set_up = format!("update --backup-repository {} --backup-secret env", dir.path().display());
+    let [node, fresh] = [Node::ready(), Node::ready()];
+    for node in [&node, &fresh] {
+        create(node, &["secret", "create", "env", "-"], ENV);
+    }
+    node.serve("db", &["--mount", "source=pg,target=/data"], &["sleep", "100000"]);
+    let _ = node.running("db", 1);
+    let _ = run(&node, &set_up).ok();
+    let _ = run(&node, "volume backup pg").ok();
+
+    assert!(run(&fresh, &set_up).refusal().contains("another cluster owns"));
+
+    for (limit, folders, advice) in [
+        (6, &["volumes/pg"][..], "volume backup pg"),
+        (7, &["owner", "volumes"][..], "update --take-over"),
+    ] {
+        folders.iter().for_each(|it| fs::remove_dir_all(dir.path().join(it)).unwrap());
+        // The leader looks at once after a change of the cluster.
+        let _ = run(&node, &format!("update --task-history-limit {limit}")).ok();
+        until("the deletion is a problem", || match run(&node, "doctor") {
+            ran if ran.stdout.contains("deleted") && ran.stdout.contains(advice) => Ok(()),
+            ran => Err(ran.to_string()),
+        });
+        let _ = run(&node, advice).ok();
+    }
+    let _ = run(&node, "volume backup pg").ok();
+}
