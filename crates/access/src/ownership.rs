@@ -13,8 +13,8 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::volume_names::{SLOT, derived_prefix, is_incoming_copy, original};
-use swarm_types::{Object, ObjectId, Principal, Role};
+use swarm_types::volume_names::{SLOT, derived_prefix, original};
+use swarm_types::{Object, ObjectId, Principal, Role, VolumeId};
 
 use crate::denied::{ADMIN, Grant};
 use crate::{Caller, Denied};
@@ -86,8 +86,7 @@ fn is_copy_of_former_volume(state: &Snapshot, name: &str) -> bool {
     let Some(volume) = original(name).and_then(|it| state.volume_by_name(it)) else { return false };
     let mut marks = state.nodes().filter_map(|node| node.volume(name)?.mark);
     state.volume_by_name(name).is_none()
-        && !is_incoming_copy(name, volume.name())
-        && marks.any(|it| it.volume != volume.id)
+        && marks.any(|it| ![volume.id, VolumeId::MIN].contains(&it.volume))
 }
 
 /// Whether two sources can name the same volume. A placeholder can stand for any text.

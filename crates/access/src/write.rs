@@ -163,6 +163,7 @@ fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), D
         OperationKind::Import if !is_upload => {
             Err(own.caller.deny(format!("import {} into volume {name}", started.copy), ADMIN))
         }
+        OperationKind::Import => own.check_volume_data(&started.copy),
         OperationKind::Expire => Err(own.caller.deny("remove snapshots", ADMIN)),
         OperationKind::RestoreAs => Err(own.caller.deny("restore into a new volume", ADMIN)),
         _ => Ok(()),

@@ -11,7 +11,7 @@ use swarm_types::spec::mount::VolumeOptions;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, BACKUP_KEEP_LABEL};
-use swarm_types::{Change, ClusterTime, Node};
+use swarm_types::{Change, ClusterTime, Node, VolumeId};
 
 use crate::world::*;
 
@@ -67,14 +67,15 @@ fn a_volume_of_a_service_in_another_stack_is_reserved() {
 
 #[test]
 fn the_name_of_a_removed_volume_opens_none_of_its_copies() {
-    for (name, is_own, expected) in [
-        ("shop_own.stale-1", true, ""),
-        ("shop_own.stale-1", false, "copy of a removed volume"),
-        ("shop_own.standby-1", false, "copy of a removed volume"),
-        ("shop_own.incoming-1", false, ""),
+    for (name, marked, expected) in [
+        ("shop_own.stale-1", None, ""),
+        ("shop_own.stale-1", Some(id()), "copy of a removed volume"),
+        ("shop_own.standby-1", Some(id()), "copy of a removed volume"),
+        ("shop_own.incoming-1", Some(id()), "copy of a removed volume"),
+        ("shop_own.incoming-1", Some(VolumeId::MIN), ""),
     ] {
         let mut world = World::new();
-        let volume = if is_own { world.0.volume_by_name("shop_own").unwrap().id } else { id() };
+        let volume = marked.unwrap_or(world.0.volume_by_name("shop_own").unwrap().id);
         let mark = Some(CopyMark { volume, generation: 1, id: id(), revision: 0 });
         let volumes =
             vec![ReportedVolume { name: name.to_owned(), mark, ..ReportedVolume::default() }];
