@@ -3,7 +3,7 @@
 use clap::{Arg, Command};
 
 /// Commands with more than ten options, and the examples at the end of their help.
-const MANY: [(&str, &str); 10] = [
+const MANY: [(&str, &str); 11] = [
     (
         "daemon",
         "Examples:
@@ -25,6 +25,13 @@ parts: info,swarm_agent=debug",
         "Examples:
   swarm network create --driver overlay back
   swarm network create --driver overlay --subnet 10.77.0.0/24 --internal back",
+    ),
+    (
+        "restore",
+        "Examples:
+  swarm restore --take-over --repository /mnt/backups --env-file backup.env --key-file backup.key
+  swarm restore --drill --repository /mnt/backups --env-file backup.env --key-file backup.key
+  swarm restore swarm.backup",
     ),
     (
         "run",
