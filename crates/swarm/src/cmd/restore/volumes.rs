@@ -36,6 +36,8 @@ struct Saved<'v> {
     listed: Option<&'v ClusterVolume>,
     /// The snapshots with its data, oldest first.
     snapshots: Vec<Snapshot>,
+    /// The origins of all snapshots with its name.
+    origins: BTreeSet<String>,
 }
 
 /// Restores each lost volume on the restored manager, and says why it skips others. `newest` is the
@@ -68,8 +70,9 @@ pub(super) async fn restore(
         }
         match root.volume(&name).snapshots().await {
             Ok(mut snapshots) => {
+                let origins = snapshots.iter().map(Snapshot::origin).collect();
                 snapshots.retain(|it| has_data_of(it, record, catalog.get(&name), written_at));
-                saved.push(Saved { name, listed, snapshots });
+                saved.push(Saved { name, listed, snapshots, origins });
             }
             Err(error) => failed.push(format!("volume {name}: {error}")),
         }
@@ -149,6 +152,9 @@ async fn restore_one(
              `swarm volume restore --only --force --node NODE {name}`"
         );
     };
+    let recorded = volume.listed.map(|it| &it.volume).filter(|it| it.copy.has_data());
+    let recorded = recorded.map(|it| (it.id.as_str(), it.activity.lineage));
+    check_origin(volume, snapshot, recorded)?.iter().for_each(|warning| out.warn(warning));
     out.note(format_args!("Restoring volume {name} from {}.", describe(snapshot)));
     let mut operation = VolumeOperation::new(OperationKind::Restore, name);
     (operation.node, operation.force) = (Some(point.node), true);
@@ -162,6 +168,30 @@ async fn restore_one(
         ));
     }
     Ok(())
+}
+
+/// Fails if only a user can choose among the origins, and warns if the state has settled the choice.
+/// `recorded` has the id and lineage of the volume's data in the restored state.
+fn check_origin(
+    Saved { name, snapshots, origins, .. }: &Saved<'_>,
+    chosen: &Snapshot,
+    recorded: Option<(&str, u64)>,
+) -> anyhow::Result<Option<String>> {
+    let differs = recorded.is_some_and(|it| it != (chosen.volume.as_str(), chosen.lineage));
+    let (origin, cause) = (chosen.origin(), "was reset, replaced or created again");
+    let advice = format!(
+        "choose one of `swarm volume snapshots {name}`, and run `swarm volume restore --force \
+         --node self --snapshot ID {name}`"
+    );
+    anyhow::ensure!(
+        !differs || snapshots.iter().all(|it| it.origin() == origin),
+        "its latest snapshot is in doubt, because the volume {cause}; {advice}"
+    );
+    Ok((differs || origins.len() > 1).then(|| {
+        format!(
+            "volume {name} {cause}, and gets the data of origin {origin}; for other data, {advice}"
+        )
+    }))
 }
 
 /// The record of a volume, after the end of an operation that an interrupted run has started.
@@ -364,6 +394,26 @@ mod tests {
                 returns,
                 "{cataloged:?}"
             );
+        }
+    }
+
+    #[test]
+    fn reset_is_never_passed_in_silence() {
+        for (case, lineages, recorded, warns) in [
+            ("no reset", [0, 0], Some(0), Some(false)),
+            ("the state has the reset", [0, 2], Some(2), Some(true)),
+            ("no backup since the reset", [0, 0], Some(2), Some(true)),
+            ("the state lacks the volume", [0, 2], None, Some(true)),
+            ("the state lacks the reset", [0, 2], Some(0), None),
+        ] {
+            let snapshots = lineages.map(|lineage| Snapshot { lineage, ..Snapshot::default() });
+            let origins = snapshots.iter().map(Snapshot::origin).collect();
+            let saved =
+                Saved { name: "pg".into(), listed: None, snapshots: snapshots.into(), origins };
+
+            let checked = check_origin(&saved, &saved.snapshots[1], recorded.map(|it| ("", it)));
+
+            assert_eq!(checked.ok().map(|it| it.is_some()), warns, "{case}");
         }
     }
 
