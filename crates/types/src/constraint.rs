@@ -77,6 +77,8 @@ const PLAIN_KEYS: [(&str, Key); 6] = [
     ("node.platform.os", Key::PlatformOs),
     ("node.platform.arch", Key::PlatformArch),
 ];
+/// Label of a node, with the constraints that count as satisfied there. Commas separate them.
+pub const WAIVER_LABEL: &str = "swarm.waived-constraints";
 /// Prefix of a label in the spec of a node.
 pub const NODE_LABELS: &str = "node.labels.";
 /// Prefix of a label from the settings of a daemon.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
+use swarm_types::constraint::WAIVER_LABEL;
 use swarm_types::object::host_facts::FULL_DISK;
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
@@ -51,6 +52,7 @@ pub(super) fn problems(
         }
         all.extend(unreachable(node, observed));
         all.extend(obstacles(node, observed));
+        all.extend(waiver(view, node));
         all.extend(disk(node));
         all.extend(certificate(node, observed));
     }
@@ -110,6 +112,22 @@ fn former_node_advice(view: &Snapshot, node: &Node, volumes: &[&str]) -> String 
         "{}it has not connected since the restore; if its host is lost{loss}: `{command}`",
         recovery.unwrap_or_default()
     )
+}
+
+/// A waiver is meant to end when the cluster has its nodes again.
+fn waiver(view: &Snapshot, node: &Node) -> Option<Problem> {
+    let waived = &node.spec.annotations.fields.waived_constraints;
+    if waived.is_empty() {
+        return None;
+    }
+    let text = format!(" runs tasks despite their constraints {}", waived.join(", "));
+    let advice = format!(
+        "when other nodes satisfy them and have the volumes, run `swarm node update --label-rm \
+         {WAIVER_LABEL} {}`",
+        node.reference(view.namesakes(node))
+    );
+    let problem = of_node(node, "/waiver", ProblemKind::Host, &text, &advice);
+    Some(Problem { severity: Severity::Warning, ..problem })
 }
 
 /// It has the key of [`down`], which usually follows it.

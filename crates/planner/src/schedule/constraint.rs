@@ -2,7 +2,7 @@
 //!
 //! A node must satisfy all of them. Complete values are compared, ignoring ASCII case. A missing
 //! label counts as empty, so `==` fails and `!=` succeeds. An invalid or unknown constraint fails
-//! on every node.
+//! on every node. A node satisfies each constraint that its label waives.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -50,6 +50,10 @@ pub fn met(constraints: &[String], node: &Node) -> bool {
 }
 
 fn holds(constraint: &Constraint, node: &Node) -> bool {
+    let waived = &node.spec.annotations.fields.waived_constraints;
+    if !waived.is_empty() && waived.contains(&constraint.to_string()) {
+        return true;
+    }
     let found = match &constraint.key {
         Key::NodeId => node.id.as_str(),
         Key::NodeHostname => return hostname_holds(constraint, node),

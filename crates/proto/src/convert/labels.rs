@@ -24,6 +24,7 @@ mirror!(LabelFields {
     keeps_binds: same,
     keeps_unhealthy: same,
     compose_volumes: same,
+    waived_constraints: same,
     scope: maybe_word,
     policy: filled,
 } as { job_timeout_ns = job_timeout: maybe_span });

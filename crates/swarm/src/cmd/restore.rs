@@ -7,6 +7,7 @@
 
 mod drill;
 mod images;
+mod placement;
 mod repository;
 mod services;
 mod volumes;
@@ -254,6 +255,11 @@ async fn finish(
         failed.extend(settle_ownership(args, client, out).await.err());
     }
     let with_volumes = args.from.repository.is_some() && !args.from.no_volumes;
+    if args.drill && !with_volumes {
+        let here = client.info().await?.node.context("this node has left the swarm")?;
+        volumes::wait_for_nodes(here, Duration::ZERO, client).await?;
+        placement::prepare(client, out).await?;
+    }
     match services::wait(client, out).await {
         Ok(()) => {}
         Err(error) if error.is::<Exit>() => return Err(error),

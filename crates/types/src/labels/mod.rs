@@ -62,6 +62,8 @@ pub struct LabelFields {
     pub keeps_binds: bool,
     /// The volumes of the service have the rules of Docker Compose.
     pub compose_volumes: bool,
+    /// Constraints that count as satisfied on a node, without blanks.
+    pub waived_constraints: Vec<String>,
     /// The scope that a mount asks for.
     pub scope: Option<VolumeScope>,
     /// Backups and standby copies of a volume.

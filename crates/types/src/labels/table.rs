@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use super::Kind::{Container, LocalVolume, Network, Payload, PlainContainer, Service, Volume};
+use super::Kind::{
+    Container, LocalVolume, Network, Node, Payload, PlainContainer, Service, Volume,
+};
 use super::{Kind, LabelFields};
 use crate::compose_labels::{CONTAINER_NAME, ENV_TEMPLATES, is_container_name};
+use crate::constraint::{Constraint, WAIVER_LABEL};
 use crate::object::volume::{COMPOSE_RULES, RULES_LABEL, SCOPE_LABEL, VolumeScope};
 use crate::route::{self, OwnCertificate, Route};
 use crate::schedule::{
@@ -90,6 +93,17 @@ pub const LABELS: &[Label] = &[
         field: "compose_names",
         effect: "The name may have dots and up to 128 characters, as in Docker Compose.",
         set: |it, _, text| set(&mut it.compose_names, (text == "compose").then_some(true)),
+    },
+    Label {
+        key: WAIVER_LABEL,
+        kinds: &[Node],
+        value: "a list of constraints",
+        field: "waived_constraints",
+        effect: "These constraints count as satisfied on the node; `swarm restore` sets the label.",
+        set: |it, _, text| {
+            let parse = |item: &str| item.parse::<Constraint>().ok().map(|it| it.to_string());
+            set(&mut it.waived_constraints, text.split(',').map(parse).collect())
+        },
     },
     Label {
         key: route::LABEL,

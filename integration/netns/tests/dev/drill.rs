@@ -20,7 +20,7 @@ fn drill_answers_clients_and_reaches_no_other_host() {
     let from_container = |node: &str| on(node, &format!("run --rm busybox:test {fetch}"));
     let key = format!("--key-file {dir}/key");
     fs::write(cluster.dir().join("key"), "the passphrase of this backup").unwrap();
-    let create = "service create --constraint node.role==manager --name";
+    let create = "service create --constraint node.hostname==m1 --name";
     run("m1", &format!("{create} web -p 8080:80 busybox:test busybox httpd -f -h /etc"));
     run("m1", &format!("{create} agent --network host busybox:test sleep 1000"));
     run("m1", &format!("backup {key} {dir}/original"));

@@ -16,9 +16,10 @@ fn run(node: &Node, line: &str) -> Ran {
 /// Starts a service of the stack `shop`, with a volume of the same name.
 fn start(node: &Node, name: &str) {
     let (mount, stack) = (format!("source={name},target=/data"), "com.docker.stack.namespace=shop");
+    let ssd = "--constraint=node.labels.disk == ssd";
     node.serve(
         name,
-        &["--network", "host", "--mount", &mount, "--label", stack],
+        &["--network", "host", "--mount", &mount, "--label", stack, ssd],
         &["sleep", "100000"],
     );
     let _ = node.running(name, 1);
@@ -28,6 +29,7 @@ fn start(node: &Node, name: &str) {
 /// newer than the returned snapshot.
 fn save_and_lose(dir: &str) -> String {
     let node = Node::ready();
+    let _ = run(&node, "node update --label-add disk=ssd self").ok();
     create(&node, &["secret", "create", "env", "-"], ENV);
     assert!(run(&node, "backup").refusal().contains("no backup repository"));
     let _ = run(&node, &format!("update --backup-repository {dir} --backup-secret env")).ok();
@@ -88,6 +90,7 @@ fn repeated_restore_brings_back_images_and_newer_volumes_and_keeps_later_writes(
     assert_eq!(node.inside("late.1", "cat /data/row").ok(), "saved");
     let doctor = run(&node, "doctor");
     assert!(doctor.stdout.contains("swarm node rm"), "{doctor}");
+    assert!(doctor.stdout.contains("despite their constraints node.labels.disk==ssd"), "{doctor}");
     for advice in ["systemctl start", "start them", "start these"] {
         assert!(!doctor.stdout.contains(advice), "{doctor}");
     }

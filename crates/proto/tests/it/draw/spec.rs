@@ -22,7 +22,8 @@ fields! {
     Annotations { name, labels, fields }
     LabelFields {
         stack, outlives_stack, compose_names, version_of, predefined, file_image, routes, schedule,
-        job_timeout, shares_names, keeps_unhealthy, keeps_binds, compose_volumes, scope, policy
+        job_timeout, shares_names, keeps_unhealthy, keeps_binds, compose_volumes, scope, policy,
+        waived_constraints
     }
     Route { host, path, port, certificate }
     OwnCertificate { chain, key }

@@ -80,12 +80,16 @@ pub(super) async fn restore(
     saved.retain(|it| {
         !it.snapshots.is_empty() || it.listed.is_some_and(|it| it.volume.copy.has_data())
     });
-    if saved.iter().any(|it| it.listed.is_none_or(|it| !has_new_copy(&it.volume, point))) {
+    let is_due = saved.iter().any(|it| it.listed.is_none_or(|it| !has_new_copy(&it.volume, point)));
+    if is_due {
         out.note(format_args!(
             "Waiting up to {} for former nodes. Then the volumes of the others are restored here.",
             format_duration(wait)
         ));
-        wait_for_nodes(point.node, wait, client).await?;
+    }
+    wait_for_nodes(point.node, if is_due { wait } else { Duration::ZERO }, client).await?;
+    if let Err(error) = super::placement::prepare(client, out).await {
+        out.warn(format_args!("cannot waive the constraints for lost nodes: {error:#}"));
     }
     for volume in &saved {
         match restore_one(volume, &saved, point, client, out).await {
@@ -254,7 +258,11 @@ async fn run(
 }
 
 /// Returns when `here` is ready, and all former nodes have reported or `wait` is over.
-async fn wait_for_nodes(here: NodeId, wait: Duration, client: &Client) -> anyhow::Result<()> {
+pub(super) async fn wait_for_nodes(
+    here: NodeId,
+    wait: Duration,
+    client: &Client,
+) -> anyhow::Result<()> {
     let start = Instant::now();
     loop {
         let nodes = client.nodes(Linearizable).await?.value;
@@ -270,7 +278,7 @@ async fn wait_for_nodes(here: NodeId, wait: Duration, client: &Client) -> anyhow
     }
 }
 
-const fn has_reported(node: &Node) -> bool {
+pub(super) const fn has_reported(node: &Node) -> bool {
     node.unreported_since == 0
 }
 
