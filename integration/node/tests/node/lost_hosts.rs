@@ -39,6 +39,8 @@ fn save_and_lose(dir: &str) -> String {
         let _ = node.inside(&format!("{name}.1"), "echo saved >/data/row").ok();
         let _ = run(&node, &format!("volume backup {name}")).ok();
     };
+    let spread = ["--network=host", "--replicas=2", "--replicas-max-per-node=1"];
+    node.serve("spread", &spread, &["sleep", "100000"]);
     // A file is in the way of the repository of the images.
     fs::write(format!("{dir}/images"), "").unwrap();
     save_volume("db");

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::bail;
 use swarm_client::Consistency::Linearizable;
 use swarm_client::{Client, TaskFilter};
+use swarm_types::object::node::NodeState;
 use swarm_types::problem::ProblemKind::{CrashLoop, ShortOfTasks, SkippedInDrill};
 use swarm_types::{Task, TaskState};
 use tokio::time::{Instant, sleep};
@@ -27,7 +28,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// Why a service does not run. The most promising reason comes last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Delay {
-    /// A user must decide on one of its volumes.
+    /// It serves, and its other tasks need more nodes.
+    Reduced,
+    /// A user must decide on one of its volumes, or add a node.
     Blocked,
     Failing,
     Starting,
@@ -42,6 +45,10 @@ pub(super) async fn wait(client: &Client, out: &mut Printer) -> anyhow::Result<(
             return Err(interrupted("the services still start: see `swarm service ls`".to_owned()));
         }
     };
+    let (reduced, late): (Vec<_>, Vec<_>) =
+        late.into_iter().partition(|(delay, _)| *delay == Delay::Reduced);
+    reduced.iter().for_each(|(_, text)| out.warn(text));
+    let late = Vec::from_iter(late.into_iter().map(|(_, text)| text));
     if late.is_empty() {
         out.note("The services run.");
         return Ok(());
@@ -52,13 +59,13 @@ pub(super) async fn wait(client: &Client, out: &mut Printer) -> anyhow::Result<(
     )
 }
 
-async fn settle(client: &Client) -> anyhow::Result<Vec<String>> {
+async fn settle(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> {
     let start = Instant::now();
     let (mut last_busy, mut failing) = (start, Duration::ZERO);
     loop {
         let late = late_services(client).await?;
         match late.iter().map(|(delay, _)| *delay).max() {
-            None | Some(Delay::Blocked) => {}
+            None | Some(Delay::Reduced | Delay::Blocked) => {}
             Some(Delay::Failing) => {
                 (last_busy, failing) = (Instant::now(), failing + POLL_INTERVAL)
             }
@@ -68,7 +75,7 @@ async fn settle(client: &Client) -> anyhow::Result<Vec<String>> {
             || failing >= FAILURE_TIMEOUT
             || start.elapsed() >= TIMEOUT
         {
-            return Ok(late.into_iter().map(|(_, text)| text).collect());
+            return Ok(late);
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -78,6 +85,8 @@ async fn late_services(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> 
     let nodes = client.nodes(Linearizable).await?.value;
     let connected =
         BTreeSet::from_iter(nodes.iter().filter(|it| it.unreported_since == 0).map(|it| it.id));
+    let has_node =
+        nodes.iter().any(|it| connected.contains(&it.id) && it.status.state == NodeState::Ready);
     let tasks = client.tasks(&TaskFilter::default(), Linearizable).await?.value;
     let volumes = client.cluster_volumes(Linearizable).await?.value;
     let (problems, mut late) = (client.problems().await?, Vec::new());
@@ -106,9 +115,18 @@ async fn late_services(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> 
         }
         let blocker =
             volumes.iter().find(|it| it.services.contains(name) && !it.problem.is_empty());
+        // The task of a former node stays wanted until its replacement has a node.
+        let present = own.iter().filter(|it| it.node.is_none_or(|it| connected.contains(&it)));
+        let missing = Vec::from_iter(present.filter(|it| it.wanted() && !runs(it)));
+        let lacks_nodes = has_node
+            && !missing.is_empty()
+            && missing.iter().all(|it| it.node.is_none() && !it.status.err.is_empty());
         late.push(match (blocker, problem) {
             (Some(it), _) => {
                 (Delay::Blocked, format!("service {name} waits for volume {}", it.volume.name()))
+            }
+            (None, Some(problem)) if lacks_nodes => {
+                (if running > 0 { Delay::Reduced } else { Delay::Blocked }, problem.text.clone())
             }
             (None, Some(problem)) => (Delay::Failing, problem.text.clone()),
             (None, None) => {
