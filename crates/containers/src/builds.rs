@@ -11,6 +11,7 @@ use swarm_proto::v1;
 use swarm_proto::v1::build_request::Part;
 use swarm_proto::v1::build_response::What;
 use swarm_runtime::{Build, BuildError, BuildOptions, Platform};
+use swarm_types::drill::Breach;
 use swarm_types::text::with_causes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -46,6 +47,10 @@ pub(crate) async fn build(
                 "none" => Some(Mode::None),
                 _ => Some(Mode::Gateway),
             };
+            if mode.is_none() && node.containers.networks().is_isolated().await {
+                let breach = Breach::HostAccess("network host".to_owned());
+                return Err(Status::invalid_argument(breach.to_string()));
+            }
             let build = node.runtime.prepare_build(options(wanted)?, context).await;
             Ok(start(node, build.map_err(|error| failure(&error))?, mode))
         })

@@ -63,7 +63,7 @@ impl Networks {
     }
 
     /// Whether this node is part of a drill, whose containers reach only each other.
-    pub(crate) async fn is_isolated(&self) -> bool {
+    pub async fn is_isolated(&self) -> bool {
         self.shared.net.is_isolated().await
     }
 

@@ -58,6 +58,13 @@ fn drill_answers_clients_and_reaches_no_other_host() {
     let on_host = on("w2", "run --rm --network host busybox:test true");
     assert!(on_host.stderr.contains("a drill allows no host access"), "{on_host}");
 
+    fs::create_dir(format!("{dir}/app")).unwrap();
+    fs::write(format!("{dir}/app/Dockerfile"), "FROM busybox:test\nRUN true\n").unwrap();
+    let file = format!("{dir}/app/compose.yaml");
+    fs::write(&file, "services: {app: {build: {context: ., network: host}}}").unwrap();
+    let built = on("w1", &format!("up --build -f {file}"));
+    assert!(built.stderr.contains("a drill allows no host access"), "{built}");
+
     run("w2", "leave --force");
     let _ = from_container("w2").ok();
 }
