@@ -1,7 +1,7 @@
 //! `swarm restore --drill` beside the original cluster, which keeps running.
 
 use std::fs;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_test::Cluster;
@@ -23,6 +23,12 @@ fn drill_answers_clients_and_reaches_no_other_host() {
     let create = "service create --constraint node.hostname==m1 --name";
     run("m1", &format!("{create} web -p 8080:80 busybox:test busybox httpd -f -h /etc"));
     run("m1", &format!("{create} agent --network host busybox:test sleep 1000"));
+    // Only the daemon of w1 can reach this server of heartbeats and logs.
+    let server = cluster.netns("w1").run(|| TcpListener::bind("127.0.0.1:0")).unwrap();
+    let resolver = cluster.netns("m1").run(|| UdpSocket::bind((original, 53))).unwrap();
+    let address = server.local_addr().unwrap();
+    fs::write(format!("{dir}/url"), format!("http://{address}/")).unwrap();
+    run("m1", &format!("alert create pulse --type heartbeat --url-file {dir}/url"));
     run("m1", &format!("backup {key} {dir}/original"));
     for node in ["w1", "w2"] {
         run(node, "leave");
@@ -48,6 +54,16 @@ fn drill_answers_clients_and_reaches_no_other_host() {
     let _ = cluster.dev(&["start", "w1"]).ok();
     serves_in_isolation();
 
+    run("w1", "network create --driver overlay back");
+    let flags = format!(
+        "--network back --dns {original} --mount source=pg,target=/data --log-driver syslog \
+         --log-opt syslog-address=tcp://{address} --stop-signal KILL"
+    );
+    run("w1", &format!("{create} db {flags} busybox:test busybox httpd -fv -h /etc"));
+    run("w1", "exec db.1 busybox wget -qO- http://db/hostname");
+    let outside = on("w1", "exec db.1 timeout 5 busybox wget -qO- http://outside.example/");
+    assert!(outside.refusal().contains("bad address"), "{outside}");
+
     run("w1", &format!("backup {key} {dir}/drill"));
     assert!(on("w2", &format!("{restore} {dir}/drill")).refusal().contains("is of a drill"));
 
@@ -67,4 +83,10 @@ fn drill_answers_clients_and_reaches_no_other_host() {
 
     run("w2", "leave --force");
     let _ = from_container("w2").ok();
+    run("w1", "leave --force");
+    assert!(run("w1", "volume ls --quiet").contains("pg.stale"));
+    server.set_nonblocking(true).unwrap();
+    resolver.set_nonblocking(true).unwrap();
+    assert!(server.accept().is_err(), "the drill has sent a heartbeat or a log line");
+    assert!(resolver.recv(&mut [0; 512]).is_err(), "the drill has forwarded a query");
 }
