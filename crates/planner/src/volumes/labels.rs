@@ -12,9 +12,13 @@ use swarm_types::{Change, ServiceId, Volume};
 
 use super::mounts::{Mounter, is_unmanaged, options};
 use super::operations::{NO_REPOSITORY, VolumeDecision};
+use super::release::slots_in;
 use crate::admission::check_volume_labels;
 
 type Labels = BTreeMap<String, String>;
+
+/// Maximum number of slots that are tried for the digits in a name.
+const MAX_SLOTS: usize = 8;
 
 /// Sets and removes labels of a volume.
 ///
@@ -66,7 +70,11 @@ pub(super) fn follow_spec(
     let mut changes = Vec::new();
     for volume in view.volumes().filter(|_| has_options(new) || old.is_some_and(has_options)) {
         let of = |spec: &ServiceSpec| {
-            let mounts = Mounter::of_spec(id, spec).mounts_of(volume.name(), volume.slot);
+            // A restored volume gets its slot only with its first task.
+            let is_own = volume.stack == spec.annotations.stack();
+            let slots = slots_in(volume.name()).filter(|slot| is_own && *slot > 1).take(MAX_SLOTS);
+            let in_slot = |slot| Mounter::of_spec(id, spec).mounts_of(volume.name(), slot);
+            let mounts = Vec::from_iter(slots.chain([volume.slot]).flat_map(in_slot));
             let all = mounts.iter().flat_map(|mount| options(&mount.labels));
             (!mounts.is_empty()).then(|| Labels::from_iter(all))
         };

@@ -142,7 +142,7 @@ fn is_mounted(
 }
 
 /// The slots for which a template could give that name: 1, and each number at the end of its digits.
-fn slots_in(name: &str) -> impl Iterator<Item = u64> {
+pub(super) fn slots_in(name: &str) -> impl Iterator<Item = u64> {
     let numbers = name.split(|letter: char| !letter.is_ascii_digit());
     let endings = numbers.flat_map(|digits| (0..digits.len()).filter_map(|at| digits.get(at..)));
     endings.filter_map(|digits| digits.parse().ok()).chain([1])

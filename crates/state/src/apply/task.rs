@@ -58,6 +58,7 @@ impl Txn {
         task.generic.clone_from(&assign.generic);
         task.needs_folders = self.tie_folders(&task, assign.node)?;
         task.volumes = self.bind_volumes(assign.node, &assign.volumes)?;
+        self.correct_slots(&task)?;
         self.set_image_guards(&mut task);
         task.status = self.status(TaskState::Assigned, &assign.message);
         self.rewrite(task, Writer::Planner)

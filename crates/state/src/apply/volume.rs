@@ -8,6 +8,7 @@ use swarm_types::object::volume::{
 };
 use swarm_types::object::volume_image::inherit;
 use swarm_types::object::volume_operation::VolumeActivity;
+use swarm_types::volume_names::SLOT;
 use swarm_types::{Node, NodeId, ObjectId, Refusal, SessionId, Task, TaskId, Volume, VolumeId};
 
 use super::{Txn, Writer, invalid};
@@ -24,6 +25,19 @@ impl Txn {
             Ok(TaskVolume { mount: mount.clone(), copy, image_guard: None })
         };
         mounts.iter().map(bind).collect()
+    }
+
+    /// A restore or an import creates a volume before a task names it, and does not know its slot.
+    pub(super) fn correct_slots(&mut self, task: &Task) -> Result<(), Refusal> {
+        let mounts = task.spec().container().into_iter().flat_map(|it| &it.mounts);
+        for mount in mounts.filter(|it| task.slot > 1 && it.source.contains(SLOT)) {
+            let name = mount.source.replace(SLOT, &task.slot.to_string());
+            let volume = self.tables.volume_by_name(&name).filter(|it| it.slot == 1);
+            if let Some(volume) = volume.map(|it| Volume::clone(it)) {
+                self.update(Volume { slot: task.slot, ..volume }, Writer::Planner)?;
+            }
+        }
+        Ok(())
     }
 
     fn bind_volume(&mut self, node: NodeId, name: &str) -> Result<Volume, Refusal> {

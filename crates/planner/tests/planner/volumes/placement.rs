@@ -364,3 +364,17 @@ fn anonymous_volume_stays_with_a_service_that_loses_the_rules_of_compose() {
         assert!(warnings.iter().any(|it| it.contains("stays in volume db.1.data")), "{warnings:?}");
     }
 }
+
+#[test]
+fn existing_volume_gets_the_slot_that_names_it() {
+    let mut rig = Rig::new(1);
+    let first = rig.service("first", 1, &["pg2"], |_| {});
+    rig.run();
+    rig.world.change(Change::RemoveService(first));
+    rig.run();
+
+    rig.service("db", 2, &["pg{{.Task.Slot}}"], |_| {});
+    rig.run();
+
+    assert_eq!(rig.status("pg2").services, ["db"]);
+}
