@@ -1,7 +1,7 @@
 //! G1 to G3: compares what each witness found in its store with what earlier ones acknowledged.
 //!
 //! The checks are pure. A command can excuse a loss, a second writer or an older image, but only by
-//! asking for it or by a warning in its output.
+//! asking for it or by a warning in its output. Where Docker's client drops it, `doctor` must have it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -148,7 +148,8 @@ fn check_writer(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
         writers.map(|it| it.1["replicas"].parse::<usize>().unwrap()).sum()
     };
     let is_announced = |it: &Event| {
-        let has_warned = it.output.lines().any(|it| it.contains(store) && it.contains("writer"));
+        let has_warned = it.output.lines().any(|it| it.contains(store) && it.contains("writer"))
+            || is_listed(it, store);
         let shares = it.command.has("swarm.volume.shared=true") && it.command.has(store);
         // The warning of a one-off command excuses no later writer.
         let is_over = it.name == "run" && it.code.is_some() && it.end < witness.started;
@@ -168,6 +169,15 @@ fn check_writer(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
     let mut suspects = events.iter().rev().filter(adds_writers).filter(|it| !it.is_refused);
     let suspects = suspects.next().into_iter().chain(suspects.take_while(|it| !it.has_succeeded()));
     Err(suspects.fold(violation, |violation, it| violation.tag(&it.tag())))
+}
+
+/// Whether `doctor` has named a service as a second writer whose warning the client has dropped.
+fn is_listed(event: &Event, store: &str) -> bool {
+    let report = Vec::from_iter(event.doctor.split_whitespace()).join(" ");
+    let entry = report.split_once(&format!("volume {store} has a second writer"));
+    entry.and_then(|it| it.1.split_once("write to it")).is_some_and(|(writers, _)| {
+        event.created_in_silence().any(|it| writers.contains(&format!("service {it} ")))
+    })
 }
 
 fn check_image(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {

@@ -30,6 +30,8 @@ pub(crate) struct Event {
     /// `None` if it was interrupted.
     pub(crate) code: Option<i32>,
     pub(crate) output: String,
+    /// The output of `doctor` right after a command whose client drops warnings.
+    pub(crate) doctor: String,
     /// It failed, and changed neither a service nor a volume.
     pub(crate) is_refused: bool,
 }
@@ -47,6 +49,7 @@ impl Event {
             end: start,
             code: None,
             output,
+            doctor: String::new(),
             is_refused: false,
         }
     }
@@ -86,6 +89,12 @@ impl Event {
             && self.command.has(store)
             && !self.is_refused
             && !has_promised_all
+    }
+
+    /// The services that `docker stack deploy` has created. That client drops their warnings.
+    pub(crate) fn created_in_silence(&self) -> impl Iterator<Item = &str> {
+        let lines = self.output.lines().filter(|_| self.tag() == "docker stack deploy");
+        lines.filter_map(|it| it.trim().strip_prefix("Creating service "))
     }
 
     pub(crate) fn saved_volume(&self) -> Option<&str> {
@@ -248,6 +257,9 @@ impl Stack {
             && !has_started
             && !SIGNS_OF_WORK.iter().any(|it| event.output.contains(it))
             && earlier_changes.map_or(event.output.contains("in use"), |it| it == changes());
+        if event.created_in_silence().next().is_some() && !self.events.is_empty() {
+            event.doctor = hosts.admin("doctor").stdout;
+        }
         let (line, seconds) = (command.words.join(" "), (event.end - event.start).as_secs_f32());
         let output: String =
             event.output.lines().flat_map(|it| ["\n", name, "|     ", it]).collect();

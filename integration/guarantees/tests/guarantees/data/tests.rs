@@ -60,3 +60,21 @@ fn only_an_order_or_a_warning_excuses_a_finding() {
         assert_eq!(verdict(&[&["finds"], history].concat()), expected, "{history:?}");
     }
 }
+
+#[test]
+fn doctor_replaces_only_the_warning_that_docker_drops() {
+    let listed = "volume s_v has a second writer: service s_db and service\n  s_pg write to it";
+    for (client, output, doctor, expected) in [
+        ("docker", "Creating service s_pg", listed, true),
+        ("docker", "Creating service s_pg", "", false),
+        ("docker", "Creating service s_web", listed, false),
+        ("docker", "Updating service s_pg", listed, false),
+        ("swarm", "Creating service s_pg", listed, false),
+    ] {
+        let step = Step::parse(&format!("s: {client} stack deploy -c compose.yaml s"));
+        let mut event = Event::begin(step.command().unwrap(), &Project::new("s"), Vec::new());
+        (event.output, event.doctor) = (output.into(), doctor.into());
+
+        assert_eq!(is_listed(&event, "s_v"), expected, "{client}: {output}");
+    }
+}
