@@ -19,6 +19,7 @@ use super::dependencies::is_meant_to_end;
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint::Constraints;
 use crate::sidecars;
+use crate::volumes::handover::is_handed_over;
 use crate::volumes::images::refusal;
 
 /// A service with the desired state of its tasks.
@@ -139,6 +140,7 @@ impl<'a> DesiredService<'a> {
             && has_previous()
             && self.is_dirty(builder, task)
             && refusal(builder.view, self.service, task).is_none()
+            && (self.is_paused() || !is_handed_over(builder.view, self.service, task))
     }
 
     /// The template for the successor of a task that keeps its spec, with rotated secrets and configs.

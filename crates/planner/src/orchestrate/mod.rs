@@ -52,7 +52,8 @@ use self::reconcile_slot::Turn;
 use self::slot::Slot;
 use self::update::Rollout;
 use crate::ended::{self, drop_changes};
-use crate::plan_builder::PlanBuilder;
+use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::volumes::handover::{is_handed_over, waits_for_itself};
 use crate::volumes::images::refusal;
 
 /// Plans one service. `tasks` are all of its tasks, ordered by slot and age. With `only`, they are
@@ -134,6 +135,7 @@ fn serve(
         let turn = turns.get(index).copied().unwrap_or(Turn::Wait);
         reconcile_slot::reconcile(builder, desired, slot, occupants, turn);
     }
+    break_deadlock(builder, desired, stay);
     // While an update is paused or waits, new slots get the same spec as the existing ones.
     let again =
         stay.iter().flat_map(|slot| slot.wanted()).find(|task| desired.keeps_spec(builder, task));
@@ -157,6 +159,18 @@ fn serve(
         }
     }
     Served::Slots
+}
+
+/// Stops the old tasks whose volume another service needs before this update can go on.
+fn break_deadlock(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, slots: &[Slot<'_>]) {
+    let (view, service) = (builder.view, desired.service);
+    let waits = service.is_updating() && builder.held_back(service.id).is_some();
+    if !waits || !waits_for_itself(view, service) {
+        return;
+    }
+    for task in slots.iter().flat_map(Slot::wanted).filter(|it| is_handed_over(view, service, it)) {
+        stop(builder, task, Reason::VolumeOperation, decided_service(service).into());
+    }
 }
 
 /// Stops a task without creating a replacement.

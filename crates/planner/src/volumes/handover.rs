@@ -4,6 +4,7 @@
 //! stopping, their node delays the new task until they have ended.
 
 use std::collections::BTreeSet;
+use std::iter::successors;
 
 use swarm_state::Snapshot;
 use swarm_types::object::volume::VolumeScope;
@@ -12,7 +13,10 @@ use swarm_types::{Service, ServiceId, Task};
 
 use super::mounts::{Mounter, concurrency};
 use super::writers::{Data, written};
-use crate::orchestrate::dependencies::UnmetDependency;
+use crate::orchestrate::dependencies::{UnmetDependency, unmet};
+
+/// Maximum number of services in a cycle of waits that is detected.
+const MAX_CYCLE: usize = 64;
 
 /// The service whose old tasks still write to a volume that is new to `service`.
 pub(crate) fn former_writer(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
@@ -37,6 +41,24 @@ pub(crate) fn former_writer(view: &Snapshot, service: &Service) -> Option<UnmetD
             format!("waiting for the old tasks of service {other} to leave volume {name}");
         Some(UnmetDependency { service: other, explanation })
     })
+}
+
+/// Whether an old task of `service` writes to a volume that has passed to another service.
+pub(crate) fn is_handed_over(view: &Snapshot, service: &Service, task: &Task) -> bool {
+    let Some(old) = Mounter::of_template(&task.template) else { return false };
+    old.in_slot(view, task.slot).into_iter().filter(|it| !it.read_only).any(|mount| {
+        let data = Data::Volume(mount.name.clone());
+        let is_writer = |it: &Service| written(view, it.id, &it.spec).contains_key(&data);
+        view.volume_by_name(&mount.name).is_some_and(|it| it.scope == VolumeScope::Single)
+            && !is_writer(service)
+            && view.possible_users(&mount.name).into_iter().any(is_writer)
+    })
+}
+
+/// Whether a service waits for one that waits for it, as when two services exchange their volumes.
+pub(crate) fn waits_for_itself(view: &Snapshot, service: &Service) -> bool {
+    let awaited = |it: &Service| view.service_by_name(&unmet(view, it)?.service);
+    successors(awaited(service), |it| awaited(it)).take(MAX_CYCLE).any(|it| it.id == service.id)
 }
 
 /// Between a crash and the next assignment, no task mounts the volume. So the whole stack counts too.

@@ -68,6 +68,22 @@ fn rollback_brings_no_pruned_writer_back_beside_a_retained_one() {
 }
 
 #[test]
+fn services_that_wait_for_each_other_hand_their_volumes_over() {
+    let exchange = stack([writer("app", "app:1", "two"), writer("db", "db:1", "one")]);
+    let mut import = with_migration(MIGRATION_MODES[1], "import:ends", "app:2");
+    import.services[0].spec.mode = ServiceMode::Replicated { replicas: 1 };
+    import.services[1].spec.task.runtime =
+        writer("migrate", "import:ends", "one").spec.task.runtime;
+    for after in [exchange, import] {
+        let mut rig = Rig::with_disk();
+        rig.deploy(&stack([writer("app", "app:1", "one"), writer("db", "db:1", "two")]));
+
+        assert_eq!(rig.deploy(&after), DeploymentState::Completed, "{:#?}", rig.newest());
+        assert_eq!(rig.started("app").len(), 2);
+    }
+}
+
+#[test]
 fn host_folder_is_guarded_between_services_of_one_program() {
     for (images, source, is_refused) in [
         (["pg:1", "pg:2"], "/srv/data", true),
