@@ -42,16 +42,6 @@ impl NodeVolumes {
 
         for (other, data) in self.other_writers(node, task, |_| true).await {
             let Some(spec) = other.spec().container().filter(|it| !it.attached) else { continue };
-            // Admission has seen this case, and knows whether the volume is shared.
-            let is_judged = (&spec.image, &spec.command, &spec.args)
-                == (&own.image, &own.command, &own.args)
-                && task
-                    .volumes
-                    .iter()
-                    .any(|it| it.copy.is_some() && data == format!("volume {}", it.mount.name));
-            if is_judged {
-                continue;
-            }
             // The other task may have no container yet.
             let found = self.runtime.image_config_of(other.id.as_str()).await;
             let Some(found) = found.as_ref().ok().or((spec.image == own.image).then_some(image))
@@ -103,9 +93,13 @@ async fn written(task: &Task, node: &NodeFacts) -> BTreeSet<String> {
         match mount {
             Mount::Volume { name, read_only: false, labels, .. } if !name.is_empty() => {
                 let volume = Annotations::of(Kind::Volume, name, labels);
-                all.extend(
-                    (!volume.fields.policy.is_shared).then(|| format!("volume {}", volume.name)),
-                );
+                // The labels of the mount lack the changes of `volume update`.
+                let assigned = task.volumes.iter().find(|it| it.mount.name == volume.name);
+                let is_shared = match assigned.filter(|it| it.copy.is_some()) {
+                    Some(it) => it.image_guard.as_ref().is_some_and(|it| it.is_shared),
+                    None => volume.fields.policy.is_shared,
+                };
+                all.extend((!is_shared).then(|| format!("volume {}", volume.name)));
             }
             Mount::Bind { source, read_only: false, .. } => {
                 let Ok(path) = tokio::fs::canonicalize(source).await else { continue };

@@ -76,8 +76,10 @@ impl Txn {
     fn image_guard(&self, task: &Task, volume: &str, target: &str) -> Option<ImageGuard> {
         let volume = self.tables.volume_by_name(volume)?;
         let service = self.tables.services.get(&task.service()?)?;
-        // A user starts an attached command by hand, and it replaces no image.
-        let container = task.spec().container().filter(|it| !it.attached)?;
+        // A user starts an attached command by hand, and it replaces no image. Its node only needs to
+        // know that the volume is shared.
+        let container =
+            task.spec().container().filter(|it| !it.attached || volume.policy().is_shared)?;
         let is_read_only = container.mounts.iter().any(|it| it.target == target && it.read_only);
         if is_read_only || volume.scope != VolumeScope::Single {
             return None;

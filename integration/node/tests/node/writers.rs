@@ -7,7 +7,7 @@ use testbed::{Config, Layers};
 
 /// Holds a lock until 3 s after its stop signal, and records each start.
 const SERVER: &str = "mkdir /data/lock || echo second >> /data/log; echo start >> /data/log; \
-                      trap 'sleep 3; rmdir /data/lock; exit' TERM; sleep 100 & wait";
+                      trap 'sleep 3; rmdir /data/lock; exit' TERM; sleep ${T:-100} & wait";
 const COMMON: &str =
     "network_mode: none, deploy: {update_config: {monitor: 2s}, rollback_config: {monitor: 1ms}}";
 
@@ -75,6 +75,10 @@ fn run_like_refuses_the_command_of_a_running_writer() {
     assert_eq!(run("s_db", &["cat", "/data/log"]).ok(), "start");
     let _ = run("s_reader", &["-e", "T=0"]).ok();
     assert_eq!(node.swarm(&["service", "ls", "-q"]).ok().lines().count(), 3);
+
+    let _ =
+        node.swarm(&["volume", "update", "--label-add", "swarm.volume.shared=true", "s_data"]).ok();
+    let _ = run("s_db", &["-e", "T=0", "--entrypoint", "/bin/sh", "--", "-c", SERVER]).ok();
 }
 
 #[test]
