@@ -78,6 +78,16 @@ pub(crate) async fn frozen_with_events<T>(
     Ok((value, start.elapsed()))
 }
 
+/// Waits until no call freezes one of the writers. None does so until the result is dropped.
+///
+/// # Errors
+///
+/// Fails if a writer has no cgroup of its own.
+pub async fn delay_freezes(writers: &Writers) -> Result<Box<dyn Send>, Error> {
+    let cgroups = writers.cgroups()?;
+    Ok(Box::new(lock(&cgroups).await))
+}
+
 /// The exclusive right to freeze some cgroups.
 type Locks = Arc<Vec<OwnedMutexGuard<()>>>;
 

@@ -41,6 +41,21 @@ impl Runtime {
         config: &'a ExecConfig,
         max_wait: Duration,
     ) -> BoxFuture<'a, Result<Probe, Error>> {
+        self.probe_with_guard(id, config, max_wait, ())
+    }
+
+    /// As [`Self::probe`], and drops `guard` when the command has started.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::probe`].
+    pub fn probe_with_guard<'a>(
+        &'a self,
+        id: &'a str,
+        config: &'a ExecConfig,
+        max_wait: Duration,
+        guard: impl Send + 'a,
+    ) -> BoxFuture<'a, Result<Probe, Error>> {
         Box::pin(async move {
             let config = ExecConfig { stdin: super::Stdin::Empty, ..config.clone() };
             let mut exec = match self.start_exec(id, &config).await {
@@ -51,6 +66,7 @@ impl Runtime {
                 }
                 started => started?,
             };
+            drop(guard);
             let mut output = Vec::new();
             let ended = tokio::time::timeout(max_wait, async {
                 loop {

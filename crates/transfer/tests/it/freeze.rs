@@ -2,7 +2,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use swarm_transfer::{Error, Writers, frozen};
+use swarm_transfer::{Error, Writers, delay_freezes, frozen};
 use testkit::eventually;
 
 use crate::fixture::{Container, DEADLINE, child_argument, child_process, freezers};
@@ -54,6 +54,21 @@ async fn frozen_with_early_thaw_fails() {
         let result = frozen(&container.writers(), DEADLINE, work).await;
 
         assert!(matches!(result, Err(Error::PauseExceeded { .. })), "{result:?}");
+    }
+}
+
+#[tokio::test]
+async fn frozen_waits_while_freezes_are_delayed() {
+    for container in freezers().into_iter().map(Container::idle) {
+        let writers = container.writers();
+        let guard = delay_freezes(&writers).await.unwrap();
+        let mut freeze = Box::pin(frozen(&writers, DEADLINE, async { Ok(()) }));
+
+        let early = tokio::time::timeout(Duration::from_millis(200), &mut freeze).await;
+
+        assert!(early.is_err() && !container.is_frozen());
+        drop(guard);
+        freeze.await.unwrap();
     }
 }
 

@@ -6,7 +6,6 @@
 //! [`job`] reports progress and results.
 
 mod backup;
-mod exec;
 mod job;
 mod receiver;
 mod restore;
