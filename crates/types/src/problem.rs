@@ -135,8 +135,8 @@ kinds! {
     StaleCopy "stale_copy" Volume,
     /// A volume has data, and no service mounts it.
     UnusedVolume "unused_volume" Volume,
-    /// A volume has several writers that no compose file declares.
-    SecondWriter "second_writer" Volume,
+    /// The data of a service has several writers that no compose file declares.
+    SecondWriter "second_writer" Service,
     /// A service has fewer running tasks than it should.
     ShortOfTasks "short_of_tasks" Service,
     /// The tasks of a service fail again and again.

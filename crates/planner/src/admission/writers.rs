@@ -8,16 +8,14 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
-use swarm_types::object::volume::has_compose_rules;
-use swarm_types::spec::container::ContainerSpec;
-use swarm_types::{Service, ServiceId};
+use swarm_types::ServiceId;
 
 use super::Effect;
 use crate::deployment::jobs::is_finished;
 use crate::volumes::mounts::{Mounter, concurrency};
 use crate::volumes::writers::{
     Data, Writer, WriterIndex, container_host, describe_several, is_declared, is_one_off,
-    is_same_program, is_single, written,
+    is_single, on_foreign_storage, repeats, written,
 };
 
 /// An undeclared writer that a request adds.
@@ -150,34 +148,7 @@ impl Case<'_> {
     }
 }
 
-/// The writers that count beside `new` on storage that Swarm does not own, and `new` itself.
-fn on_foreign_storage<'v>(new: Writer<'v>, writers: &[Writer<'v>]) -> Vec<Writer<'v>> {
-    let annotations = &new.service.spec.annotations;
-    let counts = |other: &Service| match is_one_off(new.service) {
-        true => repeats(new.service, other),
-        false => concurrency(&other.spec) == Some(1) && is_same_program(new.service, other),
-    };
-    let others = writers.iter().copied().filter(|it| {
-        it.service.id != new.service.id
-            && it.service.spec.annotations.stack() == annotations.stack()
-            && counts(it.service)
-    });
-    // With Docker's rules, replicas spread over the nodes, and users mount shared storage for that.
-    let tasks = if has_compose_rules(annotations) { new.tasks } else { 1 };
-    others.chain([Writer { tasks, ..new }]).collect()
-}
-
 /// Whether a user has created the volume on nodes with options, such as those of an NFS server.
 fn has_options(view: &Snapshot, name: &str) -> bool {
     view.nodes_reporting(name).filter_map(|node| node.volume(name)).any(|it| it.is_unmanaged)
-}
-
-/// Whether `job` is of `swarm run --like`, and has the command of `server`. The node also compares the
-/// command of the image.
-fn repeats(job: &Service, server: &Service) -> bool {
-    let Some((own, other)) = job.spec.task.container().zip(server.spec.task.container()) else {
-        return false;
-    };
-    let line = |it: &ContainerSpec| [&it.command[..], &it.args[..]].concat();
-    own.attached && !other.attached && own.image == other.image && line(own) == line(other)
 }

@@ -1,14 +1,19 @@
 //! Problems with the number of services that use a volume.
 
+use std::collections::BTreeMap;
+
 use swarm_state::Snapshot;
-use swarm_types::Volume;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 
+use super::fault;
 use super::volumes::{key, of_volume};
 use crate::VolumeStatus;
 use crate::deployment::jobs::is_finished;
-use crate::volumes::writers::{Data, WriterIndex, container_host, describe_several, is_declared};
+use crate::volumes::writers::{
+    Data, Writer, WriterIndex, container_host, describe_several, is_declared, on_foreign_storage,
+    written,
+};
 
 pub(super) fn second_writers(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
     let (mut index, mut all) = (WriterIndex::new(view), Vec::new());
@@ -20,17 +25,60 @@ pub(super) fn second_writers(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<
             continue;
         }
         writers.retain(|it| !is_finished(view, it.service));
-        let Some(names) = describe_several(view, &data, &writers) else { continue };
-        if container_host(view, &data).is_some() || !is_declared(view, &data, &writers) {
-            let text = format!(
-                "{data} has a second writer, which can corrupt a database: {names} write to it"
-            );
-            let advice =
-                format!("stop all but one, or mount it read-only; {}", data.how_to_share(view));
-            all.push(warning(volume, ProblemKind::SecondWriter, &text, &advice));
+        all.extend(second_writer(view, &key(volume), &volume.stack, &data, &writers));
+    }
+    for ((stack, data), writers) in untracked_writers(view) {
+        if is_declared(view, &data, &writers) {
+            continue;
+        }
+        let key = format!("stack/{stack}/{data}");
+        let mut rivals = writers.iter().map(|it| on_foreign_storage(*it, &writers));
+        all.extend(rivals.find_map(|it| second_writer(view, &key, stack, &data, &it)));
+    }
+    all
+}
+
+/// The writers of host folders and of volumes with options, by stack.
+fn untracked_writers(view: &Snapshot) -> BTreeMap<(&str, Data), Vec<Writer<'_>>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for service in view.services().map(|it| &**it) {
+        let stack = service.spec.annotations.stack();
+        let mut mounts = service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
+        if stack.is_empty()
+            || mounts.all(|it| Data::untracked(it).is_none())
+            || is_finished(view, service)
+        {
+            continue;
+        }
+        for (data, tasks) in written(view, service.id, &service.spec) {
+            if !matches!(data, Data::Volume(_)) {
+                all.entry((stack, data)).or_default().push(Writer { service, tasks });
+            }
         }
     }
     all
+}
+
+fn second_writer(
+    view: &Snapshot,
+    key: &str,
+    stack: &str,
+    data: &Data,
+    writers: &[Writer<'_>],
+) -> Option<Problem> {
+    let names = describe_several(view, data, writers)?;
+    if container_host(view, data).is_none() && is_declared(view, data, writers) {
+        return None;
+    }
+    let text =
+        format!("{data} has a second writer, which can corrupt a database: {names} write to it");
+    let service = writers.first()?.name();
+    Some(Problem {
+        severity: Severity::Warning,
+        stack: stack.to_owned(),
+        advice: format!("stop all but one, or mount it read-only; {}", data.how_to_share(view)),
+        ..fault(format!("{key}/second_writer"), ProblemKind::SecondWriter, service, &text)
+    })
 }
 
 pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
@@ -42,11 +90,7 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
             "mount it again (in a compose file, give the volume `name: {name}`), or remove it if you \
              do not need it; `swarm volume inspect {name}` shows where it is"
         );
-        warning(volume, ProblemKind::UnusedVolume, &text, &advice)
+        let (key, kind) = (format!("{}/unused_volume", key(volume)), ProblemKind::UnusedVolume);
+        Problem { severity: Severity::Warning, ..of_volume(volume, key, kind, &text, &advice) }
     })
-}
-
-fn warning(volume: &Volume, kind: ProblemKind, text: &str, advice: &str) -> Problem {
-    let key = format!("{}/{}", key(volume), kind.as_str());
-    Problem { severity: Severity::Warning, ..of_volume(volume, key, kind, text, advice) }
 }

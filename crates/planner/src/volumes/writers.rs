@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use swarm_state::Snapshot;
 use swarm_types::image::ImageRef;
 use swarm_types::object::deployment::DeployedService;
-use swarm_types::object::volume::VolumeScope;
+use swarm_types::object::volume::{VolumeScope, has_compose_rules};
+use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::SHARED_LABEL;
@@ -59,7 +60,7 @@ impl Data {
             {
                 format!("run `swarm volume update --label-add {SHARED_LABEL}=true {name}`")
             }
-            Self::Path(_) => "declare all writers in the compose file".to_owned(),
+            Self::Path(_) => "deploy all writers from one compose file with swarm".to_owned(),
             _ => format!("give the volume the label {SHARED_LABEL}=true"),
         };
         format!("if it holds plain files such as uploads, {step}")
@@ -214,4 +215,31 @@ pub(crate) fn is_same_program(one: &Service, other: &Service) -> bool {
         repository(it).is_some_and(|it| it.replace('_', "-").ends_with(&name))
     };
     repository(one) == repository(other) || (is_built(one) && is_built(other))
+}
+
+/// The writers that count beside `new` on storage that Swarm does not own, and `new` itself.
+pub(crate) fn on_foreign_storage<'v>(new: Writer<'v>, writers: &[Writer<'v>]) -> Vec<Writer<'v>> {
+    let annotations = &new.service.spec.annotations;
+    let counts = |other: &Service| match is_one_off(new.service) {
+        true => repeats(new.service, other),
+        false => concurrency(&other.spec) == Some(1) && is_same_program(new.service, other),
+    };
+    let others = writers.iter().copied().filter(|it| {
+        it.service.id != new.service.id
+            && it.service.spec.annotations.stack() == annotations.stack()
+            && counts(it.service)
+    });
+    // With Docker's rules, replicas spread over the nodes, and users mount shared storage for that.
+    let tasks = if has_compose_rules(annotations) { new.tasks } else { 1 };
+    others.chain([Writer { tasks, ..new }]).collect()
+}
+
+/// Whether `job` is of `swarm run --like`, and has the command of `server`. The node also compares the
+/// command of the image.
+pub(crate) fn repeats(job: &Service, server: &Service) -> bool {
+    let Some((own, other)) = job.spec.task.container().zip(server.spec.task.container()) else {
+        return false;
+    };
+    let line = |it: &ContainerSpec| [&it.command[..], &it.args[..]].concat();
+    own.attached && !other.attached && own.image == other.image && line(own) == line(other)
 }

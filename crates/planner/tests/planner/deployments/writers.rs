@@ -103,6 +103,14 @@ fn host_folder_is_guarded_between_services_of_one_program() {
         let plan = rig.plan(&after, DeployOptions::default());
 
         assert_eq!(plan.is_err(), is_refused, "{images:?} on {source}");
+        let id = rig.ids.draw();
+        let plan = rig.admit(Submission::CreateService(id, after.services[0].spec.clone()));
+        rig.propose(&plan.unwrap());
+        assert_eq!(
+            has_problem(&rig, ProblemKind::SecondWriter),
+            is_refused,
+            "{images:?} on {source}"
+        );
     }
 }
 
