@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use swarm_state::Snapshot;
 use swarm_types::image::ImageRef;
 use swarm_types::object::deployment::DeployedService;
+use swarm_types::object::folder::HostFolder;
 use swarm_types::object::volume::{VolumeScope, has_compose_rules};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
@@ -44,8 +45,9 @@ impl Data {
         let is_tmpfs = driver.and_then(|it| it.options.get("type")).is_some_and(|it| it == "tmpfs");
         match mount.kind {
             _ if source.is_empty() || source.contains("{{") || is_tmpfs => None,
-            MountKind::Bind if !holds_no_data(source) => {
-                Some(Self::Path(Path::new(source).components().collect()))
+            // A socket ties a service to its node, but holds no data.
+            MountKind::Bind if !source.ends_with(".sock") => {
+                HostFolder::of(mount).map(|it| Self::Path(it.path.into()))
             }
             MountKind::Volume if is_unmanaged(mount) => Some(Self::Unmanaged(source.clone())),
             _ => None,
@@ -74,12 +76,6 @@ impl fmt::Display for Data {
             Self::Path(path) => write!(f, "{}", path.display()),
         }
     }
-}
-
-/// Sockets, devices and the time zone are often mounted without `:ro`, and hold no data.
-fn holds_no_data(path: &str) -> bool {
-    let system = ["/dev", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
-    path.ends_with(".sock") || system.iter().any(|it| Path::new(path).starts_with(it))
 }
 
 /// The data to which a spec writes, with the number of tasks that do so at the same time. Shared volumes

@@ -90,6 +90,7 @@ fn host_folder_is_guarded_between_services_of_one_program() {
         (["shop-db:1", "shop-new:1"], "/srv/data", true),
         (["pg:1", "backup:1"], "/srv/data", false),
         (["pg:1", "pg:1"], "/etc/localtime", false),
+        (["pg:1", "pg:1"], "/var/run", false),
     ] {
         let [before, after] =
             [("db", images[0], ""), ("new", images[1], "/")].map(|(name, image, slash)| {
