@@ -43,7 +43,7 @@ mod versions;
 mod volumes;
 
 pub use admission::{
-    AdmissionContext, HostPorts, Rejection, Submission, Submitted, admit, admit_spec,
+    AdmissionContext, ConflictPolicy, Rejection, Submission, Submitted, admit, admit_spec,
     authorize_write, check_heartbeat, retry_warnings,
 };
 pub use allocate::default_mtu;

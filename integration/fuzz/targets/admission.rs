@@ -6,7 +6,7 @@
 use std::sync::LazyLock;
 
 use swarm_access::Caller;
-use swarm_planner::{AdmissionContext, HostPorts, Submission, admit, admit_spec};
+use swarm_planner::{AdmissionContext, ConflictPolicy, Submission, admit, admit_spec};
 use swarm_state::{Snapshot, State};
 use swarm_types::{Change, ClusterId, IdSource, Principal, Rights, Role, Stacks, UserId};
 
@@ -21,8 +21,8 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let hostnames = ["*.internal".to_owned()].into();
     let rights = Rights { hostnames, ..Rights::new(Role::Deployer, Stacks::All) };
     let caller = &Caller { principal: Principal::User(UserId::MIN), name: "dora".into(), rights };
-    let (view, ports, ids) = (&*CLUSTER, &HostPorts::default(), &mut IdSource::seeded(1));
-    let (id, cx) = (ids.draw(), AdmissionContext { view, caller, ports, now: view.at() });
+    let (view, policy, ids) = (&*CLUSTER, &ConflictPolicy::default(), &mut IdSource::seeded(1));
+    let (id, cx) = (ids.draw(), AdmissionContext { view, caller, policy, now: view.at() });
     let Ok(plan) = admit(cx, Submission::CreateService(id, spec), ids) else { return };
 
     let after = view.after(&plan.changes).expect("the state accepts an admitted spec");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarm_access::Caller;
 use swarm_manager::pure::update_service;
-use swarm_planner::{AdmissionContext, DeployPlan, HostPorts, Rejection, Submission, admit};
+use swarm_planner::{AdmissionContext, ConflictPolicy, DeployPlan, Rejection, Submission, admit};
 use swarm_state::{Applied, Snapshot, State};
 use swarm_types::object::cluster::RootCa;
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
@@ -86,8 +86,9 @@ impl Cluster {
 
     /// Decides on the request of an admin.
     pub(crate) fn admit(&mut self, submission: Submission) -> Result<DeployPlan, Rejection> {
-        let (view, caller, ports) = (&self.view(), &Caller::local_admin(), &HostPorts::default());
-        admit(AdmissionContext { view, caller, ports, now: self.now }, submission, &mut self.ids)
+        let (view, caller, policy) =
+            (&self.view(), &Caller::local_admin(), &ConflictPolicy::default());
+        admit(AdmissionContext { view, caller, policy, now: self.now }, submission, &mut self.ids)
     }
 
     /// The settings of a cluster that moves tasks to nodes with fewer tasks.

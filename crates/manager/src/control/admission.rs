@@ -1,7 +1,7 @@
 //! Runs the planner's admission for a request, on a state that is new enough.
 
 use swarm_planner::{
-    AdmissionContext, DeployPlan, HostPorts, Rejection, Submission, admit, authorize_write,
+    AdmissionContext, ConflictPolicy, DeployPlan, Rejection, Submission, admit, authorize_write,
     retry_warnings,
 };
 use swarm_state::Snapshot;
@@ -17,12 +17,12 @@ impl Control {
         &self,
         request: RequestId,
         submission: Submission,
-        ports: &HostPorts,
+        policy: &ConflictPolicy,
     ) -> Result<Vec<String>, Status> {
         let decide = |view: &Snapshot, submission| match view.request(&request) {
             // A retry gets the stored outcome.
-            Some(_) => Ok(self.plan_of_retry(view, submission, ports)),
-            None => self.admit(view, submission, ports),
+            Some(_) => Ok(self.plan_of_retry(view, submission, policy)),
+            None => self.admit(view, submission, policy),
         };
         let plan = match decide(&self.core.raft.snapshot(), submission.clone()) {
             decided @ (Ok(_) | Err(Rejection::Invalid(_) | Rejection::Unsupported(_))) => decided,
@@ -38,10 +38,10 @@ impl Control {
         &self,
         view: &Snapshot,
         submission: Submission,
-        ports: &HostPorts,
+        policy: &ConflictPolicy,
     ) -> Result<DeployPlan, Rejection> {
         let cx =
-            AdmissionContext { view, caller: &self.principal, ports, now: self.core.raft.now() };
+            AdmissionContext { view, caller: &self.principal, policy, now: self.core.raft.now() };
         admit(cx, submission, &mut IdSource::system())
     }
 
@@ -50,19 +50,22 @@ impl Control {
         &self,
         view: &Snapshot,
         submission: Submission,
-        ports: &HostPorts,
+        policy: &ConflictPolicy,
     ) -> DeployPlan {
         let cx =
-            AdmissionContext { view, caller: &self.principal, ports, now: self.core.raft.now() };
+            AdmissionContext { view, caller: &self.principal, policy, now: self.core.raft.now() };
         let warnings = retry_warnings(cx, submission, &mut IdSource::system());
         DeployPlan { warnings, ..DeployPlan::default() }
     }
 
-    /// `allow_conflict` is the field `allow_port_conflict` of a request.
-    pub(super) fn host_ports(&self, allow_conflict: bool) -> HostPorts {
+    pub(super) fn conflict_policy(&self, allow_port_conflict: bool) -> ConflictPolicy {
         let managers = self.core.managers();
         let ports = managers.iter().filter_map(|(_, addr)| addr.rsplit_once(':')?.1.parse().ok());
-        HostPorts { of_managers: ports.collect(), allow_conflict, allow_second_writer: false }
+        ConflictPolicy {
+            manager_ports: ports.collect(),
+            allow_port_conflict,
+            allow_second_writer: false,
+        }
     }
 
     /// Any group as the caller may propose it, or the refusal that the state would give it.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use swarm_planner::{
-    DeployPlan, DeploymentOrigin, HostPorts, RollbackTarget, Submission, deployment_view,
+    ConflictPolicy, DeployPlan, DeploymentOrigin, RollbackTarget, Submission, deployment_view,
     upload_payload,
 };
 use swarm_proto::{RefusalCode, field, v1};
@@ -35,10 +35,10 @@ impl Control {
         let options: DeployOptions = field::part(deploy.options, "options").map_err(invalid)?;
         let stack: StackSpec = field::part(deploy.stack, "stack").map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
-        let ports = self.host_ports(deploy.allow_port_conflict);
+        let policy = self.conflict_policy(deploy.allow_port_conflict);
         let submission =
             |_: &Snapshot, origin| Ok(Submission::Deploy(stack.clone(), options, origin));
-        self.release(request, snapshot, deploy.dry_run, &ports, &stack.secrets, &submission).await
+        self.release(request, snapshot, deploy.dry_run, &policy, &stack.secrets, &submission).await
     }
 
     pub(super) async fn roll_back_stack(
@@ -48,7 +48,7 @@ impl Control {
     ) -> Result<v1::DeployStackResponse, Status> {
         let (stack, deadline) =
             (&*rollback.stack, Duration::from_nanos(rollback.progress_deadline_ns));
-        let ports = self.host_ports(rollback.allow_port_conflict);
+        let policy = self.conflict_policy(rollback.allow_port_conflict);
         let submission = |view: &Snapshot, origin| {
             if rollback.stack_version.is_some_and(|it| it != stack_version(view, stack)) {
                 let text =
@@ -64,7 +64,7 @@ impl Control {
         let snapshot = self.view(false).await?.snapshot;
         let version = stack_version(&snapshot, stack);
         let response =
-            self.release(request, snapshot, rollback.dry_run, &ports, &[], &submission).await?;
+            self.release(request, snapshot, rollback.dry_run, &policy, &[], &submission).await?;
         Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 
@@ -75,7 +75,7 @@ impl Control {
         request: RequestId,
         mut snapshot: Snapshot,
         dry_run: bool,
-        ports: &HostPorts,
+        policy: &ConflictPolicy,
         mut unchecked_secrets: &[SecretSpec],
         submission: &(dyn Fn(&Snapshot, DeploymentOrigin) -> Result<Submission, Status> + Sync),
     ) -> Result<v1::DeployStackResponse, Status> {
@@ -89,12 +89,12 @@ impl Control {
             let submission = submission(&snapshot, origin.clone());
             if let Some(written) = snapshot.deployment(&id) {
                 let target_revision = written.target_revision;
-                let plan = submission.map(|it| self.plan_of_retry(&snapshot, it, ports));
+                let plan = submission.map(|it| self.plan_of_retry(&snapshot, it, policy));
                 let plan = DeployPlan { target_revision, ..plan.unwrap_or_default() };
                 return Ok(response(&snapshot, id, plan, false));
             }
             let mut plan = self
-                .admit(&snapshot, submission?, ports)
+                .admit(&snapshot, submission?, policy)
                 .map_err(|it| self.with_names(&errors::rejected(&it)))?;
             // This check calls the repository of the backups, so sizes and rights come first.
             for spec in std::mem::take(&mut unchecked_secrets) {

@@ -1,6 +1,6 @@
 //! Networks: create, list, get, remove.
 
-use swarm_planner::{HostPorts, Submission};
+use swarm_planner::{ConflictPolicy, Submission};
 use swarm_proto::{field, v1};
 use swarm_state::{Removal, Snapshot};
 use swarm_types::object::node::NodeState;
@@ -17,7 +17,7 @@ impl Control {
     ) -> Result<v1::CreateNetworkResponse, Status> {
         let (id, spec) = (request.created(), field::part(spec, "spec").map_err(invalid)?);
         let submission = Submission::CreateNetwork(id, spec);
-        let warnings = self.submit(request, submission, &HostPorts::default()).await?;
+        let warnings = self.submit(request, submission, &ConflictPolicy::default()).await?;
         let snapshot = self.core.raft.snapshot();
         let network = snapshot.network(&id).ok_or_else(|| {
             Status::aborted(format!("network {id} was created, and removed right after that"))

@@ -1,6 +1,6 @@
 //! Services: create, update, remove, get, list.
 
-use swarm_planner::{HostPorts, Submission, service_progress};
+use swarm_planner::{ConflictPolicy, Submission, service_progress};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::convergence::WaitCursor;
@@ -17,11 +17,11 @@ impl Control {
         new: v1::CreateServiceRequest,
     ) -> Result<v1::CreateServiceResponse, Status> {
         let id = request.created();
-        let mut ports = self.host_ports(new.allow_port_conflict);
-        ports.allow_second_writer = new.allow_second_writer;
+        let mut policy = self.conflict_policy(new.allow_port_conflict);
+        policy.allow_second_writer = new.allow_second_writer;
         let spec = field::part(new.spec, "spec").map_err(invalid)?;
         let v1::UpdateServiceResponse { service, warnings, cursor } =
-            self.write_service(request, id, Submission::CreateService(id, spec), &ports).await?;
+            self.write_service(request, id, Submission::CreateService(id, spec), &policy).await?;
         Ok(v1::CreateServiceResponse { service, warnings, cursor })
     }
 
@@ -33,9 +33,9 @@ impl Control {
     ) -> Result<v1::UpdateServiceResponse, Status> {
         let spec = field::part(update.spec, "spec").map_err(invalid)?;
         let submission = Submission::UpdateService(id, update.spec_version, spec);
-        let mut ports = self.host_ports(update.allow_port_conflict);
-        ports.allow_second_writer = update.allow_second_writer;
-        self.write_service(request, id, submission, &ports).await
+        let mut policy = self.conflict_policy(update.allow_port_conflict);
+        policy.allow_second_writer = update.allow_second_writer;
+        self.write_service(request, id, submission, &policy).await
     }
 
     pub(super) async fn roll_back(
@@ -45,9 +45,9 @@ impl Control {
         rollback: v1::RollbackServiceRequest,
     ) -> Result<v1::UpdateServiceResponse, Status> {
         let submission = Submission::RollBackService(id, rollback.spec_version);
-        let mut ports = self.host_ports(rollback.allow_port_conflict);
-        ports.allow_second_writer = rollback.allow_second_writer;
-        self.write_service(request, id, submission, &ports).await
+        let mut policy = self.conflict_policy(rollback.allow_port_conflict);
+        policy.allow_second_writer = rollback.allow_second_writer;
+        self.write_service(request, id, submission, &policy).await
     }
 
     async fn write_service(
@@ -55,9 +55,9 @@ impl Control {
         request: RequestId,
         id: ServiceId,
         submission: Submission,
-        ports: &HostPorts,
+        policy: &ConflictPolicy,
     ) -> Result<v1::UpdateServiceResponse, Status> {
-        let warnings = self.submit(request, submission, ports).await?;
+        let warnings = self.submit(request, submission, policy).await?;
         let (service, cursor) = (self.stored(&id)?, self.cursor(&request));
         Ok(v1::UpdateServiceResponse { service, warnings, cursor })
     }

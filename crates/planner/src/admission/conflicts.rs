@@ -19,13 +19,13 @@ use crate::volumes::{folders, review_volumes};
 /// Minimum number of heartbeat periods in `stop_after_disconnect`.
 const MIN_PERIODS: u32 = 3;
 
-/// Which ports of the hosts a service may publish, and which conflicts the request allows.
+/// Which conflicts refuse a request.
 #[derive(Clone, Debug, Default)]
-pub struct HostPorts {
+pub struct ConflictPolicy {
     /// The ports on which managers listen. No service may have them.
-    pub of_managers: Vec<u16>,
+    pub manager_ports: Vec<u16>,
     /// The user allows ports on which other processes listen.
-    pub allow_conflict: bool,
+    pub allow_port_conflict: bool,
     /// A second writer gets only a warning, as Docker's clients expect.
     pub allow_second_writer: bool,
 }
@@ -52,7 +52,7 @@ pub(crate) struct Review {
 }
 
 /// Reviews the new networks and the changed services.
-pub(crate) fn review(effect: &Effect<'_>, ports: &HostPorts) -> Result<Review, Refusal> {
+pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Review, Refusal> {
     let (conflicts, warnings, changes) = Default::default();
     let mut review =
         Review { conflicts, second_writer: None, warnings, changes, after: effect.after.clone() };
@@ -61,7 +61,7 @@ pub(crate) fn review(effect: &Effect<'_>, ports: &HostPorts) -> Result<Review, R
     }
     for (old, new) in effect.services() {
         let known = review.conflicts.len();
-        review.service(old, new, ports)?;
+        review.service(old, new, policy)?;
         if old.is_some_and(|old| is_scaled_down(old, &new.spec)) {
             review.warnings.extend(review.conflicts.drain(known..).map(|it| it.message));
         }
@@ -69,7 +69,7 @@ pub(crate) fn review(effect: &Effect<'_>, ports: &HostPorts) -> Result<Review, R
     review.warnings.extend(left_behind::warnings(effect));
     for it in writers::added(effect, &review.after) {
         let checked = match &it.way_out {
-            Some(way_out) if !ports.allow_second_writer => Err(format!("{}; {way_out}", it.fact)),
+            Some(way_out) if !policy.allow_second_writer => Err(format!("{}; {way_out}", it.fact)),
             _ => Ok(vec![it.warning]),
         };
         review.record("service", &it.service, checked);
@@ -84,13 +84,13 @@ impl Review {
         &mut self,
         old: Option<&ServiceSpec>,
         new: &Service,
-        ports: &HostPorts,
+        policy: &ConflictPolicy,
     ) -> Result<(), Refusal> {
         let (view, spec, name) = (&self.after.clone(), &new.spec, &new.spec.annotations.name);
         let period = view.cluster().map_or(Duration::ZERO, |it| it.spec.heartbeat_period);
         for checked in [
-            check_cluster_ports(view, old, spec, &ports.of_managers),
-            if ports.allow_conflict { Ok(()) } else { hosts::check_ports(view, spec, old) },
+            check_cluster_ports(view, old, spec, &policy.manager_ports),
+            if policy.allow_port_conflict { Ok(()) } else { hosts::check_ports(view, spec, old) },
             check_heartbeat(spec, period),
             check_issuer(view, old, spec),
             old.map_or(Ok(()), |old| check_scheduled_job(view, old, spec)),
@@ -134,13 +134,13 @@ fn check_cluster_ports(
     view: &Snapshot,
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
-    of_managers: &[u16],
+    manager_ports: &[u16],
 ) -> Result<(), String> {
     let data_path = view.cluster().map(|it| [it.data_path_port, it.encrypted_data_path_port()]);
     for port in &spec.endpoint.ports {
         let number = port.published;
         let purpose = match port.protocol {
-            Protocol::Tcp if of_managers.contains(&number) => "is the port of the managers",
+            Protocol::Tcp if manager_ports.contains(&number) => "is the port of the managers",
             Protocol::Udp if data_path.is_some_and(|it| it.contains(&number)) => {
                 "carries the traffic between nodes"
             }

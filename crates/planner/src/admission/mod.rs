@@ -38,7 +38,7 @@ use swarm_types::{
     Service, ServiceId,
 };
 
-pub use conflicts::{HostPorts, check_heartbeat};
+pub use conflicts::{ConflictPolicy, check_heartbeat};
 pub(crate) use effect::{Effect, Files};
 pub use rights::authorize_write;
 pub(crate) use sizes::check_volume_labels;
@@ -74,8 +74,8 @@ pub struct AdmissionContext<'a> {
     pub view: &'a Snapshot,
     /// Who submits.
     pub caller: &'a Caller,
-    /// The ports of the hosts that services must leave alone.
-    pub ports: &'a HostPorts,
+    /// Which conflicts refuse the request.
+    pub policy: &'a ConflictPolicy,
     /// The time of the cluster's clock.
     pub now: ClusterTime,
 }
@@ -152,13 +152,13 @@ fn plan(
             }
             let draft = DeployDraft::new(cx.view, (&stack, &options), ids, cx.now)?;
             screen(cx, &draft.changes())?;
-            return check_deployment(cx, draft.finish(origin, cx.ports)?);
+            return check_deployment(cx, draft.finish(origin, cx.policy)?);
         }
         Submission::RollBackStack(stack, target, deadline, origin) => {
             let (release, header) =
                 draft_rollback(cx.view, (&stack, target, deadline), origin, ids, cx.now)?;
             screen(cx, &release.all_changes())?;
-            return check_deployment(cx, release.finish(header, cx.ports)?);
+            return check_deployment(cx, release.finish(header, cx.policy)?);
         }
         Submission::CreateNetwork(id, spec) => {
             let change = Change::CreateNetwork(Box::new(Network::new(id, spec)));
@@ -182,7 +182,7 @@ fn plan(
             (ObjectId::Service(id), Expected::SpecVersion(version), vec![change])
         }
     };
-    let review = conflicts::review(&screen(cx, &changes)?, cx.ports)?;
+    let review = conflicts::review(&screen(cx, &changes)?, cx.policy)?;
     if let Some(conflict) = review.conflicts.into_iter().next() {
         return Err(Rejection::Conflict(conflict.message));
     }

@@ -22,7 +22,7 @@ use super::{
     DeployError, DeployPlan, DeploymentOrigin, declarations, is_same_release, jobs, newest,
     services_of,
 };
-use crate::admission::HostPorts;
+use crate::admission::ConflictPolicy;
 use crate::rollback_target::update_service;
 
 /// A service of the compose files, with the stored service of the same name.
@@ -80,12 +80,12 @@ impl<'v> DeployDraft<'v> {
     pub(crate) fn finish(
         self,
         origin: DeploymentOrigin,
-        ports: &HostPorts,
+        policy: &ConflictPolicy,
     ) -> Result<DeployPlan, DeployError> {
         let Self { release, stack, progress_deadline, now } = self;
         let view = release.view;
         let mut plan =
-            release.finish(Header { origin, target_revision: None, progress_deadline }, ports)?;
+            release.finish(Header { origin, target_revision: None, progress_deadline }, policy)?;
         if may_interrupt_migration(view, &stack.name, &plan) {
             match jobs::no_migration_runs(view, &stack.name) {
                 Ok(expect) => plan.expect.extend(expect),

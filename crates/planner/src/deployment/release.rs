@@ -21,7 +21,7 @@ use super::{
     is_unfinished, jobs, newest, services_of,
 };
 use crate::admission::conflicts::{Conflict, Review, review};
-use crate::admission::{Effect, Files, HostPorts};
+use crate::admission::{ConflictPolicy, Effect, Files};
 use crate::orchestrate::replaced_tasks;
 use crate::sidecars::chain;
 use crate::volumes::writers::written;
@@ -171,7 +171,7 @@ impl<'v> Release<'v> {
     pub(crate) fn finish(
         mut self,
         header: Header,
-        ports: &HostPorts,
+        policy: &ConflictPolicy,
     ) -> Result<DeployPlan, DeployError> {
         let (view, stack) = (self.view, self.stack);
         for (name, service) in services_of(view, stack) {
@@ -181,7 +181,7 @@ impl<'v> Release<'v> {
         }
         let entries = self.services.values().map(|(entry, _)| entry).collect();
         let files = Files { entries, is_rollback: header.target_revision.is_some() };
-        let mut review = review(&Effect::of(view, &self.all_changes())?.with_files(files), ports)?;
+        let mut review = review(&Effect::of(view, &self.all_changes())?.with_files(files), policy)?;
         if let Some(Conflict { object, message }) = review.conflicts.drain(..).next() {
             return Err(DeployError::Conflict { object, message });
         }

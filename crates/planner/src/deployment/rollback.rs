@@ -25,7 +25,7 @@ use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations,
     is_same_release, jobs, service_of, services_of,
 };
-use crate::admission::{Effect, HostPorts, conflicts, rights};
+use crate::admission::{ConflictPolicy, Effect, conflicts, rights};
 use crate::volumes::images::newer_tasks;
 
 /// The state to which a user returns a stack.
@@ -163,7 +163,7 @@ pub(super) fn after_failure(
     }
     let effect = Effect::of(view, &release.all_changes())?;
     rights::check_rollback(&effect, deployment)?;
-    let review = conflicts::review(&effect, &HostPorts::default())?;
+    let review = conflicts::review(&effect, &ConflictPolicy::default())?;
     if let Some(conflicts::Conflict { object, message }) = review.second_writer {
         return Err(DeployError::Conflict { object, message });
     }

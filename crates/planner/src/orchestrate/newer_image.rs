@@ -15,7 +15,7 @@ use swarm_types::{Change, ObjectId, Reason, Service, Task, Volume};
 
 use super::stop;
 use super::update::ROLLED_BACK;
-use crate::admission::{Effect, HostPorts, conflicts};
+use crate::admission::{ConflictPolicy, Effect, conflicts};
 use crate::deployment::update_status;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::volumes::images::{refusal, retention_message};
@@ -72,7 +72,7 @@ fn roll_forward(
         _ => return None,
     };
     let effect = Effect::of(view, &changes).ok()?;
-    let review = conflicts::review(&effect, &HostPorts::default()).ok()?;
+    let review = conflicts::review(&effect, &ConflictPolicy::default()).ok()?;
     Some(changes.into_iter().chain(review.changes).collect())
 }
 

@@ -22,7 +22,7 @@ use super::progress::{Due, Progress, is_busy, progress};
 use super::reconcile_slot::Turn;
 use super::slot::Slot;
 use super::succession::is_over;
-use crate::admission::{Effect, HostPorts, conflicts};
+use crate::admission::{ConflictPolicy, Effect, conflicts};
 use crate::deployment::rollback_rules::decides_rollback;
 use crate::deployment::update_status;
 use crate::plan_builder::{PlanBuilder, decided_service};
@@ -247,7 +247,7 @@ fn rollback(
         Change::RollbackService(desired.service.id, Box::new(status))
     };
     let effect = Effect::of(builder.view, &[change("")]).ok()?;
-    let review = conflicts::review(&effect, &HostPorts::default()).ok()?;
+    let review = conflicts::review(&effect, &ConflictPolicy::default()).ok()?;
     if let Some(conflict) = &review.second_writer {
         let message = format!("update paused {why}; not rolled back: {}", conflict.message);
         let status = status(builder, desired, UpdateState::Paused, message);

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use swarm_access::Caller;
 use swarm_planner::{
-    AdmissionContext, DeployPlan, DeploymentOrigin, HostPorts, Rejection, RollbackTarget,
+    AdmissionContext, ConflictPolicy, DeployPlan, DeploymentOrigin, Rejection, RollbackTarget,
     Submission, admit, deployment_view,
 };
 use swarm_types::labels::Kind;
@@ -134,9 +134,9 @@ impl Rig {
     }
 
     fn admit(&mut self, submission: Submission) -> Result<DeployPlan, Rejection> {
-        let (view, caller, ports) = (&self.world.view(), &self.caller, &HostPorts::default());
+        let (view, caller, policy) = (&self.world.view(), &self.caller, &ConflictPolicy::default());
         admit(
-            AdmissionContext { view, caller, ports, now: self.world.now },
+            AdmissionContext { view, caller, policy, now: self.world.now },
             submission,
             &mut self.ids,
         )

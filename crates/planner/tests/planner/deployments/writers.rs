@@ -152,8 +152,9 @@ fn scale_is_judged_by_the_declaration_and_the_client() {
         let (view, stored) = (&rig.world.view(), rig.service("db"));
         let spec =
             ServiceSpec { mode: ServiceMode::Replicated { replicas: to }, ..stored.spec.clone() };
-        let ports = &HostPorts { allow_second_writer: is_docker, ..HostPorts::default() };
-        let cx = AdmissionContext { view, caller: &rig.caller, ports, now: rig.world.now };
+        let policy =
+            &ConflictPolicy { allow_second_writer: is_docker, ..ConflictPolicy::default() };
+        let cx = AdmissionContext { view, caller: &rig.caller, policy, now: rig.world.now };
 
         let plan = admit(
             cx,
