@@ -92,7 +92,8 @@ async fn lead(core: &Core, recorder: &Recorder) {
 
 fn is_about(core: &Core, object: ObjectId) -> bool {
     if let ObjectId::Volume(id) = object {
-        return core.raft.snapshot().volume(&id).is_some_and(|it| first_backup::of(it).is_some());
+        let state = core.raft.snapshot();
+        return state.volume(&id).is_some_and(|it| first_backup::of(&state, it).is_some());
     }
     matches!(object, ObjectId::Cluster(_) | ObjectId::Secret(_) | ObjectId::Node(_))
 }

@@ -164,13 +164,15 @@ async fn from_repository(
     let (snapshot, newest) = source.choose(wanted).await?;
     let (root, id) = (source.root(), snapshot.id.as_str());
     let (point, images) = match earlier {
-        Some(point) => (resume(point, id, out)?, images::load(root, id, client, out).await),
+        Some(point) => {
+            (resume(point, id, out)?, images::load(root, id, &newest, client, out).await)
+        }
         None => {
             let name = describe(&snapshot);
             out.note(format_args!("Restoring the swarm from {name}."));
             let mut backup = unlock(args, source.download(id).await?, &name, out)?;
             // Images come first: a task without its image would use up its attempts.
-            let images = images::load(root, id, client, out).await;
+            let images = images::load(root, id, &newest, client, out).await;
             let next = || backup.chunk().map_err(io::Error::other);
             (restore_state(args, id, next, client, out).await?, images)
         }

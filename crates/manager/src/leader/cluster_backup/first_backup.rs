@@ -2,7 +2,8 @@
 //!
 //! restic cannot list the repositories below an address, so a restore finds volumes by the catalog
 //! in the cluster's backup. A volume's first backup therefore makes a backup of the cluster due, and
-//! is reported as done only after that one.
+//! is reported as done only after that one. So is its first backup after a change of a service, because
+//! the restored files refuse an older image.
 
 use swarm_state::Snapshot;
 use swarm_types::object::cluster::ClusterBackupStatus;
@@ -20,10 +21,18 @@ enum Listing {
     Failed,
 }
 
-/// The volume's first backup, while it runs.
-pub(super) fn of(volume: &Volume) -> Option<&Operation> {
-    let is_first = volume.activity.last_backup.is_none();
-    volume.operation().filter(|it| is_first && it.kind == OperationKind::Backup)
+/// The volume's first running backup, if it is the first, or a writer has changed since the cluster's backup.
+pub(super) fn of<'v>(state: &Snapshot, volume: &'v Volume) -> Option<&'v Operation> {
+    let operation = running_backup(volume)?;
+    let saved_at = state.backup_status().last.map(|it| it.taken_at);
+    let mut writers = volume.images.iter().filter_map(|it| state.service_by_name(&it.writer));
+    let is_first = volume.activity.last_backup.is_none()
+        || writers.any(|it| saved_at.is_none_or(|at| at < it.meta.updated_at));
+    is_first.then_some(operation)
+}
+
+fn running_backup(volume: &Volume) -> Option<&Operation> {
+    volume.operation().filter(|it| it.kind == OperationKind::Backup)
 }
 
 fn listing(status: &ClusterBackupStatus, started_at: ClusterTime) -> Listing {
@@ -38,7 +47,7 @@ fn listing(status: &ClusterBackupStatus, started_at: ClusterTime) -> Listing {
 
 /// The start of the oldest first backup that waits for a backup of the cluster.
 pub(super) fn waiting_since(state: &Snapshot, status: &ClusterBackupStatus) -> Option<ClusterTime> {
-    let starts = state.volumes().filter_map(|volume| Some(of(volume)?.started_at));
+    let starts = state.volumes().filter_map(|volume| Some(of(state, volume)?.started_at));
     starts.filter(|at| listing(status, *at) == Listing::Pending).min()
 }
 
@@ -46,22 +55,34 @@ pub(super) fn waiting_since(state: &Snapshot, status: &ClusterBackupStatus) -> O
 ///
 /// # Errors
 ///
-/// `UNAVAILABLE` until the backup of the cluster has ended. The node repeats its report.
+/// `UNAVAILABLE` until the backup of the cluster and its images has ended. The node reports again.
 pub(crate) fn confirm(
     state: &Snapshot,
     (node, id): (NodeId, OperationId),
     result: &mut PhaseResult,
 ) -> Result<(), Status> {
-    let mut volumes = state.volumes_concerning(node);
-    let Some(operation) = volumes.find_map(|it| of(it).filter(|it| it.id == id)) else {
+    let volumes = || {
+        state
+            .volumes_concerning(node)
+            .filter(move |it| running_backup(it).is_some_and(|it| it.id == id))
+    };
+    let status = state.backup_status();
+    let images_follow = status.last.is_some() && schedule::current_images(&status).is_none();
+    if images_follow
+        && volumes().any(|it| !it.images.is_empty())
+        && schedule::next_job(state).is_some()
+    {
+        return Err(Status::unavailable("the backup of the images has not ended"));
+    }
+    let Some(operation) = volumes().find_map(|it| of(state, it)) else {
         return Ok(());
     };
-    match listing(&state.backup_status(), operation.started_at) {
+    match listing(&status, operation.started_at) {
         Listing::Pending if schedule::next_job(state).is_some() => {
             return Err(Status::unavailable("the backup of the cluster lacks the volume"));
         }
-        Listing::Failed => "a restore of the cluster may not find the volume: the backup of the \
-                               cluster failed; `swarm doctor` shows an admin why"
+        Listing::Failed => "a restore of the cluster may not find the volume or its image: the \
+                            backup of the cluster failed; `swarm doctor` shows an admin why"
             .clone_into(&mut result.warning),
         Listing::Listed | Listing::Pending => {}
     }

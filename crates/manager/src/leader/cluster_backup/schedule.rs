@@ -107,7 +107,8 @@ pub(super) fn images_due(status: &ClusterBackupStatus) -> Option<ClusterTime> {
     }))
 }
 
-fn current_images(status: &ClusterBackupStatus) -> Option<&ImageAttempt> {
+/// The attempt that has followed the newest backup of the state.
+pub(super) fn current_images(status: &ClusterBackupStatus) -> Option<&ImageAttempt> {
     let last = status.last.as_ref()?;
     status.images.as_ref().filter(|it| it.snapshot == last.snapshot)
 }

@@ -13,10 +13,12 @@ use swarm_types::image::ImageRef;
 use crate::cmd::all_done;
 use crate::output::Printer;
 
-/// Loads the images that the swarm's backup with the id `backup` names.
+/// Loads the images that the swarm's backup with the id `backup` names. Those of the `newest`
+/// backup follow, because the restored volumes may refuse older ones.
 pub(super) async fn load(
     root: &Root,
     backup: &str,
+    newest: &Snapshot,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
@@ -28,7 +30,12 @@ pub(super) async fn load(
     let mut present: BTreeSet<String> =
         client.images().await?.into_iter().map(|it| it.name).collect();
     let mut failed = Vec::new();
-    for image in root.cluster().catalog(backup).await?.images {
+    let mut images = root.cluster().catalog(backup).await?.images;
+    if newest.id != backup {
+        // The restore of the volumes reports an unreadable catalog.
+        images.extend(root.cluster().catalog(&newest.id).await.unwrap_or_default().images);
+    }
+    for image in images {
         let image: ImageRef = image.parse()?;
         let snapshot = image.local_names().last().and_then(|it| Snapshot::of_image(&saved, &it));
         // Images from a registry have no snapshot.
