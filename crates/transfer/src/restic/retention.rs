@@ -20,16 +20,19 @@ const SERIES_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
 /// The snapshots that `rules` no longer keep after the backup `new`. `all` is oldest first.
 ///
 /// Only snapshots with the origin and the path of `new` expire. So an empty database never displaces
-/// the data from before a reset, and a dump never displaces a whole backup.
+/// the data from before a reset, and a dump never displaces a whole backup. Snapshots before one of
+/// another origin stay too: a restored state that lacks a reset gives new data the old origin.
 pub fn expired<'s>(all: &'s [Snapshot], new: &Snapshot, rules: Retention) -> Vec<&'s Snapshot> {
     if rules == Retention::ALL {
         return Vec::new();
     }
     let competes = |it: &&Snapshot| {
         let may_displace = new.series != DEPLOYER_SERIES || it.series == DEPLOYER_SERIES;
-        may_displace && it.origin() == new.origin() && it.path == new.path && it.time <= new.time
+        may_displace && it.path == new.path
     };
-    let mut candidates: Vec<&Snapshot> = all.iter().rev().filter(competes).collect();
+    let earlier = all.iter().rev().filter(|it| it.time <= new.time);
+    let mut candidates: Vec<&Snapshot> =
+        earlier.take_while(|it| it.origin() == new.origin()).filter(competes).collect();
     // Each series counts alone, so that a faster schedule cannot displace earlier backups.
     let mut series = BTreeMap::<&str, Vec<&Snapshot>>::new();
     for &it in &candidates {
@@ -126,6 +129,15 @@ mod tests {
             (Retention { yearly: 9, ..NONE }, "1 30 100 800"),
         ] {
             assert_eq!(expired_ids(&all, rules), expected, "{rules:?}");
+        }
+    }
+
+    #[test]
+    fn origin_that_returns_displaces_nothing_from_before_the_reset() {
+        for reset in [Snapshot { lineage: 2, ..at(2) }, Snapshot { volume: "w".into(), ..at(2) }] {
+            let all = [at(1), reset, at(3), at(4)];
+
+            assert_eq!(expired_ids(&all, Retention { last: 1, ..NONE }), "3");
         }
     }
 
