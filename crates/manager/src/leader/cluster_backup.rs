@@ -181,8 +181,11 @@ async fn back_up(
     if previous.is_none_or(|previous| previous.keys_hash != keys_hash) {
         return Ok(());
     }
-    let forgotten = repository.forget(&KEEP, cache()?.path()).await;
-    forgotten.map_err(|error| format!("old backups of the cluster were not removed: {error}"))
+    match repository.forget(&KEEP, cache()?.path()).await {
+        // A later backup removes them, when the lock of a former owner has expired.
+        Ok(()) | Err(swarm_transfer::Error::Locked { .. }) => Ok(()),
+        Err(error) => Err(format!("old backups of the cluster were not removed: {error}")),
+    }
 }
 
 /// Returns the id of restic's snapshot.

@@ -8,7 +8,8 @@ use tokio::net::unix::pipe::{Receiver, Sender, pipe};
 
 use super::jobs::{BACKUP, CLUSTER_DEPTH};
 use super::run::Access;
-use super::{Repository, Snapshot, Tags};
+use super::snapshot::BACKUP_TAG;
+use super::{DATA, Repository, Snapshot, Tags};
 use crate::Error;
 use crate::sandbox::Sandbox;
 
@@ -22,8 +23,9 @@ impl Snapshot {
 impl Repository {
     /// Saves the archive that `write` produces, with `names` as [`Snapshot::images`].
     ///
-    /// restic takes the death of the writer for the end of the file. So the snapshot gets its names
-    /// only after `write` has succeeded.
+    /// restic takes the death of the writer for the end of the file. So the names follow in an empty
+    /// snapshot, whose [`Snapshot::backup`] is the id of the archive's. `restic tag` would need an
+    /// exclusive lock, which any lock of a dead former owner prevents.
     ///
     /// # Errors
     ///
@@ -51,9 +53,9 @@ impl Repository {
         written.map_err(unread)?;
         self.require_owner().await?;
         let tags = Tags { images: names, ..Tags::default() }.arguments(&self.writer()?.id);
-        let tags: Vec<String> = tags.iter().map(|it| it.replacen("--tag=", "--add=", 1)).collect();
-        let run = self.restic(Sandbox::default(), Access::Write(None))?;
-        run.args(["tag", snapshot.id.as_str()]).args(tags).finish().await
+        let run = self.restic(Sandbox::default().scratch(DATA), Access::Write(Some(cache)))?;
+        let archive = format!("--tag={BACKUP_TAG}{}", snapshot.id);
+        run.args(BACKUP).args(tags).args([archive.as_str(), DATA]).finish().await
     }
 
     /// Returns a pipe, and the future that writes the archive of a snapshot into it. Takes no lock.
@@ -68,7 +70,7 @@ impl Repository {
         let (sender, receiver) = pipe().map_err(Error::io("create a pipe"))?;
         let output = sender.into_blocking_fd().map_err(Error::io("create a pipe"))?;
         let run = self.restic(Sandbox::default(), Access::Read)?;
-        let run = run.args(["dump", snapshot.id.as_str(), "/image.tar"]);
+        let run = run.args(["dump", "--", snapshot.backup.as_str(), "/image.tar"]);
         Ok((receiver, run.output_to(File::from(output)).finish()))
     }
 }

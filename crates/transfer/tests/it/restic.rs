@@ -12,6 +12,8 @@ use swarm_transfer::restic::{BackupOptions, Repository, Root, Snapshot, Tags};
 use swarm_types::object::volume_job::BackupRepository;
 use swarm_types::volume_policy::Retention;
 use tempfile::{TempDir, tempdir};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::unix::pipe::Sender;
 use tokio::sync::Notify;
 
 use crate::fixture::{Folders, new_folder, sh};
@@ -166,6 +168,24 @@ async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
     let pruned = second.volume("pg").forget(&LAST, cache).await;
     assert!(matches!(pruned, Err(Error::Locked { .. })), "{pruned:?}");
     assert_eq!((fixture.count("locks"), fixture.count("snapshots")), (1, 2));
+}
+
+#[tokio::test]
+async fn image_is_saved_and_read_despite_the_lock_of_a_former_owner() {
+    let fixture = Fixture::with_repository().await;
+    fixture.kill_backup().await;
+    let second = fixture.root.clone().writing_as("second");
+    second.claim().await.unwrap();
+    let (locked, names) = (second.volume("pg"), ["web:1".to_owned()]);
+    let write = |mut pipe: Sender| async move { pipe.write_all(b"layers").await };
+
+    locked.save_image(&names, &fixture.cache, write).await.unwrap();
+
+    let (all, mut archive) = (locked.snapshots().await.unwrap(), [0; 6]);
+    let (mut pipe, read) = locked.read_image(Snapshot::of_image(&all, "web:1").unwrap()).unwrap();
+    read.await.unwrap();
+    pipe.read_exact(&mut archive).await.unwrap();
+    assert_eq!((&archive, fixture.count("locks")), (b"layers", 1));
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Saves the images of services that were built or loaded, because no registry has them.
 //!
-//! Each image is one snapshot. It streams from a node through the leader into restic, so it takes no
+//! Each image streams from a node through the leader into restic, so it takes no
 //! disk space here, and no worker gets the password of this repository.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use swarm_crypto::tls::Credentials;
 use swarm_state::{Referrer, Snapshot};
+use swarm_transfer::Error;
 use swarm_transfer::restic::{Repository, Snapshot as SavedImage};
 use swarm_types::NodeId;
 use swarm_types::image::{ImageRef, familiar};
@@ -93,7 +94,8 @@ async fn save_all(
         errors.push(format!("node {host} does not say whether it has {image}"));
     }
     // Damage must stay a fault until a check passes.
-    let mut must_check = state.backup_status().images.is_some_and(|it| !it.error.is_empty());
+    let had_failed = state.backup_status().images.is_some_and(|it| !it.error.is_empty());
+    let mut must_check = had_failed;
     for (name, image) in &loaded {
         let last = current(&saved, name, image);
         if last.is_none_or(|it| it.time + RENEWAL < SystemTime::now()) {
@@ -111,7 +113,10 @@ async fn save_all(
         }
         if must_check && !saved.is_empty() { repository.check(cache.path()).await } else { Ok(()) }
     };
-    errors.extend(maintain.await.err().map(|error| error.to_string()));
+    // The lock of a former owner only postpones the maintenance.
+    let failure =
+        maintain.await.err().filter(|it| had_failed || !matches!(it, Error::Locked { .. }));
+    errors.extend(failure.map(|error| error.to_string()));
     if errors.is_empty() { Ok(()) } else { Err(errors.join(", and ")) }
 }
 
@@ -208,7 +213,9 @@ fn expired<'s>(
         needed.iter().filter_map(|it| Some(&find(saved, it)?.id)).collect();
     let is_expired =
         |it: &&SavedImage| it.time + 2 * RENEWAL < oldest_backup && !used.contains(&it.id);
-    saved.iter().filter(is_expired).collect()
+    let archives: BTreeSet<&String> =
+        saved.iter().filter(|it| !is_expired(it)).map(|it| &it.backup).collect();
+    saved.iter().filter(|it| is_expired(it) && !archives.contains(&it.id)).collect()
 }
 
 #[cfg(test)]
@@ -259,12 +266,16 @@ mod tests {
         let saved = saved.map(|(id, digit, at)| SavedImage {
             id: id.into(),
             time: week(at),
+            backup: format!("of {id}"),
             images: vec![format!("r.io/web@{}", digest(digit))],
             ..SavedImage::default()
         });
+        let archives =
+            saved.clone().map(|it| SavedImage { id: it.backup, ..SavedImage::default() });
+        let saved = [saved, archives].concat();
 
         let gone = expired(&saved, &[saved[0].images[0].parse().unwrap()], week(9));
 
-        assert_eq!(gone, [&saved[0], &saved[2]]);
+        assert_eq!(gone, [&saved[0], &saved[2], &saved[4], &saved[6]]);
     }
 }
