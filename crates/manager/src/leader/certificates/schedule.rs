@@ -282,9 +282,11 @@ fn order_delay(orders: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use swarm_types::object::certificate::KeyPair;
+    use swarm_types::{Change, Cluster};
 
     use super::super::new_certificate;
     use super::*;
+    use crate::testing::World;
 
     const START: Timestamp = Timestamp(1 << 60);
     const HOUR: Duration = Duration::from_secs(3600);
@@ -358,6 +360,22 @@ mod tests {
             assert_eq!(step(Some(wanted.clone()), Some(certificate), now), expected, "{case}");
         }
         assert_eq!(step(Some(acme()), None, START), Step::Obtain(acme()));
+    }
+
+    #[tokio::test]
+    async fn drill_orders_no_certificate() {
+        let mut world = World::new().await;
+        let stored = |world: &World| Cluster::clone(world.core.raft.snapshot().cluster().unwrap());
+        let next = |world: &World| steps(&world.core.raft.snapshot(), START).remove(0).1;
+        let mut spec = stored(&world).spec;
+        spec.https.ui_host = "swarm.example.com".into();
+        world.change(Change::UpdateCluster(Box::new(spec))).await;
+        assert!(next(&world).is_order());
+
+        let drill = Cluster { is_drill: true, ..stored(&world) };
+        world.change(Change::SetCluster(Box::new(drill))).await;
+
+        assert_eq!(next(&world), Step::Wait(None));
     }
 
     #[test]
