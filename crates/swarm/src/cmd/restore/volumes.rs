@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use swarm_client::Consistency::Linearizable;
-use swarm_client::{Client, ClusterVolume, StartedOperation, VolumeOperation};
+use swarm_client::{Client, ClusterVolume, StartedOperation, VolumeOperation, Writers};
 use swarm_transfer::restic::{Root, Snapshot};
 use swarm_types::object::cluster::RestorePoint;
 use swarm_types::object::node::NodeState;
@@ -91,6 +91,8 @@ pub(super) async fn restore(
     if let Err(error) = super::placement::prepare(client, out).await {
         out.warn(format_args!("cannot waive the constraints for lost nodes: {error:#}"));
     }
+    // An empty volume of a drill must not take part in the restore of its group.
+    saved.sort_by_key(|it| it.snapshots.is_empty());
     for volume in &saved {
         match restore_one(volume, &saved, point, client, out).await {
             Ok(()) => {}
@@ -144,6 +146,18 @@ async fn restore_one(
     }
     if let Some(reason) = survivor(name, listed.as_ref(), point.node, client).await? {
         out.note(format_args!("Volume {name} is not restored: {reason}."));
+        return Ok(());
+    }
+    // Backups that have vanished must fail the drill.
+    if let Some(unsaved) = listed.as_ref().filter(|it| it.volume.activity.last_backup.is_none())
+        && volume.origins.is_empty()
+        && client.info().await?.is_drill
+    {
+        out.warn(format_args!(
+            "volume {name} has no backup, so it starts empty in this drill; after a real loss, its \
+             data is gone and its tasks wait"
+        ));
+        client.reset_volume(unsaved.volume.id, Writers::Stop).await?;
         return Ok(());
     }
     if let Some(reason) = unrestorable(volume) {
