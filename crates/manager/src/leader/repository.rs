@@ -3,15 +3,17 @@
 //! No write to the repository relies on this loop, because each write checks the owner itself.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use swarm_raft::Lane;
 use swarm_state::Snapshot;
 use swarm_transfer::Error;
 use swarm_transfer::restic::Root;
 use swarm_types::object::cluster::{Attempt, RepositoryState, RepositoryStatus};
-use swarm_types::object::volume_operation::{OperationKind, OperationOutcome};
-use swarm_types::{Change, Cluster, Expect, Expected, Group, IdSource, Meta, ObjectId};
+use swarm_types::object::volume_operation::{BackupRecord, OperationKind, OperationOutcome};
+use swarm_types::{
+    Change, Cluster, Expect, Expected, Group, IdSource, Meta, ObjectId, Timestamp, Volume,
+};
 use tokio::time::{sleep, timeout};
 
 use super::while_leading;
@@ -82,12 +84,34 @@ pub(crate) async fn refresh(core: &Core) -> Result<RepositoryState, String> {
         Err(_) if old.state == RepositoryState::Foreign || !old.error.is_empty() => old.clone(),
         Err(error) => RepositoryStatus { state: old.state, error },
     };
+    if (old.state, repository.state) == (RepositoryState::Missing, RepositoryState::Owned) {
+        let root = backup_root(&state)?;
+        for volume in state.volumes().filter(|it| it.activity.last_backup.is_none()) {
+            if let Err(error) = recover_last_backup(core, &root, volume).await {
+                tracing::warn!(%error, volume = volume.name(), "cannot recover the last backup");
+            }
+        }
+    }
     if repository != *old {
         let change =
             Change::SetCluster(Box::new(Cluster { repository, ..Cluster::clone(cluster) }));
         commit(core, ObjectId::Cluster(cluster.id), cluster.meta, change).await?;
     }
     found
+}
+
+/// No backup counts while the repository is missing. If it was only unmounted, they count again.
+async fn recover_last_backup(core: &Core, root: &Root, volume: &Volume) -> Result<(), String> {
+    let all = root.volume(volume.name()).snapshots().await.map_err(|error| error.to_string())?;
+    let origin = (volume.id.as_str(), volume.activity.lineage);
+    let last = all.into_iter().rfind(|it| (it.volume.as_str(), it.lineage) == origin);
+    let Some(last) = last else { return Ok(()) };
+    let taken_at = Timestamp(0).after(last.time.duration_since(UNIX_EPOCH).unwrap_or_default());
+    let mut activity = volume.activity.clone();
+    activity.last_backup =
+        Some(BackupRecord { snapshot: last.id, taken_at, is_partial: last.path.is_some() });
+    let change = Change::SetVolumeActivity(volume.id, Box::new(activity));
+    commit(core, ObjectId::Volume(volume.id), volume.meta, change).await
 }
 
 async fn observe(root: &Root, cluster: &Cluster) -> Result<RepositoryState, Error> {

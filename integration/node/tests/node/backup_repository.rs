@@ -107,6 +107,20 @@ fn deleted_backups_and_a_used_address_are_faults_that_the_advice_ends() {
 
     assert!(run(&fresh, &set_up).refusal().contains("another cluster owns"));
 
+    // The storage is away for a moment.
+    for (limit, from, to, is_saved) in [(3, "owner", "away", false), (4, "away", "owner", true)] {
+        fs::rename(dir.path().join(from), dir.path().join(to)).unwrap();
+        let _ = run(&node, &format!("update --task-history-limit {limit}")).ok();
+        until("the backup counts only while it is there", || match run(&node, "doctor") {
+            ran if ran.stdout.contains("pg has no schedule") == is_saved
+                && ran.stdout.contains("not mounted") != is_saved =>
+            {
+                Ok(())
+            }
+            ran => Err(ran.to_string()),
+        });
+    }
+
     for (limit, folders, advice) in [
         (6, &["volumes/pg"][..], "volume backup pg"),
         (7, &["owner", "volumes"][..], "update --take-over"),
