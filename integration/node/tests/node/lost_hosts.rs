@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Stdio;
 
 use node_test::{Node, Ran, until};
+use testbed::Format;
 
 use crate::payloads::create;
 
@@ -61,6 +62,40 @@ fn save_and_lose(dir: &str) -> String {
     save_volume("late");
     assert!(count() > before, "the first backup of a volume also saves the swarm");
     saved.ok().rsplit(' ').next().unwrap().trim_end_matches('.').to_owned()
+}
+
+#[test]
+fn drill_has_the_image_of_the_last_snapshot_and_starts_unsaved_volumes_empty() {
+    let (folder, node) = (tempfile::tempdir().unwrap(), Node::ready());
+    let dir = folder.path().to_str().unwrap();
+    fs::write(format!("{dir}/env"), ENV).unwrap();
+    create(&node, &["secret", "create", "env", "-"], ENV);
+    for name in ["db", "cache"] {
+        let mount = format!("source={name},target=/data");
+        node.serve(name, &["--mount", &mount], &["sleep", "100000"]);
+        let _ = node.running(name, 1);
+    }
+    let _ = run(&node, &format!("update --backup-repository {dir} --backup-secret env")).ok();
+    let _ = run(&node, &format!("backup-key {dir}/key")).ok();
+    let _ = run(&node, "volume backup db").ok();
+    let inspect = "service inspect db --format {{.Spec.TaskTemplate.ContainerSpec.Image}}";
+    let old = run(&node, inspect).ok().to_owned();
+    // The image has another digest in this format, as after a new build.
+    let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::Oci)]).ok();
+    let _ =
+        run(&node, &format!("service update --image {} db", old.split('@').next().unwrap())).ok();
+    let new = run(&node, inspect).ok().to_owned();
+    assert_ne!(new, old);
+    let _ = run(&node, "volume backup db").ok();
+    drop(node);
+
+    let spare = Node::start();
+    let from = format!("--repository {dir} --env-file {dir}/env --key-file {dir}/key");
+    let restored = run(&spare, &format!("restore --drill {from}"));
+
+    let _ = restored.ok();
+    assert!(restored.stderr.contains("cache has no backup, so it starts empty"), "{restored}");
+    assert_eq!(run(&spare, inspect).ok(), new);
 }
 
 #[test]
