@@ -20,7 +20,7 @@ use swarm_types::{Change, ClusterTime, Deployment, IdSource, Sensitive, Service,
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
-use super::rollback_rules::keeps_image;
+use super::rollback_rules::{displaced, keeps_image};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations,
     is_same_release, jobs, service_of, services_of,
@@ -128,6 +128,16 @@ pub(super) fn after_failure(
     let entries = deployment.services.iter().zip(&mut status.services);
     for (entry, status) in entries.filter(|(entry, _)| entry.action != DeployAction::Keep) {
         let present = service_of(view, stack, &entry.name);
+        if let Some(pruned) = present.and_then(|it| displaced(view, deployment, it)) {
+            let object = format!("service {}", pruned.annotations.name);
+            let message = format!(
+                "its volume may have changed since service {} started with another image; `swarm \
+                 stack rollback {stack}` goes back; a volume of plain files can have the label \
+                 swarm.volume.shared=true",
+                entry.name
+            );
+            return Err(DeployError::Conflict { object, message });
+        }
         let has_completed =
             || present.is_some_and(|it| jobs::observed_workload(view, it) == Workload::OneShot);
         if entry.workload == Workload::OneShot || entry.before.is_none() && has_completed() {
@@ -136,8 +146,7 @@ pub(super) fn after_failure(
             if status.state != RolloutState::Healthy || health.is_some_and(|it| it.serving() > 0) {
                 status.state = RolloutState::Cancelled;
             }
-        } else if let Some(service) = present.filter(|it| keeps_image(view, deployment, entry, it))
-        {
+        } else if let Some(service) = present.filter(|it| keeps_image(view, entry, it)) {
             status.state = RolloutState::Retained;
             release.changes.extend(pause(service, &reason));
         } else {

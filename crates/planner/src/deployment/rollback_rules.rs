@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DeployAction, DeployedService, DeploymentState, Workload};
-use swarm_types::spec::service::FailureAction;
+use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::{Deployment, Service, Task, defaults};
 
 use super::{jobs, newest};
@@ -34,23 +34,24 @@ pub(crate) fn progress_deadline(view: &Snapshot, task: &Task) -> Duration {
 }
 
 /// Whether the rollback of a deployment leaves a service on its new image because of a volume.
-pub(super) fn keeps_image(
+pub(super) fn keeps_image(view: &Snapshot, entry: &DeployedService, service: &Service) -> bool {
+    entry.before.as_ref().is_some_and(|it| blocks_return(view, service, it).is_some())
+}
+
+/// A pruned service that cannot return, because `service` has used its volume with another image.
+pub(super) fn displaced<'d>(
     view: &Snapshot,
-    deployment: &Deployment,
-    entry: &DeployedService,
+    deployment: &'d Deployment,
     service: &Service,
-) -> bool {
-    if entry.before.as_ref().is_some_and(|it| blocks_return(view, service, it).is_some()) {
-        return true;
-    }
+) -> Option<&'d ServiceSpec> {
+    let name = &service.spec.annotations.name;
     let pruned = deployment.services.iter().filter(|it| it.action == DeployAction::Remove);
-    pruned.filter_map(|it| it.before.as_ref()).any(|earlier| {
+    pruned.filter_map(|it| it.before.as_ref()).find(|earlier| {
         // The rollback of a rename removes the service, so a later answer could not keep its task.
         let is_unanswered = newer_tasks(view, service, earlier).iter().any(|(task, volume)| {
             let mut records = volume.images.iter();
             task.status.has_process()
-                && records
-                    .any(|it| it.service == earlier.annotations.name && it.writer == entry.name)
+                && records.any(|it| it.service == earlier.annotations.name && it.writer == *name)
         });
         is_unanswered || blocks_return(view, service, earlier).is_some()
     })

@@ -6,6 +6,7 @@ use swarm_types::object::deployment::{DeploymentState, RolloutState};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::FailureAction;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Change, Reason, TaskState};
 
 use super::failures::database;
@@ -133,5 +134,20 @@ fn each_order_of_a_user_returns_to_the_older_image() {
 
             assert_eq!(rig.running(), ["app:1", "app:1", "db:1"], "{case} {db}");
         }
+    }
+}
+
+#[test]
+fn failed_rename_does_not_create_the_pruned_service_on_changed_files() {
+    for condition in [RestartCondition::None, RestartCondition::Any] {
+        let (mut rig, mut renamed) = (deployed(), files("app:1", "pg", "db:crash"));
+        renamed.services[1].spec.task.restart.condition = condition;
+        rig.submit(&renamed, DeployOptions { prune: true, ..DeployOptions::default() });
+
+        assert_eq!(rig.finish(), DeploymentState::Failed);
+        assert!(rig.world.view().service_by_name("db").is_none());
+
+        assert_eq!(rig.roll_back(RollbackTarget::Previous), DeploymentState::Completed);
+        assert_eq!(rig.running(), ["app:1", "app:1", "db:1"]);
     }
 }
