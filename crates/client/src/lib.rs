@@ -154,6 +154,8 @@ pub struct Client {
     allow_port_conflict: bool,
     /// A second writer on a volume gets only a warning.
     allow_second_writer: bool,
+    /// An update of a service is an order of its image.
+    allow_older_image: bool,
     /// The command that all changes are part of, for the history.
     command: Option<AsciiMetadataValue>,
     /// Whether the node is on another host.
@@ -191,6 +193,7 @@ impl Client {
             target,
             allow_port_conflict: false,
             allow_second_writer: false,
+            allow_older_image: false,
             command: None,
             is_remote: false,
             remote_host: None,
@@ -214,6 +217,7 @@ impl Client {
             target,
             allow_port_conflict: false,
             allow_second_writer: false,
+            allow_older_image: false,
             command: None,
             is_remote: true,
             remote_host: None,
@@ -237,6 +241,12 @@ impl Client {
     #[must_use]
     pub fn allowing_second_writers(&self) -> Self {
         Self { allow_second_writer: true, ..self.clone() }
+    }
+
+    /// The same client, but its update of a service starts the image even on files that a newer one has changed.
+    #[must_use]
+    pub fn allowing_older_image(&self, allow: bool) -> Self {
+        Self { allow_older_image: allow, ..self.clone() }
     }
 
     /// The same connection, whose changes the history shows as one run of `command`.

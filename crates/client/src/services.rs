@@ -137,6 +137,7 @@ impl Client {
                 spec: Some(spec.into()),
                 allow_port_conflict: self.allow_port_conflict,
                 allow_second_writer: self.allow_second_writer,
+                allow_older_image: self.allow_older_image,
             };
             let answer = call!(self.control().update_service(request))?;
             self.changed(Some(service), (answer.service, answer.warnings, answer.cursor))

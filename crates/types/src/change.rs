@@ -208,6 +208,8 @@ pub enum Change {
     RollbackService(ServiceId, Box<UpdateStatus>),
     /// A user removes a service; the planner ends its tasks.
     RemoveService(ServiceId),
+    /// Records a user's order of the image that the service already has.
+    OrderImage(ServiceId),
     /// The planner says where an update stands.
     SetUpdateStatus(ServiceId, Box<UpdateStatus>),
     /// The planner records the result of a run, starts a scheduled run, or decides that one does not start.

@@ -120,6 +120,7 @@ impl Manager {
             spec: Some((&spec(&of.name, mark)).into()),
             allow_port_conflict: false,
             allow_second_writer: false,
+            allow_older_image: false,
         };
         let mut control = self.control.clone();
         let answer = write(within, control.update_service(request)).await;

@@ -65,6 +65,7 @@ impl Control {
             manager_ports: ports.collect(),
             allow_port_conflict,
             allow_second_writer: false,
+            allow_older_image: false,
         }
     }
 

@@ -35,6 +35,7 @@ impl Control {
         let submission = Submission::UpdateService(id, update.spec_version, spec);
         let mut policy = self.conflict_policy(update.allow_port_conflict);
         policy.allow_second_writer = update.allow_second_writer;
+        policy.allow_older_image = update.allow_older_image;
         self.write_service(request, id, submission, &policy).await
     }
 

@@ -28,6 +28,8 @@ pub struct ConflictPolicy {
     pub allow_port_conflict: bool,
     /// A second writer gets only a warning, as Docker's clients expect.
     pub allow_second_writer: bool,
+    /// The user has named the image of an update, which counts as an order even if the spec has it.
+    pub allow_older_image: bool,
 }
 
 /// A reason to refuse a user's request.

@@ -49,6 +49,7 @@ use crate::deployment::{
     update_status,
 };
 use crate::rollback_target::update_service;
+use crate::volumes::images::order_again;
 
 /// A request that writes specs.
 #[derive(Clone, Debug)]
@@ -171,7 +172,9 @@ fn plan(
         Submission::UpdateService(id, version, spec) => {
             let stored = service_at(cx.view, id, version)?;
             may_update(&stored.spec, &spec).map_err(|it| Rejection::Unsupported(it.to_string()))?;
-            let changes = update_service(cx.view, stored, spec);
+            let order = cx.policy.allow_older_image.then(|| order_again(cx.view, stored, &spec));
+            let mut changes = update_service(cx.view, stored, spec);
+            changes.extend(order.flatten());
             (ObjectId::Service(id), Expected::SpecVersion(version), changes)
         }
         Submission::RollBackService(id, version) => {

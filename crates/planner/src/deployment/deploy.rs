@@ -24,6 +24,7 @@ use super::{
 };
 use crate::admission::ConflictPolicy;
 use crate::rollback_target::update_service;
+use crate::volumes::images::order_again;
 
 /// A service of the compose files, with the stored service of the same name.
 struct Candidate<'a> {
@@ -143,7 +144,8 @@ impl<'a> Candidate<'a> {
         let is_open = release.unfinished(name, Some(present)).is_some()
             || jobs::is_cancelled(release.view, present)
             || present.is_updating() && !jobs::must_complete(release.view, present)
-            || present.is_paused();
+            || present.is_paused()
+            || order_again(release.view, present, &spec).is_some();
         let action = match differs(&spec, &present.spec) {
             true => DeployAction::Update,
             false if is_open => DeployAction::Await,
@@ -229,6 +231,7 @@ impl<'a> Candidate<'a> {
             let status = update_status(state, message.to_owned(), now);
             Change::SetUpdateStatus(present.id, Box::new(status))
         }));
+        changes.extend(order_again(view, present, &self.spec));
         changes
     }
 }

@@ -21,7 +21,7 @@ use swarm_types::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
 
 use super::jobs;
 use super::rollback_rules::progress_deadline;
-use crate::orchestrate::{global_slots, is_over, replaced_tasks, unmet_dependency};
+use crate::orchestrate::{awaited_order, global_slots, is_over, replaced_tasks, unmet_dependency};
 
 /// Number of failed tasks in one slot after which a service has failed. With the default restart
 /// delay this takes a minute. A service often fails a few times until its database has started.
@@ -198,6 +198,9 @@ impl<'v> Health<'v> {
             let message =
                 "the run timed out; fix the job, or raise its --job-timeout (swarm.job.timeout)";
             return Verdict::Failed(FailureReason::TasksFailed, message.to_owned());
+        }
+        if let Some(message) = awaited_order(self.view, self.service) {
+            return Verdict::Failed(FailureReason::TasksFailed, message);
         }
         let stable_at = self.stable_at_all();
         if self.must_complete && stable_at.is_some() {

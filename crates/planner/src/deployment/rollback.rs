@@ -26,7 +26,7 @@ use super::{
     is_same_release, jobs, service_of, services_of,
 };
 use crate::admission::{ConflictPolicy, Effect, conflicts, rights};
-use crate::volumes::images::newer_tasks;
+use crate::volumes::images::{newer_tasks, order_again};
 
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]
@@ -76,25 +76,29 @@ pub(crate) fn draft_rollback<'v>(
         if let (Some(spec), Some(present)) = (&mut spec, present) {
             keep_tasks(spec, present);
         }
+        let order = present.zip(spec.as_ref()).and_then(|(it, spec)| order_again(view, it, spec));
         let action = match (&spec, present) {
             (None, None) => continue,
             (Some(_), None) => DeployAction::Create,
             (None, Some(_)) => DeployAction::Remove,
             (Some(spec), Some(present)) if *spec != present.spec => DeployAction::Update,
-            (Some(_), Some(it)) if it.is_updating() || it.is_paused() => DeployAction::Await,
+            (Some(_), Some(it)) if it.is_updating() || it.is_paused() || order.is_some() => {
+                DeployAction::Await
+            }
             (Some(_), Some(_)) => DeployAction::Keep,
         };
         if action != DeployAction::Keep {
             release.changes.extend(write(view, spec.clone(), present, "stack rollback", ids, now));
         }
         let newer = present.zip(spec.as_ref()).map(|(it, spec)| newer_tasks(view, it, spec));
-        if newer.iter().flatten().any(|(task, _)| task.may_have_started()) {
+        if order.is_some() || newer.iter().flatten().any(|(task, _)| task.may_have_started()) {
             release.objects.warnings.push(format!(
                 "service {name} returns to an earlier image, but its volume keeps what the newer \
                  one wrote: if the service cannot read that, restore an earlier backup with `swarm \
                  volume restore --snapshot ID VOLUME`"
             ));
         }
+        release.changes.extend(order);
         let (keeps_scale, failure_action) = (earlier.keeps_scale, FailureAction::Continue);
         let entry = DeployedService {
             name,

@@ -34,6 +34,7 @@ pub use no_node::check_scheduled_job;
 
 pub(crate) use dependencies::unmet as unmet_dependency;
 pub(crate) use global::slots as global_slots;
+pub(crate) use newer_image::awaited_order;
 pub(crate) use progress::retained_tasks as retained_by_update;
 pub(crate) use relocate::relocate;
 pub(crate) use restart_delay::{FENCE_MARGIN, fenced_at};

@@ -11,14 +11,14 @@ use swarm_types::image::ImageRef;
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume_image::{ImageRecord, is_same_image};
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{Change, ObjectId, Reason, Service, Task, Volume};
+use swarm_types::{Change, ClusterTime, ObjectId, Reason, Service, Task, Volume};
 
 use super::stop;
 use super::update::ROLLED_BACK;
 use crate::admission::{ConflictPolicy, Effect, conflicts};
 use crate::deployment::update_status;
 use crate::plan_builder::{PlanBuilder, decided_service};
-use crate::volumes::images::{refusal, retention_message};
+use crate::volumes::images::{refusal, refused_task, retention_message};
 
 /// Returns true after a decision. The service's tasks are then planned in the next round.
 pub(super) fn keep(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Arc<Task>]) -> bool {
@@ -33,7 +33,7 @@ pub(super) fn keep(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Ar
             stop(builder, task, reason, decided_service(service).into());
             return true;
         }
-        if let Some(changes) = roll_forward(builder, service, volume, record) {
+        if let Some(changes) = roll_forward(view, service, volume, record, builder.now) {
             let about = ObjectId::Service(service.id);
             builder.decide(Reason::Update, about, decided_service(service).into(), changes);
             return true;
@@ -42,14 +42,23 @@ pub(super) fn keep(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Ar
     false
 }
 
+/// Why a task of the service cannot start until a user chooses an image, with the command.
+pub(crate) fn awaited_order(view: &Snapshot, service: &Service) -> Option<String> {
+    let (task, volume, record) = refused_task(view, service)?;
+    let guard = task.volumes.iter().find_map(|it| it.image_guard.as_ref())?;
+    let is_stuck = roll_forward(view, service, volume, record, view.at()).is_none();
+    is_stuck.then(|| guard.refusal(volume.name(), &record.image))
+}
+
 /// `None` if the task must wait for a user. Its status then names the command.
 fn roll_forward(
-    builder: &PlanBuilder<'_>,
+    view: &Snapshot,
     service: &Service,
     volume: &Volume,
     record: &ImageRecord,
+    now: ClusterTime,
 ) -> Option<Vec<Change>> {
-    let (view, id, update) = (builder.view, service.id, service.update_status.as_ref());
+    let (id, update) = (service.id, service.update_status.as_ref());
     // Two volumes with different images would change the spec back and forth.
     if update.is_some_and(|it| it.state == UpdateState::Paused) {
         return None;
@@ -57,7 +66,7 @@ fn roll_forward(
     let cause = update.and_then(|it| it.message.strip_prefix(ROLLED_BACK)).unwrap_or_default();
     let retention = retention_message(service, volume, &record.image);
     let message = format!("update paused{cause}; {retention}");
-    let status = Box::new(update_status(UpdateState::Paused, message, builder.now));
+    let status = Box::new(update_status(UpdateState::Paused, message, now));
     let changes = match &service.previous {
         Some(it) if is_same_image(it.spec.image(), &record.image) => {
             vec![Change::RollbackService(id, status)]

@@ -19,7 +19,7 @@ use super::slot::{Gap, Slot};
 use super::{Observations, fault, nodes, service_fault, service_key, volumes};
 use crate::deployment::jobs::{cancellation, monitor_of};
 use crate::deployment::no_suitable_node;
-use crate::orchestrate::{global_slots, unmet_dependency};
+use crate::orchestrate::{awaited_order, global_slots, unmet_dependency};
 use crate::volumes::{folders, node_name};
 use crate::{VolumeState, VolumeStatus, route_status};
 
@@ -227,6 +227,9 @@ impl<'v> Review<'v> {
                 ..service_fault(service, ProblemKind::ShortOfTasks, &text)
             }
         };
+        if let Some(why) = awaited_order(view, service) {
+            return Some(Verdict::Problem(short(&why, None)));
+        }
         let is_late = self.observed.now.since(gap.since) >= start_timeout(service);
         if let Some(unmet) = unmet_dependency(view, service) {
             let problem = short(&unmet.explanation, Some(service_key(&unmet.service)));

@@ -7,7 +7,7 @@ use swarm_types::image::familiar;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_image::{ImageRecord, is_same_image};
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Service, Task, Volume};
+use swarm_types::{Change, Service, Task, Volume};
 
 use super::mounts::Mounter;
 
@@ -22,6 +22,29 @@ pub(crate) fn refusal<'v>(
         let record = volume.images.iter().find(|it| it.service == *name)?;
         record.refuses(image, service.order_of(image)).then_some((volume, record))
     })
+}
+
+/// A task that waits because a volume refuses the image of the service's present spec.
+pub(crate) fn refused_task<'v>(
+    view: &'v Snapshot,
+    service: &Service,
+) -> Option<(&'v Task, &'v Volume, &'v ImageRecord)> {
+    let image = &service.spec.task.container()?.image;
+    view.tasks_of_service(&service.id)
+        .filter(|it| it.wanted() && it.may_run() && !it.status.has_process())
+        .filter(|it| it.spec().container().is_some_and(|it| it.image == *image))
+        .find_map(|it| refusal(view, service, it).map(|(volume, record)| (&**it, volume, record)))
+}
+
+/// Lets a refused task start because a user has named its image in `spec`. It must follow the other
+/// changes of the service. The state notices the order of any other image by itself.
+pub(crate) fn order_again(
+    view: &Snapshot,
+    service: &Service,
+    spec: &ServiceSpec,
+) -> Option<Change> {
+    (spec.image() == service.spec.image() && refused_task(view, service).is_some())
+        .then_some(Change::OrderImage(service.id))
 }
 
 /// The volume that forbids an automatic return from the service's image to the `earlier` spec: its

@@ -97,6 +97,7 @@ changes! {
     ids {
         RemoveTask "remove_task",
         RemoveService "remove_service",
+        OrderImage "order_image",
         RemoveNetwork "remove_network",
         RemoveSecret "remove_secret",
         RemoveConfig "remove_config",

@@ -23,6 +23,14 @@ impl Txn {
         true
     }
 
+    /// Like the order of another image, this one ends a pause of the update.
+    pub(super) fn order_present_image(&mut self, id: ServiceId) -> Result<(), Refusal> {
+        let old = self.need::<Service>(id)?;
+        let update_status = old.update_status.clone().filter(|_| !old.is_paused());
+        let service = Service { update_status, ..Service::clone(old) };
+        self.update_spec(service, "", Writer::Planner)
+    }
+
     /// The present log entry, unless a copy has a later order, as from a snapshot that a restored
     /// cluster has saved. A user's order must outrank that too.
     fn next_order(&self, service: &Service) -> ImageOrder {

@@ -174,11 +174,11 @@ impl ImageGuard {
     /// Why the task waits, for the user. `newer` is the result of [`Self::check`].
     #[must_use]
     pub fn refusal(&self, volume: &str, newer: &str) -> String {
-        let (service, older) = (&self.service, familiar(&self.image));
+        let (service, image, older) = (&self.service, &self.image, familiar(&self.image));
         format!(
             "an older image does not start by itself: volume {volume} may have changed since \
-             {older} ran; run `swarm service update --image {newer} {service}`, after which an \
-             update to {older} goes back"
+             {older} ran; run `swarm service update --image {image} {service}` to start it anyway, or name \
+             {newer} to go on with that"
         )
     }
 }

@@ -96,6 +96,7 @@ pub(super) async fn update(
         spec: Some((&spec).into()),
         allow_port_conflict: false,
         allow_second_writer: false,
+        allow_older_image: false,
     };
     control.client.update_service(request).await?;
     Ok(())

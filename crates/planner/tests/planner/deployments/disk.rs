@@ -11,12 +11,16 @@ use crate::world::World;
 
 /// Each copy by its name, with the number of its writes.
 #[derive(Default)]
-pub(super) struct Disk(BTreeMap<String, (ReportedVolume, u64)>);
+pub(super) struct Disk {
+    copies: BTreeMap<String, (ReportedVolume, u64)>,
+    /// The managers learn of the writes of a failed task only at the next start.
+    pub(super) reports_late: bool,
+}
 
 impl Disk {
     /// Gives all records the orders of a cluster that was restored from this one.
     pub(super) fn raise_epochs(&mut self) {
-        for record in self.0.values_mut().flat_map(|(copy, _)| &mut copy.images) {
+        for record in self.copies.values_mut().flat_map(|(copy, _)| &mut copy.images) {
             record.order.epoch += 1;
         }
     }
@@ -31,13 +35,13 @@ impl Disk {
             let (name, generation) = (volume.mount.name.clone(), required.generation);
             let mut others = view.tasks_mounting(&name);
             let is_busy = others.any(|it| !it.wanted() && it.status.has_process());
-            let (copy, writes) = self.0.entry(name.clone()).or_default();
+            let (copy, writes) = self.copies.entry(name.clone()).or_default();
             let mark =
                 CopyMark { volume: required.volume, generation, id: CopyId::MIN, revision: 0 };
             (copy.name, copy.mark) = (name, Some(mark));
             let (checkpoint, has) = (*writes + 1, |word: &str| guard.image.contains(word));
             let has_changed = |since: u64| since != checkpoint;
-            if next == TaskState::Failed {
+            if next == TaskState::Failed && !self.reports_late {
                 copy.images.iter_mut().for_each(|it| it.drop_changed(has_changed));
             } else if next.is_terminal() {
                 *writes += u64::from(has("flush") && task.status.has_process());
@@ -50,7 +54,7 @@ impl Disk {
         }
         let node = task.node.expect("the task is assigned");
         let session = view.node(&node).and_then(|it| it.session.as_ref()).expect("a session").id;
-        let volumes = self.0.values().map(|(copy, _)| copy.clone()).collect();
+        let volumes = self.copies.values().map(|(copy, _)| copy.clone()).collect();
         world.change(Change::ReportVolumes { node, session, volumes });
         may_go_on
     }

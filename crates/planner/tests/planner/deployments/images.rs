@@ -1,6 +1,6 @@
 //! No automatic way leads to an older image on changed files, and each order of a user does.
 
-use swarm_planner::{RollbackTarget, Submission};
+use swarm_planner::{AdmissionContext, ConflictPolicy, RollbackTarget, Submission, admit};
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{DeploymentState, RolloutState};
 use swarm_types::spec::Annotations;
@@ -149,5 +149,41 @@ fn failed_rename_does_not_create_the_pruned_service_on_changed_files() {
 
         assert_eq!(rig.roll_back(RollbackTarget::Previous), DeploymentState::Completed);
         assert_eq!(rig.running(), ["app:1", "app:1", "db:1"]);
+    }
+}
+
+#[test]
+fn refused_task_fails_the_rollback_and_starts_only_when_a_user_names_its_image() {
+    type Order = fn(&mut Rig);
+    let orders: [Order; 3] = [
+        |rig| assert_eq!(rig.roll_back(RollbackTarget::Previous), DeploymentState::Completed),
+        |rig| assert_eq!(rig.deploy(&files("app:1", "db", "db:1")), DeploymentState::Completed),
+        |rig| {
+            let (view, db) = (&rig.world.view(), rig.service("db"));
+            let policy = &ConflictPolicy { allow_older_image: true, ..ConflictPolicy::default() };
+            let cx = AdmissionContext { view, caller: &rig.caller, policy, now: rig.world.now };
+            let update = Submission::UpdateService(db.id, db.meta.spec_version, db.spec.clone());
+            let plan = admit(cx, update, &mut rig.ids).unwrap();
+            rig.propose(&plan);
+        },
+    ];
+    for (case, order) in orders.into_iter().enumerate() {
+        let mut rig = deployed();
+        let prune = DeployOptions { prune: true, ..DeployOptions::default() };
+        let mut renamed = files("app:1", "pg", "db:crash");
+        renamed.services[1].spec.task.restart.condition = RestartCondition::None;
+        rig.disk.as_mut().unwrap().reports_late = true;
+        rig.submit(&renamed, prune);
+        rig.pass(60);
+        assert_eq!(rig.newest().state, DeploymentState::Failed);
+        assert!(rig.newest().failures.last().unwrap().message.contains("--image db:1 db`"));
+        rig.update("db", |_| {});
+        rig.pass(30);
+        assert_eq!(rig.running(), ["app:1", "app:1"]);
+
+        order(&mut rig);
+        rig.pass(30);
+
+        assert_eq!(rig.running(), ["app:1", "app:1", "db:1"], "{case}");
     }
 }

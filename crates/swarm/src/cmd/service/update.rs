@@ -76,6 +76,7 @@ pub(crate) async fn run(
     wait.check()?;
     binds::check(client, binds::sources(&args.edits.mount_add), &[])?;
     let (is_new_image, is_forced) = (args.image.is_some(), args.force);
+    let client = &client.allowing_older_image(is_new_image);
     look_up_networks("--network-add", &mut args.edits.network_add, client).await?;
     look_up_networks("--network-rm", &mut args.edits.network_rm, client).await?;
     let (mut warnings, mut is_repeated) = (Vec::new(), false);
