@@ -92,8 +92,16 @@ pub(super) async fn wait_for_services(
             continue;
         }
         let service = client.service(name, Consistency::Linearizable).await?.value;
-        if !service.spec.mode.is_job() {
-            wait_until_running(client, &service, out).await?;
+        if !service.spec.mode.is_job()
+            && let Err(error) = wait_until_running(client, &service, out).await
+        {
+            // The leader pauses the update when it gives the service the newer image of the copy.
+            let present = client.service(name, Consistency::Linearizable).await?.value;
+            if present.spec.image() == service.spec.image() {
+                return Err(error);
+            }
+            out.warn(format_args!("service {name} now has the image {}", present.spec.image()));
+            wait_until_running(client, &present, out).await?;
         }
     }
     Ok(())
