@@ -13,7 +13,7 @@ use crate::volumes::mounts::{Mounter, concurrency, users_of};
 use crate::volumes::writers::{Data, MAX_SLOTS, is_one_off, is_same_program};
 
 /// Data, and where a container sees it.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Mounted {
     data: Data,
     target: PathBuf,
@@ -29,8 +29,13 @@ pub(super) fn warnings(effect: &Effect<'_>) -> Vec<String> {
         let has_mount = |spec: &ServiceSpec, it: &Mounted| {
             mounts(spec).iter().any(|mount| Path::new(&mount.target) == it.target)
         };
-        let is_left =
-            |it: &Mounted| !now.contains(it) || has_mount(old, it) && !has_mount(&new.spec, it);
+        // A node keeps the options that a spec drops.
+        let stays = |it: &Mounted| {
+            now.contains(it)
+                || matches!(&it.data, Data::Unmanaged(name)
+                    if now.contains(&Mounted { data: Data::Volume(name.clone()), ..it.clone() }))
+        };
+        let is_left = |it: &Mounted| !stays(it) || has_mount(old, it) && !has_mount(&new.spec, it);
         let left = stored(view, new.id, old).into_iter().filter(is_left);
         warnings.extend(left.map(|it| warning(old, &it, "no longer mounts it")));
     }

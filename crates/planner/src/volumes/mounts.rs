@@ -96,6 +96,12 @@ impl<'s> Mounter<'s> {
         self.tracked(slot, |name| name == volume)
     }
 
+    /// The names of the volumes that the spec mounts with options in a slot.
+    pub(crate) fn unmanaged_in(&self, slot: u64) -> Vec<String> {
+        let unmanaged = self.volume_mounts().filter(|it| is_unmanaged(it) && !it.source.is_empty());
+        unmanaged.filter_map(|it| self.tracked_name(it, slot)).collect()
+    }
+
     /// Whether [`Self::in_slot`] has that volume.
     pub(crate) fn has_volume(&self, view: &Snapshot, volume: &str, slot: u64) -> bool {
         !self.mounts_of(volume, slot).is_empty()

@@ -119,6 +119,19 @@ fn name_clash(view: &Snapshot, spec: &ServiceSpec, name: &str) -> Option<String>
     })
 }
 
+/// A node that has the volume would ignore the options, and the managers would no longer guard its
+/// data. On any other node the task would start without that data.
+fn options_on_tracked(view: &Snapshot, name: &str) -> Option<String> {
+    view.volume_by_name(name)?;
+    let has_data = |node: &Node| node.volume(name).is_some_and(|it| !it.is_unmanaged);
+    view.nodes_reporting(name).any(has_data).then(|| {
+        format!(
+            "volume {name} has data, and cannot get a driver or options: choose another name; or save \
+             its files, remove the services that mount it, run `swarm volume rm {name}`, and deploy again"
+        )
+    })
+}
+
 #[derive(Default)]
 struct Findings {
     errors: Vec<String>,
@@ -141,6 +154,8 @@ impl Findings {
         let last = concurrency(spec).map_or(0, |tasks| tasks.clamp(1, MAX_SLOTS));
         let mut seen = BTreeSet::new();
         for slot in last.min(1)..=last {
+            let unmanaged = mounter.unmanaged_in(slot);
+            findings.errors.extend(unmanaged.iter().filter_map(|it| options_on_tracked(view, it)));
             let mounts = mounter.in_slot(view, slot);
             if mounts.iter().all(|mount| seen.contains(&mount.name)) {
                 continue;

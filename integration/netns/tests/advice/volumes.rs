@@ -250,15 +250,17 @@ fn changed_options(rig: &Rig) {
     rig.start("tuned", "w1");
     let mount = "source=tuned,target=/data,volume-driver=local,volume-opt=type=tmpfs,\
                  volume-opt=device=tmpfs";
-    let warned = rig.on("m1", &format!("service update -d --mount-add {mount} tuned"));
+    let refused = rig.on("m1", &format!("service update -d --mount-add {mount} tuned"));
+    assert!(refused.to_string().contains("cannot get a driver or options"), "{refused}");
 
     rig.run("service rm tuned");
     // The task ends a moment after its service.
-    rig.retry("w1", &advised(&warned, "volume rm tuned", &[]));
+    rig.retry("w1", &advised(&refused, "volume rm tuned", &[]));
 
-    rig.run(&format!(
-        "{CREATE} --name tuned --constraint node.hostname==w1 --mount {mount} {SLEEP}"
-    ));
+    rig.retry(
+        "m1",
+        &format!("{CREATE} --name tuned --constraint node.hostname==w1 --mount {mount} {SLEEP}"),
+    );
     rig.runs("tuned", "w1");
     assert!(rig.on("w1", "volume inspect tuned").ok().contains("tmpfs"));
 }

@@ -1,6 +1,7 @@
 //! No request adds a writer to data, or takes a service away from it, in silence.
 
 use swarm_types::problem::ProblemKind;
+use swarm_types::spec::Driver;
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 
 use super::*;
@@ -193,6 +194,34 @@ fn new_service_is_refused_only_as_a_run_of_the_same_command() {
         let plan = rig.admit(Submission::CreateService(id, job));
 
         assert_eq!(verdict(&plan), expected, "{source} {attached} {args:?}");
+    }
+}
+
+#[test]
+fn tracked_volume_with_data_gets_no_options() {
+    let with_device = |name: &str, source: &str, device: Option<&str>| {
+        let mut it = writer(name, "db:1", source);
+        let options = device.map(|it| [("device".to_owned(), it.to_owned())].into());
+        let driver = options.map(|options| Driver { options, ..Driver::default() });
+        container(&mut it.spec).mounts[0].volume =
+            Some(VolumeOptions { driver, ..VolumeOptions::default() });
+        stack([it])
+    };
+    for (name, source, from, to, expected) in [
+        ("db", "pg", None, Some("/a"), "cannot get a driver or options"),
+        ("new", "pg", None, Some("/a"), "cannot get a driver or options"),
+        ("db", "pg{{.Task.Slot}}", None, Some("/a"), "cannot get a driver or options"),
+        ("db", "pg", Some("/a"), Some("/b"), "keeps its former options"),
+        ("db", "pg", Some("/a"), None, "keeps its former options"),
+    ] {
+        let mut rig = Rig::with_disk();
+        rig.deploy(&with_device("db", source, from));
+
+        let plan = rig.plan(&with_device(name, source, to), DeployOptions::default());
+
+        assert_eq!(plan.is_err(), from.is_none(), "{name} {source} {from:?} {to:?}");
+        let text = plan.map_or_else(|it| it.to_string(), |it| it.warnings.concat());
+        assert!(text.contains(expected) && !text.contains("stays behind"), "{text}");
     }
 }
 
