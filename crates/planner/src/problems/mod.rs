@@ -73,6 +73,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(volumes::problems(view, observed, &statuses));
     all.extend(volume_users::second_writers(view, &statuses));
     all.extend(statuses.iter().filter_map(volume_users::unused));
+    all.extend(volume_users::unrecorded(view));
     all.extend(jobs::problems(view, observed));
     all.extend(folders::problems(view));
     services::add_problems(view, observed, &statuses, &mut all);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 
@@ -93,4 +94,32 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
         let (key, kind) = (format!("{}/unused_volume", key(volume)), ProblemKind::UnusedVolume);
         Problem { severity: Severity::Warning, ..of_volume(volume, key, kind, &text, &advice) }
     })
+}
+
+/// Marked copies whose volume the state lacks, as after a restore of the managers to an earlier time.
+pub(super) fn unrecorded(view: &Snapshot) -> Vec<Problem> {
+    let mut all = Vec::new();
+    for node in view.nodes().filter(|node| node.status.state == NodeState::Ready) {
+        for copy in &node.volumes {
+            let name = &copy.name;
+            if copy.mark.is_none_or(|it| view.volume(&it.volume).is_some())
+                || view.volume_by_name(name).is_some()
+            {
+                continue;
+            }
+            let host = node.reference(view.namesakes(node));
+            let key = format!("node/{}/unused_volume/{name}", node.id);
+            let text = format!(
+                "volume {name} on {host} has data that this cluster has no record of, and no service \
+                 mounts it"
+            );
+            let advice = format!(
+                "deploy a service that mounts it, and adopt the copy as `swarm doctor` then advises; \
+                 if you do not need its data: `swarm volume rm --node {host} {name}`"
+            );
+            let problem = fault(key, ProblemKind::UnusedVolume, name, &text);
+            all.push(Problem { severity: Severity::Warning, advice, ..problem });
+        }
+    }
+    all
 }

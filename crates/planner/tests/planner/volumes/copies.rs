@@ -2,6 +2,7 @@
 
 use swarm_planner::{VolumeState, scope_change};
 use swarm_types::object::volume::{VolumeMount, VolumeScope};
+use swarm_types::problem::ProblemKind;
 use swarm_types::spec::node::Availability;
 use swarm_types::{AssignTask, Change, Reason, TaskState};
 
@@ -126,8 +127,13 @@ fn copy_of_another_cluster_needs_an_adoption() {
     copy.mark.iter_mut().for_each(|mark| mark.volume = swarm_types::VolumeId::MAX);
     let mut rig = Rig::new(2);
     rig.edit_disk(1, |disk| _ = disk.insert("pg".to_owned(), copy));
+    rig.run();
+    let is_listed =
+        |rig: &Rig| rig.world.problems().iter().any(|it| it.kind == ProblemKind::UnusedVolume);
+    assert!(is_listed(&rig));
     let db = rig.service("db", 1, &["pg"], |_| {});
     rig.run();
+    assert!(!is_listed(&rig));
     assert!(rig.reason(db).contains("`swarm volume adopt pg n1`"), "{}", rig.reason(db));
 
     let (volume, node) = (rig.id("pg"), rig.nodes[1]);
