@@ -74,8 +74,8 @@ impl Control {
             check_adoption(snapshot, volume, holder, name)?;
             // Tasks that already run on the adopted copy need not stop.
             let stays = |task: &Task| task.node == Some(node) && name == volume.name();
-            let mut changes =
-                stop_writers(snapshot, volume, adoption.force, self.core.raft.now(), stays)?;
+            let force = adoption.force || has_replaced_writers(snapshot, volume, holder);
+            let mut changes = stop_writers(snapshot, volume, force, self.core.raft.now(), stays)?;
             changes.push(Change::AdoptVolume { volume: id, node, name: name.to_owned() });
             Ok(changes)
         })
@@ -190,6 +190,22 @@ fn check_adoption(
         return Err(format!("{name} is another volume of the cluster: copy its files instead"));
     }
     Ok(())
+}
+
+/// Whether all tasks on the volume belong to the entry that the host of `holder` had before a restore.
+/// Its name and its copy identify the host, which stopped these tasks when it left.
+fn has_replaced_writers(snapshot: &Snapshot, volume: &Volume, holder: &Node) -> bool {
+    let is_former_entry = |node: &Node| {
+        node.id != holder.id
+            && node.description.hostname == holder.description.hostname
+            && snapshot.cluster().is_some_and(|it| it.is_former_node(node))
+    };
+    let mark = holder.volume(volume.name()).and_then(|it| it.mark);
+    let mut nodes = snapshot.tasks_mounting(volume.name()).map(|task| task.node).peekable();
+    mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark))
+        && nodes.peek().is_some()
+        && nodes
+            .all(|id| id.and_then(|id| snapshot.node(&id)).is_some_and(|it| is_former_entry(it)))
 }
 
 /// Orders to stop for the tasks on the volume, except those that `stay`. Without `force`, there must

@@ -122,6 +122,7 @@ fn damaged_snapshot(rig: &Rig) {
 /// The volume moves after the backup of the cluster.
 fn newer_copy(rig: &Rig) {
     rig.start("newer", "w1");
+    rig.start("home", "m1");
     let key = rig.write("passphrase", "correct horse battery staple");
     let files = format!("--key-file {key} {}", rig.path("cluster.backup"));
     rig.run(&format!("backup {files}"));
@@ -135,6 +136,11 @@ fn newer_copy(rig: &Rig) {
     rig.retry("m1", &advised(&doctor, "volume adopt newer w2", &[]));
 
     has_row(rig, "w2", "newer", "later");
+
+    // The task of the former manager ran on this very host.
+    rig.follow("m1", "doctor", "volume adopt home m1", &[]);
+    rig.runs("home", "m1");
+    rig.run("service rm home");
 
     // The other volumes wait for the former manager.
     let is_waiting = |ran: &Ran| ran.stdout.contains("has not reported since the restore");
