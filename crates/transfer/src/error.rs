@@ -82,7 +82,8 @@ pub enum Error {
     /// Files of the repository are missing or corrupt.
     #[error(
         "{DAMAGED_REPOSITORY} {address}: {message}; \
-         examine it with `restic check --read-data`, or back up to another address"
+         restore what you still need, then move that folder aside and back up again, or \
+         examine it with `restic check --read-data`"
     )]
     Damaged {
         /// Address of the repository.

@@ -105,9 +105,9 @@ fn damage(volume: &Volume) -> Option<String> {
     let (name, snapshot) = (volume.name(), &volume.activity.damaged_snapshot);
     (!snapshot.is_empty()).then(|| {
         format!(
-            "the backups of volume {name} are damaged: snapshot {snapshot:.12} could not be restored; \
-             in the cluster that owns them, save to a new address, or repair them with restic and run \
-             `swarm volume expire {name} {snapshot:.12}`"
+            "the backups of volume {name} are damaged: snapshot {snapshot:.12} or others cannot be restored; \
+             restore what you still need, move the folder volumes/{name} out of the repository, and run \
+             `swarm volume backup {name}` in the cluster that owns it"
         )
     })
 }

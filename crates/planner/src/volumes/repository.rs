@@ -1,10 +1,10 @@
-//! Whether the cluster may write to its backup repository, and whether restores found damage there.
+//! Whether the cluster may write to its backup repository, and whether jobs found damage there.
 
 use swarm_state::Snapshot;
 use swarm_types::Volume;
 use swarm_types::object::cluster::RepositoryState;
 use swarm_types::object::volume_operation::{
-    DAMAGED_REPOSITORY, INCOMPLETE_SNAPSHOT, OperationKind, OperationOutcome,
+    DAMAGED_REPOSITORY, INCOMPLETE_SNAPSHOT, OperationKind, OperationOutcome, VolumeActivity,
 };
 
 /// Why the cluster saves no backups, for the user; `None` if it does, or has no repository.
@@ -32,18 +32,37 @@ pub fn repository_refusal(view: &Snapshot) -> Option<&'static str> {
     })
 }
 
-/// The volume's damaged snapshot after its operation has ended, which is empty for none. `None` if the
-/// outcome says nothing about that snapshot, as after the restore of an older one.
-pub(super) fn damaged_snapshot(volume: &Volume, outcome: &OperationOutcome) -> Option<String> {
-    use OperationKind::{Expire, Restore, RestoreAs};
-    let (snapshot, error) = (&volume.operation()?.snapshot, &outcome.error);
-    let is_damaged = error.contains(INCOMPLETE_SNAPSHOT)
-        || error.starts_with(DAMAGED_REPOSITORY)
-            && error.contains(&format!("/{}: ", volume.name()));
-    let is_resolved = error.is_empty() && volume.activity.damaged_snapshot == *snapshot;
+/// Updates the known damage after the volume's operation has ended. The removal of a snapshot proves
+/// nothing, because other snapshots share its data.
+pub(super) fn record_damage(
+    volume: &Volume,
+    outcome: &OperationOutcome,
+    activity: &mut VolumeActivity,
+) {
+    use OperationKind::{Backup, Check, Restore, RestoreAs};
+    let Some(operation) = volume.operation() else { return };
+    let shows_damage = |it: &OperationOutcome| {
+        it.error.contains(INCOMPLETE_SNAPSHOT)
+            || it.error.starts_with(DAMAGED_REPOSITORY)
+                && it.error.contains(&format!("/{}: ", volume.name()))
+    };
+    let has_failed_check = activity.outcome(Check).is_some_and(shows_damage);
+    let (damaged, is_ok) = (&mut activity.damaged_snapshot, outcome.error.is_empty());
     match outcome.kind {
-        Restore | RestoreAs if is_damaged => Some(snapshot.clone()),
-        Restore | RestoreAs | Expire if is_resolved => Some(String::new()),
-        _ => None,
+        Restore | RestoreAs if shows_damage(outcome) => damaged.clone_from(&operation.snapshot),
+        Restore | RestoreAs if is_ok && !has_failed_check && *damaged == operation.snapshot => {
+            damaged.clear();
+        }
+        Check if has_failed_check => {
+            if let Some(last) = &activity.last_backup {
+                damaged.clone_from(&last.snapshot);
+            }
+        }
+        // The node has read the whole repository, and warns of any damage.
+        Backup if is_ok && outcome.warning.is_empty() && !damaged.is_empty() => {
+            damaged.clear();
+            activity.outcomes.retain(|it| it.kind != Check || it.error.is_empty());
+        }
+        _ => {}
     }
 }

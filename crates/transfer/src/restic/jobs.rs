@@ -167,6 +167,29 @@ impl Repository {
         run.args(["check", "--read-data-subset=5%"]).finish().await
     }
 
+    /// Reads all data after the backup `new`, which may have reused damaged data. Returns the error
+    /// of that check if `new` can be read in spite of it.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::check`], if `new` cannot be read. It is removed then.
+    pub async fn verify(&self, new: &Snapshot, cache: &Path) -> Result<Option<Error>, Error> {
+        self.unlock().await?;
+        let run = self.restic(Sandbox::default(), Access::Write(Some(cache)))?;
+        let Err(damage) = run.args(["check", "--read-data"]).finish().await else {
+            return Ok(None);
+        };
+        let null = folder::blocking(|| OpenOptions::new().write(true).open("/dev/null"));
+        let null = null.await.map_err(Error::io("open /dev/null"))?;
+        let run = self.restic(Sandbox::default(), Access::Read)?;
+        if let Err(error) = run.args(["dump", new.id.as_str(), DATA]).output_to(null).finish().await
+        {
+            self.discard(&new.backup, new.time).await?;
+            return Err(error);
+        }
+        Ok(Some(damage))
+    }
+
     /// Lists the snapshots, oldest first, and none if the repository does not exist. Takes no lock.
     ///
     /// # Errors

@@ -138,6 +138,31 @@ async fn forget_after_killed_backup_keeps_last_of_each_path() {
 }
 
 #[tokio::test]
+async fn verify_removes_only_a_backup_that_reuses_damaged_data() {
+    let fixture = Fixture::with_repository().await;
+    let (repository, cache) = (&fixture.repository, &fixture.cache);
+    let (source, folder) = (&fixture.folders.source, std::path::Path::new(repository.address()));
+    sh(source, "head -c 8M /dev/urandom > noise");
+    let old = fixture.backup("b1", None).await.unwrap();
+    sh(
+        folder,
+        "p=$(ls -S data/*/* | head -1); chmod u+w $p; dd if=/dev/zero of=$p bs=1M seek=1 count=2 conv=notrunc",
+    );
+
+    let bad = fixture.backup("b2", None).await.unwrap();
+    let verified = repository.verify(&bad, cache).await;
+
+    assert!(matches!(verified, Err(Error::Damaged { .. })), "{verified:?}");
+    assert_eq!(repository.snapshots().await.unwrap(), [old]);
+    sh(source, "mkdir fresh; echo unrelated > fresh/file");
+    let unrelated = fixture.backup("b3", Some("fresh")).await.unwrap();
+    assert!(repository.verify(&unrelated, cache).await.unwrap().is_some());
+    std::fs::rename(folder, folder.with_extension("damaged")).unwrap();
+    let good = fixture.backup("b4", None).await.unwrap();
+    assert!(repository.verify(&good, cache).await.unwrap().is_none());
+}
+
+#[tokio::test]
 async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
     let fixture = Fixture::with_repository().await;
     let (source, cache) = (&fixture.folders.source, &fixture.cache);

@@ -32,7 +32,8 @@ pub struct VolumeActivity {
     /// The rules under which backups were saved. They apply until an admin changes the label,
     /// whatever happens to labels and groups otherwise.
     pub min_retention: Option<Retention>,
-    /// The snapshot whose restore found damage in the repository; empty for none.
+    /// The snapshot whose restore found damage in the repository, or the newest one when a check did;
+    /// empty for none. While it is set, each backup is read back.
     pub damaged_snapshot: String,
     /// The newest complete standby copy.
     pub standby: Option<StandbyCopy>,

@@ -64,18 +64,31 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         let on_progress = |bytes: u64| {
             job.copied.add(bytes.saturating_sub(counted.fetch_max(bytes, Ordering::Relaxed)))
         };
-        saved.push(repository.backup(folder, &options, &on_progress).await?);
+        let new = repository.backup(folder, &options, &on_progress).await?;
+        if is_damaged(volume)
+            && let Some(damage) = repository.verify(&new, &cache).await?
+        {
+            result.warning = format!("older backups failed their check: {damage}");
+        }
+        saved.push(new);
     }
     // Old backups go only after all volumes of the group have a new one.
     let retention = Retention::of_group(&policies);
     for ((repository, volume), new) in repositories.iter().zip(&job.spec.volumes).zip(saved) {
-        if let Err(warning) = remove_expired(repository, volume, &new, retention, &cache).await {
+        // Any snapshot of a damaged repository may have the last good copy of a file.
+        if !is_damaged(volume)
+            && let Err(warning) = remove_expired(repository, volume, &new, retention, &cache).await
+        {
             result.warning = warning;
         }
         result.snapshots.push(new.id);
     }
     result.age = Instant::now().duration_since(snapshot.taken_at);
     Ok(result)
+}
+
+fn is_damaged(volume: &Volume) -> bool {
+    !volume.activity.damaged_snapshot.is_empty()
 }
 
 /// See [`Snapshot::series`].

@@ -183,9 +183,7 @@ fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivity {
     *activity.running_mut(outcome.kind) = None;
     activity.outcomes.retain(|it| it.kind != outcome.kind);
     activity.outcomes.push(outcome.clone());
-    if let Some(damaged) = super::repository::damaged_snapshot(volume, outcome) {
-        activity.damaged_snapshot = damaged;
-    }
+    super::repository::record_damage(volume, outcome, &mut activity);
     activity
 }
 

@@ -104,12 +104,12 @@ fn manual_backup_is_a_problem_until_the_group_has_a_schedule() {
 }
 
 #[test]
-fn damage_is_a_problem_until_that_snapshot_is_restored_or_removed() {
+fn damage_is_a_problem_until_the_data_was_read_again() {
     for (kind, snapshot, stays) in [
-        (Backup, "", true),
+        (Backup, "", false),
         (Restore, "older", true),
         (Restore, "bad", false),
-        (Expire, "bad", false),
+        (Expire, "bad", true),
     ] {
         let (mut rig, _) = saved();
         rig.start(Restore, "pg", None, |it| it.snapshot = "bad".into()).expect("it is accepted");
@@ -124,4 +124,22 @@ fn damage_is_a_problem_until_that_snapshot_is_restored_or_removed() {
         set_state(&mut rig, Foreign, true);
         assert_eq!(has_problem(&rig, "of volume pg are damaged"), stays, "in a drill");
     }
+}
+
+#[test]
+fn damage_that_a_check_found_reaches_the_next_backup() {
+    let (mut rig, _) = Rig::with_database(&["pg"]);
+    rig.begin(Backup, "pg", None);
+    rig.finish();
+    rig.wait(7 * 24 * HOUR);
+    let check = rig.operation("pg");
+    let error = "damaged backup repository /backups/volumes/pg: pack is missing".to_owned();
+    rig.send(check.node, check.id, &JobReport::Failed(error));
+
+    rig.begin(Backup, "pg", None);
+
+    let jobs = swarm_planner::volume_jobs(&rig.world.view(), check.node);
+    assert_ne!(jobs[0].volumes[0].activity.damaged_snapshot, "");
+    rig.finish();
+    assert!(!has_problem(&rig, "damaged"));
 }

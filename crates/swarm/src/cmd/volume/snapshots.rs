@@ -180,11 +180,7 @@ pub(super) async fn expire(
         target::node(&cluster, name, args.node.as_deref(), IfDown::UseThisNode, client).await?;
     let mut snapshot = args.snapshots.clone();
     let all = client.volume_snapshots(node, name, None).await?;
-    // A damaged snapshot stays a problem after it has expired, until an admin names it here.
-    let damaged = cluster.volume(name).map(|it| &it.volume.activity.damaged_snapshot);
-    if let Some(id) = damaged.filter(|id| !id.is_empty() && short_id(id) == snapshot) {
-        snapshot.clone_from(id);
-    } else if let Some(newest) = all.last().filter(|_| snapshot == "latest") {
+    if let Some(newest) = all.last().filter(|_| snapshot == "latest") {
         snapshot.clone_from(&newest.id);
     } else if all.iter().all(|it| it.origin != snapshot) {
         let found = client.volume_snapshots(node, name, Some(&snapshot)).await?.pop();
