@@ -59,6 +59,9 @@ impl Txn {
             }
             self.await_volume_reports()?;
         }
+        if before != after && after == RepositoryState::Owned {
+            self.forget_refused_backups()?;
+        }
         if before != after && after == RepositoryState::Missing {
             self.forget_backups()?;
             self.tables.edit_side(|side| side.backup_status = None);

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::{
-    OperationKind, OperationPhase, OperationProgress, OrphanedWriter, VolumeActivity,
+    OperationKind, OperationOutcome, OperationPhase, OperationProgress, OrphanedWriter,
+    VolumeActivity,
 };
 use swarm_types::spec::Annotations;
 use swarm_types::volume_policy::Retention;
@@ -166,6 +167,18 @@ impl Txn {
         for mut volume in saved.map(|it| Volume::clone(it)).collect::<Vec<_>>() {
             volume.activity.last_backup = None;
             volume.activity.damaged_snapshot.clear();
+            self.update(volume, Writer::Planner)?;
+        }
+        Ok(())
+    }
+
+    /// Failures that advise a take-over are obsolete after it, and must not delay the next backup.
+    pub(super) fn forget_refused_backups(&mut self) -> Result<(), Refusal> {
+        let is_obsolete = |it: &OperationOutcome| it.error.ends_with("`swarm update --take-over`");
+        let volumes = self.tables.volumes.into_iter().map(|(_, volume)| volume);
+        let refused = volumes.filter(|it| it.activity.outcomes.iter().any(is_obsolete));
+        for mut volume in refused.map(|it| Volume::clone(it)).collect::<Vec<_>>() {
+            volume.activity.outcomes.retain(|it| !is_obsolete(it));
             self.update(volume, Writer::Planner)?;
         }
         Ok(())

@@ -143,3 +143,18 @@ fn damage_that_a_check_found_reaches_the_next_backup() {
     rig.finish();
     assert!(!has_problem(&rig, "damaged"));
 }
+
+#[test]
+fn take_over_clears_only_the_failures_that_advise_it() {
+    for (error, stays) in [("run `swarm update --take-over`", false), ("disk is full", true)] {
+        let (mut rig, _) = saved();
+        rig.begin(Backup, "pg", None);
+        let running = rig.operation("pg");
+        rig.send(running.node, running.id, &JobReport::Failed(error.to_owned()));
+
+        set_state(&mut rig, Foreign, false);
+        set_state(&mut rig, Owned, false);
+
+        assert_eq!(has_problem(&rig, "backup of volume pg failed"), stays);
+    }
+}
