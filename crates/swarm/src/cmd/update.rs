@@ -47,7 +47,9 @@ pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
     let warnings = client.update_cluster(&cluster, &spec).await?;
     warnings.iter().for_each(|warning| out.warn(warning));
     args.flags.warnings().into_iter().for_each(|warning| out.warn(warning));
-    out.line("Swarm updated.")?;
+    if !args.backup.take_over || spec != cluster.spec {
+        out.line("Swarm updated.")?;
+    }
     if spec.autolock && !cluster.spec.autolock {
         let key = client.unlock_key().await?;
         out.line(format_args!("\n{}", unlock_key::Command(&key)))?;

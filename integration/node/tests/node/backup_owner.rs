@@ -89,6 +89,9 @@ fn s3_server_gets_writes_only_from_the_owner() {
 
         assert!(run(&spare, "volume backup pg").refusal().contains(refusal));
         assert_eq!(run(&spare, "doctor").stdout.contains("update --take-over"), flag.is_empty());
+        if flag == "--drill" {
+            assert_eq!(run(&spare, "update --take-over").stdout, "");
+        }
         assert_eq!(get(&first, "backups").unwrap(), before, "{flag}");
         first.netns().ip("link delete eth0");
     }
