@@ -132,6 +132,7 @@ fn deleted_backups_and_a_used_address_are_faults_that_the_advice_ends() {
             ran if ran.stdout.contains("deleted") && ran.stdout.contains(advice) => Ok(()),
             ran => Err(ran.to_string()),
         });
+        assert!(run(&node, "volume snapshots pg").stderr.contains("no snapshots"));
         let _ = run(&node, advice).ok();
     }
     let _ = run(&node, "volume backup pg").ok();

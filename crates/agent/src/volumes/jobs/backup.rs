@@ -124,7 +124,8 @@ async fn remove_expired(
     let all = repository.snapshots().await.map_err(failed)?;
     if all.len() == 1 && volume.activity.last_backup.is_some() {
         return Err(format!(
-            "the earlier snapshots of {} were deleted from the repository",
+            "the earlier snapshots of {0} were deleted from the repository; find out what deleted \
+             them, then run `swarm volume backup {0}`",
             volume.name()
         ));
     }

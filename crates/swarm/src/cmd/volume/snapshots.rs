@@ -110,6 +110,13 @@ pub(super) async fn run(
         target::node(&cluster, name, args.node.as_deref(), IfDown::UseThisNode, client).await?;
     let snapshots = client.volume_snapshots(node, name, None).await;
     let snapshots = snapshots.with_context(|| format!("list the snapshots of volume {name}"))?;
+    if snapshots.is_empty() {
+        let warning = format!(
+            "the repository has no snapshots of volume {name}: it was never saved there, or they \
+             were deleted"
+        );
+        out.warn(&warning);
+    }
     out.list(&list(snapshots, Timestamp::now()))
 }
 
