@@ -135,9 +135,12 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
             let why = volume.why_left(name, mark);
             let text =
                 format!("volume {name} on {host} is a stale copy, which no task uses: {why}");
-            let advice = format!(
-                "if you do not need its data, which may be newer: `swarm volume rm --node {host} {name}`"
-            );
+            let condition = if volume.supersedes(name, mark) {
+                "it is older than the current copy, so free its space"
+            } else {
+                "if you do not need its data, which may be newer"
+            };
+            let advice = format!("{condition}: `swarm volume rm --node {host} {name}`");
             let stale = of_volume(volume, key, ProblemKind::StaleCopy, &text, &advice);
             all.push(Problem { severity: Severity::Warning, ..stale });
         }

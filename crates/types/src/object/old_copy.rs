@@ -1,7 +1,7 @@
 //! When and why the cluster stopped using a copy of a volume.
 
 use super::volume::{CopyMark, Volume};
-use super::volume_operation::{StandbyCopy, VolumeActivity};
+use super::volume_operation::{OperationKind, StandbyCopy, VolumeActivity};
 use crate::ClusterTime;
 use crate::volume_names::is_incoming_copy;
 
@@ -54,6 +54,20 @@ impl Volume {
     pub fn old_copy(&self, name: &str, mark: Option<CopyMark>) -> Option<&OldCopy> {
         let mark = mark.filter(|mark| mark.volume == self.id)?;
         self.activity.old_copies.iter().find(|it| it.describes(name, &mark))
+    }
+
+    /// True for a former standby copy if only moves and failovers followed, which keep its data.
+    #[must_use]
+    pub fn supersedes(&self, name: &str, mark: Option<CopyMark>) -> bool {
+        let keeps_data = |it: &OldCopy| {
+            [OperationKind::Move, OperationKind::Failover]
+                .iter()
+                .any(|kind| it.reason.ends_with(kind.as_str()))
+        };
+        self.old_copy(name, mark).is_some_and(|old| {
+            let mut since = self.activity.old_copies.iter().skip_while(|it| *it != old);
+            !old.name.is_empty() && since.all(keeps_data)
+        })
     }
 
     /// Why and when an old copy was left, such as `replaced by restore on 2026-03-01 14:05 UTC`.

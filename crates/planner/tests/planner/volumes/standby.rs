@@ -242,3 +242,25 @@ fn backup_and_round_of_a_dead_node_do_not_block_a_failover() {
         assert_eq!(rig.status("wal").volume.operations().count(), 1);
     }
 }
+
+#[test]
+fn old_standby_copy_may_be_newer_only_after_a_restore() {
+    for (kind, advice) in [(Move, "is older"), (Restore, "may be newer")] {
+        let mut rig = replicated();
+        // The second round leaves a spare copy.
+        for _ in 0..2 {
+            rig.finish();
+            rig.begin(Standby, "pg", None);
+        }
+        rig.finish();
+        let standby = rig.activity("pg").standby.expect("a round has ended");
+        let target = rig.nodes.iter().position(|it| *it == standby.node);
+
+        rig.begin(kind, "pg", target);
+        rig.finish();
+
+        let problems = rig.world.problems();
+        let stale = problems.iter().find(|it| it.text.contains("standby copy until"));
+        assert_has(&stale.expect("a copy is left").advice, advice);
+    }
+}
