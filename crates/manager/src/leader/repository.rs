@@ -2,6 +2,7 @@
 //!
 //! No write to the repository relies on this loop, because each write checks the owner itself.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -12,7 +13,7 @@ use swarm_transfer::restic::Root;
 use swarm_types::object::cluster::{Attempt, RepositoryState, RepositoryStatus};
 use swarm_types::object::volume_operation::{BackupRecord, OperationKind, OperationOutcome};
 use swarm_types::{
-    Change, Cluster, Expect, Expected, Group, IdSource, Meta, ObjectId, Timestamp, Volume,
+    Change, Cluster, Expect, Expected, Group, IdSource, Meta, ObjectId, Timestamp, Volume, VolumeId,
 };
 use tokio::time::{sleep, timeout};
 
@@ -34,14 +35,21 @@ pub(crate) async fn run(core: Arc<Core>) {
 }
 
 async fn lead(core: &Core) {
+    let mut searched = BTreeSet::new();
     for round in 0..usize::MAX {
         let (state, mut watch) = core.raft.watch();
         let is_needed = state.cluster().is_some_and(|it| it.spec.backup.is_some() && !it.is_drill);
+        let is_restored = state.cluster().is_some_and(|it| {
+            it.restored.is_some() && it.repository.state != RepositoryState::Missing
+        });
         drop(state);
         let mut wait = INTERVAL;
         if is_needed && let Err(error) = examine(core, round).await {
             tracing::debug!(%error, "cannot examine the backup repository");
             wait = RETRY;
+        }
+        if is_restored {
+            recover_last_backups(core, &mut searched).await;
         }
         let cluster_changed = async {
             while let Ok(batch) = watch.next().await {
@@ -85,12 +93,7 @@ pub(crate) async fn refresh(core: &Core) -> Result<RepositoryState, String> {
         Err(error) => RepositoryStatus { state: old.state, error },
     };
     if (old.state, repository.state) == (RepositoryState::Missing, RepositoryState::Owned) {
-        let root = backup_root(&state)?;
-        for volume in state.volumes().filter(|it| it.activity.last_backup.is_none()) {
-            if let Err(error) = recover_last_backup(core, &root, volume).await {
-                tracing::warn!(%error, volume = volume.name(), "cannot recover the last backup");
-            }
-        }
+        recover_last_backups(core, &mut BTreeSet::new()).await;
     }
     if repository != *old {
         let change =
@@ -100,9 +103,33 @@ pub(crate) async fn refresh(core: &Core) -> Result<RepositoryState, String> {
     found
 }
 
-/// No backup counts while the repository is missing. If it was only unmounted, they count again.
+/// Records the backups that only the repository knows: it was unmounted, or a restored state was
+/// saved during a volume's first backup. Skips the `searched` volumes, and adds to them.
+async fn recover_last_backups(core: &Core, searched: &mut BTreeSet<VolumeId>) {
+    let state = core.raft.snapshot();
+    let Ok(root) = backup_root(&state) else { return };
+    searched.retain(|id| state.volume(id).is_some());
+    for volume in state.volumes() {
+        if volume.activity.last_backup.is_none()
+            && !searched.contains(&volume.id)
+            && let Err(error) = recover_last_backup(core, &root, volume).await
+        {
+            tracing::warn!(%error, volume = volume.name(), "cannot recover the last backup");
+        } else {
+            searched.insert(volume.id);
+        }
+    }
+}
+
 async fn recover_last_backup(core: &Core, root: &Root, volume: &Volume) -> Result<(), String> {
     let all = root.volume(volume.name()).snapshots().await.map_err(|error| error.to_string())?;
+    // An operation may have begun during the listing. A backup records itself.
+    let state = read(core).await?;
+    let volume = state.volume(&volume.id).filter(|it| {
+        it.activity.last_backup.is_none()
+            && it.operation().is_none_or(|it| it.kind != OperationKind::Backup)
+    });
+    let Some(volume) = volume else { return Ok(()) };
     let origin = (volume.id.as_str(), volume.activity.lineage);
     let last = all.into_iter().rfind(|it| (it.volume.as_str(), it.lineage) == origin);
     let Some(last) = last else { return Ok(()) };

@@ -17,6 +17,7 @@ fn advice_of_restore_brings_back_the_other_volumes() {
         row.unwrap_or_else(|why| panic!("{name}: {why}\n{}", rig.on("m1", "volume ls --node self")))
     };
 
+    let _ = rig.until("m1", "doctor", |ran| ran.advice("--as dumped-dump").is_some());
     let doctor = rig.until("m1", "doctor", |ran| ran.advice("rm --force w1").is_some());
     let _ = rig.run_advised("m1", &doctor, "rm --force w1", &[]).ok();
 
