@@ -218,10 +218,13 @@ fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
 fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
     let chosen_at = if volume.generation > 1 { volume.meta.spec_version } else { 0 };
     let unreported = view.unreported_nodes().filter(|it| it.unreported_since > chosen_at);
-    let unreported: Vec<&Node> = unreported.collect();
+    let mut unreported: Vec<&Node> = unreported.collect();
+    unreported.sort_by(|a, b| hostname(a).cmp(hostname(b)));
     let Some(first) = unreported.first() else { return Ok(()) };
-    // The node may have the only copy of this volume.
-    let remove = first.removal_command(view.namesakes(first), 1);
+    // Each node may have the only copy of this volume.
+    let remove =
+        unreported.iter().take(MAX_NAMED).map(|it| it.removal_command(view.namesakes(it), 1));
+    let remove = Vec::from_iter(remove).join("` and `");
     let mut ways = [format!("remove them with `{remove}`"), ways_out(view, volume, None)];
     if unreported.iter().any(|it| Some(it.id) == volume.node)
         && Recovery::of(view, volume).is_some()

@@ -18,7 +18,8 @@ fn advice_of_restore_brings_back_the_other_volumes() {
     };
 
     let _ = rig.until("m1", "doctor", |ran| ran.advice("--as dumped-dump").is_some());
-    let doctor = rig.until("m1", "doctor", |ran| ran.advice("rm --force w1").is_some());
+    let doctor =
+        rig.until("m1", "doctor", |ran| ran.stdout.contains("` and `swarm node rm --force w1`"));
     let _ = rig.run_advised("m1", &doctor, "rm --force w1", &[]).ok();
 
     let _ = rig.run_advised("m1", &restored, "--as dumped-dump", &[("NODE", "self")]).ok();
