@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use anyhow::{bail, ensure};
 use swarm_client::Client;
 use swarm_transfer::restic::{Repository, Root, Snapshot};
-use swarm_types::image::ImageRef;
+use swarm_types::image::{ImageRef, familiar};
 
 use crate::cmd::all_done;
 use crate::output::Printer;
@@ -35,6 +35,7 @@ pub(super) async fn load(
         // The restore of the volumes reports an unreadable catalog.
         images.extend(root.cluster().catalog(&newest.id).await.unwrap_or_default().images);
     }
+    let mut restored = Vec::new();
     for image in images {
         let image: ImageRef = image.parse()?;
         let snapshot = image.local_names().last().and_then(|it| Snapshot::of_image(&saved, &it));
@@ -54,8 +55,21 @@ pub(super) async fn load(
         {
             client.tag_image(pinned, &tag).await?;
         }
+        restored.push(image);
     }
+    let warnings = BTreeSet::from_iter(restored.iter().filter_map(|it| missing_tag(it, &present)));
+    warnings.iter().for_each(|warning| out.warn(warning));
     all_done(&failed)
+}
+
+/// A warning if the image's tag is not among the `present` names.
+fn missing_tag(image: &ImageRef, present: &BTreeSet<String>) -> Option<String> {
+    let tag = familiar(&image.tagged_name().filter(|it| !present.contains(it))?);
+    let pinned = image.pinned_name()?;
+    Some(format!(
+        "image {tag} is restored without its tag, because no manager had that tag; for new services, \
+         use {pinned}"
+    ))
 }
 
 async fn load_one(
@@ -72,4 +86,20 @@ async fn load_one(
     };
     ensure!(images.iter().any(|it| it.name == pinned), "its snapshot has another digest");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_tag_is_reported_with_the_reference_to_use() {
+        let digest = format!("sha256:{}", "1".repeat(64));
+        let image: ImageRef = format!("r.io/pg:15@{digest}").parse().unwrap();
+
+        let warning = missing_tag(&image, &BTreeSet::new()).unwrap();
+
+        assert!(warning.contains(&format!("use r.io/pg@{digest}")), "{warning}");
+        assert_eq!(missing_tag(&image, &BTreeSet::from(["r.io/pg:15".to_owned()])), None);
+    }
 }
