@@ -184,10 +184,7 @@ async fn from_repository(
         match volumes::restore(root, &newest, &point, wait, client, out).await {
             Ok(()) => {}
             Err(error) if error.is::<Exit>() => return Err(error),
-            Err(error) => failed.push(error.context(
-                "the swarm is restored, but not all volumes; repeat this command, or run `swarm \
-                 volume restore --force --node NODE VOLUME` for the others",
-            )),
+            Err(error) => failed.push(error.context("the swarm is restored, but not all volumes")),
         }
     }
     finish(args, failed, client, out).await

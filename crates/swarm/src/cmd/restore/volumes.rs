@@ -28,6 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a former node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The advice after a failure that needs no choice of a snapshot.
+const RETRY: &str = "repeat this command, or run `swarm volume restore --force --node NODE VOLUME`";
 
 /// A volume of the state or of the repository.
 struct Saved<'v> {
@@ -55,7 +57,7 @@ pub(super) async fn restore(
     let (mut saved, mut failed) = (Vec::new(), Vec::new());
     let catalog = root.cluster().catalog(&newest.id).await.map(|it| it.volumes);
     let catalog = catalog.unwrap_or_else(|error| {
-        failed.push(format!("the list of newer volumes: {error}"));
+        failed.push(format!("the list of newer volumes: {error}; {RETRY}"));
         BTreeMap::new()
     });
     let mut names: BTreeSet<String> = root.volume_folders().await?;
@@ -74,14 +76,15 @@ pub(super) async fn restore(
                 snapshots.retain(|it| has_data_of(it, record, catalog.get(&name), written_at));
                 saved.push(Saved { name, listed, snapshots, origins });
             }
-            Err(error) => failed.push(format!("volume {name}: {error}")),
+            Err(error) => failed.push(format!("volume {name}: {error}; {RETRY}")),
         }
     }
     saved.retain(|it| {
         !it.snapshots.is_empty() || it.listed.is_some_and(|it| it.volume.copy.has_data())
     });
     let is_due = saved.iter().any(|it| it.listed.is_none_or(|it| !has_new_copy(&it.volume, point)));
-    if is_due {
+    let nodes = client.nodes(Linearizable).await?.value;
+    if is_due && nodes.iter().any(|it| it.id != point.node && !has_reported(it)) {
         out.note(format_args!(
             "Waiting up to {} for former nodes. Then the volumes of the others are restored here.",
             format_duration(wait)
@@ -141,7 +144,15 @@ async fn restore_one(
     // The volumes before this one may have taken hours, so the decision needs the present state.
     let listed = when_idle(name, client, out).await?;
     if listed.as_ref().is_some_and(|it| has_new_copy(&it.volume, point)) {
-        out.note(format_args!("Volume {name} keeps its present data."));
+        let running = volume.listed.and_then(|it| it.volume.operation());
+        let ended =
+            listed.as_ref().and_then(|it| it.volume.activity.outcome(OperationKind::Restore));
+        match running.zip(ended) {
+            Some((running, ended)) if running.id == ended.id && ended.error.is_empty() => {
+                out.note(format_args!("Volume {name} restored."));
+            }
+            _ => out.note(format_args!("Volume {name} keeps its present data.")),
+        }
         return Ok(());
     }
     if let Some(reason) = survivor(name, listed.as_ref(), point.node, client).await? {
@@ -177,7 +188,10 @@ async fn restore_one(
     let mut operation = VolumeOperation::new(OperationKind::Restore, name);
     (operation.node, operation.force) = (Some(point.node), true);
     (operation.snapshot, operation.stack) = (snapshot.id.clone(), snapshot.stack.clone());
-    run(&operation, client, out).await?;
+    match run(&operation, client, out).await {
+        Err(error) if !error.is::<Exit>() => anyhow::bail!("{error:#}; {RETRY}"),
+        ended => ended?,
+    }
     out.note(format_args!("Volume {name} restored."));
     if listed.is_none() {
         out.warn(format_args!(
