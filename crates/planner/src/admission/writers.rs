@@ -9,9 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::ServiceId;
+use swarm_types::object::folder::HostFolder;
+use swarm_types::spec::service::ServiceSpec;
 
 use super::Effect;
 use crate::deployment::jobs::is_finished;
+use crate::volumes::folders::Home;
 use crate::volumes::mounts::{Mounter, concurrency};
 use crate::volumes::writers::{
     Data, Writer, WriterIndex, container_host, describe_several, is_declared, is_one_off,
@@ -91,7 +94,7 @@ impl Case<'_> {
                 return None;
             }
             let share = data.how_to_share(view);
-            let scaled = self.scaled(new).filter(|_| is_owned);
+            let scaled = self.scaled(new).filter(|_| is_owned || is_tied(view, new, data));
             let way_out = self.left_over(new, &rivals).or_else(|| self.same_command(new, &rivals));
             Some(SecondWriter {
                 service: new.name().to_owned(),
@@ -139,13 +142,26 @@ impl Case<'_> {
 
     /// A service goes from one replica to more, also by way of none.
     fn scaled(&self, new: Writer<'_>) -> Option<String> {
-        let Data::Volume(name) = self.data else { return None };
         let old = self.effect.before.service(&new.service.id)?;
-        let was_alone = concurrency(&old.spec).is_some_and(|tasks| tasks <= 1)
-            && Mounter::of_service(old).has_volume(self.after, name, 1);
+        let had_data = match self.data {
+            Data::Volume(name) => Mounter::of_service(old).has_volume(self.after, name, 1),
+            data => mounts_folder(&old.spec, data),
+        };
+        let was_alone = had_data && concurrency(&old.spec).is_some_and(|tasks| tasks <= 1);
         (self.effect.files.is_none() && was_alone && new.tasks > 1 && !self.is_declared(&[new]))
             .then(|| "keep one replica, or declare the replicas in the compose file".to_owned())
     }
+}
+
+/// Whether the data is a host folder on the one node that gets all tasks of the writer.
+fn is_tied(view: &Snapshot, writer: Writer<'_>, data: &Data) -> bool {
+    let spec = &writer.service.spec;
+    mounts_folder(spec, data) && Home::of_spec(view, spec).is_some()
+}
+
+fn mounts_folder(spec: &ServiceSpec, data: &Data) -> bool {
+    let mut mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
+    mounts.any(|it| HostFolder::of(it).is_some() && Data::untracked(it).as_ref() == Some(data))
 }
 
 /// Whether a user has created the volume on nodes with options, such as those of an NFS server.

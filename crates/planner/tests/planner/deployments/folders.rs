@@ -7,6 +7,7 @@ use swarm_types::spec::Driver;
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::node::Availability;
 
+use super::writers::{has_problem, verdict};
 use super::*;
 
 /// A cluster with the hosts n0, n1 and n2.
@@ -203,5 +204,42 @@ fn backup_labels_are_refused_on_volumes_that_swarm_cannot_save() {
             let refusal = plan.err().unwrap().to_string();
             assert!(refusal.contains(key) && refusal.contains(way), "{refusal}");
         }
+    }
+}
+
+#[test]
+fn scale_adds_no_undeclared_writer_to_a_tied_folder() {
+    for (is_device, declared, is_docker, expected) in [
+        (false, 1, false, "refused"),
+        (true, 1, false, "refused"),
+        (false, 1, true, "warned"),
+        (true, 1, true, "warned"),
+        (false, 2, false, "silent"),
+    ] {
+        let ((mut rig, nodes), mut it) = (cluster(), db("db", ""));
+        if is_device {
+            let options = [("type", "none"), ("o", "bind"), ("device", "/srv/pg")];
+            let options = options.map(|(key, value)| (key.into(), value.into())).into();
+            let driver = Some(Driver { name: "local".to_owned(), options });
+            let mount = &mut container(&mut it.spec).mounts[0];
+            (mount.kind, mount.source) = (MountKind::Volume, "pg".to_owned());
+            mount.volume = Some(VolumeOptions { driver, ..VolumeOptions::default() });
+        }
+        it.spec.mode = ServiceMode::Replicated { replicas: declared };
+        up(&mut rig, &stack([it]), nodes[0]);
+        rig.update("db", |it| it.mode = ServiceMode::Replicated { replicas: 1 });
+        let (view, stored) = (&rig.world.view(), rig.service("db"));
+        let spec =
+            ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..stored.spec.clone() };
+        let policy =
+            &ConflictPolicy { allow_second_writer: is_docker, ..ConflictPolicy::default() };
+        let cx = AdmissionContext { view, caller: &rig.caller, policy, now: rig.world.now };
+        let scale = Submission::UpdateService(stored.id, stored.meta.spec_version, spec);
+
+        let plan = admit(cx, scale, &mut rig.ids);
+
+        assert_eq!(verdict(&plan), expected, "{is_device} {declared}");
+        plan.iter().for_each(|it| rig.propose(it));
+        assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), expected == "warned");
     }
 }

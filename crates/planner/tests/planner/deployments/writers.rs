@@ -116,11 +116,11 @@ fn host_folder_is_guarded_between_services_of_one_program() {
     }
 }
 
-fn has_problem(rig: &Rig, kind: ProblemKind) -> bool {
+pub(super) fn has_problem(rig: &Rig, kind: ProblemKind) -> bool {
     rig.world.problems().iter().any(|it| it.kind == kind)
 }
 
-fn verdict(plan: &Result<DeployPlan, Rejection>) -> &'static str {
+pub(super) fn verdict(plan: &Result<DeployPlan, Rejection>) -> &'static str {
     match plan {
         Err(error) if error.to_string().contains("two writers") => "refused",
         Err(error) => panic!("{error}"),

@@ -26,6 +26,7 @@ pub(crate) async fn run(args: Scale, client: &Client, out: &mut Printer) -> anyh
     for (name, replicas) in &args.targets {
         match scale(name, replicas, client).await {
             Ok(changed) => {
+                changed.warnings.iter().for_each(|warning| out.warn(warning));
                 out.line(format_args!("{name} scaled to {replicas}"))?;
                 scaled.push(changed);
             }
