@@ -41,6 +41,12 @@ impl Snapshot {
         self.tables().folder_ties(stack)
     }
 
+    /// The ties of all stacks.
+    #[must_use]
+    pub fn all_folder_ties(&self) -> &[FolderTie] {
+        &self.tables().side.folder_ties
+    }
+
     /// The node of a tie, or the one that has replaced it under its host name. `None` if the node was
     /// removed without a successor.
     #[must_use]

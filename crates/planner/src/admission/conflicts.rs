@@ -14,7 +14,7 @@ use super::spec::is_scaled_down;
 use super::{Effect, hosts, left_behind, writers};
 use crate::orchestrate::check_scheduled_job;
 use crate::sidecars::review_sidecars;
-use crate::volumes::{folders, review_volumes};
+use crate::volumes::{folders, other_stacks, review_volumes};
 
 /// Minimum number of heartbeat periods in `stop_after_disconnect`.
 const MIN_PERIODS: u32 = 3;
@@ -102,6 +102,7 @@ impl Review {
         self.warnings.extend(warnings(view, old, spec));
         self.record("service", name, review_sidecars(view, old, spec));
         self.record("service", name, folders::review(view, old, new));
+        self.warnings.extend(other_stacks::warning(view, old, new));
         let volumes = review_volumes(view, new.id, old, spec);
         // The scope and the node of a volume depend on all services that mount it.
         if let Some(volumes) = volumes.as_ref().ok().filter(|it| !it.changes.is_empty()) {

@@ -11,6 +11,7 @@ use super::fault;
 use super::volumes::{key, of_volume};
 use crate::VolumeStatus;
 use crate::deployment::jobs::is_finished;
+use crate::volumes::other_stacks;
 use crate::volumes::writers::{
     Data, Writer, WriterIndex, container_host, describe_several, is_declared, on_foreign_storage,
     written,
@@ -35,6 +36,16 @@ pub(super) fn second_writers(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<
         let key = format!("stack/{stack}/{data}");
         let mut rivals = writers.iter().map(|it| on_foreign_storage(*it, &writers));
         all.extend(rivals.find_map(|it| second_writer(view, &key, stack, &data, &it)));
+    }
+    for service in view.services() {
+        let Some(text) = other_stacks::second_writer(view, service) else { continue };
+        let (name, stack) = (&service.spec.annotations.name, service.spec.annotations.stack());
+        all.push(Problem {
+            severity: Severity::Warning,
+            stack: stack.to_owned(),
+            advice: "stop one of them, or give each its own folder".to_owned(),
+            ..fault(format!("service/{name}/second_writer"), ProblemKind::SecondWriter, name, &text)
+        });
     }
     all
 }

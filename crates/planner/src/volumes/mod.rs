@@ -17,6 +17,7 @@ mod labels;
 mod locate;
 pub(crate) mod mounts;
 pub(crate) mod operations;
+pub(crate) mod other_stacks;
 pub(crate) mod placement;
 mod recovery;
 mod release;

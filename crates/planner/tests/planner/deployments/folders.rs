@@ -243,3 +243,25 @@ fn scale_adds_no_undeclared_writer_to_a_tied_folder() {
         assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), expected == "warned");
     }
 }
+
+#[test]
+fn folder_of_another_stack_is_named() {
+    for (node, image, is_second) in [(0, "db:2", true), (0, "dump:1", false), (1, "db:1", false)] {
+        let (mut rig, nodes) = cluster();
+        up(&mut rig, &stack([db("db", "")]), nodes[0]);
+        let mut it = db("other", "");
+        container(&mut it.spec).image = image.to_owned();
+        let mut labels = it.spec.annotations.labels.clone();
+        labels.insert(NAMESPACE_LABEL.to_owned(), "t".to_owned());
+        it.spec.annotations = Annotations::of(Kind::Service, "other".to_owned(), labels);
+        let files = StackSpec { name: "t".to_owned(), ..stack([it]) };
+
+        let plan = rig.plan(&files, on(nodes[node])).unwrap();
+        rig.propose(&plan);
+
+        let warnings = plan.warnings.join("\n");
+        assert_eq!(warnings.contains("second writer"), is_second, "{warnings}");
+        assert_eq!(warnings.contains("stack s in /srv/pg on n0"), node == 1, "{warnings}");
+        assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), is_second);
+    }
+}
