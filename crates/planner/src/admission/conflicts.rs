@@ -18,6 +18,8 @@ use crate::volumes::{folders, other_stacks, review_volumes};
 
 /// Minimum number of heartbeat periods in `stop_after_disconnect`.
 const MIN_PERIODS: u32 = 3;
+/// Maximum number of volumes and paths that the status of a rollback names.
+const MAX_LEFT_DATA: usize = 5;
 
 /// Which conflicts refuse a request.
 #[derive(Clone, Debug, Default)]
@@ -47,6 +49,8 @@ pub(crate) struct Review {
     /// user reads in time.
     pub(crate) second_writer: Option<Conflict>,
     pub(crate) warnings: Vec<String>,
+    /// The warnings about data that a service no longer mounts.
+    left_data: Vec<String>,
     /// Changes of volumes, to write together with the specs.
     pub(crate) changes: Vec<Change>,
     /// The state with these changes.
@@ -56,8 +60,15 @@ pub(crate) struct Review {
 /// Reviews the new networks and the changed services.
 pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Review, Refusal> {
     let (conflicts, warnings, changes) = Default::default();
-    let mut review =
-        Review { conflicts, second_writer: None, warnings, changes, after: effect.after.clone() };
+    let left_data = left_behind::of_changed_services(effect);
+    let mut review = Review {
+        conflicts,
+        left_data,
+        second_writer: None,
+        warnings,
+        changes,
+        after: effect.after.clone(),
+    };
     for spec in effect.networks() {
         review.record("network", &spec.annotations.name, hosts::check_network(effect.before, spec));
     }
@@ -68,7 +79,8 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
             review.warnings.extend(review.conflicts.drain(known..).map(|it| it.message));
         }
     }
-    review.warnings.extend(left_behind::warnings(effect));
+    review.warnings.extend_from_slice(&review.left_data);
+    review.warnings.extend(left_behind::of_undefined_services(effect));
     for it in writers::added(effect, &review.after) {
         let checked = match &it.way_out {
             Some(way_out) if !policy.allow_second_writer => Err(format!("{}; {way_out}", it.fact)),
@@ -122,12 +134,13 @@ impl Review {
         }
     }
 
-    /// For an automatic rollback, which no user can correct and repeat: the conflicts, as the end of its
-    /// status message.
+    /// For an automatic rollback, which no user can correct and repeat: the conflicts and the data left
+    /// behind, as the end of its status message.
     pub(crate) fn conflicts_as_warnings(&self) -> String {
         self.conflicts
             .iter()
             .map(|it| format!("; warning: {}: {}", it.object, it.message))
+            .chain(self.left_data.iter().take(MAX_LEFT_DATA).map(|it| format!("; warning: {it}")))
             .collect()
     }
 }

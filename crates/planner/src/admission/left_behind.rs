@@ -20,7 +20,8 @@ struct Mounted {
     subpath: String,
 }
 
-pub(super) fn warnings(effect: &Effect<'_>) -> Vec<String> {
+/// The data that services lose by a change of their mounts.
+pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<String> {
     let (view, mut warnings) = (effect.before, Vec::new());
     for (old, new) in effect.services() {
         let Some(old) = old.filter(|old| mounts(old) != mounts(&new.spec)) else { continue };
@@ -37,14 +38,17 @@ pub(super) fn warnings(effect: &Effect<'_>) -> Vec<String> {
         };
         let is_left = |it: &Mounted| !stays(it) || has_mount(old, it) && !has_mount(&new.spec, it);
         let left = stored(view, new.id, old).into_iter().filter(is_left);
-        warnings.extend(left.map(|it| warning(old, &it, "no longer mounts it")));
+        warnings.extend(left.map(|it| {
+            let successor = now.iter().find(|new| new.data == it.data && new.target == it.target);
+            let has_subpath = successor.is_some_and(|new| !new.subpath.is_empty());
+            warning(old, &it, "no longer mounts it", has_subpath)
+        }));
     }
-    warnings.extend(of_undefined_services(effect));
     warnings
 }
 
 /// The data of pruned services, and of left-over ones that a new service probably replaces.
-fn of_undefined_services(effect: &Effect<'_>) -> Vec<String> {
+pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<String> {
     let view = effect.before;
     let mut undefined: Vec<&Service> = effect.left_over();
     let created = Vec::from_iter(effect.services().filter(|it| it.0.is_none()).map(|it| it.1));
@@ -70,16 +74,18 @@ fn of_undefined_services(effect: &Effect<'_>) -> Vec<String> {
     for old in undefined {
         let left =
             stored(view, old.id, &old.spec).into_iter().filter(|it| !is_used(&it.data, old.id));
-        warnings
-            .extend(left.map(|it| warning(&old.spec, &it, "is not in this release, and had it")));
+        warnings.extend(
+            left.map(|it| warning(&old.spec, &it, "is not in this release, and had it", false)),
+        );
     }
     warnings
 }
 
-fn warning(old: &ServiceSpec, left: &Mounted, cause: &str) -> String {
+fn warning(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bool) -> String {
     let (data, service, target) = (&left.data, &old.annotations.name, left.target.display());
     let hint = match data {
         _ if !left.subpath.is_empty() => format!(", with the subpath {}", left.subpath),
+        _ if has_subpath_now => ", without a subpath".to_owned(),
         Data::Volume(name) | Data::Unmanaged(name) => {
             format!(" (in a compose file, give the volume `name: {name}`)")
         }

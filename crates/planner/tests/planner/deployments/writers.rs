@@ -63,7 +63,7 @@ fn rollback_brings_no_pruned_writer_back_beside_a_retained_one() {
         rig.submit(&stack([writer("new", "db:crash", "pg")]), prune);
 
         assert_eq!(rig.finish(), DeploymentState::Failed);
-        assert!(rig.newest().failures.iter().any(|it| it.message.contains("two writers")));
+        assert!(rig.newest().failures.iter().any(|it| it.message.contains("may have changed")));
         assert!(rig.world.view().service_by_name("db").is_none());
     }
 }
@@ -252,4 +252,27 @@ fn deploy_names_the_data_that_it_leaves_behind() {
             assert_eq!(is_named, is_left, "case {case}: {warnings:?}");
         }
     }
+}
+
+#[test]
+fn automatic_rollback_names_the_data_that_it_leaves_behind() {
+    let mut rig = Rig::with_disk();
+    rig.deploy(&stack([writer("db", "db:1", "one")]));
+
+    rig.deploy(&stack([writer("db", "db:crash", "two")]));
+
+    let is_named = rig.newest().failures.iter().any(|it| it.message.contains("two stays behind"));
+    assert!(is_named, "{:#?}", rig.newest());
+}
+
+#[test]
+fn advice_for_a_new_subpath_is_to_remove_it() {
+    let (mut rig, mut db) = (Rig::new(1), writer("db", "db:1", "pg"));
+    rig.deploy(&stack([db.clone()]));
+    container(&mut db.spec).mounts[0].volume =
+        Some(VolumeOptions { subpath: "new".to_owned(), ..VolumeOptions::default() });
+
+    let warnings = rig.plan(&stack([db]), DeployOptions::default()).unwrap().warnings;
+
+    assert!(warnings.iter().any(|it| it.ends_with("without a subpath")), "{warnings:?}");
 }
