@@ -145,7 +145,9 @@ impl FolderPlan {
         if let Some(home) =
             Home::of(view, user).filter(|home| node.is_none_or(|it| !home.is(it.id)))
         {
-            let paths = Vec::from_iter(user.folders.iter().map(|it| it.path.as_str())).join(", ");
+            let tie = view.folder_ties(user.stack).iter().find(|it| it.service == name);
+            let folders = tie.map_or(&user.folders, |it| &it.folders);
+            let paths = Vec::from_iter(folders.iter().map(|it| it.path.as_str())).join(", ");
             self.warnings.push(format!(
                 "service {name} moves to {target}: its data in {paths} stays behind on {}",
                 home.host
@@ -158,6 +160,19 @@ impl FolderPlan {
     fn write(&mut self, tie: FolderTie) {
         self.changes.push(Change::SetFolderTie(Box::new(tie)));
     }
+}
+
+/// A warning if a rollback returns to a folder that the service had before it moved to its node.
+pub(super) fn rollback_warning(view: &Snapshot, spec: &ServiceSpec) -> Option<String> {
+    let user = FolderUse::of_spec(spec)?;
+    let mut ties = view.folder_ties(user.stack).iter();
+    let tie = ties.find(|it| it.service == user.service && user.is_held_by(it))?;
+    let mut written = user.folders.iter().filter(|it| it.is_writable);
+    let folder = written.find(|own| tie.folders.iter().all(|it| !it.overlaps(own)))?;
+    Some(format!(
+        "service {} stays on {}, where {} may be empty: a rollback brings no data from another node",
+        user.service, tie.hostname, folder.path
+    ))
 }
 
 /// `first` and the candidates that share folders with it, also by way of a third service.

@@ -17,6 +17,7 @@ use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
 use swarm_types::{Change, ClusterTime, Deployment, IdSource, Sensitive, Service, Task};
 
+use super::folders::rollback_warning;
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
@@ -89,6 +90,10 @@ pub(crate) fn draft_rollback<'v>(
         };
         if action != DeployAction::Keep {
             release.changes.extend(write(view, spec.clone(), present, "stack rollback", ids, now));
+            release
+                .objects
+                .warnings
+                .extend(spec.as_ref().and_then(|it| rollback_warning(view, it)));
         }
         let newer = present.zip(spec.as_ref()).map(|(it, spec)| newer_tasks(view, it, spec));
         if order.is_some() || newer.iter().flatten().any(|(task, _)| task.may_have_started()) {

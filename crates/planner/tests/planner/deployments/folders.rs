@@ -265,3 +265,17 @@ fn folder_of_another_stack_is_named() {
         assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), is_second);
     }
 }
+
+#[test]
+fn move_from_another_path_names_the_recorded_one() {
+    let (mut rig, nodes) = cluster();
+    up(&mut rig, &stack([db("db", "")]), nodes[0]);
+    let mut moved = StackServiceSpec { move_to: "n1".to_owned(), ..db("db", "") };
+    container(&mut moved.spec).mounts[0].source = "/home/pg".to_owned();
+
+    let warnings = up(&mut rig, &stack([moved]), nodes[1]);
+
+    assert!(warnings.contains("its data in /srv/pg stays behind on n0"), "{warnings}");
+    let warnings = rig.plan_rollback(RollbackTarget::Previous).unwrap().warnings.join("\n");
+    assert!(warnings.contains("on n1, where /srv/pg may be empty"), "{warnings}");
+}
