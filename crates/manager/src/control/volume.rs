@@ -258,6 +258,12 @@ fn consequences(snapshot: &Snapshot, volume: &Volume, changes: &[Change]) -> Vec
     let stays = match changes.last() {
         Some(Change::AdoptVolume { node, name: copy, .. }) => *node != old || copy != name,
         Some(Change::ResetVolume(_) | Change::RemoveVolume(_)) => true,
+        Some(Change::SetVolumeScope { scope: VolumeScope::PerNode, .. }) => {
+            return vec![format!(
+                "the data of volume {name} stays on {host}, but its tasks may now start on other \
+                 nodes, with an empty volume; `swarm volume update --scope single {name}` undoes that"
+            )];
+        }
         _ => return Vec::new(),
     };
     let mut warnings = Vec::new();

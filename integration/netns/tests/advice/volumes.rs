@@ -238,7 +238,8 @@ fn copy_on_each_node(rig: &Rig) {
         rig.start(name, "w1");
         let _ = fs::remove_file(&tar);
         rig.run(&format!("volume export -o {tar} {name}"));
-        rig.run(&format!("volume update --scope per-node {name}"));
+        let updated = rig.on("m1", &format!("volume update --scope per-node {name}"));
+        assert!(updated.stderr.contains("with an empty volume"), "{updated}");
 
         rig.follow("m1", &line, "--scope single", &[]);
 
