@@ -127,6 +127,12 @@ fn record() {
     create(&node, &["alert", "create", "chat", "--url-file", "-"], "http://127.0.0.1:9/");
     let _ = swarm(&node, "stack deploy --resolve-image never -c DIR/stack.yaml shop").ok();
     let _ = node.inside("shop_web.1", "echo stored >/data/file").ok();
+    // The tie to a host folder outlives its stack.
+    let tied =
+        "services: {app: {image: busybox:test, network_mode: none, volumes: [./files:/files]}}";
+    fs::write(node.dir().join("tied.yaml"), tied).unwrap();
+    let _ = swarm(&node, "up --detach -f DIR/tied.yaml -p tied").ok();
+    let _ = swarm(&node, "stack rm tied").ok();
     let _ = swarm(&node, "run --name plain --network none busybox:test true").ok();
     let token = swarm(&node, "user create -q ann --role viewer --all-stacks");
     let _ = as_user(&node, &format!("context create prod --token {} 127.0.0.1", token.ok())).ok();
