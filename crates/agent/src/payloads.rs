@@ -48,7 +48,7 @@ struct Reference<'a> {
     file: &'a FileTarget,
 }
 
-/// What appears at the target of a reference.
+/// The file or folder at the target of a reference.
 enum Content {
     File(Sensitive),
     Archive(Vec<Entry>),

@@ -47,7 +47,7 @@ impl Snapshot {
         &self.tables().side.folder_ties
     }
 
-    /// The node of a tie, or the one that has replaced it under its host name. `None` if the node was
+    /// The node of a tie, or its successor with the same host name. `None` if the node was
     /// removed without a successor.
     #[must_use]
     pub fn tied_node(&self, tie: &FolderTie) -> Option<&Node> {

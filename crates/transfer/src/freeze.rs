@@ -78,7 +78,7 @@ pub(crate) async fn frozen_with_events<T>(
     Ok((value, start.elapsed()))
 }
 
-/// Waits until no call freezes one of the writers. None does so until the result is dropped.
+/// Waits until no writer is frozen, and blocks new freezes until the result is dropped.
 ///
 /// # Errors
 ///

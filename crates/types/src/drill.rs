@@ -3,7 +3,7 @@
 use crate::host_access::host_access;
 use crate::spec::task::{TaskRuntime, TaskSpec};
 
-/// What a drill does not do, for messages.
+/// The restrictions of a drill, for messages.
 pub const LIMITS: &str = "its containers reach nothing outside the cluster, and it saves no backup, \
                           sends no alert, runs no schedule and orders no certificate";
 /// How a user ends a drill, for messages.

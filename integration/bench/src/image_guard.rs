@@ -1,4 +1,4 @@
-//! What the guard of images adds to a release and to an automatic rollback.
+//! The time that the image guard adds to a release and to an automatic rollback.
 //!
 //! One service has a volume with many files, in turns with and without `swarm.volume.shared`. No task
 //! writes, so the node reads the times of all files before a rollback. They are in the page cache.

@@ -1,5 +1,5 @@
 //! Containers that write to a volume of the cluster. They pass no admission, so their node warns the
-//! user and tells the managers.
+//! user and reports them to the managers.
 
 use std::collections::BTreeSet;
 

@@ -31,7 +31,7 @@ pub(super) fn unpack(top: &Path, entries: &[Entry]) -> io::Result<()> {
     Ok(())
 }
 
-/// Creates the missing mount points inside unpacked folders. runc cannot: the ramfs is read-only by then.
+/// Creates the missing mount points inside unpacked folders. runc gets the ramfs read-only.
 pub(super) fn add_mount_points(files: &[File], mounts: &[Mount]) -> io::Result<()> {
     let of_files = files.iter().map(|it| (it.target.clone(), Some(it.source.as_path())));
     let of_mounts = mounts.iter().filter_map(|it| {

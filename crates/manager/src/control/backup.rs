@@ -20,7 +20,7 @@ use crate::backup_repository::{backup_root, disown_repository, probe, root_of};
 use crate::leader::cluster_backup::schedule;
 use crate::leader::repository::refresh;
 
-/// How long a take-over waits for the leader's first look at a new address.
+/// How long a take-over waits for the leader's first check of a new address.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -76,7 +76,7 @@ impl Control {
         let old =
             old.map_err(|_| Status::aborted("the backup repository does not answer: try again"))??;
         if old.repository.state == RepositoryState::Forced {
-            // The other part of the former cluster has the same id.
+            // Managers that `--force-new-cluster` excluded may still write under this id.
             let what = Expected::Decided(old.meta.decided_version);
             let expect = vec![Expect { object: ObjectId::Cluster(old.id), what }];
             let mut next = old;

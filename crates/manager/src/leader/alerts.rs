@@ -82,7 +82,7 @@ async fn serve(core: &Core, duty: Duty) {
             }
         }
         let snapshot = core.raft.snapshot();
-        // The receivers are those of the original. A heartbeat of its drill would hide its failure.
+        // A drill has the original's receivers. Its heartbeat would hide the original's failure.
         if snapshot.is_drill() {
             continue;
         }

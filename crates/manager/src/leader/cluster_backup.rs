@@ -4,7 +4,7 @@
 //! time and records the result. The file has the format of `swarm backup`, and the backup key seals
 //! it: the repository's credentials alone do not open it.
 //!
-//! A second loop saves the [`images`], so that no upload of theirs delays the state.
+//! A second loop saves the [`images`], so that their upload does not delay the state's backup.
 
 pub(crate) mod first_backup;
 mod image_archive;

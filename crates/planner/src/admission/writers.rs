@@ -120,7 +120,7 @@ impl Case<'_> {
         })
     }
 
-    /// The service begins to write beside one that the files no longer define, as after a rename.
+    /// The service begins to write to the data of a left-over service, as after a rename.
     fn left_over(&self, new: Writer<'_>, rivals: &[Writer<'_>]) -> Option<String> {
         let left = self.effect.left_over();
         let other =

@@ -1,4 +1,4 @@
-//! What the files of a stack say about services that share data.
+//! The number of writers that the compose files of a stack declare for each service.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The problems of a drill: what it omits on purpose is a warning, and no fault.
+//! The problems of a drill. A service that the drill skips is a warning, not a fault.
 
 use std::collections::BTreeSet;
 

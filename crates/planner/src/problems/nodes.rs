@@ -100,7 +100,7 @@ fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str])
     Problem { since, ..of_node(node, "", ProblemKind::NodeDown, &text, &advice) }
 }
 
-/// A user restores a cluster because hosts are lost, so starting them is no advice.
+/// A user restores a cluster because hosts are lost, so the advice omits starting them.
 fn former_node_advice(view: &Snapshot, node: &Node, volumes: &[&str]) -> String {
     let command = node.removal_command(view.namesakes(node), volumes.len());
     let recovery = crate::recovery_advice(view, node.id).map(|it| format!("{it}; "));

@@ -1,4 +1,4 @@
-//! Delays a service that takes over a volume, until the former writer has been told to stop.
+//! Delays a service that takes over a volume, until the former writer's tasks are stopping.
 //!
 //! Admission compares specs, but a slow or paused update keeps tasks of the old spec. Once these are
 //! stopping, their node delays the new task until they have ended.
@@ -55,7 +55,7 @@ pub(crate) fn is_handed_over(view: &Snapshot, service: &Service, task: &Task) ->
     })
 }
 
-/// Whether a service waits for one that waits for it, as when two services exchange their volumes.
+/// Whether the service is in a cycle of waits, as when two services exchange their volumes.
 pub(crate) fn waits_for_itself(view: &Snapshot, service: &Service) -> bool {
     let awaited = |it: &Service| view.service_by_name(&unmet(view, it)?.service);
     successors(awaited(service), |it| awaited(it)).take(MAX_CYCLE).any(|it| it.id == service.id)
@@ -73,7 +73,7 @@ fn candidates(view: &Snapshot, service: &Service, volume: &str) -> BTreeSet<Serv
 fn is_former_writer(view: &Snapshot, task: &Task, volume: &str) -> bool {
     let restart = &task.spec().restart;
     let restarts = restart.condition == RestartCondition::Any && restart.max_attempts == 0;
-    // The tasks of a removed service are told to stop at once.
+    // The tasks of a removed service stop at once.
     let Some(service) = task.service().and_then(|id| view.service(&id)) else { return false };
     let present = (concurrency(&service.spec) != Some(0)).then(|| Mounter::of_service(service));
     task.wanted()

@@ -1,6 +1,6 @@
 //! Reads from the reports of nodes whether a service can return to an earlier image.
 //!
-//! The node has the last word before each start. So a mistake here starts no image on newer files.
+//! The node checks again before each start. So a mistake here starts no image on newer files.
 
 use swarm_state::Snapshot;
 use swarm_types::image::familiar;

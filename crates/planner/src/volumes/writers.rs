@@ -213,7 +213,7 @@ pub(crate) fn is_same_program(one: &Service, other: &Service) -> bool {
     repository(one) == repository(other) || (is_built(one) && is_built(other))
 }
 
-/// The writers that count beside `new` on storage that Swarm does not own, and `new` itself.
+/// `new`, and the writers that conflict with it on storage that Swarm does not own.
 pub(crate) fn on_foreign_storage<'v>(new: Writer<'v>, writers: &[Writer<'v>]) -> Vec<Writer<'v>> {
     let annotations = &new.service.spec.annotations;
     let counts = |other: &Service| match is_one_off(new.service) {

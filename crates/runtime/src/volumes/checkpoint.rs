@@ -18,13 +18,13 @@ use super::size::{DIRECTORY, MAX_DEPTH};
 
 /// Longer than one step of the coarsest timestamps: 1 s, on ext4 with small inodes.
 const TICK_TIMEOUT: Duration = Duration::from_secs(3);
-/// A longer walk gives no answer. Other callers wait 30 s for the lock of the volume.
+/// A longer walk counts as a change. Other callers wait 30 s for the lock of the volume.
 const WALK_TIMEOUT: Duration = Duration::from_secs(25);
 /// A release does not wait for a longer listing. The ctime of the top folder then decides.
 const MAX_ENTRIES: usize = 10_000;
 
-/// What the ctimes of its entries do not say about the top folder. A new or renamed entry has a new
-/// ctime, so their number shows each other deletion.
+/// The state of the top folder, apart from its entries' ctimes. A new or renamed entry has a new
+/// ctime, so a deletion shows either in a ctime or in the number of entries.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct TopFolder {
     entries: usize,

@@ -213,7 +213,7 @@ fn provide(dir: &Path, volume: &NewVolume, required: &RequiredCopy) -> Result<()
     write_mark(dir, name, mark).map_err(Error::io("mark a volume"))
 }
 
-/// The records of another volume may have the orders of another cluster, which say nothing here.
+/// The records of another volume may have another cluster's log indexes, which are not comparable.
 fn forget_foreign_images(dir: &Path, name: &str, next: CopyMark) -> Result<(), Error> {
     let mark = read_mark(dir, name).map_err(Error::io("read the mark of a volume"))?;
     if mark.is_some_and(|it| it.volume == next.volume) {

@@ -39,7 +39,7 @@ impl Runtime {
         Box::pin(self.edit_images(name, move |images| images.guard(&guard, starting)))
     }
 
-    /// Looks whether the files have changed since the predecessors of the service's image ran. The
+    /// Checks whether the files have changed since the predecessors of the service's image ran. The
     /// next report of the volume has the answer.
     ///
     /// # Errors
@@ -201,7 +201,7 @@ impl Images {
 struct Files {
     volume: PathBuf,
     data: PathBuf,
-    /// A checkpoint, and the top folder at that one and at all later ones.
+    /// A checkpoint, and the state that the top folder has had at each checkpoint since.
     top: Option<(u64, TopFolder)>,
 }
 

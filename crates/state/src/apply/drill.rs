@@ -24,7 +24,7 @@ impl Txn {
     }
 
     /// The node gets no entry in `removed_nodes`. It may still serve the original cluster, and would
-    /// obey a manager that reports its removal.
+    /// stop its tasks if a manager reported its removal.
     fn forget_node(&mut self, node: &Node) -> Result<(), Refusal> {
         for task in self.tasks_on(node.id) {
             if task.wanted() && !task.status.state.is_terminal() && task.job_iteration.is_none() {

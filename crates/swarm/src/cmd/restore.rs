@@ -158,7 +158,7 @@ async fn from_repository(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    // After a take-over, the newest snapshot is one of the restored swarm.
+    // After a take-over, the restored swarm has saved the newest snapshot.
     let wanted = args.from.snapshot.as_deref().filter(|it| *it != "latest");
     let wanted = wanted.or(earlier.as_ref().map(|it| it.backup.as_str()));
     let (snapshot, newest) = source.choose(wanted).await?;

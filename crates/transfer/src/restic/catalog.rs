@@ -1,4 +1,4 @@
-//! Lists what is below an address. restic cannot list repositories, and neither can a REST server.
+//! Lists the volumes and images at an address. Neither restic nor a REST server lists repositories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

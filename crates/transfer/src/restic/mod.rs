@@ -134,7 +134,7 @@ pub struct BackupOptions<'a> {
     pub rate_limit: Option<u64>,
     /// An existing private folder for restic's cache and temporary files.
     pub cache: &'a Path,
-    /// Whose data it is.
+    /// The origin of the data, and its images.
     pub tags: Tags<'a>,
 }
 

@@ -23,7 +23,7 @@ const IMAGE_TAG: &str = "swarm.image=";
 /// Its value is `SERVICE WRITER EPOCH INDEX IMAGE`.
 const RECORD_TAG: &str = "swarm.record=";
 
-/// What a backup records in its snapshot.
+/// The tags that a backup gives its snapshot.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Tags<'a> {
     /// See [`Snapshot::stack`].

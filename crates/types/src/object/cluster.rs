@@ -56,7 +56,7 @@ pub struct Cluster {
     /// The random id under which this cluster owns a backup repository; empty before the first setup.
     /// Each restore draws another one.
     pub repository_owner: String,
-    /// What the leader last found in that repository.
+    /// The result of the leader's last check of that repository.
     pub repository: RepositoryStatus,
     /// Certificates of removed nodes, refused until they expire.
     pub removed_nodes: Vec<RemovedNode>,

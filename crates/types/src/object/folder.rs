@@ -156,7 +156,7 @@ impl<'s> FolderUse<'s> {
         Some(Self { stack, service, constraints, folders, is_placed, needs_tie })
     }
 
-    /// The own folder that must be on one node with `others`. A user who chooses nodes has put the
+    /// The service's folder that must be on one node with `others`. A user who chooses nodes has put the
     /// read-only files on each of them.
     #[must_use]
     pub fn shared(&self, others: &[HostFolder]) -> Option<&HostFolder> {

@@ -55,7 +55,7 @@ pub struct Task {
     pub earlier_starts: Vec<ClusterTime>,
     /// It takes over from a task that could stay, because its node has fewer tasks.
     pub is_move: bool,
-    /// Its node has replaced the one with its host folders, and must not create a missing folder.
+    /// The task runs on the successor of its tied node, which must not create a missing host folder.
     pub needs_folders: bool,
     /// The task in whose namespaces a sidecar runs; `None` before its assignment.
     pub primary: Option<TaskId>,

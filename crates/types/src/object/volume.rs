@@ -323,7 +323,8 @@ pub struct TaskVolume {
     pub mount: VolumeMount,
     /// `None` for the scope `per-node`.
     pub copy: Option<RequiredCopy>,
-    /// `None` for the scope `per-node`, for a read-only mount, and for an attached command.
+    /// `None` for the scope `per-node`, for a read-only mount, and for an attached command on a
+    /// volume that is not shared.
     pub image_guard: Option<ImageGuard>,
 }
 

@@ -88,7 +88,7 @@ impl ImageRecord {
     }
 }
 
-/// What a node needs to decide whether a task may write to a copy.
+/// The facts from which a node decides whether a task may write to a copy.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ImageGuard {
     /// Name of the task's service.

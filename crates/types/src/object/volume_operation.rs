@@ -30,7 +30,7 @@ pub struct VolumeActivity {
     /// volume; 0 before. Snapshots of another lineage never expire by themselves.
     pub lineage: u64,
     /// The rules under which backups were saved. They apply until an admin changes the label,
-    /// whatever happens to labels and groups otherwise.
+    /// even after a rollback of the label or a change of the group.
     pub min_retention: Option<Retention>,
     /// The snapshot whose restore found damage in the repository, or the newest one when a check did;
     /// empty for none. While it is set, each backup is read back.

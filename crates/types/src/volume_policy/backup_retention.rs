@@ -50,7 +50,7 @@ impl Retention {
         policies.iter().filter_map(|it| it.retention).reduce(Self::union).unwrap_or_default()
     }
 
-    /// The rules that keep what either keeps.
+    /// The rules that keep each snapshot that `self` or `other` keeps.
     #[must_use]
     pub fn union(self, other: Self) -> Self {
         if self == Self::ALL || other == Self::ALL {

@@ -139,7 +139,7 @@ pub(super) async fn expire(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let mut result = done(OperationPhase::Copying);
     for (repository, volume) in repositories(job)?.iter().zip(&job.spec.volumes) {
         let all = repository.snapshots().await?;
-        // The client has resolved the name. A job that starts again may find nothing left.
+        // The client has resolved the name. A repeated job may find the snapshots removed.
         let named =
             Vec::from_iter(all.iter().filter(|it| it.id == wanted || it.origin() == wanted));
         repository.remove(&named, &staging.empty_folder(CACHE).await?).await?;

@@ -64,7 +64,7 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
         swarm_transfer::check_space(&folder, Usage { bytes: snapshot.bytes, files: 0 })?;
         repository.restore(&snapshot.id, &folder).await?;
         swarm_transfer::sync(&folder).await?;
-        // The orders of another volume may be those of another cluster.
+        // Another volume's image records may have log indexes of another cluster.
         let is_own = replaces && snapshot.volume == volume.id.as_str();
         let records = if is_own { snapshot.records.clone() } else { Vec::new() };
         staging.publish(&name, mark, records).await?;

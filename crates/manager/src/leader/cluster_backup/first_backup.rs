@@ -21,7 +21,7 @@ enum Listing {
     Failed,
 }
 
-/// The volume's first running backup, if it is the first, or a writer has changed since the cluster's backup.
+/// The volume's running backup, if it is the first or a writer has changed since the cluster's backup.
 pub(super) fn of<'v>(state: &Snapshot, volume: &'v Volume) -> Option<&'v Operation> {
     let operation = running_backup(volume)?;
     let saved_at = state.backup_status().last.map(|it| it.taken_at);

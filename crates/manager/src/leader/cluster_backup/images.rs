@@ -22,7 +22,7 @@ use super::{PAUSE, Recorder, cache, image_archive, schedule};
 use crate::image_sources::{Holder, ImageSources};
 use crate::{Core, backup_root};
 
-/// An image in use gets a new snapshot at this age, so its time says how long backups named it.
+/// An image in use gets a new snapshot at this age, so an older snapshot shows that its use has ended.
 const RENEWAL: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Characters of the errors in the status.
 const MAX_ERROR: usize = 1000;
@@ -35,7 +35,7 @@ struct Loaded {
     tags: BTreeSet<String>,
 }
 
-/// What the nodes have of the needed images.
+/// The locations of the needed images.
 #[derive(Default, Debug)]
 struct Inventory {
     /// By `REPOSITORY@DIGEST`.

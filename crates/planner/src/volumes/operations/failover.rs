@@ -108,7 +108,7 @@ fn loss(view: &Snapshot, standby: &StandbyCopy, now: ClusterTime) -> String {
     )
 }
 
-/// The node that has one moment of the whole group.
+/// The node that has standby copies of the whole group from one round.
 pub(super) fn standby_node(
     view: &Snapshot,
     volume: &Volume,

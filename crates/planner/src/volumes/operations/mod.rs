@@ -187,7 +187,7 @@ fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivity {
     activity
 }
 
-/// Ends the operation of a volume and its group. A standby round beside a backup goes on.
+/// Ends the operation of a volume and its group. A concurrent standby round continues.
 ///
 /// # Errors
 ///

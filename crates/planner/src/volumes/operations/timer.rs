@@ -112,7 +112,7 @@ fn is_busy(volume: &Volume, kind: OperationKind) -> bool {
     volume.operations().any(|it| it.kind.excludes(kind))
 }
 
-/// The other operations overwrite or delete copies, of which a restored state may know too little.
+/// Standby rounds and cleanups destroy copies. After a restore, they wait until all nodes have reported.
 fn may_start(view: &Snapshot, kind: OperationKind) -> bool {
     match kind.writes_repository() {
         true => repository_refusal(view).is_none(),

@@ -1,4 +1,4 @@
-//! Who may write to the backup repository, which backups stay, and the problems of both.
+//! The owner of the backup repository, the retention, and the problems of both.
 
 use swarm_planner::JobReport;
 use swarm_types::labels::Kind;

@@ -1,4 +1,4 @@
-//! What `swarm restore --drill` tells the user. The managers and nodes enforce the drill.
+//! The messages of `swarm restore --drill`. The managers and nodes enforce the drill.
 
 use swarm_client::Client;
 use swarm_types::drill::{ENDING, LIMITS};

@@ -71,7 +71,7 @@ fn unsaved_data(spec: &ServiceSpec, volumes: &[ClusterVolume]) -> Vec<String> {
     folders.chain(per_node.map(|it| format!("volume {}", it.volume.name()))).collect()
 }
 
-/// `guards` keep services with data that is not restored. Without them, those would start empty.
+/// `guards` are the constraints of services with unsaved data. A waiver would start them empty.
 fn may_waive(constraint: &Constraint, guards: &[Constraint]) -> bool {
     match constraint.key {
         Key::PlatformOs | Key::PlatformArch | Key::Unknown(_) => false,
