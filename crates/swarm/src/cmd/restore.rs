@@ -161,7 +161,9 @@ async fn from_repository(
     // After a take-over, the restored swarm has saved the newest snapshot.
     let wanted = args.from.snapshot.as_deref().filter(|it| *it != "latest");
     let wanted = wanted.or(earlier.as_ref().map(|it| it.backup.as_str()));
-    let (snapshot, newest) = source.choose(wanted).await?;
+    let status = if earlier.is_some() { client.cluster().await?.backup } else { None };
+    let last_saved = status.map(|it| it.snapshot).unwrap_or_default();
+    let (snapshot, newest) = source.choose(wanted, &last_saved).await?;
     let (root, id) = (source.root(), snapshot.id.as_str());
     let (point, images) = match earlier {
         Some(point) => {
