@@ -67,8 +67,8 @@ fn missing_tag(image: &ImageRef, present: &BTreeSet<String>) -> Option<String> {
     let tag = familiar(&image.tagged_name().filter(|it| !present.contains(it))?);
     let pinned = image.pinned_name()?;
     Some(format!(
-        "image {tag} is restored without its tag, because no manager had that tag; for new services, \
-         use {pinned}"
+        "image {tag} is restored without its tag, because no manager had that tag on this build; for \
+         new services, use {pinned}"
     ))
 }
 
