@@ -291,16 +291,19 @@ async fn settle_ownership(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    match (client.cluster().await?.spec.backup.is_some(), args.take_over) {
+    let status = client.cluster().await?.backup;
+    // An earlier run may have taken the repository over.
+    let only_reads = status.iter().flat_map(|it| &it.faults).any(|it| it.contains("--take-over"));
+    match (status.is_some(), args.take_over) {
         (true, true) => super::update::backup::take_over(client, out).await.context(
             "the swarm is restored, but saves no backups until you run `swarm update --take-over`",
         )?,
-        (true, false) => out.warn(
+        (true, false) if only_reads => out.warn(
             "this swarm only reads the backup repository, and saves no backups; if the former swarm \
              is gone, run `swarm update --take-over`",
         ),
         (false, true) => out.warn("--take-over has no effect: the swarm has no backup repository"),
-        (false, false) => {}
+        (_, false) => {}
     }
     Ok(())
 }
