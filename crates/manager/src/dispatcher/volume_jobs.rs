@@ -57,7 +57,7 @@ impl Dispatcher {
             JobReport::Done(_) | JobReport::Failed(_) => self.current().await?,
         };
         if let JobReport::Done(result) = &mut report {
-            first_backup::confirm(&snapshot, (node, id), result)?;
+            first_backup::confirm(&snapshot, (node, id), result, self.core.raft.now())?;
         }
         let (ids, clock) = (&mut IdSource::system(), self.core.raft.now_and_ahead());
         let decision = report_job(&snapshot, (node, id), &report, ids, clock);

@@ -5,6 +5,8 @@
 //! is reported as done only after that one. So is its first backup after a change of a service, because
 //! the restored files refuse an older image.
 
+use std::time::Duration;
+
 use swarm_state::Snapshot;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::volume_operation::{Operation, OperationKind, PhaseResult};
@@ -12,6 +14,9 @@ use swarm_types::{ClusterTime, NodeId, OperationId, Volume};
 use tonic::Status;
 
 use super::schedule;
+
+/// Age at which a volume's backup stops waiting for the upload of images.
+const IMAGES_DEADLINE: Duration = Duration::from_secs(30 * 60);
 
 /// Whether the catalog in the repository has a volume.
 #[derive(PartialEq, Eq, Debug)]
@@ -55,11 +60,13 @@ pub(super) fn waiting_since(state: &Snapshot, status: &ClusterBackupStatus) -> O
 ///
 /// # Errors
 ///
-/// `UNAVAILABLE` until the backup of the cluster and its images has ended. The node reports again.
+/// `UNAVAILABLE` until the backup of the cluster and its images has ended, for the images at most
+/// until `IMAGES_DEADLINE`. The node reports again.
 pub(crate) fn confirm(
     state: &Snapshot,
     (node, id): (NodeId, OperationId),
     result: &mut PhaseResult,
+    now: ClusterTime,
 ) -> Result<(), Status> {
     let volumes = || {
         state
@@ -72,7 +79,14 @@ pub(crate) fn confirm(
         && volumes().any(|it| !it.images.is_empty())
         && schedule::next_job(state).is_some()
     {
-        return Err(Status::unavailable("the backup of the images has not ended"));
+        let mut backups = volumes().filter_map(|it| running_backup(it));
+        if backups.all(|it| now.since(it.started_at) < IMAGES_DEADLINE) {
+            return Err(Status::unavailable("the backup of the images has not ended"));
+        }
+        if !result.warning.is_empty() {
+            result.warning.push_str("; ");
+        }
+        result.warning.push_str("the volume's image may not be saved yet: an upload still runs");
     }
     let Some(operation) = volumes().find_map(|it| of(state, it)) else {
         return Ok(());
