@@ -7,15 +7,15 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
 
 use crate::sidecars;
+use crate::volumes::mounts::was_created_with_options;
 
 /// Why the task must not start; always `None` outside of a drill.
 pub(crate) fn breach(view: &Snapshot, task: &TaskSpec) -> Option<Breach> {
     let cluster = view.cluster().filter(|cluster| cluster.is_drill)?;
     let mounts = task.container()?.mounts.iter().filter(|it| it.kind == MountKind::Volume);
     let volume = mounts.map(|mount| &mount.source).find(|source| {
-        let mut copies = view.nodes_reporting(source).filter_map(|node| node.volume(source));
         cluster.former_unmanaged_volumes.iter().any(|name| may_name(source, name))
-            || copies.any(|copy| copy.is_unmanaged)
+            || was_created_with_options(view, source)
     });
     let macvlan = task.networks.iter().find_map(|it| match &it.target {
         NetworkTarget::Network(id) => view.network(id).filter(|it| it.spec.is_macvlan()),

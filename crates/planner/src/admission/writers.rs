@@ -15,7 +15,7 @@ use swarm_types::spec::service::ServiceSpec;
 use super::Effect;
 use crate::deployment::jobs::is_finished;
 use crate::volumes::folders::Home;
-use crate::volumes::mounts::{Mounter, concurrency};
+use crate::volumes::mounts::{Mounter, concurrency, was_created_with_options};
 use crate::volumes::writers::{
     Data, Writer, WriterIndex, container_host, describe_several, is_declared, is_one_off,
     is_single, on_foreign_storage, repeats, written,
@@ -82,7 +82,7 @@ impl Case<'_> {
         }
         let is_owned = match data {
             Data::Volume(name) if is_single(view, name, &writers) => true,
-            Data::Volume(name) if !has_options(view, name) => return None,
+            Data::Volume(name) if !was_created_with_options(view, name) => return None,
             _ => false,
         };
         let is_added = |it: &Writer<'_>| self.grown.contains_key(&it.service.id);
@@ -162,9 +162,4 @@ fn is_tied(view: &Snapshot, writer: Writer<'_>, data: &Data) -> bool {
 fn mounts_folder(spec: &ServiceSpec, data: &Data) -> bool {
     let mut mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
     mounts.any(|it| HostFolder::of(it).is_some() && Data::untracked(it).as_ref() == Some(data))
-}
-
-/// Whether a user has created the volume on nodes with options, such as those of an NFS server.
-fn has_options(view: &Snapshot, name: &str) -> bool {
-    view.nodes_reporting(name).filter_map(|node| node.volume(name)).any(|it| it.is_unmanaged)
 }

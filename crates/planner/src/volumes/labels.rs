@@ -10,7 +10,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
 use swarm_types::{Change, ServiceId, Volume};
 
-use super::mounts::{Mounter, is_unmanaged, options};
+use super::mounts::{Mounter, is_unmanaged, options, was_created_with_options};
 use super::operations::{NO_REPOSITORY, VolumeDecision};
 use super::release::slots_in;
 use crate::admission::check_volume_labels;
@@ -114,10 +114,6 @@ pub(super) fn ineffective_labels(view: &Snapshot, mounter: &Mounter<'_>) -> Vec<
         })
     });
     refusals.collect()
-}
-
-fn was_created_with_options(view: &Snapshot, name: &str) -> bool {
-    view.nodes_reporting(name).filter_map(|node| node.volume(name)).any(|it| it.is_unmanaged)
 }
 
 fn not_owned(key: &str, name: &str) -> String {

@@ -267,6 +267,11 @@ pub(crate) fn is_unmanaged(mount: &Mount) -> bool {
     driver.is_some_and(|it| !it.options.is_empty() || !matches!(it.name.as_str(), "" | "local"))
 }
 
+/// Whether a user has created the volume on nodes with options, such as those of an NFS server.
+pub(crate) fn was_created_with_options(view: &Snapshot, name: &str) -> bool {
+    view.nodes_reporting(name).filter_map(|node| node.volume(name)).any(|it| it.is_unmanaged)
+}
+
 /// The labels that are options, apart from the scope, which is a field of the volume.
 pub(super) fn options(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let options = labels.iter().filter(|(key, _)| is_volume_option(key) && *key != SCOPE_LABEL);
