@@ -8,6 +8,7 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::mount::Mount;
 
 use super::fault;
+use crate::volumes::mounts::is_socket;
 
 /// Maximum number of places that a problem names.
 const MAX_NAMED: usize = 8;
@@ -28,7 +29,7 @@ pub(super) fn problems(view: &Snapshot) -> Vec<Problem> {
 fn place(mount: &Mount) -> Option<String> {
     match mount.volume.as_ref().and_then(|it| it.driver.as_ref()?.options.get("type")) {
         Some(kind) => (kind != "tmpfs").then(|| format!("volume {}", mount.source)),
-        None => HostFolder::of(mount).map(|it| it.path),
+        None => HostFolder::of(mount).map(|it| it.path).filter(|it| !is_socket(it)),
     }
 }
 
@@ -42,5 +43,21 @@ fn not_saved(stack: &str, places: &BTreeSet<String>) -> Problem {
         advice: "save it with another tool, or copy it into a named volume without driver_opts"
             .to_owned(),
         ..fault(format!("stack/{stack}/not_saved"), ProblemKind::NotSaved, stack, &text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::spec::mount::MountKind;
+
+    use super::*;
+
+    #[test]
+    fn socket_is_not_unsaved_data() {
+        for (source, is_data) in [("/srv/db", true), ("/srv/db.sock", false)] {
+            let mount = Mount { kind: MountKind::Bind, source: source.into(), ..Mount::default() };
+
+            assert_eq!(place(&mount).is_some(), is_data, "{source}");
+        }
     }
 }

@@ -272,6 +272,11 @@ pub(crate) fn was_created_with_options(view: &Snapshot, name: &str) -> bool {
     view.nodes_reporting(name).filter_map(|node| node.volume(name)).any(|it| it.is_unmanaged)
 }
 
+/// A socket ties a service to its node, but holds no data.
+pub(crate) fn is_socket(path: &str) -> bool {
+    path.ends_with(".sock")
+}
+
 /// The labels that are options, apart from the scope, which is a field of the volume.
 pub(super) fn options(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let options = labels.iter().filter(|(key, _)| is_volume_option(key) && *key != SCOPE_LABEL);

@@ -6,7 +6,7 @@ use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
 use swarm_types::spec::service::ServiceSpec;
 
 use super::folders::Home;
-use super::mounts::concurrency;
+use super::mounts::{concurrency, is_socket};
 use super::writers::is_same_program;
 use crate::deployment::jobs::is_finished;
 use crate::schedule::constraint;
@@ -68,5 +68,5 @@ fn overlaps<'v>(view: &'v Snapshot, service: &Service) -> Vec<Overlap<'v>> {
 
 fn written_paths(spec: &ServiceSpec) -> Vec<String> {
     let folders = HostFolder::all(&spec.task).filter(|_| concurrency(spec) != Some(0));
-    folders.filter(|it| it.is_writable && !it.path.ends_with(".sock")).map(|it| it.path).collect()
+    folders.filter(|it| it.is_writable && !is_socket(&it.path)).map(|it| it.path).collect()
 }

@@ -17,7 +17,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::SHARED_LABEL;
 use swarm_types::{Service, ServiceId};
 
-use super::mounts::{Mounter, TrackedMount, concurrency, is_unmanaged};
+use super::mounts::{Mounter, TrackedMount, concurrency, is_socket, is_unmanaged};
 use super::placement::initial_scope;
 use crate::deployment::declarations::in_force;
 
@@ -45,8 +45,7 @@ impl Data {
         let is_tmpfs = driver.and_then(|it| it.options.get("type")).is_some_and(|it| it == "tmpfs");
         match mount.kind {
             _ if source.is_empty() || source.contains("{{") || is_tmpfs => None,
-            // A socket ties a service to its node, but holds no data.
-            MountKind::Bind if !source.ends_with(".sock") => {
+            MountKind::Bind if !is_socket(source) => {
                 HostFolder::of(mount).map(|it| Self::Path(it.path.into()))
             }
             MountKind::Volume if is_unmanaged(mount) => Some(Self::Unmanaged(source.clone())),
