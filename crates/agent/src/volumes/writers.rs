@@ -49,7 +49,7 @@ impl NodeVolumes {
                 continue;
             };
             let server = command_line(spec, found);
-            if is_same_program(command_line(own, image), server, &found.cmd) {
+            if runs_same_command(command_line(own, image), server, &found.cmd) {
                 let service = &other.template.service_annotations.name;
                 let why = format!(
                     "{data} would have two writers: service {service} runs the same command on \
@@ -124,7 +124,7 @@ fn command_line<'a>(spec: &'a ContainerSpec, image: &'a ImageConfig) -> [&'a [St
 
 /// An entry point usually ends by executing its arguments, so they count with and without it. Database
 /// images put the program of their `default` command before arguments that begin with an option.
-fn is_same_program(new: [&[String]; 2], server: [&[String]; 2], default: &[String]) -> bool {
+fn runs_same_command(new: [&[String]; 2], server: [&[String]; 2], default: &[String]) -> bool {
     let executed = |args: &[String]| match (args.first(), default.first()) {
         (Some(first), Some(program)) if first.starts_with('-') => {
             words(&[std::slice::from_ref(program), args].concat())
@@ -176,7 +176,7 @@ mod tests {
             ("python3", "python3 -m app", "entry.sh", "python3 -m pip", false),
             ("app serve", "app serve", "entry.sh", "app migrate", false),
         ] {
-            let found = is_same_program(
+            let found = runs_same_command(
                 [&split(entry), &split(args)],
                 [&split("entry.sh"), &split(server)],
                 &split(default),
