@@ -22,9 +22,11 @@ const NOT_FOUND: [&str; 8] = [
     "containernotfound",
     ": 404",
 ];
-const DAMAGE: [&str; 9] = [
+const DAMAGE: [&str; 11] = [
     "repository contains errors",
     "ciphertext verification failed",
+    "nonce is invalid",
+    "streampack: readfull: unexpected eof",
     "invalid data returned",
     "is damaged",
     "not found in repository",
@@ -159,6 +161,16 @@ fn classify(text: &str) -> Option<Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The lines are those of restic 0.14.
+    #[test]
+    fn zeroed_and_truncated_packs_are_damage() {
+        for cause in ["nonce is invalid", "streampack: readfull: unexpected eof"] {
+            let text = format!("ignoring error for /f: {cause}");
+
+            assert_eq!(classify(&text), Some(Failure::Damaged), "{cause}");
+        }
+    }
 
     #[test]
     fn classify_open_failure_is_missing_only_if_storage_says_so() {
