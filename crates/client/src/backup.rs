@@ -42,7 +42,7 @@ impl Backup {
 pub struct Restoring {
     /// Identifies the backup for a repeated restore.
     pub backup: String,
-    /// Present address of the backup repository; empty keeps the one in the backup.
+    /// Address of the backup repository. If it is empty, the cluster keeps its saved address.
     pub repository: String,
     /// As in [`crate::NewCluster`].
     pub advertise: String,

@@ -15,7 +15,7 @@ const TABLE: &str = "swarm-isolation";
 pub(crate) fn sync(kernel: &mut Kernel, bridge: &str) -> Result<(), NetError> {
     use Expr::{Accept, From, FromPrefix, New, Reject, Reply, Reset, Tcp, To};
     let mut input = Vec::new();
-    // The other tables decide about the traffic between containers.
+    // Traffic between containers passes here, because Swarm's other nftables tables filter it.
     let allowed = [Reply, To(bridge.to_owned()), To(INGRESS_LINK.to_owned())];
     let mut forward = Vec::from(allowed.map(|it| Rule(vec![it, Accept])));
     for link in [From(bridge.to_owned()), From(INGRESS_LINK.to_owned()), FromPrefix(LOCAL_LINK)] {

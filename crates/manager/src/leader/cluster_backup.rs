@@ -138,7 +138,7 @@ struct Recorder {
 }
 
 impl Recorder {
-    /// Writes nothing if the backup settings differ from those in `before`.
+    /// Skips the write if the backup settings have changed since `before`.
     async fn record(
         &self,
         core: &Core,

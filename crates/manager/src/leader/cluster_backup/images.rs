@@ -45,7 +45,7 @@ struct Inventory {
     errors: Vec<String>,
 }
 
-/// The images of present specs, then those of previous specs and of tasks.
+/// Lists the images of current specs first, then the images of previous specs and tasks.
 pub(super) fn needed(state: &Snapshot) -> Vec<ImageRef> {
     let referrers = state.referrers().filter(|it| !matches!(it, Referrer::Revision(..)));
     let names = referrers.filter_map(|it| Some(it.task_spec().container()?.image.as_str()));
@@ -138,7 +138,7 @@ async fn survey(
     (inventory, silent.map(|it| it.description.hostname.clone()))
 }
 
-/// Only a manager says what a tag means: a restore must not put a worker's tag on a manager.
+/// Tags on workers are not trusted, so a restore must not copy them to a manager.
 fn inventory(
     needed: &[ImageRef],
     holders: &BTreeMap<String, Vec<Holder>>,
