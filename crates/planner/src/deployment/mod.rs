@@ -15,6 +15,7 @@ mod health;
 pub(crate) mod jobs;
 mod later_changes;
 mod objects;
+mod previous;
 mod release;
 mod rollback;
 pub(crate) mod rollback_rules;
@@ -161,13 +162,17 @@ const fn is_unfinished(deployment: &Deployment) -> bool {
 /// Whether the tasks of the service are those of `spec`, apart from forced restarts and from rotated
 /// secrets and configs.
 fn is_same_release(service: &Service, spec: &ServiceSpec) -> bool {
-    let mut spec = spec.clone();
-    spec.task.force_update = service.spec.task.force_update;
-    if let (TaskRuntime::Container(container), Some(present)) =
-        (&mut spec.task.runtime, service.spec.task.container())
+    service.runs_alike(&with_restarts_and_rotations(spec.clone(), &service.spec), &service.spec)
+}
+
+/// `spec` with the forced restarts of `other`, and with its versions of secrets and configs.
+fn with_restarts_and_rotations(mut spec: ServiceSpec, other: &ServiceSpec) -> ServiceSpec {
+    spec.task.force_update = other.task.force_update;
+    if let (TaskRuntime::Container(container), Some(other)) =
+        (&mut spec.task.runtime, other.task.container())
     {
-        container.secrets.iter_mut().zip(&present.secrets).for_each(|(it, now)| it.id = now.id);
-        container.configs.iter_mut().zip(&present.configs).for_each(|(it, now)| it.id = now.id);
+        container.secrets.iter_mut().zip(&other.secrets).for_each(|(it, now)| it.id = now.id);
+        container.configs.iter_mut().zip(&other.configs).for_each(|(it, now)| it.id = now.id);
     }
-    service.runs_alike(&spec, &service.spec)
+    spec
 }

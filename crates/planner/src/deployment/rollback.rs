@@ -24,7 +24,7 @@ use super::release::{Header, Release, update_status};
 use super::rollback_rules::{displaced, keeps_image};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations,
-    is_same_release, jobs, service_of, services_of,
+    is_same_release, jobs, previous, service_of, services_of,
 };
 use crate::admission::{ConflictPolicy, Effect, conflicts, rights};
 use crate::volumes::images::{newer_tasks, order_again};
@@ -32,7 +32,7 @@ use crate::volumes::images::{newer_tasks, order_again};
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]
 pub enum RollbackTarget {
-    /// The newest deployment before the present one that completed.
+    /// The newest completed deployment whose specs differ from those of the present one.
     Previous,
     /// The deployment with this revision, which must have completed.
     Revision(u64),
@@ -212,11 +212,10 @@ struct Resolved {
 impl Resolved {
     fn of(view: &Snapshot, stack: &str, target: RollbackTarget) -> Result<Self, String> {
         let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
-        let has_completed = |it: &&&Deployment| it.status.state == DeploymentState::Completed;
         let target = match target {
             RollbackTarget::Specs(specs, undone) => return Ok(Self { revision: 0, specs, undone }),
-            RollbackTarget::Previous => all.iter().rev().skip(1).find(has_completed),
-            RollbackTarget::Revision(revision) => Some(completed_revision(&all, stack, revision)?),
+            RollbackTarget::Previous => previous::revision(&all)?,
+            RollbackTarget::Revision(revision) => Some(*completed_revision(&all, stack, revision)?),
         };
         let Some(last) = all.last() else {
             return Err("no deploy of it is recorded; deploy its earlier files".to_owned());

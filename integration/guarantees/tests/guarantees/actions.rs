@@ -50,6 +50,7 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     // Stacks.
     "{by-swarm}set {service} value={n} source={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK",
     "swarm stack rollback --progress-deadline 20s STACK",
+    "{by-swarm}set migrate restart=none mode=complete; {deploy}; set {service} value={n}; {deploy}; {deploy}; swarm stack rollback --progress-deadline 20s STACK",
     "swarm stack forget STACK",
     "{swarm down|swarm stack rm STACK|docker stack rm STACK}; {deploy}",
     // Services.

@@ -52,15 +52,24 @@ pub(crate) fn check(hosts: &Hosts, event: &Event, earlier: &[Event], calm: &[Eve
             let (service, replicas) = object.split_once('=').unwrap();
             claim.check_replicas(service, replicas.parse().unwrap())
         }
-        "stack rollback" if !event.command.is_doubled => match (completed.next(), completed.next())
-        {
-            (Some(last), Some(previous)) if differ_in_value(&last.project, &previous.project) => {
-                claim.check_return(&previous.project, last)
+        "stack rollback" if !event.command.is_doubled => {
+            let Some(last) = completed.next() else { return Ok(()) };
+            match completed.find(|it| !has_same_specs(it, last)) {
+                Some(previous) if differ_in_value(&last.project, &previous.project) => {
+                    claim.check_return(&previous.project, last)
+                }
+                _ => Ok(()),
             }
-            _ => Ok(()),
-        },
+        }
         _ => Ok(()),
     }
+}
+
+/// Whether two deploys must have written the same specs. Two builds of one source may differ.
+fn has_same_specs(one: &Event, other: &Event) -> bool {
+    one.project == other.project
+        && one.command.words == other.command.words
+        && !one.command.has("--build")
 }
 
 /// Whether two deploys of these files must be two revisions.

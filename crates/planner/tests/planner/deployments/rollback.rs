@@ -125,3 +125,38 @@ fn deploy_warns_only_if_it_undoes_a_rotation_by_hand() {
     rig.rotate("3");
     assert!(!warns(&mut rig, "3"));
 }
+
+#[test]
+fn rollback_skips_revisions_with_the_present_specs() {
+    for mode in super::MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        let up = |rig: &mut Rig, app| {
+            let options = DeployOptions { run_ended: true, ..DeployOptions::default() };
+            rig.submit(&super::with_migration(mode, "migrate:ends", app), options);
+            assert_eq!(rig.finish(), Completed);
+        };
+        up(&mut rig, "app:good");
+        up(&mut rig, "app:good");
+        let refusal = rig.plan_rollback(Previous).unwrap_err().to_string();
+        assert!(refusal.contains("have the present specs"), "{refusal}");
+        up(&mut rig, "app:bad");
+        up(&mut rig, "app:bad");
+
+        assert_eq!(rig.roll_back(Previous), Completed);
+
+        assert_eq!((rig.newest().revision, rig.newest().target_revision), (5, 2));
+        assert_eq!(rig.running(), ["app:good", "app:good"]);
+    }
+}
+
+#[test]
+fn rollback_undoes_a_release_that_only_changed_a_secret() {
+    let mut rig = Rig::new(1);
+    for (image, secret) in [("app:1", "a"), ("app:2", "a"), ("app:2", "b")] {
+        rig.deploy(&with_secret(stack([service("app", image)]), secret));
+    }
+
+    assert_eq!(rig.roll_back(Previous), Completed);
+
+    assert_eq!((rig.newest().target_revision, rig.secrets()), (2, vec!["a".to_owned()]));
+}

@@ -1,0 +1,63 @@
+//! Chooses the revision to which `swarm stack rollback` returns by default.
+
+use std::collections::BTreeMap;
+
+use swarm_types::Deployment;
+use swarm_types::object::deployment::{DeployedService, DeploymentState};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::task::TaskRuntime;
+
+/// The newest completed revision whose specs differ from the last of `all`, which are sorted by revision.
+/// After an automatic rollback, it is the revision to which the stack has already returned. `None` if no
+/// earlier revision has completed.
+///
+/// # Errors
+///
+/// A sentence if all completed revisions have the present specs.
+pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployment>, String> {
+    let Some((last, earlier)) = all.split_last() else { return Ok(None) };
+    let has_completed = |it: &Deployment| it.status.state == DeploymentState::Completed;
+    let is_undone = |it: &Deployment| {
+        matches!(it.status.state, DeploymentState::RollingBack | DeploymentState::RolledBack)
+    };
+    let has_rotated_since = |revision: u64| {
+        all.iter().any(|it| it.revision > revision && !it.versions.is_empty() && !is_undone(it))
+    };
+    let mut completed = earlier.iter().rev().copied().filter(|it| has_completed(it));
+    let newest = completed.clone().next();
+    let other = completed
+        .find(|it| is_undone(last) || has_rotated_since(it.revision) || !has_same_specs(it, last));
+    if other.is_none() && newest.is_some() && has_completed(last) {
+        return Err(format!(
+            "all its completed revisions have the present specs; see `swarm stack status --all {}`",
+            last.stack()
+        ));
+    }
+    Ok(other.or(newest))
+}
+
+fn has_same_specs(earlier: &Deployment, later: &Deployment) -> bool {
+    let (earlier, later) = (specs(earlier), specs(later));
+    earlier.keys().eq(later.keys())
+        && earlier.values().zip(later.values()).all(|((_, old), new)| is_same(old, new))
+}
+
+fn specs(deployment: &Deployment) -> BTreeMap<&str, (&DeployedService, &ServiceSpec)> {
+    let entries = deployment.services.iter();
+    entries.filter_map(|it| Some((it.name.as_str(), (it, it.spec.as_ref()?)))).collect()
+}
+
+/// Ignores what a rollback would keep: restarts, logins, scaling and rotations by hand. Also ignores a
+/// commit that has given the same image.
+fn is_same(old: &ServiceSpec, (entry, new): &(&DeployedService, &ServiceSpec)) -> bool {
+    let mut old = old.clone();
+    if entry.keeps_scale {
+        old.keep_scale(new);
+    }
+    old.set_build_commit(new.annotations.fields.commit.clone());
+    if let (TaskRuntime::Container(old), Some(new)) = (&mut old.task.runtime, new.task.container())
+    {
+        old.pull.clone_from(&new.pull);
+    }
+    super::with_restarts_and_rotations(old, new) == **new
+}
