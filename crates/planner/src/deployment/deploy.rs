@@ -23,6 +23,7 @@ use super::{
     services_of,
 };
 use crate::admission::ConflictPolicy;
+use crate::orchestrate::has_stopped_slot;
 use crate::rollback_target::update_service;
 use crate::volumes::images::order_again;
 
@@ -40,7 +41,6 @@ pub(crate) struct DeployDraft<'v> {
     release: Release<'v>,
     stack: &'v StackSpec,
     progress_deadline: Duration,
-    now: ClusterTime,
 }
 
 impl<'v> DeployDraft<'v> {
@@ -70,7 +70,7 @@ impl<'v> DeployDraft<'v> {
         }
         release.changes.extend(folders.changes);
         release.objects.warnings.extend(folders.warnings);
-        Ok(Self { release, stack, progress_deadline: options.progress_deadline, now })
+        Ok(Self { release, stack, progress_deadline: options.progress_deadline })
     }
 
     pub(crate) fn changes(&self) -> Vec<Change> {
@@ -93,30 +93,19 @@ impl<'v> DeployDraft<'v> {
                 Err(migration) => plan.blocked_by = Some(migration),
             }
         }
-        if plan.objects.iter().all(|it| it.action == DeployAction::Keep) {
-            let services = services_of(view, &stack.name).into_values();
-            plan.warnings.extend(services.filter_map(|it| shortage(view, it, now)));
-        }
         Ok(plan)
     }
 }
 
-/// The warning for a service that is short of healthy tasks. In a crash loop, a task runs for moments.
-fn shortage(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<String> {
+/// Whether a server is short of healthy tasks. In a crash loop, a task runs for moments.
+fn is_degraded(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     if service.spec.mode.is_job() || jobs::must_complete(view, service) {
-        return None;
+        return false;
     }
     let health = Health::of(view, service);
-    let (name, ready, desired) = (&service.spec.annotations.name, health.ready(), health.desired);
-    let has_failed = health.failed_tasks().next().is_some();
-    let fault = if ready < desired {
-        format!("has {ready} of {desired} healthy tasks")
-    } else if has_failed && health.stable_at_all().is_some_and(|at| at > now) {
-        "has just restarted after a failure".to_owned()
-    } else {
-        return None;
-    };
-    Some(format!("service {name} {fault}; see `swarm service ps {name}`"))
+    let has_just_restarted =
+        health.failed_tasks().next().is_some() && health.stable_at_all().is_some_and(|at| at > now);
+    health.ready() < health.desired || has_just_restarted
 }
 
 impl<'a> Candidate<'a> {
@@ -170,7 +159,14 @@ impl<'a> Candidate<'a> {
         now: ClusterTime,
     ) {
         let view = release.view;
-        if self.present.is_some_and(|present| self.runs_again(view, present, options)) {
+        // Exit code 0 also needs the unchanged services. The release has not broken them, so their
+        // failure rolls nothing back.
+        let was_broken = self.action == DeployAction::Keep
+            && self.present.is_some_and(|present| is_degraded(view, present, now));
+        if was_broken {
+            self.action = DeployAction::Await;
+        }
+        if self.present.is_some_and(|present| self.runs_again(view, present, options, now)) {
             self.spec.task.force_update = self.spec.task.force_update.saturating_add(1);
             self.action = DeployAction::Update;
         }
@@ -183,6 +179,7 @@ impl<'a> Candidate<'a> {
         }
         let named = self.spec.update.as_ref().filter(|_| self.file.names_failure_action);
         let named = named.map(|it| it.failure_action).filter(|it| *it != FailureAction::Rollback);
+        let named = named.or(was_broken.then_some(FailureAction::Continue));
         let entry = DeployedService {
             name: self.spec.annotations.name.clone(),
             action: self.action,
@@ -198,9 +195,15 @@ impl<'a> Candidate<'a> {
     }
 
     /// Whether the deploy replaces tasks that the restart policy has given up: all of them for
-    /// `swarm up`, and else the failed ones of a service that the deployment waits for. New data in a
-    /// secret or config also orders a run, which a rotation alone does not.
-    fn runs_again(&self, view: &Snapshot, present: &Service, options: &DeployOptions) -> bool {
+    /// `swarm up`, and else the failed and stopped ones of a service that the deployment waits for. New
+    /// data in a secret or config also orders a run, which a rotation alone does not.
+    fn runs_again(
+        &self,
+        view: &Snapshot,
+        present: &Service,
+        options: &DeployOptions,
+        now: ClusterTime,
+    ) -> bool {
         if present.waits_for_schedule() || !options.run_ended && self.action == DeployAction::Keep {
             return false;
         }
@@ -208,6 +211,7 @@ impl<'a> Candidate<'a> {
         let has_new_data =
             is_same_release(present, &self.spec) && !present.runs_alike(&present.spec, &self.spec);
         health.has_timed_out()
+            || self.action != DeployAction::Update && has_stopped_slot(view, present, now)
             || health.exhausted().any(|it| options.run_ended || has_new_data || it.has_failed())
     }
 

@@ -39,6 +39,7 @@ pub(crate) use progress::retained_tasks as retained_by_update;
 pub(crate) use relocate::relocate;
 pub(crate) use restart_delay::{FENCE_MARGIN, fenced_at};
 pub(crate) use scale_up::{Filled, resume};
+pub(crate) use slot::has_stopped_slot;
 pub(crate) use succession::is_over;
 
 use std::sync::Arc;

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swarm_types::{ClusterTime, NodeId, Task, TaskState};
+use swarm_state::Snapshot;
+use swarm_types::{ClusterTime, NodeId, Service, Task, TaskState};
 
 use super::restart;
 
@@ -68,6 +69,19 @@ impl<'t> Slot<'t> {
             _ => None,
         }
     }
+}
+
+/// Whether the managers have stopped a task, as for a drain, and its restart policy allows no other one.
+pub(crate) fn has_stopped_slot(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
+    let iteration = service.job.map(|job| job.iteration);
+    let tasks = view.tasks_of_service(&service.id).filter(|it| it.job_iteration == iteration);
+    let tasks: Vec<_> = tasks.cloned().collect();
+    let is_stopped = |slot: &Slot<'_>| {
+        slot.wanted().next().is_none()
+            && slot.is_exhausted(now)
+            && slot.newest().is_some_and(|it| !it.ended_by_itself())
+    };
+    !service.spec.mode.is_global() && slots(&tasks).iter().any(is_stopped)
 }
 
 /// The slots of a service by number. `tasks` must be ordered by slot, and within a slot by age.

@@ -208,14 +208,61 @@ fn release_of_a_primary_waits_for_its_sidecars_and_goes_back_if_one_fails() {
 }
 
 #[test]
-fn unchanged_stack_warns_of_a_service_that_is_short_of_tasks() {
+fn deploy_waits_for_an_unchanged_service_that_is_short_of_tasks() {
     let mut rig = Rig::new(1);
     let files = stack([service("a", "a:1"), service("b", "b:1")]);
     rig.deploy(&files);
     let task = rig.world.wanted_in(rig.service("b").id, 1).id;
     rig.world.report(task, swarm_types::TaskState::Failed);
 
-    let plan = rig.plan(&files, DeployOptions::default()).unwrap();
+    assert_eq!(actions(&mut rig, &files), [Keep, Await]);
+    assert_eq!(rig.deploy(&files), Completed);
 
-    assert_eq!(plan.warnings, ["service b has 1 of 2 healthy tasks; see `swarm service ps b`"]);
+    assert_eq!(rig.running(), ["a:1", "a:1", "b:1", "b:1"]);
+    assert_eq!(rig.started("b:").len(), 3);
+}
+
+#[test]
+fn deploy_starts_a_service_again_that_has_given_up() {
+    use swarm_types::spec::node::Availability::{Active, Drain};
+    for (run_ended, is_drained) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut rig = Rig::new(1);
+        let mut files = stack([service("a", "a:1")]);
+        files.services[0].spec.task.restart.condition =
+            swarm_types::spec::task::RestartCondition::None;
+        rig.deploy(&files);
+        let task = rig.world.wanted_in(rig.service("a").id, 1);
+        if is_drained {
+            for availability in [Drain, Active] {
+                rig.world.set_availability(task.node.unwrap(), availability);
+                rig.pass(60);
+            }
+        } else {
+            rig.world.report(task.id, swarm_types::TaskState::Failed);
+            rig.pass(60);
+        }
+        assert!(rig.running().len() < 2);
+
+        rig.submit(&files, DeployOptions { run_ended, ..DeployOptions::default() });
+
+        assert_eq!((rig.finish(), rig.running().len()), (Completed, 2), "{run_ended} {is_drained}");
+    }
+}
+
+#[test]
+fn service_that_was_broken_before_fails_the_deploy_but_rolls_nothing_back() {
+    let mut rig = Rig::new(2);
+    let node = rig.world.view().nodes().next().unwrap().id;
+    let files = |a| {
+        let mut b = service("b", "b:1");
+        b.spec.task.placement.constraints = vec![format!("node.id=={node}")];
+        stack([service("a", a), b])
+    };
+    assert_eq!(rig.deploy(&files("a:1")), Completed);
+    rig.world.set_availability(node, swarm_types::spec::node::Availability::Drain);
+    rig.pass(900);
+
+    assert_eq!(rig.deploy(&files("a:2")), swarm_types::object::deployment::DeploymentState::Failed);
+
+    assert_eq!(rig.running(), ["a:2", "a:2"]);
 }
