@@ -90,6 +90,9 @@ pub(crate) fn change_config(cx: &Context<'_>, id: &[u8]) -> Checked {
 pub(crate) fn deploy(cx: &Context<'_>, request: &v1::DeployStackRequest) -> Checked {
     let (stack, state) = (request.stack.as_ref().ok_or_else(no_header)?, cx.state()?);
     cx.authorize(Action::Change(&stack.name))?;
+    if !stack.images_from.is_empty() {
+        cx.authorize(Action::Change(&stack.images_from))?;
+    }
     let backup = state.cluster().and_then(|it| it.spec.backup.as_ref()).map(|it| &it.secret);
     for name in stack.secrets.iter().filter_map(|it| Some(&it.annotations.as_ref()?.name)) {
         if backup.is_some_and(|it| it.eq_ignore_ascii_case(name)) {

@@ -5,6 +5,7 @@ use swarm_types::object::deployment::{
     DeployAction, DeploymentFailure, DeploymentState, DeploymentView, FailureReason, RolloutState,
     ServiceView,
 };
+use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::text::short_id;
 
 /// A header, and a row for each service that changes. Empty if none does.
@@ -33,6 +34,42 @@ pub fn summary(deployment: &DeploymentView) -> String {
         (false, _) => Vec::from_iter(changed.map(|it| it.name.as_str())).join(", "),
         (true, 0) => "rollback".to_owned(),
         (true, revision) => format!("rollback to {revision}"),
+    }
+}
+
+/// The name of a release for people: its commit, and its message or else the subject of the commit. Also
+/// names the commits of images that were built from another one. Empty if nothing is known.
+#[must_use]
+pub fn release_name(deployment: &DeploymentView) -> String {
+    let Provenance { commit, subject, message } = &deployment.provenance;
+    let others = deployment.build_commits.iter().filter(|it| Some(*it) != commit.as_ref());
+    let others = Vec::from_iter(others.map(Commit::short)).join(", ");
+    let parts = [
+        commit.as_ref().map(Commit::short).unwrap_or_default(),
+        if message.is_empty() { subject } else { message }.clone(),
+        if others.is_empty() { others } else { format!("(images of {others})") },
+    ];
+    Vec::from_iter(parts.into_iter().filter(|it| !it.is_empty())).join(" ")
+}
+
+/// The revision to which a rollback returns, with its [`release_name`] if `deployments` have it.
+#[must_use]
+pub fn rollback_target(revision: u64, deployments: &[DeploymentView]) -> String {
+    let name = deployments.iter().find(|it| it.revision == revision).map(release_name);
+    match name.filter(|it| !it.is_empty()) {
+        _ if revision == 0 => "its earlier specs".to_owned(),
+        Some(name) => format!("revision {revision}: {name}"),
+        None => format!("revision {revision}"),
+    }
+}
+
+/// An image for people. A build has its commit in place of the tag `latest`, or after another tag.
+#[must_use]
+pub fn version(image: &str, commit: Option<&Commit>) -> String {
+    let name = familiar(image);
+    match commit {
+        Some(commit) => format!("{} {}", name.trim_end_matches(":latest"), commit.short()),
+        None => name,
     }
 }
 
@@ -146,10 +183,11 @@ fn failed(deployment: &DeploymentView, inspect: &str) -> String {
     )
 }
 
-/// The old and the new image. Two builds of one tag are told apart by their digests.
+/// The old and the new image. Two builds of one tag and commit are told apart by their digests.
 #[must_use]
 pub fn versions(service: &ServiceView) -> String {
-    let (old, new) = (familiar(&service.old_image), familiar(&service.new_image));
+    let old = version(&service.old_image, service.old_commit.as_ref());
+    let new = version(&service.new_image, service.new_commit.as_ref());
     let digest = |image: &str| {
         image.split_once("@sha256:").map(|(_, it)| format!("@{}", short_id(it))).unwrap_or_default()
     };
@@ -223,6 +261,8 @@ mod tests {
             is_job: false,
             old_image: images[0].to_owned(),
             new_image: images[1].to_owned(),
+            old_commit: None,
+            new_commit: None,
             serving: 3,
             ready: 1,
             desired: 3,
@@ -237,6 +277,8 @@ mod tests {
             stack: "shop".to_owned(),
             revision: 8,
             caller: String::new(),
+            provenance: Provenance::default(),
+            build_commits: Vec::new(),
             is_first: false,
             is_rollback: false,
             target_revision: 0,
@@ -265,6 +307,27 @@ mod tests {
         ];
         assert_eq!(lines, expected);
         assert!(table(&deployment(DeploymentState::Completed, Vec::new())).is_empty());
+    }
+
+    #[test]
+    fn release_is_named_by_its_commit_and_by_those_of_older_builds() {
+        let [old, new] = ["1111111aaa", "2222222bbb+dirty"].map(|it| it.parse::<Commit>().ok());
+        let web =
+            service("web", ["web:latest@sha256:1", "web:latest@sha256:2"], RolloutState::Healthy);
+        let web = ServiceView { old_commit: old.clone(), new_commit: new.clone(), ..web };
+        let mut release = deployment(DeploymentState::Completed, Vec::new());
+        assert_eq!(rollback_target(8, std::slice::from_ref(&release)), "revision 8");
+        release.build_commits = [old, new.clone()].into_iter().flatten().collect();
+        release.provenance =
+            Provenance { commit: new, subject: "Add a cart".into(), message: String::new() };
+
+        assert_eq!(versions(&web), "web 1111111 -> web 2222222+dirty");
+        assert_eq!(release_name(&release), "2222222+dirty Add a cart (images of 1111111)");
+        release.provenance.message = "hotfix".into();
+        assert_eq!(
+            rollback_target(8, &[release]),
+            "revision 8: 2222222+dirty hotfix (images of 1111111)"
+        );
     }
 
     #[test]

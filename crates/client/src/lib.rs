@@ -88,7 +88,7 @@ pub use metrics::{NodeMetrics, RaftMetrics};
 pub use networks::CreatedNetwork;
 pub use nodes::{Managers, Moves, NodeVerdict, Removal, Standing, TaskMove, Verdict};
 pub use payload::PayloadApi;
-pub use pin::{BUILD_LABEL, InvalidResolveImage, ResolveImage, ResolvedImage};
+pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
 pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{

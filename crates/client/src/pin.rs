@@ -22,9 +22,6 @@ use crate::{Client, ClientError, Consistency};
 /// The node waits at most 3 s for a registry.
 const RESOLVE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Label of a container: the digest of its build, as Docker Compose sets it.
-pub const BUILD_LABEL: &str = "com.docker.compose.image";
-
 /// Digest and platforms of an image in its registry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ResolvedImage {
@@ -242,9 +239,7 @@ fn digest_source<'s>(spec: &ServiceSpec, services: &[&'s ServiceSpec]) -> Option
     if stack.is_empty() || !service_host_access(spec).is_empty() || spec.task.primary().is_some() {
         return None;
     }
-    services.find(|it| {
-        has_digest(it) && it.task.container().is_some_and(|it| it.labels.contains_key(BUILD_LABEL))
-    })
+    services.find(|it| has_digest(it) && it.build_digest().is_some())
 }
 
 /// Gives `spec` the image of `source`, and returns the warning.
@@ -303,10 +298,9 @@ fn set(spec: &mut ServiceSpec, image: String, platforms: Vec<Platform>) {
 /// build. A service that gets host access keeps none.
 fn may_keep(spec: &ServiceSpec, stored: &ServiceSpec) -> bool {
     let label = |it: &ServiceSpec| it.annotations.labels.get(IMAGE_LABEL).cloned();
-    let build = |it: &ServiceSpec| it.task.container()?.labels.get(BUILD_LABEL).cloned();
     label(spec).is_some()
         && label(spec) == label(stored)
-        && build(spec) == build(stored)
+        && spec.build_digest() == stored.build_digest()
         && !gains_host_access(stored, spec)
 }
 

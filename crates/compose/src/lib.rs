@@ -96,6 +96,14 @@ pub struct Build {
     pub definition: serde_json::Value,
 }
 
+impl Build {
+    /// The folder of the context; `None` for a context that is not on this machine.
+    #[must_use]
+    pub fn local_context(&self) -> Option<&Path> {
+        self.definition.get("context")?.as_str().map(Path::new).filter(|it| it.is_absolute())
+    }
+}
+
 /// Reads compose files. Later ones go on top of earlier ones.
 ///
 /// Relative paths start from `dir`, which is absolute. Without `interpolate`, dollar signs stay

@@ -31,6 +31,7 @@ pub mod names;
 pub mod object;
 mod principal;
 pub mod problem;
+pub mod provenance;
 pub mod proxy;
 mod reason;
 mod record;

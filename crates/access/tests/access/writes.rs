@@ -212,6 +212,7 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
             revision: 1,
             principal: ann().principal,
             caller: String::new(),
+            provenance: Default::default(),
             is_first: true,
             is_rollback: false,
             target_revision: 0,

@@ -1,5 +1,7 @@
 use std::path::Path;
 
+use swarm_types::provenance::BUILD_LABEL;
+
 use super::*;
 
 const DIGEST: &str = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";

@@ -9,7 +9,7 @@ use swarm_compose::{IMAGE_LABEL, Stack};
 use swarm_proto::{DecodeError, v1};
 use swarm_types::object::deployment::{DeploymentView, PlannedObject};
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{IdSource, Sensitive};
 
@@ -81,11 +81,7 @@ impl Client {
             for service in &mut spec.services {
                 let name = &service.spec.annotations.name;
                 let stored = present.iter().find(|row| super::name(row) == name);
-                lookups.push(self.pin(
-                    &mut service.spec,
-                    stored.map(|it| &it.service.spec),
-                    images,
-                ));
+                lookups.push(self.pin(service, stored.map(|it| &it.service.spec), images));
             }
             // A registry without an answer costs 3 s.
             let pinned: Vec<_> =
@@ -118,7 +114,7 @@ impl Client {
         })
     }
 
-    /// Returns a stack to a revision; without one, to the newest one before the present that completed.
+    /// Returns a stack to a revision; without one, to the newest completed one with other specs.
     ///
     /// # Errors
     ///
@@ -150,17 +146,21 @@ impl Client {
 
     fn pin<'a>(
         &'a self,
-        spec: &'a mut ServiceSpec,
+        service: &'a mut StackServiceSpec,
         stored: Option<&'a ServiceSpec>,
         images: &'a ImageLookup,
     ) -> BoxFuture<'a, Result<Option<String>, ClientError>> {
         Box::pin(async move {
+            let spec = &mut service.spec;
             let image = spec.annotations.labels.get(IMAGE_LABEL);
             let login = image.and_then(|it| images.logins.get(it)).cloned().unwrap_or_default();
             if let TaskRuntime::Container(container) = &mut spec.task.runtime
                 && images.with_registry_auth
             {
                 container.pull.registry_auth = login.clone();
+            }
+            if service.keeps_image {
+                return Ok(None);
             }
             self.pin_image(spec, stored, images.resolve, &login).await
         })

@@ -73,6 +73,7 @@ impl Stack {
         let service = |it: &StackService| StackServiceSpec {
             spec: it.bind(&ids).unwrap_or_else(|_| unreachable!("each reference has an id")),
             keeps_scale: it.keeps_scale,
+            keeps_image: it.keeps_image,
             names_failure_action: it.names_failure_action,
             move_to: String::new(),
         };
@@ -83,6 +84,7 @@ impl Stack {
             configs: self.configs.into_iter().filter_map(Object::own).collect(),
             services: self.services.iter().map(service).collect(),
             inactive_services: self.disabled.into_iter().collect(),
+            ..StackSpec::default()
         }
     }
 }
@@ -118,6 +120,8 @@ pub struct StackService {
     pub configs: Vec<(String, FileTarget)>,
     /// The files say nothing about the number of replicas.
     pub keeps_scale: bool,
+    /// As [`StackServiceSpec::keeps_image`]. The files alone never set it.
+    pub keeps_image: bool,
     /// The files name a `failure_action` for updates.
     pub names_failure_action: bool,
 }

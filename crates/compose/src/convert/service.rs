@@ -83,6 +83,7 @@ pub(super) fn service(
     rollout::default_order(&service.deploy, &mut spec);
     check_shared_network(service, &spec, &path)?;
     Ok(StackService {
+        keeps_image: false,
         spec,
         networks: networks(key, service, config, namespace, &path)?,
         secrets: references(&service.secrets, &config.secrets, "secret", namespace, &path)?,

@@ -45,7 +45,7 @@ pub(crate) use sizes::check_volume_labels;
 pub use spec::{Submitted, admit_spec};
 
 use crate::deployment::{
-    DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, draft_rollback,
+    DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, draft_rollback, images,
     update_status,
 };
 use crate::rollback_target::update_service;
@@ -145,15 +145,18 @@ fn plan(
     ids: &mut IdSource,
 ) -> Result<DeployPlan, Rejection> {
     let (object, what, changes) = match submission {
-        Submission::Deploy(stack, options, origin) => {
+        Submission::Deploy(mut stack, options, origin) => {
             if !cx.caller.is_admin() && stack.services.iter().any(|it| !it.move_to.is_empty()) {
                 return Err(Rejection::Invalid(
                     "only admins may use --move-without-data".to_owned(),
                 ));
             }
+            let warnings = images::resolve(cx.view, &mut stack)?;
             let draft = DeployDraft::new(cx.view, (&stack, &options), ids, cx.now)?;
             screen(cx, &draft.changes())?;
-            return check_deployment(cx, draft.finish(origin, cx.policy)?);
+            let mut plan = draft.finish(origin, cx.policy)?;
+            plan.warnings.extend(warnings);
+            return check_deployment(cx, plan);
         }
         Submission::RollBackStack(stack, target, deadline, origin) => {
             let (release, header) =

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_proto::v1;
 use swarm_types::labels::{self, Labeled};
+use swarm_types::provenance::MAX_TEXT_CHARS;
 use swarm_types::spec::network::{ENCRYPTED, MTU, NetworkSpec};
 use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
 use swarm_types::spec::service::{LoginScope, ServiceSpec};
@@ -113,9 +114,26 @@ fn stack(
     stack: &mut StackSpec,
     ids: &mut IdSource,
 ) -> Result<Vec<String>, Rejection> {
-    let StackSpec { name, networks, secrets, configs, services, inactive_services } = stack;
+    let StackSpec {
+        name,
+        networks,
+        secrets,
+        configs,
+        services,
+        inactive_services,
+        images_from,
+        provenance,
+    } = stack;
     if name.is_empty() {
         return Err(invalid("a stack needs a name"));
+    }
+    if images_from == name {
+        return Err(invalid("--images-from needs another stack: a stack keeps its own images"));
+    }
+    if !provenance.is_valid() {
+        return Err(invalid(format!(
+            "invalid commit or --message: a message is one line of at most {MAX_TEXT_CHARS} characters"
+        )));
     }
     for count in
         [networks.len(), secrets.len(), configs.len(), services.len(), inactive_services.len()]

@@ -83,10 +83,11 @@ impl<'v> DeployDraft<'v> {
         origin: DeploymentOrigin,
         policy: &ConflictPolicy,
     ) -> Result<DeployPlan, DeployError> {
-        let Self { release, stack, progress_deadline, now } = self;
+        let Self { release, stack, progress_deadline } = self;
         let view = release.view;
-        let mut plan =
-            release.finish(Header { origin, target_revision: None, progress_deadline }, policy)?;
+        let provenance = stack.provenance.clone();
+        let header = Header { origin, provenance, target_revision: None, progress_deadline };
+        let mut plan = release.finish(header, policy)?;
         if may_interrupt_migration(view, &stack.name, &plan) {
             match jobs::no_migration_runs(view, &stack.name) {
                 Ok(expect) => plan.expect.extend(expect),

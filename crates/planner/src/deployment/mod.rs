@@ -12,6 +12,7 @@ mod deploy;
 pub(crate) mod drive;
 mod folders;
 mod health;
+pub(crate) mod images;
 pub(crate) mod jobs;
 mod later_changes;
 mod objects;

@@ -9,6 +9,7 @@ use swarm_types::object::deployment::{
     FailureReason, PlannedObject, RolloutState, ServiceStatus, Workload,
 };
 use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::provenance::Provenance;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
@@ -43,6 +44,7 @@ pub(crate) struct Release<'v> {
 /// The parts of a new deployment that do not follow from its changes.
 pub(crate) struct Header {
     pub(super) origin: DeploymentOrigin,
+    pub(super) provenance: Provenance,
     /// `Some` for a rollback; see [`Deployment::target_revision`].
     pub(super) target_revision: Option<u64>,
     pub(super) progress_deadline: Duration,
@@ -297,6 +299,7 @@ impl<'v> Release<'v> {
             revision,
             principal,
             caller,
+            provenance: header.provenance,
             is_first,
             is_rollback: header.target_revision.is_some(),
             target_revision: header.target_revision.unwrap_or_default(),

@@ -118,7 +118,9 @@ pub(crate) fn draft_rollback<'v>(
         };
         release.record(entry, present);
     }
-    Ok((release, Header { origin, target_revision: Some(revision), progress_deadline }))
+    let recorded = view.deployments_of(stack).find(|it| it.revision == revision);
+    let provenance = recorded.map(|it| it.provenance.clone()).unwrap_or_default();
+    Ok((release, Header { origin, provenance, target_revision: Some(revision), progress_deadline }))
 }
 
 /// Plans the rollback of a deployment that has failed, and updates the states of its services.

@@ -1,11 +1,14 @@
 //! A deployment as users see it: its stored status, with the present numbers of tasks.
 
+use std::collections::BTreeSet;
+
 use swarm_state::Snapshot;
 use swarm_types::Deployment;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentView, RolloutState, ServiceStatus,
     ServiceView, Workload,
 };
+use swarm_types::provenance::Commit;
 use swarm_types::spec::service::ServiceSpec;
 
 use super::health::Health;
@@ -18,11 +21,15 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         entry.action != DeployAction::Keep || status.state == RolloutState::Cancelled
     };
     let services = deployment.entries().filter(is_listed);
+    let commits: BTreeSet<_> =
+        deployment.services.iter().filter_map(|it| commit(it.spec.as_ref())).collect();
     DeploymentView {
         id: deployment.id,
         stack: deployment.stack().to_owned(),
         revision: deployment.revision,
         caller: deployment.caller.clone(),
+        provenance: deployment.provenance.clone(),
+        build_commits: commits.into_iter().collect(),
         is_first: deployment.is_first,
         is_rollback: deployment.is_rollback,
         target_revision: deployment.target_revision,
@@ -35,7 +42,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
     }
 }
 
-fn drifted_services(view: &Snapshot, deployment: &Deployment) -> Vec<String> {
+pub(super) fn drifted_services(view: &Snapshot, deployment: &Deployment) -> Vec<String> {
     if deployment.status.state != DeploymentState::Completed {
         return Vec::new();
     }
@@ -69,6 +76,8 @@ fn service_view(
         is_job: entry.workload == Workload::OneShot,
         old_image: image(&entry.before),
         new_image: image(&entry.spec),
+        old_commit: commit(entry.before.as_ref()),
+        new_commit: commit(entry.spec.as_ref()),
         serving: health.as_ref().map_or(0, Health::serving),
         ready: health.as_ref().map_or(0, Health::ready),
         desired: health.as_ref().map_or(0, |it| it.desired),
@@ -78,4 +87,8 @@ fn service_view(
             .map(|it| it.warning(deployment.meta.created_at))
             .unwrap_or_default(),
     }
+}
+
+fn commit(spec: Option<&ServiceSpec>) -> Option<Commit> {
+    spec?.build_commit().cloned()
 }

@@ -5,6 +5,7 @@ use swarm_types::object::deployment::{
     DeploymentStatus, DeploymentView, FailureReason, PlannedObject, RolloutState, ServiceStatus,
     ServiceView, VersionChange, Workload,
 };
+use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::spec::stack::{DeployOptions, StackNetwork, StackServiceSpec, StackSpec};
 
 use crate::codec::{mirror, words};
@@ -26,6 +27,7 @@ mirror!(Deployment {
     revision: same,
     principal: need,
     caller: same,
+    provenance: filled,
     is_first: same,
     is_rollback: same,
     target_revision: same,
@@ -33,6 +35,8 @@ mirror!(Deployment {
     versions: list,
     status: need,
 } as { progress_deadline_ns = progress_deadline: span });
+mirror!(Provenance { commit: maybe, subject: same, message: same });
+mirror!(Commit { id: same, is_dirty: same });
 mirror!(DeployedService {
     name: same,
     action: word,
@@ -69,6 +73,8 @@ mirror!(DeploymentView {
     stack: same,
     revision: same,
     caller: same,
+    provenance: filled,
+    build_commits: list,
     is_first: same,
     is_rollback: same,
     target_revision: same,
@@ -86,6 +92,8 @@ mirror!(ServiceView {
     is_job: same,
     old_image: same,
     new_image: same,
+    old_commit: maybe,
+    new_commit: maybe,
     serving: same,
     ready: same,
     desired: same,
@@ -99,11 +107,14 @@ mirror!(StackSpec {
     configs: list,
     services: list,
     inactive_services: same,
+    images_from: same,
+    provenance: filled,
 });
 mirror!(StackNetwork { id: id, spec: need, is_external: same });
 mirror!(StackServiceSpec {
     spec: need,
     keeps_scale: same,
+    keeps_image: same,
     names_failure_action: same,
     move_to: same
 });

@@ -18,6 +18,7 @@ mirror!(LabelFields {
     version_of: same,
     predefined: same,
     file_image: same,
+    commit: maybe,
     routes: list,
     schedule: maybe,
     shares_names: same,

@@ -5,6 +5,7 @@
 
 mod build;
 mod context;
+mod images;
 mod on_node;
 mod travel;
 
@@ -22,6 +23,7 @@ use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
 use super::service::wait::Wait;
 use super::stack::files::{self, ProjectArgs};
+use super::stack::provenance::Message;
 use super::stack::{self, Images, OnFailure};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
@@ -38,9 +40,10 @@ pub(crate) struct Up {
     /// Also deploy the services of this profile; may be repeated [default: COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
-    /// Build the images of the services that have `build`
-    #[arg(long)]
-    build: bool,
+    #[command(flatten)]
+    builds: images::BuildArgs,
+    #[command(flatten)]
+    message: Message,
     /// Remove services that are no longer in the files
     #[arg(long)]
     prune: bool,
@@ -88,11 +91,10 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     if client.is_remote() {
         require_constraints(&stack)?;
     }
-    let untagged = match args.build && !builds.is_empty() {
-        true => Some(build::all(&args.project.files()?, &builds, &environment, client, out).await?),
-        false => None,
-    };
-    build::mark(&mut stack, &builds, untagged, client).await?;
+    let files = args.project.files()?;
+    let provenance = args.message.provenance(&files::folder(&files)?, out).await;
+    let missing = images::choose(&mut stack, builds, &args.builds, client, out).await?;
+    build::all(&mut stack, &files, &missing, &environment, client, out).await?;
     let client = &args.port_conflict.apply(client);
     let options = DeployOptions {
         prune: args.prune,
@@ -101,6 +103,8 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
         ..args.on_failure.options()
     };
     let mut stack = stack::prepare(stack, &args.images, client, out).await?;
+    (stack.provenance, stack.images_from) =
+        (provenance, args.builds.images_from.unwrap_or_default());
     order_moves(&mut stack, &args.move_without_data)?;
     let outcome = stack::submit(&stack, &options, args.wait.timeout, client, out).await?;
     stack::conclude(&stack, &outcome, args.wait, client, out).await?;

@@ -48,6 +48,8 @@ pub struct LabelFields {
     pub predefined: bool,
     /// The image of a service as its compose file names it.
     pub file_image: Option<String>,
+    /// The commit from which the image of a service was built.
+    pub commit: Option<crate::provenance::Commit>,
     /// The HTTPS addresses of a service.
     pub routes: Vec<Route>,
     /// When a job runs.

@@ -16,7 +16,7 @@ use crate::schedule::{
 use crate::spec::container::ContainerSpec;
 use crate::text::parse_bytes;
 use crate::volume_policy::{self as policy, Retention, duration};
-use crate::{Role, Timestamp, archive, container_api, defaults, health, names, spec};
+use crate::{Role, Timestamp, archive, container_api, defaults, health, names, provenance, spec};
 
 /// A label that is a setting.
 #[derive(Debug)]
@@ -69,6 +69,14 @@ pub const LABELS: &[Label] = &[
         field: "file_image",
         effect: "A deploy records the image as the compose file names it.",
         set: |it, _, text| some(&mut it.file_image, Some(text.to_owned())),
+    },
+    Label {
+        key: provenance::COMMIT_LABEL,
+        kinds: &[Service],
+        value: "the id of a commit, and then +dirty unless the tree was clean",
+        field: "commit",
+        effect: "`swarm up` records the commit from which it has built the image.",
+        set: |it, _, text| some(&mut it.commit, text.parse().ok()),
     },
     Label {
         key: spec::VERSION_OF_LABEL,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Meta;
 use crate::convergence::FailedTasks;
+use crate::provenance::{Commit, Provenance};
 use crate::spec::Annotations;
 use crate::spec::service::{FailureAction, ServiceSpec};
 use crate::{ClusterTime, DeploymentId, ObjectId, Principal, TaskId, Timestamp};
@@ -26,6 +27,8 @@ pub struct Deployment {
     pub principal: Principal,
     /// The user and host of the request, for people.
     pub caller: String,
+    /// Its commit and message. A rollback has those of its target.
+    pub provenance: Provenance,
     /// The stack has no earlier state that a rollback could restore.
     pub is_first: bool,
     /// Whether `swarm stack rollback` ordered it.
@@ -304,6 +307,10 @@ pub struct DeploymentView {
     /// As in [`Deployment`].
     pub caller: String,
     /// As in [`Deployment`].
+    pub provenance: Provenance,
+    /// The commits from which the images of its services were built, sorted.
+    pub build_commits: Vec<Commit>,
+    /// As in [`Deployment`].
     pub is_first: bool,
     /// As in [`Deployment`].
     pub is_rollback: bool,
@@ -341,6 +348,10 @@ pub struct ServiceView {
     pub old_image: String,
     /// Its image in the deployment; empty for a removed service.
     pub new_image: String,
+    /// The commit from which `old_image` was built.
+    pub old_commit: Option<Commit>,
+    /// The commit from which `new_image` was built.
+    pub new_commit: Option<Commit>,
     /// Number of slots with a running task of any spec.
     pub serving: u64,
     /// Number of slots whose task has the present spec, and runs or has completed.

@@ -5,10 +5,20 @@ use std::time::Duration;
 use super::network::NetworkSpec;
 use super::secret::{ConfigSpec, SecretSpec};
 use super::service::{FailureAction, ServiceSpec};
+use crate::provenance::Provenance;
 use crate::{NetworkId, NodeId, defaults};
 
 /// Label of a service: the image as the compose file names it.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+
+impl ServiceSpec {
+    /// Whether the image of this stored spec has a digest, and the name that the file of `other` gives.
+    #[must_use]
+    pub fn has_pinned_image_of(&self, other: &Self) -> bool {
+        let name = &self.annotations.fields.file_image;
+        name.is_some() && *name == other.annotations.fields.file_image && self.image().contains('@')
+    }
+}
 
 /// All objects of a stack.
 ///
@@ -28,6 +38,10 @@ pub struct StackSpec {
     pub services: Vec<StackServiceSpec>,
     /// Names of services that the files define for other profiles. A prune leaves them.
     pub inactive_services: Vec<String>,
+    /// The stack whose images the services get; empty for none.
+    pub images_from: String,
+    /// The commit of the files, and the author's message.
+    pub provenance: Provenance,
 }
 
 /// A network of a [`StackSpec`].
@@ -48,6 +62,9 @@ pub struct StackServiceSpec {
     pub spec: ServiceSpec,
     /// The files name no number of replicas, so an existing service keeps its number.
     pub keeps_scale: bool,
+    /// The files have a `build` for its image, which this command has not run. The managers fill in the
+    /// stack's image of that name, or that of [`StackSpec::images_from`].
+    pub keeps_image: bool,
     /// The files name a `failure_action`. Without one, the spec has Docker's default.
     pub names_failure_action: bool,
     /// The node to which the service goes without the data in its host folders; empty if it stays.

@@ -1,8 +1,9 @@
 //! The question about the rollback of a stack. A dry run of the managers has the effects.
 
+use swarm_client::Consistency::Linearizable;
+use swarm_client::deployment_report::{rollback_target, version};
 use swarm_client::{Client, RollbackMode};
 use swarm_types::defaults::PROGRESS_DEADLINE;
-use swarm_types::image;
 use swarm_types::object::deployment::{DeployAction, PlannedObject};
 
 use super::{Question, Refusal, Write, tasks};
@@ -17,10 +18,8 @@ pub(super) async fn roll_back(
     if let Some(migration) = plan.blocked_by {
         return Err(Refusal::conflict(migration));
     }
-    let target = match plan.target_revision {
-        0 => "its earlier specs".to_owned(),
-        revision => format!("revision {revision}"),
-    };
+    let deployments = client.deployments(stack, Linearizable).await?.value;
+    let target = rollback_target(plan.target_revision, &deployments);
     let mut effects: Vec<String> = plan.objects.iter().filter_map(effect).collect();
     if effects.is_empty() {
         return Err(Refusal::conflict(format!("Stack {stack} already runs {target}.")));
@@ -44,7 +43,7 @@ fn effect(object: &PlannedObject) -> Option<String> {
     };
     let mut text = format!("The {} {} will {verb}.", object.kind, object.name);
     if let Some(spec) = &object.spec {
-        text += &format!(" Image: {}.", image::familiar(spec.image()));
+        text += &format!(" Image: {}.", version(spec.image(), spec.build_commit()));
     }
     if !object.replaced_tasks.is_empty() {
         text += &format!(" {} will be replaced.", tasks(object.replaced_tasks.len() as u64));

@@ -1,7 +1,7 @@
 //! The deployments of a stack, and the page of one with its differences.
 
 use maud::{Markup, html};
-use swarm_client::deployment_report::{failures, status, summary, versions};
+use swarm_client::deployment_report::{failures, release_name, status, summary, versions};
 use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState};
 
 use super::layout::Page;
@@ -16,13 +16,14 @@ pub(super) fn table(deployments: &[DeploymentView]) -> Markup {
             tr {
                 td { a href=(Address::Deployment(it.stack.clone(), it.revision)) { "Revision " (it.revision) } }
                 td { (state(it)) }
+                td.text { (release_name(it)) }
                 td.text { (summary(it)) }
                 td.dim.text data-label="by" { (it.caller) }
                 td { (time(it.created_at)) }
             }
         }
     };
-    parts::table(&["Deployment", "State", "Changes", "By", "Started"], rows)
+    parts::table(&["Deployment", "State", "Release", "Changes", "By", "Started"], rows)
 }
 
 fn state(deployment: &DeploymentView) -> Markup {
@@ -58,6 +59,7 @@ pub(super) fn page(scene: &Scene<'_>, stack: &str, revision: u64) -> Option<Page
         }
         dl.card.facts id="facts" {
             (fact("Started", time(deployment.created_at)))
+            (fact("Release", release_name(deployment)))
             (fact("By", &deployment.caller))
             (fact("Changes", summary(deployment)))
             (fact("Changed since, without a deployment", deployment.drifted_services.join(", ")))

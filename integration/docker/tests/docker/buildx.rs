@@ -84,7 +84,7 @@ fn all_nodes_get_the_images_that_up_builds() {
     };
     let up = |words: &[&str]| swarm(&[words, &["-p", "shop"]].concat());
 
-    let missing = up(&["up"]);
+    let missing = up(&["up", "--no-build"]);
     assert!(missing.refusal().contains("swarm up --build"), "{missing}");
     let unnamed = swarm(&["stack", "deploy", "-c", "compose.yaml", "shop"]);
     assert_eq!(swarm(&["build"]).advice("up"), unnamed.advice("up"));

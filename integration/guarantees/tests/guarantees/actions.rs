@@ -46,6 +46,8 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "{by-swarm}set migrate restart=none mode={complete|complete|crash} value={n}; set {service} value={n}; {deploy}; set migrate mode=complete",
     "{on-host}set {stateless} build={copy|bind} source={n}; {deploy-without-build} --build",
     "set {built} source={n}; {deploy}",
+    "{on-host}set built{n} build=copy; {deploy-without-build} {|--no-build}; {deploy-without-build} --message m{n}",
+    "set {built} source={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK; set {built} value={n}; {deploy-without-build}",
     "swarm secret create --label com.docker.stack.namespace=STACK STACK_external external.secret; set {service} secret=external; {deploy}; {swarm down|docker stack rm STACK|swarm stack forget STACK}; {deploy}",
     // Stacks.
     "{by-swarm}set {service} value={n} source={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK",
@@ -104,6 +106,7 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; swarm node lead {node}",
     "WORK; ALL: swarm volume backup --detach {volume}; swarm update --take-over",
     "WORK; heal; swarm backup",
+    "WORK; ALL: {on-host}set shared build=copy source={n}; ALL: {deploy}; heal; ALL: {on-host}{deploy-without-build} --images-from {other-stack}",
     "swarm update --stack-quota {tasks=3|services=2|files=3}; WORK",
     "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill --drill",
     "save-state; WORK; restore-state; heal",

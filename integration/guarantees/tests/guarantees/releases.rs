@@ -259,10 +259,19 @@ impl Claim<'_> {
         })
     }
 
-    /// Without `--build`, a service with a build keeps the code that ran before.
+    /// Without `--build`, a service with a build keeps the code that ran before, or gets that of the stack
+    /// in `--images-from`.
     fn with_kept_build(&self, wanted: &Release, running: &Release) -> Release {
-        if self.event.command.has("--build") {
+        let (event, name) = (self.event, &wanted.service);
+        let is_first_build = event.release_before(name).is_none_or(|it| it.source.is_empty())
+            && event.output.contains(&format!("Building {name}\n"));
+        if event.command.has("--build") || is_first_build || wanted.source.is_empty() {
             return wanted.clone();
+        }
+        if let Some(other) = event.command.values("--images-from").next() {
+            let mut tested = self.hosts.history(other).into_iter().map(|it| it.release);
+            let code = tested.rfind(|it| it.service == *name).unwrap_or(wanted.clone());
+            return Release { source: code.source, image: code.image, ..wanted.clone() };
         }
         with_code_before(self.event, wanted, running)
     }
@@ -365,13 +374,7 @@ impl Claim<'_> {
             let Some((wanted, running)) = releases.find(|it| it.0 != it.1) else { return Ok(()) };
             let check =
                 if wanted.source == running.source { "G4/wrong-release" } else { "G4/wrong-code" };
-            let violation =
-                self.violation(check, &format!("{running:?} runs instead of {wanted:?}"));
-            let is_own_code = running.source.starts_with(&format!("{}-{service}-", self.stack));
-            let has_not_built = self.event.is_deploy()
-                && self.event.has_succeeded()
-                && !self.event.command.has("--build");
-            Err(violation.tag_if(is_own_code && has_not_built, "no-build"))
+            Err(self.violation(check, &format!("{running:?} runs instead of {wanted:?}")))
         })
     }
 

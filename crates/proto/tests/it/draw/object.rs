@@ -18,6 +18,7 @@ use swarm_types::object::volume::*;
 use swarm_types::object::volume_image::*;
 use swarm_types::object::volume_operation::*;
 use swarm_types::problem::Severity;
+use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::{Config, Meta, Network, Object, Principal, Reason, Secret, TaskState};
 use swarm_types::{ContainerPrincipal, Rights, Role, Stacks};
 
@@ -112,8 +113,10 @@ fields! {
     }
     Deployment {
         id, meta, annotations, revision, principal, caller, is_first, is_rollback, target_revision,
-        progress_deadline, services, versions, status
+        progress_deadline, services, versions, status, provenance
     }
+    Provenance { commit, subject, message }
+    Commit { id, is_dirty }
     DeployedService { name, action, spec, before, keeps_scale, failure_action, workload, deployer, declared_tasks }
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }

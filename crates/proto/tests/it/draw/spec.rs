@@ -21,7 +21,7 @@ use super::{cases, fields};
 fields! {
     Annotations { name, labels, fields }
     LabelFields {
-        stack, outlives_stack, compose_names, version_of, predefined, file_image, routes, schedule,
+        stack, outlives_stack, compose_names, version_of, predefined, file_image, commit, routes, schedule,
         job_timeout, shares_names, keeps_unhealthy, keeps_binds, compose_volumes, scope, policy,
         waived_constraints
     }

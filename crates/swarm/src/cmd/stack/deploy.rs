@@ -13,8 +13,10 @@ use swarm_types::text::format_duration;
 use swarm_types::text::grammar::word;
 
 use super::diff::preview;
+use super::files;
 use super::follow::{await_routes, follow};
 use super::input::{Files, Images, prepare};
+use super::provenance::Message;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
 use crate::flags::grammar;
@@ -38,6 +40,8 @@ pub(crate) struct Deploy {
     /// Change nothing, and print what would happen to each task; exit code 2 if anything would change
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    message: Message,
     #[command(flatten)]
     on_failure: OnFailure,
     #[command(flatten)]
@@ -81,7 +85,8 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     let client = &args.port_conflict.apply(client);
     let stack = args.files.load(out)?;
     binds::check_stack(client, &stack, &args.files.files)?;
-    let stack = prepare(stack, &args.images, client, out).await?;
+    let mut stack = prepare(stack, &args.images, client, out).await?;
+    stack.provenance = args.message.provenance(&files::folder(&args.files.files)?, out).await;
     let options = DeployOptions { prune: args.files.prune, ..args.on_failure.options() };
     if args.dry_run {
         let is_change = preview(&stack, &options, client, out).await?;

@@ -10,6 +10,7 @@ mod history;
 mod input;
 mod logs;
 mod ls;
+pub(crate) mod provenance;
 mod ps;
 mod rm;
 mod rollback;
@@ -80,7 +81,7 @@ pub(crate) async fn run(
 }
 
 /// Reads a stack's name.
-fn name(text: &str) -> Result<String, String> {
+pub(crate) fn name(text: &str) -> Result<String, String> {
     let is_blank = |letter: char| letter.is_whitespace() || matches!(letter, '"' | '\'');
     if text.chars().all(is_blank) {
         return Err("a stack needs a name".to_owned());

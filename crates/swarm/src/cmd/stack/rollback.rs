@@ -2,6 +2,8 @@
 //!
 //! Returns a stack to an earlier deployment, and prints a line for each object that changes.
 
+use swarm_client::Consistency::Linearizable;
+use swarm_client::deployment_report::rollback_target;
 use swarm_client::{Client, RollbackMode};
 use swarm_types::object::deployment::DeployAction;
 
@@ -17,7 +19,7 @@ use crate::output::Printer;
     after_help = "Examples:\n  swarm stack rollback shop\n  swarm stack rollback --to-revision 3 shop"
 )]
 pub(crate) struct Rollback {
-    /// Return to this revision [default: the newest one before the present that completed]
+    /// Return to this revision [default: the newest completed one with other specs]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     to_revision: Option<u64>,
     #[command(flatten)]
@@ -36,20 +38,21 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
     let (stack, deadline) = (&args.stack, args.deadline.progress_deadline);
     let outcome =
         client.rollback_stack(stack, args.to_revision, deadline, RollbackMode::Write).await?;
-    print_changes(&outcome, out);
+    // Only the name of the target is missing without this answer.
+    let deployments = client.deployments(stack, Linearizable).await.map(|it| it.value);
+    let target = rollback_target(outcome.target_revision, &deployments.unwrap_or_default());
     // The answer to a repeated request lists no objects.
     if !outcome.objects.is_empty()
         && outcome.objects.iter().all(|it| it.action == DeployAction::Keep)
     {
-        let target = match outcome.target_revision {
-            0 => "its earlier specs".to_owned(),
-            revision => format!("revision {revision}"),
-        };
         out.warn(format_args!(
             "Stack {stack} already runs {target}; `swarm stack status --all {stack}` lists the \
              revisions for --to-revision."
         ));
+    } else if outcome.deployment.is_some() {
+        out.note(format_args!("Returning to {target}"));
     }
+    print_changes(&outcome, out);
     match &outcome.deployment {
         Some(deployment) => follow(deployment, args.wait, client, out).await,
         None => Ok(()),

@@ -4,7 +4,7 @@
 
 use anyhow::Context;
 use swarm_client::Client;
-use swarm_client::deployment_report::{summary, table};
+use swarm_client::deployment_report::{release_name, summary, table};
 use swarm_types::Timestamp;
 use swarm_types::object::deployment::DeploymentView;
 
@@ -16,13 +16,17 @@ use crate::output::{List, ListKind, Printer, Row};
 use crate::view::{ReadArgs, ago};
 
 static KIND: ListKind = ListKind {
-    table: "{{.Revision}}\t{{.State}}\t{{.Created}}\t{{.Caller}}\t{{.Changes}}",
+    table: "{{.Revision}}\t{{.State}}\t{{.Created}}\t{{.Caller}}\t{{.Changes}}\t{{.Release}}",
     headers: &[
         ("Revision", "REVISION"),
         ("State", "STATE"),
         ("Created", "CREATED"),
         ("Caller", "BY"),
         ("Changes", "CHANGES"),
+        ("Release", "RELEASE"),
+        ("Commit", "COMMIT"),
+        ("Subject", "SUBJECT"),
+        ("Message", "MESSAGE"),
     ],
     raw: &[("revision", "{{.Revision}}"), ("state", "{{.State}}"), ("caller", "{{.Caller}}")],
     quiet: "{{.Revision}}",
@@ -85,17 +89,26 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
     match template {
         Some(template) => out.row(&row(deployment), &template)?,
         None if out.quiet() => out.line(deployment.revision)?,
-        None => table(deployment).iter().try_for_each(|line| out.line(line))?,
+        None => {
+            let name = Some(release_name(deployment)).filter(|it| !it.is_empty());
+            let name = name.map(|name| format!("Release: {name}"));
+            name.into_iter().chain(table(deployment)).try_for_each(|line| out.line(line))?;
+        }
     }
     conclusion(deployment, client, out).await
 }
 
 fn row(deployment: &DeploymentView) -> Row {
+    let provenance = &deployment.provenance;
     Row::new([
         ("Revision", deployment.revision.to_string()),
         ("State", deployment.state.as_str().to_owned()),
         ("Created", ago(deployment.created_at, Timestamp::now())),
         ("Caller", deployment.caller.clone()),
         ("Changes", summary(deployment)),
+        ("Release", release_name(deployment)),
+        ("Commit", provenance.commit.as_ref().map(ToString::to_string).unwrap_or_default()),
+        ("Subject", provenance.subject.clone()),
+        ("Message", provenance.message.clone()),
     ])
 }

@@ -1,41 +1,58 @@
 //! `swarm up --build`: builds the images of a project, on the node or with `docker buildx`.
 //!
-//! Nodes get the images from each other, so a cluster needs no registry. Services get the digest of
-//! their build as a label: another build of the same name replaces their tasks. The build of a deployer
-//! gets no tag on the nodes, so its services name the digest too.
+//! Nodes get the images from each other, so a cluster needs no registry. Services name the digest of their
+//! build, so a later build of the same name cannot change what they run.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, bail};
-use swarm_client::{BUILD_LABEL, Client, Image};
-use swarm_compose::{Build, IMAGE_LABEL, Stack, StackService};
-use swarm_types::host_access::{gains_host_access, service_host_access};
-use swarm_types::image::ImageRef;
-use swarm_types::spec::service::ServiceSpec;
-use swarm_types::spec::task::TaskRuntime;
+use swarm_client::Client;
+use swarm_compose::{Build, Stack};
 use tokio::process::Command;
 
+use super::images::{BUILDER_LABEL, pin_build};
 use crate::cmd::image::load;
+use crate::cmd::stack::provenance;
 use crate::output::Printer;
 
 /// Makes a builder for `docker buildx`; once is enough.
 const SETUP: &str = "docker buildx create --use";
 
 /// Digests of builds, by the name of the image in the compose file.
-type Digests = BTreeMap<String, String>;
+pub(super) type Digests = BTreeMap<String, String>;
 
-/// Builds each image on the node if that is possible, and otherwise on this machine. Returns as [`build`].
+/// Builds each image on the node if that is possible, and otherwise on this machine. Gives the results to
+/// the services of `stack`.
 pub(super) async fn all(
+    stack: &mut Stack,
     files: &[String],
     builds: &[Build],
     host: &(impl swarm_compose::ClientHost + Sync),
     client: &Client,
     out: &mut Printer,
-) -> anyhow::Result<Digests> {
-    let others = super::on_node::build(files, builds, host, client, out).await?;
-    if others.is_empty() { Ok(Digests::new()) } else { build(files, &others, client, out).await }
+) -> anyhow::Result<()> {
+    if builds.is_empty() {
+        return Ok(());
+    }
+    // Read before the builds, during which the user may commit.
+    let mut commits = BTreeMap::new();
+    for build in builds {
+        let Some(context) = build.local_context() else { continue };
+        commits.insert(&build.image, provenance::commit(context).await);
+    }
+    let (mut digests, others) = super::on_node::build(files, builds, host, client, out).await?;
+    if !others.is_empty() {
+        digests.extend(build(files, &others, client, out).await?);
+    }
+    for service in &mut stack.services {
+        let image = service.spec.image().to_owned();
+        let Some(digest) = digests.get(&image) else { continue };
+        pin_build(&mut service.spec, digest);
+        service.spec.set_build_commit(commits.get(&image).cloned().flatten());
+    }
+    Ok(())
 }
 
 /// Without the plugin, `docker buildx bake` only prints the usage of `docker`.
@@ -51,7 +68,7 @@ async fn check_plugin() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds the images and loads them on the node. Returns the builds that got no tag there.
+/// Builds the images and loads them on the node.
 async fn build(
     files: &[String],
     builds: &[Build],
@@ -70,6 +87,7 @@ async fn build(
         let Build { service, image, .. } = build;
         let output = format!("type=docker,dest={}", archive(build).display());
         bake.arg("--set").arg(format!("{service}.tags={image}"));
+        bake.arg("--set").arg(format!("{service}.labels.{}={}", BUILDER_LABEL.0, BUILDER_LABEL.1));
         bake.arg("--set").arg(format!("{service}.output={output}"));
     }
     bake.args(builds.iter().map(|build| &build.service)).stdin(Stdio::null());
@@ -84,96 +102,12 @@ async fn build(
     if !built.success() {
         bail!("docker buildx built nothing ({built}): if it has no builder yet, run `{SETUP}`");
     }
-    let mut untagged = Digests::new();
+    let mut digests = Digests::new();
     for build in builds {
-        let loaded = load::file(&archive(build), None, client, out).await?;
-        if let Some(image) = loaded.into_iter().find(|it| !it.has_tag()) {
-            untagged.insert(build.image.clone(), image.digest);
-        }
+        let loaded = load::file(&archive(build), None, client, out).await?.into_iter().next();
+        let image =
+            loaded.with_context(|| format!("the build of {} has no image", build.service))?;
+        digests.insert(build.image.clone(), image.digest);
     }
-    Ok(untagged)
-}
-
-/// Labels the services of images that were built, and refuses those whose image is missing. `untagged`
-/// is the result of [`build`]; `None` without `--build`.
-pub(super) async fn mark(
-    stack: &mut Stack,
-    builds: &[Build],
-    untagged: Option<Digests>,
-    client: &Client,
-) -> anyhow::Result<()> {
-    if builds.is_empty() {
-        return Ok(());
-    }
-    let rows = client.stack_services(&stack.name).await?;
-    let images = client.images().await?;
-    for service in &mut stack.services {
-        let Some(build) = builds.iter().find(|it| it.image == service.spec.image()) else {
-            continue;
-        };
-        let name = &service.spec.annotations.name;
-        let own = rows.iter().find(|row| row.service.spec.annotations.name == *name);
-        // An admin's image comes first. A new sidecar has the host access of its primary.
-        let is_open = own.is_none() && digest(&images, &build.image).is_none();
-        let others = rows.iter().filter(|_| is_open && service.spec.task.primary().is_none());
-        let pinned = match &untagged {
-            Some(built) => built.get(&build.image).map(String::as_str),
-            None => {
-                own.into_iter().chain(others).find_map(|row| kept_build(service, &row.service.spec))
-            }
-        };
-        // The node that has the tag may be gone, or this command may reach another manager.
-        let deployed = || rows.iter().find_map(|row| deployed_build(service, &row.service.spec));
-        let Some(digest) = pinned.or_else(|| digest(&images, &build.image)).or_else(deployed)
-        else {
-            if build.is_named {
-                continue;
-            }
-            bail!(
-                "service {}: there is no image {} yet: build it with `swarm up --build`",
-                build.service,
-                build.image
-            );
-        };
-        let TaskRuntime::Container(container) = &mut service.spec.task.runtime else { continue };
-        container.labels.insert(BUILD_LABEL.to_owned(), digest.to_owned());
-        if pinned.is_some() {
-            container.image = format!("{}@{digest}", build.image);
-            // `--resolve-image changed` compares this label, and would keep the last build.
-            let labels = &mut service.spec.annotations.labels;
-            labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
-        }
-    }
-    Ok(())
-}
-
-/// The digest of the build without a tag that `service` takes over from `stored`. A deployer made that
-/// build, so it goes to no service with host access.
-fn kept_build<'a>(service: &StackService, stored: &'a ServiceSpec) -> Option<&'a str> {
-    // The image of an admin's build has a digest too, but its label has only the tag.
-    if !stored.annotations.labels.get(IMAGE_LABEL)?.contains('@')
-        || service.networks.iter().any(|it| it.network == "host")
-        || !service_host_access(&service.spec).is_empty()
-        || gains_host_access(stored, &service.spec)
-    {
-        return None;
-    }
-    let stored = stored.task.container()?;
-    let digest = stored.labels.get(BUILD_LABEL)?;
-    let expected: ImageRef = format!("{}@{digest}", service.spec.image()).parse().ok()?;
-    (stored.image.parse() == Ok(expected)).then_some(digest.as_str())
-}
-
-/// The digest of the admin's build that `stored` runs under the image name of `service`.
-fn deployed_build<'a>(service: &StackService, stored: &'a ServiceSpec) -> Option<&'a str> {
-    let is_same = stored.annotations.name == service.spec.annotations.name
-        && stored.annotations.labels.get(IMAGE_LABEL)? == service.spec.image();
-    stored.task.container()?.labels.get(BUILD_LABEL).map(String::as_str).filter(|_| is_same)
-}
-
-/// The digest of an image that was loaded. One from a registry is looked up there.
-fn digest<'a>(images: &'a [Image], name: &str) -> Option<&'a str> {
-    let name = name.parse::<ImageRef>().ok()?.canonical();
-    let mut images = images.iter().filter(|image| image.repo_digests.is_empty());
-    images.find(|image| image.name == name).map(|image| image.digest.as_str())
+    Ok(digests)
 }

@@ -14,7 +14,9 @@ use swarm_proto::v1;
 use swarm_types::dockerfile::Dockerfile;
 use swarm_types::image::ImageRef;
 
+use super::build::Digests;
 use super::context::{self, Ignore};
+use super::images::BUILDER_LABEL;
 use crate::credentials;
 use crate::output::Printer;
 
@@ -41,6 +43,7 @@ struct Definition {
 /// A build that the node can run.
 struct Plan {
     service: String,
+    image: String,
     folder: PathBuf,
     ignore: Ignore,
     options: v1::BuildOptions,
@@ -48,19 +51,19 @@ struct Plan {
     bases: Vec<ImageRef>,
 }
 
-/// Builds images on the node. Returns the builds that need `docker buildx` instead. Relative paths start
-/// from the folder of the first compose file.
+/// Builds images on the node. Also returns the builds that need `docker buildx` instead. Relative paths
+/// start from the folder of the first compose file.
 pub(super) async fn build(
     files: &[String],
     builds: &[Build],
     host: &(impl ClientHost + Sync),
     client: &Client,
     out: &mut Printer,
-) -> anyhow::Result<Vec<Build>> {
+) -> anyhow::Result<(Digests, Vec<Build>)> {
     let platform = match client.build_platform().await {
         Err(error) if error.is_denied() => {
             out.note("Only admins build on a node: building with docker buildx on this machine.");
-            return Ok(builds.to_vec());
+            return Ok((Digests::new(), builds.to_vec()));
         }
         other => other?,
     };
@@ -97,14 +100,15 @@ pub(super) async fn build(
         let service = plans.remove(at).service;
         others.extend(builds.iter().filter(|it| it.service == service).cloned());
     }
+    let mut digests = Digests::new();
     while !plans.is_empty() {
         let is_ready = |plan: &Plan| !plans.iter().any(|other| plan.needs(other));
         let next = plans.iter().position(is_ready).unwrap_or(0);
         let plan = plans.remove(next);
         let failed = format!("build service {}", plan.service);
-        plan.run(client, out).await.context(failed)?;
+        digests.insert(plan.image.clone(), plan.run(client, out).await.context(failed)?);
     }
-    Ok(others)
+    Ok((digests, others))
 }
 
 impl Definition {
@@ -146,11 +150,12 @@ impl Plan {
         // Only the registries and the other builds matter here, and they do not depend on the platform.
         let bases = Dockerfile::parse(&text, &args, "linux/amd64").images(&definition.target);
         let bases = bases.into_iter().flatten().filter_map(|it| it.name.parse().ok()).collect();
+        let builder = (BUILDER_LABEL.0.to_owned(), BUILDER_LABEL.1.to_owned());
         let options = v1::BuildOptions {
             tags: [build.image.clone()].into_iter().chain(definition.tags).collect(),
             dockerfile_text: Some(text),
             args,
-            labels: definition.labels,
+            labels: definition.labels.into_iter().chain([builder]).collect(),
             target: definition.target,
             no_cache: definition.no_cache,
             pull: definition.pull,
@@ -159,7 +164,14 @@ impl Plan {
             ..v1::BuildOptions::default()
         };
         let ignore = Ignore::of(&folder, &file)?;
-        Ok(Self { service: build.service.clone(), folder, ignore, options, bases })
+        Ok(Self {
+            service: build.service.clone(),
+            image: build.image.clone(),
+            folder,
+            ignore,
+            options,
+            bases,
+        })
     }
 
     /// Whether this build starts from the image of another service.
@@ -172,8 +184,9 @@ impl Plan {
         image.is_ok_and(|image| self.bases.iter().any(|it| it.canonical() == image.canonical()))
     }
 
-    async fn run(self, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-        let Self { service, folder, ignore, mut options, bases } = self;
+    /// Returns the digest of the image.
+    async fn run(self, client: &Client, out: &mut Printer) -> anyhow::Result<String> {
+        let Self { service, folder, ignore, mut options, bases, .. } = self;
         out.note(format_args!("Building {service}"));
         for base in &bases {
             let login = credentials::of_image(&base.to_string()).await?;
@@ -181,13 +194,16 @@ impl Plan {
         }
         let tar = tokio::task::spawn_blocking(move || context::pack(&folder, &ignore)).await??;
         let mut running = client.build_image(options, tokio::fs::File::from_std(tar)).await?;
-        while let BuildStep::Output(line) = running.step().await? {
-            if !out.quiet() {
+        loop {
+            match running.step().await? {
+                BuildStep::Digest(digest) => return Ok(digest),
+                BuildStep::Output(_) if out.quiet() => {}
                 // The steps of a build print colors. A closed stderr must not fail the build.
-                let _ = out.error_bytes(format!("{}\n", line.trim_end()).as_bytes());
+                BuildStep::Output(line) => {
+                    let _ = out.error_bytes(format!("{}\n", line.trim_end()).as_bytes());
+                }
             }
         }
-        Ok(())
     }
 }
 

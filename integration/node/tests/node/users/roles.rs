@@ -150,12 +150,11 @@ fn loads_move_no_tag(manager: &Node, dora: &Laptop<'_>, vic: &Laptop<'_>) {
     }
     assert_eq!(tagged(), before);
 
-    // The admin's file gives the service host access, and names the admin's tag.
+    // The admin's file gives the service host access.
     fs::write(at("built.yaml"), format!("{BUILT}\n    ipc: host")).unwrap();
     let up = format!("up -d --file {} --project-name blog", at("built.yaml").display());
-    let _ = manager.swarm(&words(&up)).ok();
-    let inspect = "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} blog_app";
-    assert_eq!(manager.swarm(&words(inspect)).ok(), format!("busybox:test@{before}"));
+    let refused = manager.swarm(&words(&up));
+    assert!(refused.refusal().contains("a deployer may have chosen the image"), "{refused}");
 }
 
 fn attacks_fail(laptop: &Laptop<'_>, agent: &str) {

@@ -1,0 +1,190 @@
+//! The images that a deploy does not name itself: those that the stack keeps, and those of another stack.
+//!
+//! Only a build, a registry or `--images-from` gives a service with `build` another image. A tag on a node
+//! never does: it may name a build that was rolled back, or an old one. Decision 65 has the rules.
+
+use swarm_state::Snapshot;
+use swarm_types::Service;
+use swarm_types::host_access::{gains_host_access, service_host_access};
+use swarm_types::object::deployment::{DeployAction, DeploymentState, Workload};
+use swarm_types::provenance::BUILD_LABEL;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::sidecar::MAX_CHAIN;
+use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
+use swarm_types::spec::task::TaskRuntime;
+
+use super::view::drifted_services;
+use super::{DeployError, newest, service_of, services_of};
+
+/// Completes the images of a stack whose specs are validated. Returns warnings.
+///
+/// # Errors
+///
+/// A service has no image to take, or must not take it.
+pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<String>, DeployError> {
+    if !stack.images_from.is_empty() {
+        check_tested(view, &stack.images_from)?;
+    }
+    let (mut sources, mut warnings) = (Vec::new(), Vec::new());
+    for file in &stack.services {
+        let object = format!("service {}", file.spec.annotations.name);
+        sources.push(match source(view, stack, file) {
+            Ok(source) => source,
+            Err(message) if file.keeps_image => {
+                return Err(DeployError::Conflict { object, message });
+            }
+            Err(message) => {
+                warnings.push(format!("{object} gets the image that its file names: {message}"));
+                None
+            }
+        });
+    }
+    for (file, source) in stack.services.iter_mut().zip(sources) {
+        source.into_iter().for_each(|source| take_image(&mut file.spec, source));
+    }
+    Ok(warnings)
+}
+
+/// Refuses a stack whose services do not run a completed revision.
+fn check_tested(view: &Snapshot, stack: &str) -> Result<(), DeployError> {
+    let cause = match newest(view, stack) {
+        None => "it has no revision".to_owned(),
+        Some(it) if it.status.state != DeploymentState::Completed => {
+            format!("its revision {} has not completed ({})", it.revision, it.status.state.as_str())
+        }
+        Some(it) => match drifted_services(view, it).join(", ") {
+            names if names.is_empty() => return Ok(()),
+            names => format!("these services were changed after revision {}: {names}", it.revision),
+        },
+    };
+    let message = format!("{cause}; deploy that stack first");
+    Err(DeployError::Conflict {
+        object: format!("cannot take the images of stack {stack}"),
+        message,
+    })
+}
+
+/// The stored spec whose image the service gets; `None` if the request names the image.
+fn source<'v>(
+    view: &'v Snapshot,
+    stack: &StackSpec,
+    file: &StackServiceSpec,
+) -> Result<Option<&'v ServiceSpec>, String> {
+    let source = match stack.images_from.as_str() {
+        "" if !file.keeps_image => return Ok(None),
+        "" => kept(view, &stack.name, &file.spec).ok_or_else(|| {
+            format!(
+                "the stack has no image {}; build it with `swarm up --build`",
+                file.spec.image()
+            )
+        })?,
+        other => promoted(view, (other, &stack.name), file)?,
+    };
+    if !may_take(stack, &file.spec, source) {
+        return Err(format!(
+            "it gets host access, and a deployer may have chosen the image of service {}; build it \
+             again with `swarm up --build`",
+            source.annotations.name
+        ));
+    }
+    Ok(Some(source))
+}
+
+/// The spec that has the stack's image of that name: that of the same service, or else that of another.
+fn kept<'v>(view: &'v Snapshot, stack: &str, spec: &ServiceSpec) -> Option<&'v ServiceSpec> {
+    let own = service_of(view, stack, &spec.annotations.name);
+    let services = || own.into_iter().chain(services_of(view, stack).into_values());
+    let released = services().filter_map(|it| released_spec(view, it));
+    released.chain(services().map(|it| &it.spec)).find(|it| it.has_pinned_image_of(spec))
+}
+
+/// The spec of the same service in the stack `other`.
+fn promoted<'v>(
+    view: &'v Snapshot,
+    (other, stack): (&str, &str),
+    file: &StackServiceSpec,
+) -> Result<&'v ServiceSpec, String> {
+    let own = &file.spec.annotations.name;
+    let name = format!("{other}{}", own.strip_prefix(stack).unwrap_or(own));
+    let source = service_of(view, other, &name).and_then(|it| released_spec(view, it));
+    let source = source.ok_or_else(|| format!("stack {other} has released no service {name}"))?;
+    let is_build = file.keeps_image && source.build_digest().is_some();
+    if is_build || source.has_pinned_image_of(&file.spec) {
+        return Ok(source);
+    }
+    Err(format!("service {name} runs another image, {}", source.image()))
+}
+
+/// The spec of a service in the release that its stack runs. A rollback leaves the newer spec of a job in
+/// place, so the revisions have the released one. `None` for a job that only a rejected release had.
+fn released_spec<'v>(view: &'v Snapshot, service: &'v Service) -> Option<&'v ServiceSpec> {
+    let (present, name) = (&service.spec, &service.spec.annotations.name);
+    let all = Vec::from_iter(view.deployments_of(present.annotations.stack()));
+    let is_left = all.last().and_then(|it| it.service(name)).is_some_and(|(entry, _)| {
+        entry.workload == Workload::OneShot
+            && entry.spec.as_ref().is_some_and(|it| it.image() == present.image())
+    });
+    if !is_left {
+        return Some(present);
+    }
+    // The newest revision that may count, and whether a rollback has been passed.
+    let (mut limit, mut is_undone) = (u64::MAX, false);
+    for deployment in all.into_iter().rev() {
+        let state = deployment.status.state;
+        if deployment.revision > limit || is_undone && state != DeploymentState::Completed {
+            continue;
+        }
+        if deployment.is_rollback {
+            (limit, is_undone) = (deployment.target_revision, true);
+        } else if matches!(state, DeploymentState::RollingBack | DeploymentState::RolledBack) {
+            is_undone = true;
+        } else {
+            let (entry, _) = deployment.service(name)?;
+            // A deploy that did not touch the job has only copied its stored spec.
+            if entry.action != DeployAction::Keep {
+                return entry.spec.as_ref();
+            }
+        }
+    }
+    (!is_undone).then_some(present)
+}
+
+/// Deployers choose the images of services without host access. Such an image must not get host access,
+/// unless the request names its digest.
+fn may_take(stack: &StackSpec, spec: &ServiceSpec, source: &ServiceSpec) -> bool {
+    fn digest(spec: &ServiceSpec) -> Option<&str> {
+        spec.image().split_once('@').map(|it| it.1)
+    }
+    !has_host_access(stack, spec)
+        || !service_host_access(source).is_empty()
+        || spec.annotations.name == source.annotations.name && !gains_host_access(source, spec)
+        || digest(spec) == digest(source)
+}
+
+/// A sidecar has the host access of its primaries. One outside of the files may have any.
+fn has_host_access<'s>(stack: &'s StackSpec, mut spec: &'s ServiceSpec) -> bool {
+    for _ in 0..=MAX_CHAIN {
+        if !service_host_access(spec).is_empty() {
+            return true;
+        }
+        let Some(primary) = spec.task.primary() else { return false };
+        match stack.services.iter().find(|it| it.spec.annotations.name == primary) {
+            Some(file) => spec = &file.spec,
+            None => return true,
+        }
+    }
+    true
+}
+
+fn take_image(spec: &mut ServiceSpec, source: &ServiceSpec) {
+    spec.set_build_commit(source.annotations.fields.commit.clone());
+    spec.task.placement.platforms.clone_from(&source.task.placement.platforms);
+    if let (TaskRuntime::Container(container), Some(source)) =
+        (&mut spec.task.runtime, source.task.container())
+    {
+        container.image.clone_from(&source.image);
+        container.labels.remove(BUILD_LABEL);
+        let label = source.labels.get_key_value(BUILD_LABEL);
+        container.labels.extend(label.map(|(key, value)| (key.clone(), value.clone())));
+    }
+}

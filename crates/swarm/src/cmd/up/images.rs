@@ -1,0 +1,160 @@
+//! Decides which images `swarm up` builds. The managers fill in the images that a stack keeps.
+//!
+//! | an image with `build` | comes from |
+//! |---|---|
+//! | with `--build` | a new build |
+//! | with `--images-from` | the other stack |
+//! | that the stack has built or loaded | the stack |
+//! | that the stack has pulled | its registry, or else the stack |
+//! | that the stack lacks | an image that an admin has loaded, its registry, or else a new build |
+
+use swarm_client::{Client, ClientError, Image, ResolvedImage};
+use swarm_compose::{Build, Stack};
+use swarm_types::image::ImageRef;
+use swarm_types::provenance::BUILD_LABEL;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::task::TaskRuntime;
+
+use crate::cmd::stack;
+use crate::credentials;
+use crate::output::Printer;
+
+/// Label of the images that `swarm up` builds, with its value. Their tags may name a rejected build.
+pub(super) const BUILDER_LABEL: (&str, &str) = ("com.docker.compose.image.builder", "swarm");
+
+/// Flags that say where the images of services with `build` come from.
+#[derive(clap::Args, Debug)]
+pub(super) struct BuildArgs {
+    /// Build all images that have `build` [default: only those that the stack does not have yet]
+    #[arg(long)]
+    build: bool,
+    /// Fail instead of building an image that the stack does not have yet
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
+    /// Release the images that this other stack runs, and build nothing
+    #[arg(long, value_name = "STACK", conflicts_with = "build", value_parser = stack::name)]
+    pub(super) images_from: Option<String>,
+}
+
+/// Where an image comes from.
+enum Source {
+    Build,
+    /// The managers fill it in. The node's tag has this digest, which proves that an admin has made it.
+    Stack(Option<String>),
+    /// The image with this digest, which an admin has loaded.
+    Loaded(String),
+    Registry,
+}
+
+/// Sets the images of `stack` that need no build, and returns the other builds.
+pub(super) async fn choose(
+    stack: &mut Stack,
+    mut builds: Vec<Build>,
+    args: &BuildArgs,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<Vec<Build>> {
+    builds.retain(|build| stack.services.iter().any(|it| it.spec.image() == build.image));
+    if args.build || builds.is_empty() {
+        return Ok(builds);
+    }
+    let (rows, images) = tokio::try_join!(client.stack_services(&stack.name), client.images())?;
+    let (mut missing, mut kept) = (Vec::new(), Vec::new());
+    for build in builds {
+        let mut users =
+            Vec::from_iter(stack.services.iter_mut().filter(|it| it.spec.image() == build.image));
+        // Another build has the same name.
+        let Some(user) = users.first() else { continue };
+        let stored = rows.iter().map(|it| &it.service.spec);
+        let stored = Vec::from_iter(stored.filter(|it| it.has_pinned_image_of(&user.spec)));
+        match source(&build, &stored, loaded(&images, &build.image), args, client).await? {
+            Source::Build => missing.push(build),
+            Source::Stack(tag) => {
+                for user in &mut users {
+                    user.keeps_image = true;
+                    tag.iter().for_each(|digest| pin_build(&mut user.spec, digest));
+                }
+                kept.extend(args.images_from.is_none().then_some(build.service));
+            }
+            Source::Loaded(digest) => {
+                out.note(format_args!(
+                    "Using the loaded image {}; --build builds it.",
+                    build.image
+                ));
+                users.iter_mut().for_each(|it| pin_build(&mut it.spec, &digest));
+            }
+            Source::Registry => {}
+        }
+    }
+    if let Some(build) = missing.first().filter(|_| args.no_build) {
+        anyhow::bail!(
+            "service {}: there is no image {} yet: build it with `swarm up --build`",
+            build.service,
+            build.image
+        );
+    }
+    if !kept.is_empty() {
+        out.note(format_args!(
+            "Keeping the images of {}; --build builds them again.",
+            kept.join(", ")
+        ));
+    }
+    Ok(missing)
+}
+
+/// `stored` are the stack's services with this image, and `tagged` is the node's image of that name.
+async fn source(
+    build: &Build,
+    stored: &[&ServiceSpec],
+    tagged: Option<&Image>,
+    args: &BuildArgs,
+    client: &Client,
+) -> anyhow::Result<Source> {
+    let from_stack = || Source::Stack(tagged.map(|it| it.digest.clone()));
+    let is_built = stored.iter().any(|it| !build.is_named || it.build_digest().is_some());
+    if args.images_from.is_some() || is_built {
+        return Ok(from_stack());
+    }
+    if let Some(image) = tagged {
+        let (key, value) = BUILDER_LABEL;
+        let is_from_up = image.labels.get(key).is_some_and(|it| it == value);
+        return Ok(match stored {
+            [_, ..] => from_stack(),
+            [] if is_from_up && !args.no_build => Source::Build,
+            [] => Source::Loaded(image.digest.clone()),
+        });
+    }
+    let found =
+        if build.is_named || args.no_build { look_up(&build.image, client).await? } else { None };
+    Ok(match found {
+        Some(it) if !it.is_loaded && it.worker.is_empty() => Source::Registry,
+        _ if !stored.is_empty() => from_stack(),
+        // This node cannot see which command has built the image of another manager.
+        Some(it) if args.no_build && it.worker.is_empty() => Source::Loaded(it.digest),
+        _ => Source::Build,
+    })
+}
+
+/// `None` if neither a registry nor a node gives the image.
+async fn look_up(image: &str, client: &Client) -> Result<Option<ResolvedImage>, ClientError> {
+    // The lookup for the deploy reports a failing credential helper.
+    let login = credentials::of_image(image).await.unwrap_or_default();
+    match client.resolve_image(image, &login).await {
+        Err(ClientError::Refused(_)) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// The image with this name, if it was loaded or built on the node.
+fn loaded<'a>(images: &'a [Image], name: &str) -> Option<&'a Image> {
+    let name = name.parse::<ImageRef>().ok()?.canonical();
+    images.iter().find(|image| image.name == name && image.repo_digests.is_empty())
+}
+
+/// Gives the image of a service the digest of a build.
+pub(super) fn pin_build(spec: &mut ServiceSpec, digest: &str) {
+    let TaskRuntime::Container(container) = &mut spec.task.runtime else { return };
+    let name = container.image.parse::<ImageRef>().map(|it| it.to_string());
+    container.image = format!("{}@{digest}", name.as_ref().unwrap_or(&container.image));
+    container.labels.insert(BUILD_LABEL.to_owned(), digest.to_owned());
+}
