@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::interpolate::{self, Variables};
 use crate::{ComposeError, Dialect};
 
-/// Reads `KEY=VALUE` lines.
+/// Reads `KEY=VALUE` lines, and adds them to the `variables` of earlier files.
 ///
 /// Comments begin with `#`, values may be in quotes, and all but those in single quotes may use
 /// variables: those of `lookup`, then those of earlier lines. A key alone takes the value of
@@ -15,15 +15,6 @@ use crate::{ComposeError, Dialect};
 ///
 /// Names the line that has no key, an open quote, or a malformed variable.
 pub fn dotenv(
-    file: &str,
-    text: &[u8],
-    lookup: &dyn Fn(&str) -> Option<String>,
-) -> Result<BTreeMap<String, String>, ComposeError> {
-    extend(BTreeMap::new(), file, text, lookup)
-}
-
-/// As [`dotenv`], after other files: adds to their `variables`, which the file may use.
-pub(crate) fn extend(
     mut variables: BTreeMap<String, String>,
     file: &str,
     text: &[u8],
@@ -115,7 +106,7 @@ mod tests {
         let text = "# c\nexport A=1\nNONE\nHOST\nY: 2\n\nB = two words  # c\nC='$A \"x\"'\nD=\"$A\\n\\$A\nend\" # c\nE=${A}${HOST}\nF=\nG\n";
         let lookup = |name: &str| (name == "HOST").then(|| "h".to_owned());
 
-        let read = dotenv(".env", text.as_bytes(), &lookup).unwrap();
+        let read = dotenv(BTreeMap::new(), ".env", text.as_bytes(), &lookup).unwrap();
 
         let expected = [
             ("A", "1"),
@@ -134,7 +125,7 @@ mod tests {
     #[test]
     fn errors_name_the_line() {
         for (text, line) in [("A=1\n=2", 2), ("A=1\nB='x", 2), ("A B=1", 1), ("\n\nA=${", 3)] {
-            let error = dotenv(".env", text.as_bytes(), &|_| None).unwrap_err();
+            let error = dotenv(BTreeMap::new(), ".env", text.as_bytes(), &|_| None).unwrap_err();
             assert_eq!(error.position, Some((line, 1)), "{text:?}: {error}");
         }
     }

@@ -1,5 +1,7 @@
 //! Formats errors of the command line as Docker does: a sentence, the usage, and how to get help.
 
+mod compose;
+
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 
@@ -75,10 +77,15 @@ pub(crate) fn text(error: &Error, args: &[String]) -> String {
     }
     let path = command.get_bin_name().unwrap_or("swarm").to_owned();
     let usage = command.render_usage();
-    let sentence = sentence(error, &path);
-    let habit = if path == "swarm" { habit(error, &root) } else { None };
-    let hint = habit.or_else(|| similar(error, &path)).unwrap_or_default();
-    format!("{sentence}{hint}\n\n{usage}\n\nRun '{path} --help' for more information\n")
+    let of_compose = match (error.kind(), error.get(ContextKind::InvalidArg)) {
+        (Kind::UnknownArgument, Some(ContextValue::String(arg))) => compose::refusal(&path, arg),
+        _ => None,
+    };
+    let sentence = of_compose.unwrap_or_else(|| {
+        let habit = if path == "swarm" { habit(error, &root) } else { None };
+        sentence(error, &path) + &habit.or_else(|| similar(error, &path)).unwrap_or_default()
+    });
+    format!("{sentence}\n\n{usage}\n\nRun '{path} --help' for more information\n")
 }
 
 /// Returns the commands that a user of `docker run`, `docker images` or `docker pull` may mean.

@@ -37,7 +37,7 @@ pub(super) fn environment(
         if context.dialect == Dialect::Compose && !item.is_raw {
             // A file may use the variables of `environment` and of earlier files.
             let known = |name: &str| lookup(name).or_else(|| own.get(name).cloned().flatten());
-            let variables = dotenv::extend(read, &path, &text, &known);
+            let variables = dotenv::dotenv(read, &path, &text, &known);
             read = variables.map_err(|error| item.at.path.fault(error.to_string()))?;
             continue;
         }

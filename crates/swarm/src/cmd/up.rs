@@ -4,6 +4,7 @@
 //! Then prints their addresses. Creates a swarm if the node belongs to none.
 
 mod build;
+mod compose_flags;
 mod context;
 mod images;
 mod on_node;
@@ -34,6 +35,8 @@ const HTTP: [u16; 9] = [80, 3000, 4200, 5000, 8000, 8080, 8081, 8888, 9090];
 const HTTPS: [u16; 2] = [443, 8443];
 
 #[derive(clap::Args, Debug)]
+// In Compose, `-V` renews anonymous volumes. Here it would print the version and exit with 0.
+#[command(disable_version_flag = true, mut_arg("timeout", super::waiting::needs_unit))]
 pub(crate) struct Up {
     #[command(flatten)]
     project: ProjectArgs,
@@ -45,7 +48,7 @@ pub(crate) struct Up {
     #[command(flatten)]
     message: Message,
     /// Remove services that are no longer in the files
-    #[arg(long)]
+    #[arg(long, visible_alias = "remove-orphans")]
     prune: bool,
     /// Move a service to another node, and leave the data in its host folders behind; may be repeated
     #[arg(long, value_name = "SERVICE=NODE", value_parser = parse_move)]
@@ -61,11 +64,15 @@ pub(crate) struct Up {
     on_failure: OnFailure,
     #[command(flatten)]
     wait: Wait,
+    #[command(flatten)]
+    compose: compose_flags::ComposeFlags,
 }
 
-pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    args.compose.apply(&mut args.wait)?;
     args.wait.check()?;
     let (mut project, name, environment) = args.project.load()?;
+    args.prune |= environment.removes_orphans()?;
     if args.ignore_unsupported {
         project.ignore_unsupported();
     }
@@ -80,7 +87,7 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
         swarm_types::labels::derive(&mut service.spec);
     }
     project.check(&stack)?;
-    travel::apply(&mut stack, &writable, &args.project.files()?, client, out)?;
+    travel::apply(&mut stack, &writable, &environment, client, out)?;
     if client.info().await?.state == LocalState::Inactive {
         let created = client.init("").await.context("cannot create the swarm")?;
         out.note(format_args!("Created a swarm: this node ({}) is its manager.", created.node));
@@ -91,10 +98,9 @@ pub(crate) async fn run(args: Up, client: &Client, out: &mut Printer) -> anyhow:
     if client.is_remote() {
         require_constraints(&stack)?;
     }
-    let files = args.project.files()?;
-    let provenance = args.message.provenance(&files::folder(&files)?, out).await;
+    let provenance = args.message.provenance(&environment.folder, out).await;
     let missing = images::choose(&mut stack, builds, &args.builds, client, out).await?;
-    build::all(&mut stack, &files, &missing, &environment, client, out).await?;
+    build::all(&mut stack, &missing, &environment, client, out).await?;
     let client = &args.port_conflict.apply(client);
     let options = DeployOptions {
         prune: args.prune,

@@ -25,15 +25,37 @@ struct Limit {
     end: Instant,
 }
 
+impl Limit {
+    fn new(after: Duration) -> Self {
+        // A duration that the clock cannot represent means no deadline.
+        let now = Instant::now();
+        let end =
+            now.checked_add(after).unwrap_or_else(|| now + Duration::from_secs(u32::MAX.into()));
+        Self { after, end }
+    }
+}
+
 fn limit(text: &str) -> Result<Limit, grammar::InvalidValue> {
-    let after = grammar::duration(text)?;
-    // A duration that the clock cannot represent means no deadline.
-    let now = Instant::now();
-    let end = now.checked_add(after).unwrap_or_else(|| now + Duration::from_secs(u32::MAX.into()));
-    Ok(Limit { after, end })
+    grammar::duration(text).map(Limit::new)
+}
+
+/// Makes `--timeout` refuse a bare number, which Compose reads as the grace period of containers.
+pub(crate) fn needs_unit(timeout: clap::Arg) -> clap::Arg {
+    timeout.value_parser(|text: &str| match text.parse::<i64>() {
+        Ok(_) => Err(grammar::InvalidValue::from(
+            "here it limits how long the command waits, and needs a unit, as in 5m; for the time in \
+             which containers must stop, set stop_grace_period in the compose file",
+        )),
+        Err(_) => limit(text),
+    })
 }
 
 impl Timeout {
+    /// A deadline that is this far ahead.
+    pub(crate) fn after(limit: Duration) -> Self {
+        Self { timeout: Some(Limit::new(limit)) }
+    }
+
     /// Waits for the deadline. Returns the time limit as text. Never returns without a deadline.
     pub(crate) async fn over(self) -> String {
         let Some(limit) = self.timeout else { return std::future::pending().await };

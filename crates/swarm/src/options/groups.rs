@@ -70,6 +70,7 @@ node.labels.disk==ssd postgres
         "up",
         "Examples:
   swarm up --build
+  swarm up --project-name staging --env-file staging.env
   swarm up --project-name shop --prune",
     ),
     (

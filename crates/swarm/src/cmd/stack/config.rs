@@ -5,7 +5,7 @@
 
 use swarm_compose::{Dialect, Project};
 
-use super::files::{self, Environment};
+use super::files::{self, Environment, ProjectArgs};
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
@@ -35,7 +35,10 @@ pub(crate) fn run(args: &Config, out: &mut Printer) -> anyhow::Result<()> {
             !args.skip_interpolation,
         )
     };
-    let as_up = files::project_environment(&sources, &folder, None)
+    let project = ProjectArgs::of_files(&args.files);
+    let as_up = project
+        .environment()
+        .and_then(|(environment, _)| project.with_name(&sources, environment))
         .and_then(|(_, environment)| Ok(load(environment, Dialect::Compose)?));
     let project = match (load(Environment::default(), Dialect::Stack), as_up) {
         (Ok(project), _) => project,

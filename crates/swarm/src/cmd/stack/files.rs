@@ -1,5 +1,7 @@
 //! Reads compose files, and the files and variables that they mention.
 
+mod project;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -9,7 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::Context;
 use rustix::fs::{Mode, OFlags};
-use swarm_compose::{ClientHost, Dialect, Project, Source, dotenv};
+use swarm_compose::{ClientHost, Source};
+
+use project::PROJECT_NAME;
+pub(crate) use project::ProjectArgs;
 
 /// Maximum size of a file. Managers accept much less for a secret, a config or a compose file.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -20,16 +25,15 @@ const MAX_TOTAL_BYTES: u64 = 64 << 20;
 const MIN_FILE_BYTES: u64 = 4 << 10;
 /// The only device that files may mention. It stands for an empty file.
 const EMPTY: &str = "/dev/null";
-/// The variable that names a project, and that gives its files the name which was chosen.
-const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
-/// Default names of compose files, in order of preference.
-const NAMES: [&str; 4] =
-    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// The files and variables that this process can read.
 #[derive(Debug, Default)]
 pub(crate) struct Environment {
-    /// Variables of the `.env` file. Variables of the process take precedence.
+    /// The compose files of the project.
+    pub(crate) files: Vec<String>,
+    /// The absolute folder of the project, from which relative paths in its files start.
+    pub(crate) folder: PathBuf,
+    /// Variables of `.env`, or of the files that replace it. Variables of the process take precedence.
     dotenv: BTreeMap<String, String>,
     /// The value of [`PROJECT_NAME`], once it is chosen.
     project_name: Option<String>,
@@ -96,59 +100,10 @@ pub(crate) fn read(files: &[String]) -> anyhow::Result<(Vec<Source>, PathBuf)> {
 }
 
 /// The folder of a project with these compose files.
-pub(crate) fn folder(files: &[String]) -> anyhow::Result<PathBuf> {
+fn folder(files: &[String]) -> anyhow::Result<PathBuf> {
     let first = files.first().filter(|file| *file != "-");
     let folder = first.and_then(|file| Path::new(file).parent()).unwrap_or(Path::new(""));
     std::path::absolute(Path::new(".").join(folder)).context("find the folder")
-}
-
-/// A project as the Compose Specification defines it: the compose files of a folder, a name and
-/// variables.
-#[derive(clap::Args, Debug)]
-pub(crate) struct ProjectArgs {
-    /// Compose file; may be repeated [default: compose.yaml or docker-compose.yml in this or a
-    /// parent folder, and the override file next to it]
-    #[arg(long = "file", short, value_name = "FILE")]
-    files: Vec<String>,
-    /// Name of the stack [default: `name` in the file, or else the name of its folder]
-    #[arg(long, short, value_name = "NAME")]
-    project_name: Option<String>,
-}
-
-impl ProjectArgs {
-    /// The compose files, the first of which is in the folder of the project.
-    pub(crate) fn files(&self) -> anyhow::Result<Vec<String>> {
-        if self.files.is_empty() { found() } else { Ok(self.files.clone()) }
-    }
-
-    /// Reads the project. Also returns its name and its variables.
-    pub(crate) fn load(&self) -> anyhow::Result<(Project, String, Environment)> {
-        let (sources, folder) = read(&self.files()?)?;
-        let (name, environment) =
-            project_environment(&sources, &folder, self.project_name.clone())?;
-        anyhow::ensure!(!name.is_empty(), "the folder's name has no letters: pass --project-name");
-        let project = swarm_compose::load(sources, &folder, &environment, Dialect::Compose, true)?;
-        Ok((project, name, environment))
-    }
-}
-
-/// Returns the name of a project, which may be empty, and the variables that its files see.
-pub(super) fn project_environment(
-    sources: &[Source],
-    folder: &Path,
-    given_name: Option<String>,
-) -> anyhow::Result<(String, Environment)> {
-    let environment = environment(folder)?;
-    let given_name = given_name.or_else(|| environment.variable(PROJECT_NAME));
-    let mut name = normalized(&given_name.unwrap_or_default());
-    if name.is_empty() {
-        name = normalized(&swarm_compose::project_name(sources, &environment)?);
-    }
-    if name.is_empty() {
-        let folder = folder.canonicalize().context("find the folder")?;
-        name = normalized(&folder.file_name().unwrap_or_default().to_string_lossy());
-    }
-    Ok((name.clone(), Environment { project_name: Some(name), ..environment }))
 }
 
 /// Returns the given profiles, or those of `COMPOSE_PROFILES` if none are given.
@@ -157,87 +112,12 @@ pub(crate) fn profiles(given: &[String], environment: &Environment) -> Vec<Strin
         return given.to_vec();
     }
     let all = environment.variable("COMPOSE_PROFILES").unwrap_or_default();
-    all.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
-}
-
-/// Reads the variables of the `.env` file in the folder, if there is one.
-fn environment(folder: &Path) -> anyhow::Result<Environment> {
-    let path = folder.join(".env");
-    let process = Environment::default();
-    let text = match process.read(&path) {
-        Ok(text) => text,
-        Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(process),
-        Err(why) => return Err(why).with_context(|| format!("read {}", path.display())),
-    };
-    let variables = dotenv(&path.to_string_lossy(), &text, &|name| process.variable(name))?;
-    Ok(Environment { dotenv: variables, ..process })
-}
-
-/// Finds the compose file of this folder or the nearest parent, and the override file next to it.
-fn found() -> anyhow::Result<Vec<String>> {
-    let here = std::env::current_dir().context("find the folder")?;
-    let file = here
-        .ancestors()
-        .find_map(|folder| NAMES.iter().map(|name| folder.join(name)).find(|file| file.is_file()));
-    let file = file.with_context(|| {
-        format!("no compose file in {} or above: expected {}", here.display(), NAMES.join(" or "))
-    })?;
-    let to_text = |path: PathBuf| path.to_string_lossy().into_owned();
-    let beside = ["yml", "yaml"].map(|ending| file.with_extension(format!("override.{ending}")));
-    let beside = beside.into_iter().find(|file| file.is_file());
-    Ok([Some(file), beside].into_iter().flatten().map(to_text).collect())
-}
-
-/// Normalizes a name as Docker Compose does: lower-case letters, digits, `-` and `_`, with a letter
-/// or digit first.
-fn normalized(name: &str) -> String {
-    let name = name.to_lowercase();
-    let allowed = name.chars().filter(|letter| {
-        letter.is_ascii_lowercase() || letter.is_ascii_digit() || matches!(letter, '-' | '_')
-    });
-    allowed.collect::<String>().trim_start_matches(['-', '_']).to_owned()
+    all.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_are_those_of_compose() {
-        for (folder, expected) in [("My Shop.1", "myshop1"), ("_shop-a_b", "shop-a_b"), ("…", "")]
-        {
-            assert_eq!(normalized(folder), expected);
-        }
-    }
-
-    /// The names are those of `docker compose config`.
-    #[test]
-    fn files_see_the_project_name() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::create_dir(dir.path().join("shop")).unwrap();
-        for (flag, first, second, expected) in [
-            (None, "", "", "shop"),
-            (None, "name: Top", "", "top"),
-            (None, "name: top", "name: second", "second"),
-            (None, "name: ${COMPOSE_PROJECT_NAME:-default}", "", "default"),
-            (Some("flag"), "name: Top", "", "flag"),
-            (Some("flag"), "name: ${COMPOSE_PROJECT_NAME:?}", "", "flag"),
-        ] {
-            let write = |(file, top)| {
-                let services = "services: {web: {build: ., image: '${COMPOSE_PROJECT_NAME:?}'}}";
-                let file = dir.path().join(file);
-                fs::write(&file, format!("{top}\n{services}")).unwrap();
-                file.display().to_string()
-            };
-            let files = [("shop/a.yaml", first), ("shop/b.yaml", second)].map(write).into();
-            let args = ProjectArgs { files, project_name: flag.map(str::to_owned) };
-
-            let (mut project, name, _) = args.load().unwrap();
-
-            assert_eq!(name, expected);
-            assert_eq!(project.name_builds(&name)[0].image, expected);
-        }
-    }
 
     #[test]
     fn a_large_input_is_not_read_to_its_end() {

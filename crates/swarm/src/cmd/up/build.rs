@@ -4,7 +4,6 @@
 //! build, so a later build of the same name cannot change what they run.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, bail};
@@ -14,6 +13,7 @@ use tokio::process::Command;
 
 use super::images::{BUILDER_LABEL, pin_build};
 use crate::cmd::image::load;
+use crate::cmd::stack::files::Environment;
 use crate::cmd::stack::provenance;
 use crate::output::Printer;
 
@@ -27,9 +27,8 @@ pub(super) type Digests = BTreeMap<String, String>;
 /// the services of `stack`.
 pub(super) async fn all(
     stack: &mut Stack,
-    files: &[String],
     builds: &[Build],
-    host: &(impl swarm_compose::ClientHost + Sync),
+    host: &Environment,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
@@ -42,9 +41,9 @@ pub(super) async fn all(
         let Some(context) = build.local_context() else { continue };
         commits.insert(&build.image, provenance::commit(context).await);
     }
-    let (mut digests, others) = super::on_node::build(files, builds, host, client, out).await?;
+    let (mut digests, others) = super::on_node::build(&host.folder, builds, host, client, out).await?;
     if !others.is_empty() {
-        digests.extend(build(files, &others, client, out).await?);
+        digests.extend(build(host, &others, client, out).await?);
     }
     for service in &mut stack.services {
         let image = service.spec.image().to_owned();
@@ -70,7 +69,7 @@ async fn check_plugin() -> anyhow::Result<()> {
 
 /// Builds the images and loads them on the node.
 async fn build(
-    files: &[String],
+    host: &Environment,
     builds: &[Build],
     client: &Client,
     out: &mut Printer,
@@ -80,7 +79,7 @@ async fn build(
     let archive = |build: &Build| dir.path().join(format!("{}.tar", build.service));
     let mut bake = Command::new("docker");
     bake.args(["buildx", "bake"]);
-    for file in files {
+    for file in &host.files {
         bake.arg("--file").arg(std::path::absolute(file).context("find the compose file")?);
     }
     for build in builds {
@@ -91,11 +90,8 @@ async fn build(
         bake.arg("--set").arg(format!("{service}.output={output}"));
     }
     bake.args(builds.iter().map(|build| &build.service)).stdin(Stdio::null());
-    // Paths in the file start from its folder.
-    let folder = files.first().and_then(|file| Path::new(file).parent());
-    if let Some(folder) = folder.filter(|folder| !folder.as_os_str().is_empty()) {
-        bake.current_dir(folder);
-    }
+    // Paths in the files start from the folder of the project.
+    bake.current_dir(&host.folder).envs(host.exported());
     // The build prints its progress to stderr.
     let built = bake.kill_on_drop(true).stdout(Stdio::null()).status().await;
     let built = built.context("run docker: install the packages docker-cli and docker-buildx")?;

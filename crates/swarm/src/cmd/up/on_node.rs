@@ -51,10 +51,10 @@ struct Plan {
     bases: Vec<ImageRef>,
 }
 
-/// Builds images on the node. Also returns the builds that need `docker buildx` instead. Relative paths
-/// start from the folder of the first compose file.
+/// Builds images on the node. Also returns the builds that need `docker buildx` instead. Relative paths start
+/// from `folder`.
 pub(super) async fn build(
-    files: &[String],
+    folder: &Path,
     builds: &[Build],
     host: &(impl ClientHost + Sync),
     client: &Client,
@@ -67,7 +67,6 @@ pub(super) async fn build(
         }
         other => other?,
     };
-    let folder = files.first().and_then(|file| Path::new(file).parent()).unwrap_or(Path::new(""));
     let (mut plans, mut others) = (Vec::<Plan>::new(), Vec::<Build>::new());
     for build in builds {
         let service = &build.service;
@@ -90,7 +89,7 @@ pub(super) async fn build(
                 "{service} is built only for {platform}, the platform of the node"
             ));
         }
-        let plan = Plan::new(build, definition, &Path::new(".").join(folder), host);
+        let plan = Plan::new(build, definition, folder, host);
         plans.push(plan.with_context(|| format!("build service {service}"))?);
     }
     // An image that starts from one of `others` would get an old build, or the registry's image of that name.

@@ -61,19 +61,22 @@ impl fmt::Display for Reason {
 }
 
 /// Changes the stack, and names each path. `writable` are the paths of a host to which any service
-/// of the `compose_files` writes.
+/// of the `project` writes.
 pub(super) fn apply(
     stack: &mut Stack,
     writable: &[String],
-    compose_files: &[String],
+    project: &files::Environment,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let mut packer = Packer::new(&files::folder(compose_files)?, writable);
+    let mut packer = Packer::new(&project.folder, writable);
     let mut notes = BTreeSet::new();
+    // The check takes the folder of each file. That of the project may have no compose file.
+    let local_files =
+        [&project.files[..], &[project.folder.join(".env").display().to_string()]].concat();
     for (source, reason) in packer.replace_binds(stack) {
         let cause = format!("cannot travel with the release, because {reason}");
-        binds::check(client, iter::once(source.as_str()), compose_files)
+        binds::check(client, iter::once(source.as_str()), &local_files)
             .map_err(|refusal| anyhow::anyhow!("{refusal}. The path {cause}"))?;
         match reason {
             Reason::Writable | Reason::Label => {}
