@@ -21,7 +21,7 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 36] = [
+const BOXED: [&str; 37] = [
     "Annotations.fields",
     "Change.change.add_page_session",
     "Change.change.assign_task",
@@ -46,6 +46,7 @@ const BOXED: [&str; 36] = [
     "Change.change.set_user",
     "Change.change.update_cluster",
     "CreateTask.template.attachment",
+    "DeferRemoval.removal",
     "OpenSession.description",
     "RollbackService.status",
     "SetDeploymentStatus.status",

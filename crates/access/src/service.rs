@@ -47,6 +47,8 @@ pub(crate) fn check_write(
         own.check_name("sidecar of service", primary, stack)?;
     }
     own.check_data(after, old, new)?;
+    let target = new.task.container().and_then(|it| own.state.task(&it.target_task?));
+    target.map_or(Ok(()), |task| check_enter(own, &task.template))?;
     // Nobody can grant anything to a container, so it keeps what an admin has written.
     let granted = old.filter(|_| matches!(own.caller.principal, Principal::Container(_)));
     check_networks(own, after, granted, new)?;

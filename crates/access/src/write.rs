@@ -50,6 +50,9 @@ fn check_object(
     match (old, new) {
         (None, Some(Object::Service(new))) => service::check_write(own, after, None, &new.spec),
         (Some(Object::Service(old)), Some(Object::Service(new))) => {
+            if old.removal != new.removal {
+                service::check_removal(own, &old.spec)?;
+            }
             check_update(own, after, old, new)
         }
         (Some(Object::Service(old)), None) => service::check_removal(own, &old.spec),

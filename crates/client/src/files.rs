@@ -1,4 +1,4 @@
-//! The files of the asked node's containers.
+//! The files of containers. A manager also looks at, reads and writes those of other nodes' tasks.
 
 use futures::future::BoxFuture;
 use swarm_proto::v1::files_client::FilesClient;
@@ -81,7 +81,12 @@ impl Client {
         let message = |part| v1::WriteFilesRequest { part: Some(part) };
         let chunk = move |bytes| message(Part::Chunk(bytes));
         let mut service = self.file_service();
-        let write = |parts| async move { service.write(parts).await.map(drop) };
+        let write = |parts| async move {
+            let confirmed = service.write(parts).await?.into_inner().message().await?;
+            confirmed
+                .map(drop)
+                .ok_or_else(|| Status::data_loss("the node did not confirm the files"))
+        };
         let written = upload(tar, message(Part::Header(to)), chunk, write).await;
         let written = written.map_err(ClientError::Archive)?;
         written.map_err(|status| ClientError::of(&self.target, status))

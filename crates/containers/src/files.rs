@@ -1,4 +1,6 @@
 //! `Files`: the files of the node's containers, and images of them, over the runtime.
+//!
+//! A manager passes copies for the tasks of other nodes on to these nodes.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -15,27 +17,43 @@ use swarm_types::TaskId;
 use swarm_types::text::with_causes;
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;
+use tonic::metadata::BinaryMetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::tasks::permits::Permits;
+use crate::tasks::permits::{Permits, owner_to_relay};
+use crate::tasks::remote::{ANSWER, Remote};
+use crate::tasks::{Answers, Callers};
 use crate::{LocalNode, nanos};
 
 /// How long the next piece of a tar may take to come.
 const PIECE_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Copies and comparisons at a time. Each has a thread, also while its caller is slow.
-const MAX_CONCURRENT_COPIES: usize = 64;
+pub(crate) const MAX_CONCURRENT_COPIES: usize = 64;
 
 /// The files of the node's containers.
 #[derive(Debug)]
 pub(crate) struct Files {
     local: LocalNode,
+    callers: Callers,
     copies: Permits,
 }
 
 impl Files {
-    pub(crate) fn new(local: LocalNode) -> Self {
-        Self { local, copies: Permits::new(MAX_CONCURRENT_COPIES, "copies") }
+    pub(crate) fn new(local: LocalNode, callers: Callers) -> Self {
+        Self { local, callers, copies: Permits::new(MAX_CONCURRENT_COPIES, "copies") }
+    }
+
+    /// The way to the node of a task; `None` if that is this node. `owner` is that of the caller's permits.
+    async fn remote(
+        &self,
+        task: TaskId,
+        owner: Option<BinaryMetadataValue>,
+    ) -> Result<Option<Remote>, Status> {
+        let Some(node) = self.local.node_of(task, self.callers).await? else { return Ok(None) };
+        let mut remote = Remote::find(&self.local, node).await?;
+        remote.owner = owner;
+        Ok(Some(remote))
     }
 }
 
@@ -44,7 +62,12 @@ impl files_server::Files for Files {
         &self,
         request: Request<v1::StatFileRequest>,
     ) -> Result<Response<v1::StatFileResponse>, Status> {
-        let v1::StatFileRequest { container, path } = request.into_inner();
+        let request = request.into_inner();
+        if let Some(remote) = self.remote(id(&request.container)?, None).await? {
+            let mut client = remote.files();
+            return remote.within(ANSWER, client.stat(remote.request(request)?)).await;
+        }
+        let v1::StatFileRequest { container, path } = request;
         let stat = self.local.runtime.file_stat(id(&container)?.as_str(), &path).await;
         let stat = Some(to_proto(stat.map_err(|error| refused(&error))?));
         Ok(Response::new(v1::StatFileResponse { stat }))
@@ -57,7 +80,15 @@ impl files_server::Files for Files {
         request: Request<v1::ReadFilesRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let permit = self.copies.take(&request)?;
-        let v1::ReadFilesRequest { container, path } = request.into_inner();
+        let (owner, request) = (owner_to_relay(&request), request.into_inner());
+        if let Some(remote) = self.remote(id(&request.container)?, owner).await? {
+            let answers = self.local.answer(|sender| async move {
+                let (_permit, mut client) = (permit, remote.files());
+                remote.forward(client.read(remote.request(request)?), sender).await
+            });
+            return Ok(Response::new(answers.boxed()));
+        }
+        let v1::ReadFilesRequest { container, path } = request;
         let (id, runtime) = (id(&container)?, &self.local.runtime);
         let read = match &path {
             Some(path) => {
@@ -80,30 +111,43 @@ impl files_server::Files for Files {
         Ok(Response::new(first.chain(stream::unfold((archive, permit), next)).boxed()))
     }
 
+    type WriteStream = Answers<v1::WriteFilesResponse>;
+
     async fn write(
         &self,
         request: Request<Streaming<v1::WriteFilesRequest>>,
-    ) -> Result<Response<v1::WriteFilesResponse>, Status> {
-        let _permit = self.copies.take(&request)?;
+    ) -> Result<Response<Self::WriteStream>, Status> {
+        let (permit, owner) = (self.copies.take(&request)?, owner_to_relay(&request));
         let mut parts = request.into_inner();
         let first = timeout(PIECE_DEADLINE, parts.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no header came"))??;
         let Some(Sent::Header(header)) = first.and_then(|request| request.part) else {
             return Err(Status::invalid_argument("a tar begins with a header"));
         };
-        let Header { container, path, keep_kinds, for_user } = header;
-        let id = id(&container)?;
-        Audit::local("WriteFiles", &id.to_hex())
-            .end(async {
-                let tar = tokio_stream::StreamExt::timeout(parts, PIECE_DEADLINE).map(chunk);
-                let tar = StreamReader::new(Box::pin(tar));
-                let how = Unpacking { keep_kinds, for_user };
-                let written = self.local.runtime.write_files(id.as_str(), &path, how, tar).await;
-                written.map_err(|error| refused(&error))?;
-                self.local.publish(id, "extract-to-dir");
-                Ok(v1::WriteFilesResponse {})
-            })
-            .await
+        let id = id(&header.container)?;
+        let (local, remote) = (self.local.clone(), self.remote(id, owner).await?);
+        let audit =
+            (self.callers == Callers::Users).then(|| Audit::local("WriteFiles", &id.to_hex()));
+        Ok(Response::new(self.local.answer(|sender| async move {
+            let _permit = permit;
+            let (answer, mut answered) = tokio::sync::mpsc::channel(1);
+            let written = async {
+                let Some(remote) = remote else { return write(&local, id, header, parts).await };
+                let (first, mut client) =
+                    (v1::WriteFilesRequest { part: Some(Sent::Header(header)) }, remote.files());
+                remote.upload((first, parts), |request| client.write(request), answer).await?;
+                answered.try_recv().unwrap_or_else(|_| {
+                    Err(Status::data_loss("the node did not confirm the files"))
+                })
+            };
+            let written = match audit {
+                Some(audit) => audit.end(written).await?.into_inner(),
+                None => written.await?,
+            };
+            // An error means that the caller is gone.
+            let _ = sender.send(Ok(written)).await;
+            Ok(())
+        })))
     }
 
     async fn changes(
@@ -155,6 +199,22 @@ impl files_server::Files for Files {
             })
             .await
     }
+}
+
+/// Unpacks a tar in a container of this node.
+async fn write(
+    local: &LocalNode,
+    id: TaskId,
+    header: Header,
+    parts: Streaming<v1::WriteFilesRequest>,
+) -> Result<v1::WriteFilesResponse, Status> {
+    let Header { path, keep_kinds, for_user, .. } = header;
+    let tar = tokio_stream::StreamExt::timeout(parts, PIECE_DEADLINE).map(chunk);
+    let (tar, how) = (StreamReader::new(Box::pin(tar)), Unpacking { keep_kinds, for_user });
+    let written = local.runtime.write_files(id.as_str(), &path, how, tar).await;
+    written.map_err(|error| refused(&error))?;
+    local.publish(id, "extract-to-dir");
+    Ok(v1::WriteFilesResponse {})
 }
 
 type Piece = Result<Result<v1::WriteFilesRequest, Status>, tokio_stream::Elapsed>;

@@ -101,7 +101,7 @@ impl LocalNode {
             .add_service(TasksServer::new(Tasks::new(self.clone(), Callers::Users)))
             .add_service(VolumesServer::new(Volumes(self.clone())))
             .add_service(EventsServer::new(Events(self.clone(), readers)))
-            .add_service(FilesServer::new(Files::new(self.clone())))
+            .add_service(FilesServer::new(Files::new(self.clone(), Callers::Users)))
             .add_service(AttachmentsServer::new(ContainerAttachments(self.clone())))
     }
 

@@ -41,7 +41,7 @@ use crate::ca::{Ca, docker_certificate};
 use crate::call_limits::CallLimits;
 use crate::dispatcher::{Dispatcher, message_body};
 use crate::managers::Managers;
-use crate::relay::{Forward, Relay};
+use crate::relay::{ForwardFiles, ForwardTasks, Relay};
 use crate::{Core, UserConnection, control_server};
 
 /// Largest request of a manager outside of Raft: the heartbeats of all nodes.
@@ -213,7 +213,8 @@ fn routes(core: &Arc<Core>, credentials: &Credentials) -> Routes {
         .add_service(InterceptedService::new(relay, nodes))
         .add_service(InterceptedService::new(heartbeats, newcomers))
         .add_service(InterceptedService::new(core.raft.service(), managers))
-        .add_service(Forward::new(core.clone()))
+        .add_service(ForwardTasks::new(core.clone()))
+        .add_service(ForwardFiles::new(core.clone()))
 }
 
 /// Rejects a caller before the body of its request is read.

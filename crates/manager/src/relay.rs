@@ -1,6 +1,6 @@
-//! Calls to nodes through their reverse tunnels: logs, exec and stats. This replaces swarmkit's log broker.
+//! Calls to nodes through their reverse tunnels: logs, exec, stats and files. This replaces swarmkit's log broker.
 //!
-//! Each node keeps a connection to the manager of its session, and serves `Tasks` on it. [`Relay`]
+//! Each node keeps a connection to the manager of its session, and serves `Tasks` and `Files` on it. [`Relay`]
 //! accepts that connection. [`Forward`] passes calls from other managers to it. [`reach`] finds the
 //! way to any node, through at most one other manager. The relay does not decode the calls. HTTP/2
 //! provides cancellation and flow control.
@@ -50,7 +50,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 pub const CALL_WINDOW: u32 = 128 << 10;
 /// Maximum number of concurrent calls to a node. The connection's window has room for all of them,
 /// so a slow reader does not block other calls.
-pub const MAX_CALLS: u32 = 320;
+pub const MAX_CALLS: u32 = 384;
 /// Maximum number of buffered bytes in one direction.
 const WINDOW: usize = 64 << 10;
 /// Maximum number of bytes in one message.
@@ -174,13 +174,18 @@ fn away(node: NodeId) -> Status {
     Status::unavailable(format!("node {node} has no connection to a manager"))
 }
 
-/// Forwards calls from other managers to nodes with a session here.
+/// Forwards calls from other managers to nodes with a session here: those of `Files`, or else of `Tasks`.
 #[derive(Clone, Debug)]
-pub(crate) struct Forward {
+pub(crate) struct Forward<const IS_FILES: bool> {
     core: Arc<Core>,
 }
 
-impl Forward {
+/// Forwards the calls of `Files`.
+pub(crate) type ForwardFiles = Forward<true>;
+/// Forwards the calls of `Tasks`.
+pub(crate) type ForwardTasks = Forward<false>;
+
+impl<const IS_FILES: bool> Forward<IS_FILES> {
     pub(crate) const fn new(core: Arc<Core>) -> Self {
         Self { core }
     }
@@ -220,11 +225,15 @@ fn silent(node: NodeId) -> Status {
     Status::deadline_exceeded(format!("node {node} does not answer within {waited} s"))
 }
 
-impl NamedService for Forward {
+impl NamedService for ForwardFiles {
+    const NAME: &'static str = v1::files_server::SERVICE_NAME;
+}
+
+impl NamedService for ForwardTasks {
     const NAME: &'static str = v1::tasks_server::SERVICE_NAME;
 }
 
-impl Service<http::Request<Body>> for Forward {
+impl<const IS_FILES: bool> Service<http::Request<Body>> for Forward<IS_FILES> {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;

@@ -11,8 +11,8 @@ use crate::orchestrate::Filled;
 use crate::plan_builder::PlanBuilder;
 use crate::rebalance::rebalance;
 use crate::{
-    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, proxy, reap, schedule, sidecars,
-    volumes,
+    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, proxy, reap, removal, schedule,
+    sidecars, volumes,
 };
 
 /// Plans a part of the cluster from a snapshot alone.
@@ -167,7 +167,7 @@ fn plan_slot(builder: &mut PlanBuilder<'_>, service: ServiceId, node: NodeId) {
 }
 
 /// True if the slot cannot be planned alone, because an update is running or may start, because the
-/// service is a job, or because it was removed.
+/// service is a job, or because it is or was removed.
 fn is_part_of_more(view: &Snapshot, (id, node): (ServiceId, NodeId)) -> bool {
     let Some(service) = view.service(&id) else { return true };
     let mut tasks = view.tasks_of_service_on_node(&id, &node).peekable();
@@ -176,7 +176,7 @@ fn is_part_of_more(view: &Snapshot, (id, node): (ServiceId, NodeId)) -> bool {
         let counts = task.wanted() || tasks.peek().is_none();
         other_spec |= counts && task.spec_version() != service.meta.spec_version;
     }
-    other_spec || service.is_updating() || service.spec.mode.is_job()
+    other_spec || service.is_updating() || service.spec.mode.is_job() || service.removal.is_some()
 }
 
 fn plan_tasks(
@@ -186,6 +186,9 @@ fn plan_tasks(
     mut tasks: Vec<Arc<Task>>,
 ) {
     builder.examined += 1 + tasks.len();
+    if removal::finish(builder, service) {
+        return;
+    }
     reap::service(builder, &mut tasks);
     if let Some(found) = builder.view.service(&service).cloned() {
         match allocate::service(builder, &found) {

@@ -129,7 +129,8 @@ pub(crate) fn missing_primary(view: &Snapshot, service: &Service) -> Option<Unme
     Some(UnmetDependency { service: name.to_owned(), explanation })
 }
 
-/// The task that a sidecar's task joins. A replicated job can join a task of any slot.
+/// The task that a sidecar's task joins. A replicated job can join a task of any slot, unless it
+/// names one.
 ///
 /// # Errors
 ///
@@ -147,7 +148,11 @@ pub(crate) fn primary_task<'v>(
         (None, Some(_)) => view.tasks_of_service(&primary.id).collect(),
         (None, None) => view.tasks_in_slot(&primary.id, waiting.slot).collect(),
     };
-    let live = tasks.into_iter().filter(|task| is_live(task));
+    let mut live = tasks.into_iter().filter(|task| is_live(task));
+    if let Some(target) = waiting.template.spec.container().and_then(|it| it.target_task) {
+        let task = live.find(|task| task.id == target).map(AsRef::as_ref);
+        return task.ok_or_else(|| format!("task {target} of service {name} does not run"));
+    }
     // During an update of the primary, the task that serves comes before its successor.
     let best = live.max_by_key(|it| (!view.is_lost(it), it.slot == waiting.slot, it.desired));
     let place = match (waiting.node, waiting.job_iteration) {

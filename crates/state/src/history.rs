@@ -198,6 +198,7 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
                 update_status: None,
                 job: None,
                 deployer: String::new(),
+                removal: None,
             };
             Object::Service(service.into())
         }

@@ -22,7 +22,7 @@ use crate::object::network::Network;
 use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
 use crate::object::page_session::PageSession;
 use crate::object::secret::{Config, Secret};
-use crate::object::service::{Endpoint, Service, UpdateStatus};
+use crate::object::service::{Endpoint, PendingRemoval, Service, UpdateStatus};
 use crate::object::task::{NetworkAttachment, Task, TaskStatus};
 use crate::object::user::User;
 use crate::object::volume::{ReportedVolume, Volume, VolumeMount, VolumeScope};
@@ -208,6 +208,8 @@ pub enum Change {
     RollbackService(ServiceId, Box<UpdateStatus>),
     /// A user removes a service; the planner ends its tasks.
     RemoveService(ServiceId),
+    /// A user removes the stack of a service that others depend on; the planner removes the service later.
+    DeferRemoval(ServiceId, Box<PendingRemoval>),
     /// Records a user's order of the image that the service already has.
     OrderImage(ServiceId),
     /// The planner says where an update stands.

@@ -161,6 +161,7 @@ impl Default for ContainerSpec {
             container_name: None,
             literal_env: false,
             attached: false,
+            target_task: None,
         }
     }
 }

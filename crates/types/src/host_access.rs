@@ -120,7 +120,7 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostAccess> {
         // The runtime only accepts parameters of the container's own namespaces.
         sysctls: _,
         // A sidecar has the host access of its primary. `access` checks both specs.
-        network_mode: _,
+        network_mode: _, target_task: _,
         image: _, labels: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _,
         init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
         healthcheck: _, hosts: _, dns: _, secrets: _, configs: _, isolation: _, capability_drop: _,

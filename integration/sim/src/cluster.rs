@@ -314,6 +314,7 @@ impl Cluster {
             update_status: None,
             job: None,
             deployer: String::new(),
+            removal: None,
         }))
     }
 

@@ -123,3 +123,31 @@ fn host_access_of_a_sidecar_or_primary_reserves_both() {
         assert_verdict(world.write(&ann(), &[change]), "shares namespaces with", other);
     }
 }
+
+#[test]
+fn deferred_removal_needs_the_right_to_remove() {
+    let mut world = World::new();
+    let (after, deadline, origin) = Default::default();
+    let removal =
+        Box::new(swarm_types::object::service::PendingRemoval { after, deadline, origin });
+    let defer = [Change::DeferRemoval(world.service("shop_web").id, removal)];
+
+    assert_verdict(world.write(&ann(), &defer), "", "confined");
+    world.apply(&[world.update("shop_web", |it| container(it).privileged = true)]);
+    assert_verdict(world.write(&ann(), &defer), "remove service shop_web", "privileged");
+}
+
+#[test]
+fn target_task_needs_the_right_to_enter_it() {
+    let world = World::new();
+    for task in world.0.tasks_oldest_first() {
+        let mut debug = spec("shop_debug", "shop");
+        container(&mut debug).target_task = Some(task.id);
+
+        let verdict = world.write(&ann(), &[create(debug)]);
+
+        let enter =
+            swarm_access::authorize(&ann(), swarm_access::Action::Enter(&task.template, &world.0));
+        assert_eq!(verdict.is_ok(), enter.is_ok(), "{}", task.name());
+    }
+}

@@ -46,6 +46,10 @@ impl Containerd {
             Err(Error::NotFound { .. }) => return Err(waits_for(primary)),
             found => found.map_err(|error| read("prepare", error))?,
         };
+        if spec.target_task.is_some() && spec.user.is_empty() {
+            let user = self.runtime.user_of(primary.as_str()).await;
+            config.user = user.map_err(|error| read("prepare", error))?;
+        }
         config.pid_of = service_of(&spec.pid).map(|_| primary.to_string());
         config.ipc_of = service_of(&spec.ipc).map(|_| primary.to_string());
         if task.spec().shares_network() {

@@ -1,4 +1,5 @@
-//! Removes a stack: first its services, then the objects that their tasks used.
+//! Removes a stack: first its services, then the objects that their tasks used. The managers remove the
+//! services in the reverse order of `depends_on`.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -150,21 +151,41 @@ impl Client {
         let all = self.tasks(&TaskFilter::default(), Consistency::Linearizable).await?.value;
         let own = all.iter().filter(|task| is_of(&task.template.service_annotations, stack));
         let services: BTreeSet<ServiceId> = own.filter_map(Task::service).collect();
-        if services.is_empty() {
+        let (started, mut pending) = (Instant::now(), self.pending_removals(stack).await?);
+        if services.is_empty() && pending.is_empty() {
             return Ok(None);
         }
-        let services = services.into_iter().collect();
+        let services = services.into_iter().chain(pending.iter().copied()).collect();
         let filter = TaskFilter { services, ..TaskFilter::default() };
-        let started = Instant::now();
+        // The grace period of a task begins when its service is removed.
+        let (mut last_removal, mut idle_since) = (started, None);
         loop {
+            if !pending.is_empty() {
+                let left = self.pending_removals(stack).await?;
+                if left != pending {
+                    (pending, last_removal, idle_since) = (left, Instant::now(), None);
+                }
+            }
             let tasks = self.tasks(&filter, Consistency::Linearizable).await?.value;
             let nodes = self.nodes(Consistency::Linearizable).await?.value;
-            match have_ended(&tasks, &nodes, limit, started.elapsed()) {
-                Ok(true) => return Ok(None),
-                Ok(false) => tokio::time::sleep(POLL_INTERVAL).await,
+            let waited = if limit.is_some() { started } else { last_removal }.elapsed();
+            match have_ended(&tasks, &nodes, limit, waited) {
+                Ok(true) if pending.is_empty() => return Ok(None),
+                // Without tasks, the leader removes the remaining services at once.
+                Ok(true) if idle_since.get_or_insert_with(Instant::now).elapsed() > STOP_MARGIN => {
+                    let tasks = "those of services that the leader has yet to remove".to_owned();
+                    return Ok(Some(StackError::StillRunning { seconds: waited.as_secs(), tasks }));
+                }
+                Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(late) => return Ok(Some(late)),
             }
         }
+    }
+
+    /// The services of the stack that wait for their dependents to end.
+    async fn pending_removals(&self, stack: &str) -> Result<Vec<ServiceId>, ClientError> {
+        let services = self.stack_services(stack).await?.into_iter().map(|row| row.service);
+        Ok(services.filter(|it| it.removal.is_some()).map(|it| it.id).collect())
     }
 }
 

@@ -11,7 +11,7 @@ mod logs;
 mod metrics;
 pub(crate) mod permits;
 mod port;
-mod remote;
+pub(crate) mod remote;
 mod remote_logs;
 mod samples;
 mod stats;
@@ -37,6 +37,7 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::events::ExecEvents;
+use crate::files::{Files, MAX_CONCURRENT_COPIES};
 use crate::{LocalNode, cluster_images, volumes};
 use permits::Permits;
 use remote::Remote;
@@ -48,7 +49,9 @@ const MAX_CONCURRENT_EXECS: usize = 64;
 /// Calls at once that read logs or stats.
 pub(crate) const MAX_CONCURRENT_READERS: usize = 256;
 // The window of a connection is sized for this many calls.
-const _: () = assert!(MAX_CONCURRENT_EXECS + MAX_CONCURRENT_READERS <= MAX_CALLS as usize);
+const _: () = assert!(
+    MAX_CONCURRENT_EXECS + MAX_CONCURRENT_READERS + MAX_CONCURRENT_COPIES <= MAX_CALLS as usize
+);
 /// Most tasks of one request.
 const MAX_TASKS_PER_REQUEST: usize = 1000;
 /// How often a manager that calls is asked whether it is there, and how long it may take.
@@ -84,9 +87,41 @@ pub(crate) struct Tasks {
 }
 
 pub(crate) type Answers<T> = ReceiverStream<Result<T, Status>>;
-type Sender<T> = mpsc::Sender<Result<T, Status>>;
+pub(crate) type Sender<T> = mpsc::Sender<Result<T, Status>>;
 
 impl LocalNode {
+    /// The other node that has the task. `None` for this node, and for tasks that the cluster has
+    /// removed: their containers may still be here.
+    pub(crate) async fn node_of(
+        &self,
+        id: TaskId,
+        callers: Callers,
+    ) -> Result<Option<NodeId>, Status> {
+        if callers == Callers::Managers {
+            return Ok(None);
+        }
+        let Some(member) = self.member().await? else { return Ok(None) };
+        let Some(manager) = &member.manager else { return self.only_here(id, member.role).await };
+        let snapshot = manager.raft().snapshot();
+        let Some(task) = snapshot.task(&id) else { return Ok(None) };
+        let Some(node) = task.node else {
+            return Err(Status::failed_precondition(format!("task {id} has no node yet")));
+        };
+        Ok((node != member.node).then_some(node))
+    }
+
+    /// Without a manager, a node knows of its own tasks only.
+    async fn only_here(&self, id: TaskId, role: NodeRole) -> Result<Option<NodeId>, Status> {
+        if self.runtime.has_container(id.as_str()).await.map_err(|error| refused(&error))? {
+            return Ok(None);
+        }
+        let why = match role {
+            NodeRole::Worker => "this node is a worker and knows of no other's: ask a manager",
+            NodeRole::Manager => "the manager of this node does not run: ask another one",
+        };
+        Err(Status::failed_precondition(format!("task {id} is not here, and {why}")))
+    }
+
     /// Runs `work` until it is done, the caller went away, or the node stops.
     pub(crate) fn answer<T: Send + 'static, F>(
         &self,
@@ -165,20 +200,8 @@ impl Tasks {
         Ok(places)
     }
 
-    /// The other node that has the task. `None` for this node, and for tasks that the cluster has
-    /// removed: their containers may still be here.
     async fn elsewhere(&self, id: TaskId) -> Result<Option<NodeId>, Status> {
-        if self.callers == Callers::Managers {
-            return Ok(None);
-        }
-        let Some(member) = self.local.member().await? else { return Ok(None) };
-        let Some(manager) = &member.manager else { return self.only_here(id, member.role).await };
-        let snapshot = manager.raft().snapshot();
-        let Some(task) = snapshot.task(&id) else { return Ok(None) };
-        let Some(node) = task.node else {
-            return Err(Status::failed_precondition(format!("task {id} has no node yet")));
-        };
-        Ok((node != member.node).then_some(node))
+        self.local.node_of(id, self.callers).await
     }
 
     /// The node that a user's request names; `None` for this node.
@@ -197,18 +220,6 @@ impl Tasks {
         let Some(member) = self.local.member().await? else { return Ok(None) };
         let raft = member.manager.as_ref().map(|manager| manager.raft().clone());
         Ok(raft.map(|raft| Cluster { local: self.local.clone(), own: member.node, raft }))
-    }
-
-    /// Without a manager, a node knows of its own tasks only.
-    async fn only_here(&self, id: TaskId, role: NodeRole) -> Result<Option<NodeId>, Status> {
-        if self.local.runtime.has_container(id.as_str()).await.map_err(|error| refused(&error))? {
-            return Ok(None);
-        }
-        let why = match role {
-            NodeRole::Worker => "this node is a worker and knows of no other's: ask a manager",
-            NodeRole::Manager => "the manager of this node does not run: ask another one",
-        };
-        Err(Status::failed_precondition(format!("task {id} is not here, and {why}")))
     }
 }
 
@@ -479,6 +490,10 @@ pub(crate) fn serve(local: &LocalNode, connections: mpsc::Receiver<DuplexStream>
         .initial_connection_window_size(CALL_WINDOW * MAX_CALLS)
         .layer(tower::util::MapRequestLayer::new(swarm_proto::version::strict))
         .add_service(tasks_server::TasksServer::new(tasks))
+        .add_service(v1::files_server::FilesServer::new(Files::new(
+            local.clone(),
+            Callers::Managers,
+        )))
         .serve_with_incoming(connections);
     let stopping = local.stopping.clone();
     local.tracker.spawn(async move {

@@ -56,7 +56,7 @@ pub(crate) fn owner<T>(request: &Request<T>) -> String {
 }
 
 /// The value of [`OWNER`] for a call that is relayed; `None` for an admin.
-pub(super) fn owner_to_relay<T>(request: &Request<T>) -> Option<BinaryMetadataValue> {
+pub(crate) fn owner_to_relay<T>(request: &Request<T>) -> Option<BinaryMetadataValue> {
     let is_limited = !request.extensions().get::<Arc<Caller>>()?.is_admin();
     is_limited.then(|| BinaryMetadataValue::from_bytes(owner(request).as_bytes()))
 }

@@ -23,7 +23,7 @@ use super::{Sender, WAITING};
 use crate::LocalNode;
 
 /// How long a node may take to begin an answer.
-pub(super) const ANSWER: Duration = Duration::from_secs(6);
+pub(crate) const ANSWER: Duration = Duration::from_secs(6);
 /// How long a node may take to list and measure its volumes. A dead node delays `volume ls` by this.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node may take to delete a volume.
@@ -31,7 +31,7 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The way to a node, as long as its session lasts.
 #[derive(Debug)]
-pub(super) struct Remote {
+pub(crate) struct Remote {
     node: NodeId,
     /// For people.
     name: String,
@@ -39,12 +39,12 @@ pub(super) struct Remote {
     raft: Raft,
     session: Option<Vec<u8>>,
     /// See [`OWNER`].
-    pub(super) owner: Option<BinaryMetadataValue>,
+    pub(crate) owner: Option<BinaryMetadataValue>,
 }
 
 impl Remote {
     /// Finds the connection to a node. Fails while the node is down.
-    pub(super) async fn find(local: &LocalNode, node: NodeId) -> Result<Self, Status> {
+    pub(crate) async fn find(local: &LocalNode, node: NodeId) -> Result<Self, Status> {
         let manager = local.manager().await?.ok_or_else(|| {
             Status::failed_precondition("the manager of this node does not run any more")
         })?;
@@ -72,7 +72,7 @@ impl Remote {
     }
 
     /// Passes the answers of a call to the caller.
-    pub(super) async fn forward<T>(
+    pub(crate) async fn forward<T>(
         &self,
         call: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
         sender: Sender<T>,
@@ -86,7 +86,7 @@ impl Remote {
     }
 
     /// Passes a first message and the remaining ones to a call, and its answers to the caller.
-    pub(super) async fn upload<R, T, F>(
+    pub(crate) async fn upload<R, T, F>(
         &self,
         (first, mut rest): (R, Streaming<R>),
         call: impl FnOnce(Request<ReceiverStream<R>>) -> F,
@@ -116,7 +116,11 @@ impl Remote {
         TasksClient::new(self.channel.clone())
     }
 
-    pub(super) fn request<T>(&self, message: T) -> Result<Request<T>, Status> {
+    pub(crate) fn files(&self) -> v1::files_client::FilesClient<Channel> {
+        v1::files_client::FilesClient::new(self.channel.clone())
+    }
+
+    pub(crate) fn request<T>(&self, message: T) -> Result<Request<T>, Status> {
         let mut request = Request::new(message);
         let node = MetadataValue::try_from(self.node.as_str());
         let node = node.map_err(|error| Status::internal(error.to_string()))?;
@@ -213,7 +217,7 @@ impl Remote {
     }
 
     /// The answer of a call with one message, or an error that names the node.
-    async fn within<T>(
+    pub(crate) async fn within<T>(
         &self,
         limit: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,

@@ -191,7 +191,8 @@ impl Control {
         Ok(v1::ForgetDeploymentsResponse { revisions: all.iter().map(|it| it.revision).collect() })
     }
 
-    /// Removes the services of a stack in one group, so that one refusal keeps all of them.
+    /// Removes the services of a stack in one group, so that one refusal keeps all of them. The leader
+    /// completes the removal of those that others depend on.
     pub(super) async fn remove_services_of(
         &self,
         request: RequestId,
@@ -202,8 +203,11 @@ impl Control {
             return Err(Status::invalid_argument("a stack needs a name"));
         }
         let snapshot = self.view(false).await?.snapshot;
-        let services = snapshot.services().filter(|it| it.spec.annotations.stack() == stack);
-        let changes: Vec<_> = services.map(|it| Change::RemoveService(it.id)).collect();
+        let origin = match origin::change(&self.principal) {
+            Some(Change::Origin(origin)) => *origin,
+            _ => swarm_types::Origin::default(),
+        };
+        let changes = swarm_planner::remove_stack(&snapshot, &stack, &origin, self.core.raft.now());
         if !changes.is_empty() {
             self.change_all(request, Vec::new(), changes).await?;
         }

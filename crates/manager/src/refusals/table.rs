@@ -179,7 +179,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "BuildCache",
         ],
     ),
-    ("Files", For::ItsOwnSocket, &["Size", "Stat", "Read", "Write", "Changes", "Commit"]),
+    ("Files", For::Managers, &["Size", "Stat", "Read", "Write", "Changes", "Commit"]),
     ("Volumes", For::ItsOwnSocket, &["Create", "List", "Remove"]),
     ("Attachments", For::ItsOwnSocket, &["Attach", "Detach", "List"]),
     ("Containers", For::ItsOwnSocket, &["Create", "List", "Change", "Attach", "Wait"]),

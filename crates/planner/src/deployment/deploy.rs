@@ -85,6 +85,9 @@ impl<'v> DeployDraft<'v> {
     ) -> Result<DeployPlan, DeployError> {
         let Self { release, stack, progress_deadline } = self;
         let view = release.view;
+        if let Some(removal) = crate::removal::in_progress(view).remove(stack.name.as_str()) {
+            return Ok(DeployPlan { blocked_by: Some(removal), ..DeployPlan::default() });
+        }
         let provenance = stack.provenance.clone();
         let header = Header { origin, provenance, target_revision: None, progress_deadline };
         let mut plan = release.finish(header, policy)?;

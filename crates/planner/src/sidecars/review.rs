@@ -61,7 +61,7 @@ fn mismatch(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String> {
     let joins_ipc = service_of(&sidecar.task.container()?.ipc).is_some();
     let is_shareable = [SHAREABLE, "host"].contains(&primary.task.container()?.ipc.as_str());
     let is_any_task = matches!(sidecar.mode, ServiceMode::ReplicatedJob { .. });
-    let why = if primary.mode.is_job() {
+    let why = if primary.mode.is_job() && sidecar.task.container()?.target_task.is_none() {
         format!("{name} is a job")
     } else if sidecar.mode.is_global() != primary.mode.is_global() && !is_any_task {
         "only one of them is global; give both the same mode".to_owned()

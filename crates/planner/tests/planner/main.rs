@@ -24,6 +24,7 @@ mod problems;
 mod proxy;
 mod reap;
 mod rebalance;
+mod removal;
 mod replaced;
 mod replicated;
 mod reservations;

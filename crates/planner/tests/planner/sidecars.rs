@@ -302,3 +302,26 @@ fn review_refuses_sidecars_that_could_never_run() {
         assert!(text.contains(expected), "{expected}: {text}");
     }
 }
+
+#[test]
+fn job_with_a_target_joins_only_that_task() {
+    for slot in 1..=3 {
+        let mut world = World::new(1);
+        let vpn = world.service_of(3, |spec| "vpn".clone_into(&mut spec.annotations.name));
+        world.run();
+        let target = world.wanted_in(vpn, slot).id;
+        let debug = |world: &mut World, name: &str| {
+            let job = world.service_of(1, |spec| {
+                (spec.mode, spec.annotations.name) = (JOB, name.to_owned());
+                join(spec, "vpn");
+                crate::deployments::container(spec).target_task = Some(target);
+            });
+            world.settle();
+            world.tasks(job)[0].primary
+        };
+
+        assert_eq!(debug(&mut world, "first"), Some(target));
+        world.report(target, TaskState::Failed);
+        assert_eq!(debug(&mut world, "second"), None);
+    }
+}

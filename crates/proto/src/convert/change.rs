@@ -115,6 +115,7 @@ changes! {
         SetUpdateStatus SetUpdateStatus "set_update_status" { service: id, status: boxed }
         SetJobStatus SetJobStatus "set_job_status" { service: id, status: need }
         UseVersion UseVersion "use_version" { service: id, version: need }
+        DeferRemoval DeferRemoval "defer_removal" { service: id, removal: boxed }
         SetEndpoint SetEndpoint "set_endpoint" { service: id, endpoint: boxed }
         UpdateNode UpdateNode "update_node" { node: id, spec: need }
         SetNodeRole SetNodeRole "set_node_role" { node: id, role: word }

@@ -57,6 +57,7 @@ mirror!(ContainerSpec {
     container_name: same,
     literal_env: same,
     attached: same,
+    target_task: maybe_id,
 } as {
     stop_grace_period_ns = stop_grace_period: span,
     shutdown_delay_ns = shutdown_delay: span,

@@ -2,7 +2,9 @@
 
 use swarm_types::Service;
 use swarm_types::object::job::{Gap, JobStatus, RunOutcome, RunResult};
-use swarm_types::object::service::{Endpoint, PreviousSpec, UpdateState, UpdateStatus, VirtualIp};
+use swarm_types::object::service::{
+    Endpoint, PendingRemoval, PreviousSpec, UpdateState, UpdateStatus, VirtualIp,
+};
 use swarm_types::spec::service::{
     Dependency, DependencyCondition, EndpointMode, EndpointSpec, FailureAction, PortConfig,
     Protocol, PublishMode, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
@@ -61,7 +63,9 @@ mirror!(Service {
     update_status: maybe,
     job: maybe,
     deployer: same,
+    removal: maybe,
 });
+mirror!(PendingRemoval { after: ids, origin: filled } as { deadline_ns = deadline: time });
 mirror!(PreviousSpec { spec: need, spec_version: same });
 mirror!(Endpoint { ports: list, virtual_ips: list });
 mirror!(VirtualIp { network: id, address: addr });

@@ -66,6 +66,19 @@ impl Runtime {
         })
     }
 
+    /// The user with which a container was created, as `UID:GID`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] when there is no container with this id.
+    pub fn user_of<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<String, Error>> {
+        Box::pin(async move {
+            let spec = list::spec(&self.container(id).await?)?;
+            let user = spec.process().as_ref().map(|it| it.user().clone()).unwrap_or_default();
+            Ok(format!("{}:{}", user.uid(), user.gid()))
+        })
+    }
+
     /// Moves the `/dev/shm` in the spec of a shareable container to the host.
     pub(super) fn plan_ipc(&self, config: &ContainerConfig, spec: &mut Spec) -> Ipc {
         let tmpfs = own_shm(spec).filter(|_| config.shareable_ipc).map(|mount| {

@@ -323,6 +323,7 @@ impl Txn {
             Change::UpdateService(id, spec) => self.update_service(*id, spec),
             Change::RollbackService(id, status) => self.rollback_service(*id, status),
             Change::RemoveService(id) => self.remove_service(*id),
+            Change::DeferRemoval(id, removal) => self.defer_removal(*id, removal),
             Change::OrderImage(id) => self.order_present_image(*id),
             Change::SetUpdateStatus(id, status) => self.set_update_status(*id, status),
             Change::SetJobStatus(id, status) => self.set_job_status(*id, *status),

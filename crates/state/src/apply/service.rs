@@ -1,7 +1,7 @@
 //! Services. Users write the spec, and the planner writes the rest of the object.
 
 use swarm_types::object::job::{Gaps, JobStatus};
-use swarm_types::object::service::{Endpoint, PreviousSpec, UpdateStatus};
+use swarm_types::object::service::{Endpoint, PendingRemoval, PreviousSpec, UpdateStatus};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::{Config, ObjectId, Refusal, Secret, Service, ServiceId};
@@ -161,6 +161,16 @@ impl Txn {
     pub(super) fn remove_service(&mut self, id: ServiceId) -> Result<(), Refusal> {
         self.need::<Service>(id)?;
         self.remove::<Service>(id)
+    }
+
+    pub(super) fn defer_removal(
+        &mut self,
+        id: ServiceId,
+        removal: &PendingRemoval,
+    ) -> Result<(), Refusal> {
+        let old = self.need::<Service>(id)?;
+        let service = Service { removal: Some(removal.clone()), ..(**old).clone() };
+        self.update(service, Writer::Planner)
     }
 
     pub(super) fn set_update_status(

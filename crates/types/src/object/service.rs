@@ -6,7 +6,7 @@ use super::Meta;
 use super::job::JobStatus;
 use super::volume_image::{ImageOrder, OrderedImage};
 use crate::spec::service::{PortConfig, ServiceMode, ServiceSpec};
-use crate::{ClusterTime, NetworkId, ServiceId, Timestamp};
+use crate::{ClusterTime, NetworkId, Origin, ServiceId, Timestamp};
 
 /// A service.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,6 +30,19 @@ pub struct Service {
     /// The last deployer that chose what its containers run; empty if only admins did. An admin's update
     /// does not clear it, because the deployer's image and command may stay.
     pub deployer: String,
+    /// Set while the service outlasts the removal of its stack. Nothing clears it.
+    pub removal: Option<PendingRemoval>,
+}
+
+/// The removal of a service that waits for the services which depend on it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PendingRemoval {
+    /// The services that must be gone first, with their tasks.
+    pub after: Vec<ServiceId>,
+    /// When the service is removed in any case.
+    pub deadline: ClusterTime,
+    /// The command that has removed the stack, for the history.
+    pub origin: Origin,
 }
 
 impl Service {
@@ -48,6 +61,7 @@ impl Service {
             update_status: None,
             job: None,
             deployer,
+            removal: None,
         }
     }
 

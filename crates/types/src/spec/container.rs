@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::mount::Mount;
 use super::secret::{ConfigReference, SecretReference};
 use crate::cdi::DeviceRequest;
-use crate::{Role, container_api};
+use crate::{Role, TaskId, container_api};
 
 /// Settings of a container task. An empty field takes the image's value.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -103,6 +103,9 @@ pub struct ContainerSpec {
     pub literal_env: bool,
     /// Starts the task when a client is attached to it, and ends it when none is left.
     pub attached: bool,
+    /// The only task of its [primary](super::sidecar) that it may join, as for `swarm debug`. Without a
+    /// `user`, the container has the user and group of that task.
+    pub target_task: Option<TaskId>,
 }
 
 impl ContainerSpec {

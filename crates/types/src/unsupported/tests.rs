@@ -214,6 +214,8 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
         container_name: _,
         literal_env: _,
         attached,
+        // It needs a primary.
+        target_task: _,
     } = it;
     let PullOptions { registry_auth } = pull;
     let file = FileTarget { name: word(), ..FileTarget::default() };

@@ -3,11 +3,12 @@
 use swarm_planner::{REVISION_HISTORY_LIMIT, upload_payload};
 use swarm_types::object::deployment::DeployAction::{self, Await, Create, Keep, Update};
 use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Superseded};
-use swarm_types::spec::service::{PortConfig, ServiceMode};
+use swarm_types::spec::service::{Dependency, PortConfig, ServiceMode};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Change, Refusal, Sensitive};
 
 use super::{Rig, container, service, stack, with_secret};
+use crate::world::World;
 
 fn actions(rig: &mut Rig, stack: &StackSpec) -> Vec<DeployAction> {
     rig.plan(stack, DeployOptions::default())
@@ -265,4 +266,21 @@ fn service_that_was_broken_before_fails_the_deploy_but_rolls_nothing_back() {
     assert_eq!(rig.deploy(&files("a:2")), swarm_types::object::deployment::DeploymentState::Failed);
 
     assert_eq!(rig.running(), ["a:2", "a:2"]);
+}
+
+#[test]
+fn deploy_waits_for_the_removal_of_its_stack() {
+    let mut app = service("s_app", "app");
+    app.spec.depends_on = vec![Dependency { service: "s_db".to_owned(), ..Dependency::default() }];
+    let mut rig = Rig::of(World::new(1));
+    let _ = rig.submit(&stack([service("s_db", "db"), app]), DeployOptions::default());
+    rig.world.run();
+    let (view, now) = (rig.world.view(), rig.world.now);
+    rig.world.change_all(swarm_planner::remove_stack(&view, "s", &Default::default(), now));
+
+    let plan = rig.plan(&stack([service("s_db", "db")]), DeployOptions::default()).unwrap();
+    let update = rig.plan_update("s_db", |spec| spec.task.force_update += 1);
+
+    assert!(plan.blocked_by.unwrap().starts_with("stack s is being removed"));
+    assert!(format!("{:?}", update.unwrap_err()).contains("stack s is being removed"));
 }

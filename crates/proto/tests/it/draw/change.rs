@@ -98,6 +98,7 @@ cases! {
         |from| Change::UpdateService(from.draw(), from.draw()),
         |from| Change::RollbackService(from.draw(), from.draw()),
         |from| Change::RemoveService(from.draw()),
+        |from| Change::DeferRemoval(from.draw(), from.draw()),
         |from| Change::OrderImage(from.draw()),
         |from| Change::SetUpdateStatus(from.draw(), from.draw()),
         |from| Change::SetJobStatus(from.draw(), from.draw()),

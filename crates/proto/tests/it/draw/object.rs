@@ -82,7 +82,8 @@ fields! {
     NodeStatus { state, message, addr, hostname_taken, stopped_at, host_stops, down_at }
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
-    Service { id, meta, spec, previous, ordered_images, endpoint, update_status, job, deployer }
+    Service { id, meta, spec, previous, ordered_images, endpoint, update_status, job, deployer, removal }
+    PendingRemoval { after, deadline, origin }
     PreviousSpec { spec, spec_version }
     Endpoint { ports, virtual_ips }
     VirtualIp { network, address }

@@ -53,7 +53,7 @@ fields! {
         stop_signal, tty, open_stdin, read_only, mounts, stop_grace_period, healthcheck, hosts,
         dns, secrets, configs, isolation, sysctls, capability_add, capability_drop, ulimits,
         oom_score_adj, pull, shutdown_delay, stop_after_disconnect, privileged, devices, ipc, pid, userns_mode,
-        network_mode, shm_size_bytes, api_role, attached, domain_name, container_name, literal_env
+        network_mode, shm_size_bytes, api_role, attached, target_task, domain_name, container_name, literal_env
     }
     Device { source, target, permissions }
     DeviceRequest { driver, count, ids, capabilities }

@@ -1,0 +1,117 @@
+//! Removes the services of a stack in the reverse order of `depends_on`.
+//!
+//! A service that others depend on stays, with its name and addresses, until their tasks have ended. One
+//! write records that for the whole stack, so the order needs no client and outlasts a leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::service::PendingRemoval;
+use swarm_types::{Change, ClusterTime, ObjectId, Origin, Reason, Service, ServiceId, Task};
+
+use crate::plan_builder::{PlanBuilder, decided_service};
+
+/// How long a task may take to report its end after its grace period.
+const STOP_MARGIN: Duration = Duration::from_secs(10);
+/// Interval at which a waiting service looks at its dependents.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The changes that remove the services of a stack, now or later. A repeated call keeps the deadlines.
+#[must_use]
+pub fn remove_stack(
+    view: &Snapshot,
+    stack: &str,
+    origin: &Origin,
+    now: ClusterTime,
+) -> Vec<Change> {
+    let own = view.services().filter(|it| it.spec.annotations.stack() == stack);
+    let mut own: Vec<&Service> = own.map(AsRef::as_ref).collect();
+    let dependents: BTreeMap<_, _> = own.iter().map(|it| (it.id, dependents(view, it))).collect();
+    let stop_times: BTreeMap<_, _> =
+        own.iter().filter_map(|it| Some((it.id, stop_time(view, it.id)?))).collect();
+    // A service has more dependents than each of its dependents outside of a cycle.
+    own.sort_by_key(|it| dependents.get(&it.id).map(BTreeSet::len));
+    // When the tasks of each visited service have ended at the latest.
+    let mut ends = BTreeMap::<ServiceId, ClusterTime>::new();
+    let mut changes = Vec::new();
+    for service in own {
+        let id = service.id;
+        let is_in_cycle =
+            |other: &ServiceId| dependents.get(other).is_some_and(|it| it.contains(&id));
+        let all = dependents.get(&id).into_iter().flatten().copied();
+        let after: Vec<_> = all.filter(|it| ends.contains_key(it) && !is_in_cycle(it)).collect();
+        let stop_time = stop_times.get(&id);
+        let deadline =
+            after.iter().filter_map(|it| ends.get(it)).max().filter(|_| stop_time.is_some());
+        let start = match (&service.removal, deadline) {
+            (Some(pending), _) => pending.deadline,
+            (None, Some(&deadline)) => {
+                let removal = PendingRemoval { after, deadline, origin: origin.clone() };
+                changes.push(Change::DeferRemoval(id, Box::new(removal)));
+                deadline
+            }
+            (None, None) => {
+                changes.push(Change::RemoveService(id));
+                now
+            }
+        };
+        ends.extend(stop_time.map(|time| (id, start.after(*time))));
+    }
+    changes
+}
+
+/// The service itself, and those of its stack that depend on it or join it, also through others.
+fn dependents(view: &Snapshot, service: &Service) -> BTreeSet<ServiceId> {
+    let (mut found, mut unvisited) = (BTreeSet::from([service.id]), vec![service]);
+    while let Some(next) = unvisited.pop() {
+        let followers = view.followers(&next.spec.annotations.name);
+        let own =
+            followers.filter(|it| it.spec.annotations.stack() == service.spec.annotations.stack());
+        unvisited.extend(own.filter(|it| found.insert(it.id)));
+    }
+    found
+}
+
+/// How long the tasks of a service may take to end; `None` if none runs on a node that is up.
+fn stop_time(view: &Snapshot, service: ServiceId) -> Option<Duration> {
+    let running = view.tasks_of_service(&service).filter(|task| is_running(view, task));
+    let containers = running.filter_map(|task| task.spec().container());
+    let longest = containers.map(|it| it.shutdown_delay.saturating_add(it.stop_grace_period)).max();
+    longest.map(|it| it.saturating_add(STOP_MARGIN))
+}
+
+fn is_running(view: &Snapshot, task: &Task) -> bool {
+    task.may_run() && !view.is_lost(task)
+}
+
+/// Removes the service if its turn has come, and returns true then.
+pub(crate) fn finish(builder: &mut PlanBuilder<'_>, id: ServiceId) -> bool {
+    let view = builder.view;
+    let Some(service) = view.service(&id) else { return false };
+    let Some(removal) = &service.removal else { return false };
+    let remains = |other: &ServiceId| {
+        view.service(other).is_some() || view.tasks_of_service(other).any(|it| is_running(view, it))
+    };
+    if builder.now < removal.deadline && removal.after.iter().any(remains) {
+        builder.wake(id, builder.now.after(POLL_INTERVAL));
+        return false;
+    }
+    let changes = vec![Change::Origin(Box::new(removal.origin.clone())), Change::RemoveService(id)];
+    builder.decide(
+        Reason::ServiceRemoved,
+        ObjectId::Service(id),
+        decided_service(service).into(),
+        changes,
+    );
+    true
+}
+
+/// For each stack whose removal is under way, the sentence that says so.
+pub(crate) fn in_progress(view: &Snapshot) -> BTreeMap<&str, String> {
+    let pending = view.services().filter(|it| it.removal.is_some()).map(|it| &it.spec.annotations);
+    let sentence = |stack: &str, service: &str| {
+        format!("stack {stack} is being removed, and its service {service} has yet to stop")
+    };
+    pending.map(|it| (it.stack(), sentence(it.stack(), &it.name))).collect()
+}
