@@ -181,7 +181,27 @@ pub fn project_name(sources: &[Source], host: &dyn ClientHost) -> Result<String,
     Ok(String::new())
 }
 
+/// The keys under `services`, without those of included files. Needs no variables.
+///
+/// # Errors
+///
+/// If a file is no YAML.
+pub fn service_keys(sources: &[Source]) -> Result<BTreeSet<String>, ComposeError> {
+    let mut keys = BTreeSet::new();
+    for source in sources {
+        let tree = tree::read(&source.name, &source.text)?;
+        let services = tree.get("services").and_then(|it| it.as_object());
+        keys.extend(services.into_iter().flat_map(|it| it.keys().cloned()));
+    }
+    Ok(keys)
+}
+
 impl Project {
+    /// The keys of its services, also of included ones.
+    pub fn service_keys(&self) -> impl Iterator<Item = &String> {
+        self.config.services.keys()
+    }
+
     /// The paths of a host to which a service can write, by a bind mount or by the `device` of a volume.
     #[must_use]
     pub fn writable_paths(&self) -> Vec<String> {

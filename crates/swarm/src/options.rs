@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod advice;
+mod command_groups;
 mod groups;
 
 use std::ffi::OsString;
@@ -38,7 +39,7 @@ pub(crate) struct Cli {
 const OUTPUT: [&str; 2] = ["format", "quiet"];
 
 /// Shared options that have no effect in these commands.
-const UNUSED: [(&str, &[&str]); 110] = [
+const UNUSED: [(&str, &[&str]); 112] = [
     ("alert create", &["format", "quiet"]),
     ("alert rm", &["format", "quiet"]),
     ("alert test", &["format", "quiet"]),
@@ -54,7 +55,9 @@ const UNUSED: [(&str, &[&str]); 110] = [
     ("context ls", &["socket"]),
     ("context rm", &["format", "quiet", "socket"]),
     ("context use", &["format", "quiet", "socket"]),
+    ("cp", &["format"]),
     ("daemon", &["format", "quiet"]),
+    ("debug", &["format"]),
     ("dev down", &["format", "socket"]),
     ("dev exec", &["format", "quiet", "socket"]),
     ("dev heal", &["format", "quiet", "socket"]),
@@ -197,7 +200,7 @@ impl Cli {
     /// Returns the command line definition, in which each command has only the shared options that
     /// it uses.
     pub(crate) fn whole() -> Words {
-        let command = groups::grouped(Self::command());
+        let command = command_groups::listed(groups::grouped(Self::command()));
         let global: Vec<Arg> = command.get_arguments().cloned().collect();
         let command = UNUSED.iter().fold(command, |command, (path, unused)| {
             let unused = global.iter().filter(|it| unused.contains(&it.get_id().as_str()));
@@ -337,6 +340,18 @@ mod tests {
         }
         let cli = read(&["-q", "--format", "json", "network", "ls"]).unwrap();
         assert!(cli.global.quiet && cli.global.format == Some(Format::Json), "{cli:?}");
+    }
+
+    #[test]
+    fn options_end_at_the_command_of_a_container() {
+        for start in ["run --like web", "run", "service create", "exec web", "debug web"] {
+            let line = format!("{start} python3 -m django -q --help -u x -- y");
+
+            let cli = read(&line.split(' ').collect::<Vec<_>>()).unwrap();
+
+            let words = r#"["python3", "-m", "django", "-q", "--help", "-u", "x", "--", "y"]"#;
+            assert!(format!("{cli:?}").contains(words), "{cli:?}");
+        }
     }
 
     /// These flags ask for the default behaviour.

@@ -10,13 +10,13 @@ use crate::options::Cli;
 
 /// Docker's commands and flags that Swarm does not have yet.
 const LATER: [(&str, &[&str]); 3] = [
-    ("swarm", &["build", "commit", "cp", "plugin", "save", "tag"]),
+    ("swarm", &["build", "commit", "plugin", "save", "tag"]),
     ("swarm image", &["build", "history", "import", "save", "tag"]),
     ("swarm stats", &["--all", "-a"]),
 ];
 
 /// Docker's commands that Swarm has under another name, or leaves to the `docker` program.
-const DOCKER_COMMAND_HINTS: [(&str, &str); 16] = [
+const DOCKER_COMMAND_HINTS: [(&str, &str); 15] = [
     ("attach", "`swarm logs --follow`"),
     ("build", "`swarm up --build`, or `docker buildx build --load`"),
     ("commit", "`docker commit`, which works with this node"),
@@ -26,7 +26,6 @@ const DOCKER_COMMAND_HINTS: [(&str, &str); 16] = [
         "`swarm ps`, `swarm logs` and `swarm exec` for the tasks of all nodes, and `docker ps` for the \
          containers of this node",
     ),
-    ("cp", "`docker cp`, which works with this node"),
     ("docker", "the same command without `docker`"),
     ("kill", "`swarm task restart`, or `swarm service scale SERVICE=0`"),
     ("rmi", "`swarm image rm`"),
@@ -294,8 +293,8 @@ mod tests {
             ("swarm images", "unknown command: swarm images; there is `swarm image ls`"),
             ("swarm push web", "unknown command: swarm push; there is `swarm image push`"),
             (
-                "swarm cp web:/a .",
-                "not supported yet: swarm cp; use `docker cp`, which works with this node",
+                "swarm tag a b",
+                "not supported yet: swarm tag; use `docker tag`, which works with this node",
             ),
             ("swarm pull web", "unknown command: swarm pull; there is `swarm image pull`"),
             (

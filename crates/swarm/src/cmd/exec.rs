@@ -1,4 +1,4 @@
-//! `swarm exec [-i] [-t] [-e KEY=VALUE] [-u USER] [-w DIR] TASK COMMAND [ARG...]`
+//! `swarm exec [-i] [-t] [-e KEY=VALUE] [-u USER] [-w DIR] SERVICE|TASK COMMAND [ARG...]`
 //!
 //! Exits with the command's exit code, with 126 if the command cannot be executed, and with 127 if
 //! it does not exist. The terminal's settings are restored in every case.
@@ -11,7 +11,7 @@ use swarm_client::{Client, ExecCommand, ExecInput, ExecOutput, ExecSender};
 use swarm_types::{Task, TaskState, Timestamp};
 
 use crate::attached::{self, End, Keys, Output, Process, Sender, Session, Signals, Streams};
-use crate::cmd::task;
+use crate::cmd::{folder, task};
 use crate::flags::grammar;
 use crate::output::Printer;
 use crate::terminal;
@@ -46,7 +46,9 @@ pub(crate) struct Exec {
     /// Run in the background
     #[arg(long, short)]
     detach: bool,
-    /// Task by id, start of an id, SERVICE.SLOT or SERVICE.NODE; or a container of this node
+    /// Service, for one of its running tasks; task by id, start of an id, SERVICE.SLOT or SERVICE.NODE; or a
+    /// container of this node
+    #[arg(value_name = "SERVICE|TASK")]
     task: String,
     /// Command and arguments
     #[arg(
@@ -64,8 +66,9 @@ pub(crate) async fn run(args: Exec, client: &Client, out: &mut Printer) -> anyho
         !(args.tty && args.interactive) || has_terminal,
         "the input device is not a TTY: leave --tty out"
     );
-    let found = task::find(&args.task, "swarm service ps", client).await;
-    let task = task::or_container(found, &args.task, |task| task, client).await?;
+    let name = folder::full_name(&args.task, client).await?;
+    let found = task::first_running(&name, client).await;
+    let task = task::or_container(found, &name, |task| task, client).await?;
     can_take(&task)?;
     let command = ExecCommand {
         task: task.id,
@@ -105,7 +108,7 @@ pub(crate) async fn run(args: Exec, client: &Client, out: &mut Printer) -> anyho
 
 /// Fails if the task has no running process. A starting task has one while its health check is
 /// pending.
-fn can_take(task: &Task) -> anyhow::Result<()> {
+pub(super) fn can_take(task: &Task) -> anyhow::Result<()> {
     let state = task.status.state;
     anyhow::ensure!(
         state >= TaskState::Starting && !state.is_terminal(),

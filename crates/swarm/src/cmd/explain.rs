@@ -38,7 +38,8 @@ pub(crate) struct Explain {
 }
 
 pub(crate) async fn run(args: Explain, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let found = client.service_or_task(&args.task, Prefer::Live, args.read.consistency()).await?;
+    let name = super::folder::full_name(&args.task, client).await?;
+    let found = client.service_or_task(&name, Prefer::Live, args.read.consistency()).await?;
     let task = task::only_task(found, Prefer::Live, "swarm service ps", client).await?;
     let verdicts = client.explain(task.id, args.read.consistency()).await?;
     let verdicts = args.read.unwrap(verdicts, out);

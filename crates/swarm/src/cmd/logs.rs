@@ -15,7 +15,7 @@ use swarm_client::{
 use swarm_types::lookup::Match;
 use swarm_types::{ServiceId, Task, Timestamp};
 
-use crate::cmd::task;
+use crate::cmd::{folder, task};
 use crate::output::{Exit, Printer};
 use crate::view::moment::{self, Moment};
 use format::Lines;
@@ -85,9 +85,9 @@ fn tail(text: &str) -> Result<Tail, String> {
 }
 
 pub(crate) async fn run(args: Logs, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let found = Source::find(&args.name, client).await;
-    let source =
-        task::or_container(found, &args.name, |it| Source::Task(Box::new(it)), client).await?;
+    let name = folder::full_name(&args.name, client).await?;
+    let found = Source::find(&name, client).await;
+    let source = task::or_container(found, &name, |it| Source::Task(Box::new(it)), client).await?;
     show(&args.options, source, client, out).await
 }
 

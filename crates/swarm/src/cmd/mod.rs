@@ -6,8 +6,10 @@ mod backup_key;
 mod ca;
 mod completion;
 mod context;
+mod cp;
 #[cfg(feature = "daemon")]
 mod daemon;
+mod debug;
 #[cfg(feature = "daemon")]
 mod dev;
 mod doctor;
@@ -16,6 +18,7 @@ mod edits;
 mod events;
 mod exec;
 mod explain;
+mod folder;
 mod help;
 mod history;
 mod image;
@@ -149,6 +152,10 @@ pub(crate) enum Command {
     Logs(logs::Logs),
     /// Run a command in a running task
     Exec(exec::Exec),
+    /// Open a shell from another image beside a running task
+    Debug(debug::DebugTask),
+    /// Copy files between this machine and a task
+    Cp(cp::Cp),
     /// Forward a local port to a port of a task
     PortForward(port_forward::PortForward),
     /// Show the CPU, memory and network usage of tasks
@@ -233,6 +240,8 @@ pub(crate) async fn run(
         Command::Ps(command) => ps::run(command, &client, out).await,
         Command::Logs(command) => logs::run(command, &client, out).await,
         Command::Exec(command) => exec::run(command, &client, out).await,
+        Command::Debug(command) => debug::run(command, &client, out).await,
+        Command::Cp(command) => cp::run(command, &client, out).await,
         Command::Stats(command) => stats::run(command, &client, out).await,
         Command::Events(command) => events::run(command, &client, out).await,
         Command::History(command) => history::run(command, &client, out).await,

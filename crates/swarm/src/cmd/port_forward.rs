@@ -1,4 +1,4 @@
-//! `swarm port-forward [--address IP] SERVICE|TASK [LOCAL:]PORT`
+//! `swarm port-forward [--address IP] SERVICE|TASK [[LOCAL:]PORT]`
 //!
 //! Listens on this machine, and passes each connection to a port of a task. Runs until it is
 //! interrupted, or the user's access ends. The task is looked up for each connection, so the command
@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::task;
+use super::{folder, task};
 use crate::output::Printer;
 
 /// Maximum number of open connections. Each counts as a command on the task's node.
@@ -33,9 +33,10 @@ pub(crate) struct PortForward {
     /// Service, or task by id or SERVICE.SLOT
     #[arg(value_name = "SERVICE|TASK")]
     target: String,
-    /// TCP port of the task, and the local port if it differs; 0 takes a free one
+    /// TCP port of the task, and the local port if it differs; 0 takes a free one [default: the only
+    /// port that the image exposes]
     #[arg(value_name = "[LOCAL:]PORT", value_parser = ports)]
-    ports: (u16, u16),
+    ports: Option<(u16, u16)>,
 }
 
 pub(crate) async fn run(
@@ -43,12 +44,20 @@ pub(crate) async fn run(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (local, port) = args.ports;
-    running(&args.target, client).await?;
+    let target = folder::full_name(&args.target, client).await?;
+    let task = running(&target, client).await?;
+    let exposed = task.status.container.as_ref().map(|it| it.exposed_ports.as_slice());
+    let (local, port) = match (args.ports, exposed) {
+        (Some(ports), _) => ports,
+        (None, Some(&[port])) => (port, port),
+        (None, _) => anyhow::bail!(
+            "cannot choose a port: the image of {target} does not expose exactly one; name the port"
+        ),
+    };
     let listener = TcpListener::bind((args.address, local)).await;
     let listener = listener
         .with_context(|| format!("cannot listen on port {local}; name another, as in 0:{port}"))?;
-    out.line(format_args!("Forwarding {} to {}:{port}", listener.local_addr()?, args.target))?;
+    out.line(format_args!("Forwarding {} to {target}:{port}", listener.local_addr()?))?;
     let mut connections = JoinSet::new();
     let mut access_ended = pin!(client.access_ended());
     loop {
@@ -56,7 +65,7 @@ pub(crate) async fn run(
             refusal = &mut access_ended => return Err(refusal).context("stopped forwarding"),
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => {
                 let (stream, _) = accepted.context("accept a connection")?;
-                let (target, client) = (args.target.clone(), client.clone());
+                let (target, client) = (target.clone(), client.clone());
                 connections.spawn(async move { forward(stream, &target, port, &client).await });
             }
             Some(ended) = connections.join_next() => if let Err(error) = ended? {
@@ -69,12 +78,9 @@ pub(crate) async fn run(
     }
 }
 
-/// The task with a process and the lowest slot. Healthy tasks come first.
 async fn running(target: &str, client: &Client) -> anyhow::Result<Task> {
-    let tasks = task::find_all(target, client).await?.into_iter();
-    let running = tasks.filter(|it| it.status.has_process());
-    let first = running.min_by_key(|it| (!it.wanted(), !it.status.is_healthy(), it.slot));
-    first.with_context(|| format!("{target} has no running task: see `swarm service ps`"))
+    let task = task::first_running(target, client).await?;
+    super::exec::can_take(&task).map(|()| task)
 }
 
 async fn forward(

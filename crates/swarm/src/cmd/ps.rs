@@ -38,7 +38,8 @@ pub(crate) async fn run(args: Ps, client: &Client, out: &mut Printer) -> anyhow:
     if args.services.is_empty() {
         return all(&args.display, live, client, out).await;
     }
-    of_services(&args.display, TaskFilters::OF_ALL, &args.services, live, client, out).await
+    let services = super::folder::full_names(&args.services, client).await?;
+    of_services(&args.display, TaskFilters::OF_ALL, &services, live, client, out).await
 }
 
 /// Prints the tasks of all services, and the containers of this node.

@@ -48,7 +48,7 @@ pub(crate) struct Stats {
 
 pub(crate) async fn run(args: Stats, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let mut wanted = Vec::new();
-    for name in &args.tasks {
+    for name in &super::folder::full_names(&args.tasks, client).await? {
         let found = task::find_all(name, client).await;
         let mut tasks = task::or_container(found, name, |task| vec![task], client).await?;
         // Skip unassigned tasks, because the daemon would refuse the whole request.

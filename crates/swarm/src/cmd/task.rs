@@ -14,7 +14,7 @@ use crate::output::Printer;
 use crate::view::{ago, task_table};
 
 /// Length of a container's id in the output of `docker ps`.
-const SHORT_ID: usize = 12;
+pub(super) const SHORT_ID: usize = 12;
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
@@ -45,6 +45,36 @@ pub(super) async fn find_all(wanted: &str, client: &Client) -> anyhow::Result<Ve
         ServiceOrTask::Task(task, _) => Ok(vec![*task]),
         ServiceOrTask::Service(service) => live_tasks(&service, client).await,
     }
+}
+
+/// Finds a task by name or id. For a service, returns its tasks that have a process: healthy ones first,
+/// and then by slot. The list is not empty.
+pub(super) async fn running(wanted: &str, client: &Client) -> anyhow::Result<Vec<Task>> {
+    let service =
+        match client.service_or_task(wanted, Prefer::Running, Consistency::Linearizable).await? {
+            ServiceOrTask::Task(task, _) => return Ok(vec![*task]),
+            ServiceOrTask::Service(service) => service,
+        };
+    let mut tasks = live_tasks(&service, client).await?;
+    let nodes = client.nodes(Consistency::Linearizable).await?.value;
+    let is_lost =
+        |task: &Task| !nodes.iter().any(|node| Some(node.id) == task.node && node.may_run_tasks());
+    let first = tasks
+        .first()
+        .map(|it| format!("task {} is not running: {}", named(it), standing(it, Timestamp::now())));
+    tasks.retain(|task| task.status.has_process());
+    anyhow::ensure!(!tasks.is_empty(), first.unwrap_or_default());
+    // A global service keeps its task on a node that is down.
+    if !tasks.iter().all(is_lost) {
+        tasks.retain(|task| !is_lost(task));
+    }
+    tasks.sort_by_key(|task| (!task.status.is_healthy(), task.slot));
+    Ok(tasks)
+}
+
+/// The first task of [`running`].
+pub(super) async fn first_running(wanted: &str, client: &Client) -> anyhow::Result<Task> {
+    running(wanted, client).await?.into_iter().next().context("no task is running")
 }
 
 /// Returns the task, or the single task of the service, as [`find`] does.

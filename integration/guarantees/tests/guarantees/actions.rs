@@ -26,6 +26,7 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     // Edits of the files.
     "{deploy} {|--prune}",
     "{any-deploy}",
+    "{by-up}{deploy} --env-file /dev/null --wait {|--remove-orphans}",
     "set {service} value={n}; {deploy-without-build}",
     "set {service} secret={n}; {deploy}",
     "{by-up}set {service} bind={file|folder}; {deploy}; set {service} secret={n} value={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK; set {service} bind=",
@@ -66,6 +67,7 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "{swarm|docker} service create --detach --name STACK_extra{n} --label com.docker.stack.namespace=STACK -e PROJECT=STACK -e SERVICE=extra{n} -e MODE=serve -e STORE={volume} --mount source={volume},target=/data {image}",
     "swarm task restart STACK_{service}.1",
     "interrupt=6000ms swarm run --like STACK_{service} {|/witness|true}",
+    "interrupt=6000ms swarm debug --image witness:1 STACK_{service} true",
     "crash {service}",
     "set {service} attempts={1|3}; {deploy}; crash {service}; crash {service}",
     "deployer {swarm|docker} service {rm|rollback --detach|update --detach --force} {other-stack}_db",

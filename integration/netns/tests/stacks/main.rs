@@ -4,6 +4,7 @@
 
 mod deploy;
 mod files;
+mod folder;
 mod health;
 mod interrupted;
 mod names;

@@ -175,8 +175,9 @@ fn a_task_that_does_not_run_is_named_with_its_state_and_reason() {
     // The name of a service with a single task selects that task.
     assert_eq!(node.swarm(&["explain", "web"]).ok(), explained.ok());
     let _ = node.swarm(&["service", "scale", "--detach", "web=2"]).ok();
-    let exec = node.swarm(&["exec", "web", "true"]);
-    refused(&exec, &["web is a service with 2 tasks: name one, such as web.1"]);
+    refused(&node.swarm(&["exec", "web", "true"]), &["is not running"]);
+    let restart = node.swarm(&["task", "restart", "web"]);
+    refused(&restart, &["web is a service with 2 tasks: name one, such as web.1"]);
     refused(&node.swarm(&["logs", "nope"]), &["no such service or task: nope"]);
     refused(&node.swarm(&["service", "ps", "wbe"]), &["no such service: wbe; did you mean web?"]);
     let completed = node.swarm(&["complete", "fish", "swarm", "service", "ps", ""]);

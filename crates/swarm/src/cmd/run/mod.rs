@@ -4,6 +4,7 @@
 //! the exit code of the container, with 125 if it cannot be made, with 126 if its command cannot be
 //! executed, and with 127 if the command does not exist.
 
+pub(super) mod attached_job;
 mod like;
 mod options;
 mod request;
@@ -48,12 +49,14 @@ pub(crate) struct Run {
     process: ProcessOptions,
     #[command(flatten)]
     container: ContainerOptions,
-    /// Image of the container; with --like, the command
-    #[arg(required_unless_present = "like")]
-    image: Option<String>,
-    /// Command and arguments, instead of the image's
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    command: Vec<String>,
+    /// Image, and the command that replaces its own; with --like, only the command. Options end here
+    #[arg(
+        required_unless_present = "like",
+        trailing_var_arg = true,
+        num_args = 1..,
+        value_names = ["IMAGE", "COMMAND"]
+    )]
+    words: Vec<String>,
 }
 
 pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
@@ -65,15 +68,14 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
     );
     let attach = Attach { input: interactive, tty, remove: args.rm };
     if let Some(service) = args.like {
-        let command = args.image.into_iter().chain(args.command).collect();
         let streams = Streams { interactive, tty, detach_keys: Keys::default() };
-        return like::run(&service, command, &process, &streams, (client, out)).await;
+        return like::run(&service, args.words, &process, &streams, (client, out)).await;
     }
     binds::check(client, container.bind_sources(), &[])?;
-    let image = args.image.unwrap_or_default();
+    let (image, command) = args.words.split_first().context("the container needs an image")?;
     let id = async {
-        let request = request(&process, &container, attach, (&image, &args.command))?;
-        create(client, request, (&image, &container), out).await
+        let request = request(&process, &container, attach, (image, command))?;
+        create(client, request, (image, &container), out).await
     };
     let id = id.await;
     let id = id.map_err(|error| Exit { code: NOT_MADE, why: format!("{error:#}") })?;

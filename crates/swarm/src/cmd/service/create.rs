@@ -51,11 +51,9 @@ pub(crate) struct Create {
     resolve: Resolve,
     #[command(flatten)]
     port_conflict: PortConflict,
-    /// Image of the containers
-    image: String,
-    /// Command and arguments, instead of the image's
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    args: Vec<String>,
+    /// Image, and the command that replaces its own. Options end here
+    #[arg(required = true, trailing_var_arg = true, num_args = 1.., value_names = ["IMAGE", "COMMAND"])]
+    words: Vec<String>,
 }
 
 /// The mode of a service, without its numbers.
@@ -109,8 +107,8 @@ fn spec(args: Create) -> anyhow::Result<ServiceSpec> {
     args.rolling.apply(&mut spec);
     args.schedule.apply(&mut spec)?;
     let it = container(&mut spec)?;
-    it.image = args.image;
-    it.args = args.args;
+    let mut words = args.words.into_iter();
+    (it.image, it.args) = (words.next().unwrap_or_default(), words.collect());
     Ok(spec)
 }
 

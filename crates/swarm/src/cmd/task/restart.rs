@@ -15,7 +15,9 @@ pub(crate) struct Restart {
 
 pub(crate) async fn run(args: Restart, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let restart = async |name: &str| {
-        let task = super::find(name, "swarm service update --force", client).await;
+        let name = crate::cmd::folder::full_name(name, client).await;
+        let name = name.map_err(|error| format!("{error:#}"))?;
+        let task = super::find(&name, "swarm service update --force", client).await;
         let task = task.map_err(|error| format!("{error:#}"))?;
         client.restart_task(task.id).await.map_err(|error| error.to_string())
     };

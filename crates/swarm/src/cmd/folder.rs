@@ -1,0 +1,127 @@
+//! Short names: in the folder of a project, `web` means the service `web` of that project's stack.
+//!
+//! A name that the project defines never means anything else, also if the stack lacks that service. All
+//! other names keep their meaning, so full names and ids work in every folder.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail};
+use swarm_client::{Client, Consistency};
+
+use super::stack::files::ProjectArgs;
+use super::task::SHORT_ID;
+
+/// Returns the full name for `SERVICE`, `SERVICE.SLOT` or `SERVICE.NODE` of this folder's project, and any
+/// other text unchanged.
+pub(super) async fn full_name(typed: &str, client: &Client) -> anyhow::Result<String> {
+    let (stack, keys) = match project() {
+        Ok(Some(project)) => project,
+        Ok(None) => return Ok(typed.to_owned()),
+        // A broken file must not keep a user from the logs of a full name or an id.
+        Err(_) if typed.contains('_') || is_id(typed) => return Ok(typed.to_owned()),
+        Err(error) => {
+            return Err(error).with_context(|| {
+                format!(
+                    "cannot tell which stack this folder has, so name the service as STACK_{typed}"
+                )
+            });
+        }
+    };
+    // Some commands work without a quorum. A lagging replica causes an error, never another service.
+    let rows = match client.services(Consistency::Stale).await {
+        // A worker cannot list services, but it may have a container of that name.
+        Err(_) if !keys.iter().any(|key| is_of(typed, key)) => return Ok(typed.to_owned()),
+        rows => rows?.value,
+    };
+    let services = rows.iter().map(|row| &row.service.spec.annotations);
+    let services = Vec::from_iter(services.map(|it| (it.stack(), it.name.as_str())));
+    resolve(typed, &stack, &keys, &services)
+}
+
+/// [`full_name`] for each name.
+pub(super) async fn full_names(typed: &[String], client: &Client) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for name in typed {
+        names.push(full_name(name, client).await?);
+    }
+    Ok(names)
+}
+
+/// The name of this folder's stack, and the services in its files; `None` outside of a project.
+fn project() -> anyhow::Result<Option<(String, BTreeSet<String>)>> {
+    let project = ProjectArgs::default().locate()?;
+    if project.name.is_empty() {
+        return Ok(None);
+    }
+    // Only a complete project knows its included files, but it needs all required variables.
+    let keys = match project.load() {
+        Ok(loaded) => loaded.service_keys().cloned().collect(),
+        Err(_) => swarm_compose::service_keys(&project.sources)?,
+    };
+    Ok(Some((project.name, keys)))
+}
+
+/// `services` are those of the cluster, each as stack and name.
+fn resolve(
+    typed: &str,
+    stack: &str,
+    keys: &BTreeSet<String>,
+    services: &[(&str, &str)],
+) -> anyhow::Result<String> {
+    let full = format!("{stack}_{typed}");
+    if services.iter().any(|(of, name)| *of == stack && is_of(&full, name)) {
+        return Ok(full);
+    }
+    let Some(key) = keys.iter().find(|key| is_of(typed, key)) else { return Ok(typed.to_owned()) };
+    let namesake = services.iter().find(|(of, name)| *name == format!("{of}_{key}"));
+    let other = namesake.map(|(_, name)| format!(", or name another stack's, such as {name}"));
+    bail!(
+        "no such service: {stack}_{key}, which {key} means in this folder; deploy it with `swarm up`{}",
+        other.unwrap_or_default()
+    )
+}
+
+/// Whether the text names the service or one of its tasks.
+fn is_of(text: &str, service: &str) -> bool {
+    let Some((name, rest)) = text.split_at_checked(service.len()) else { return false };
+    name.eq_ignore_ascii_case(service) && (rest.is_empty() || rest.starts_with('.'))
+}
+
+fn is_id(text: &str) -> bool {
+    text.len() >= SHORT_ID && text.chars().all(|it| it.is_ascii_alphanumeric())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_of_the_project_means_its_service_or_nothing() {
+        let keys = ["web", "db", "eu_api"].map(str::to_owned).into();
+        let services = [
+            ("shop", "shop_web"),
+            ("shop", "shop_old"),
+            ("", "web"),
+            ("", "db"),
+            ("blog", "blog_db"),
+            ("shop_eu", "shop_eu_api"),
+        ];
+        for (typed, expected) in [
+            ("web", Ok("shop_web")),
+            ("web.2", Ok("shop_web.2")),
+            ("old", Ok("shop_old")),
+            ("shop_web", Ok("shop_web")),
+            ("blog_db", Ok("blog_db")),
+            ("webs", Ok("webs")),
+            ("db", Err("such as blog_db")),
+            ("db.1", Err("no such service: shop_db")),
+            ("eu_api", Err("no such service: shop_eu_api")),
+        ] {
+            match (resolve(typed, "shop", &keys, &services), expected) {
+                (Ok(name), Ok(expected)) => assert_eq!(name, expected),
+                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
+                (other, _) => panic!("{typed}: {other:?}"),
+            }
+        }
+    }
+}
