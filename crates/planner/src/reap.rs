@@ -14,6 +14,7 @@ use std::time::Duration;
 use swarm_types::object::node::NodeState;
 use swarm_types::{Change, ClusterTime, NodeId, Reason, Task, TaskId, TaskState, defaults};
 
+use crate::allocate::yields_address;
 use crate::ended::{drop_changes, end, is_over};
 use crate::orchestrate::{fenced_at, retained_by_update};
 use crate::plan_builder::PlanBuilder;
@@ -62,25 +63,27 @@ fn wake_to_orphan(builder: &mut PlanBuilder<'_>, task: &Task) {
 }
 
 /// Ends a task whose node has been down for too long. Otherwise returns the time when that will be
-/// so. Every change of the node by a manager or user restarts this time.
+/// so. Every change of the node by a manager or user restarts this time. A task whose fixed address is
+/// needed elsewhere ends at once.
 fn orphan(builder: &mut PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
     let node = task.node.filter(|_| task.may_run()).and_then(|node| builder.view.node(&node))?;
     if node.status.state != NodeState::Down {
         return None;
     }
     let due = node.meta.updated_at.after(ORPHAN_AFTER);
-    if due > builder.now {
+    let message = if due <= builder.now {
+        "the node was down for 24 hours"
+    } else if yields_address(builder.view, task, node.id) {
+        "the node is down, and the next task needs the fixed address"
+    } else {
         return Some(due);
-    }
+    };
     // An operation on a volume stops the task in this plan. That change marks the task again.
     if builder.touched(task.id) {
         return None;
     }
-    let end = Change::EndTask {
-        task: task.id,
-        state: TaskState::Orphaned,
-        message: "the node was down for 24 hours".to_owned(),
-    };
+    let end =
+        Change::EndTask { task: task.id, state: TaskState::Orphaned, message: message.to_owned() };
     let still_down = builder.unchanged(node.id);
     builder.decide_on(task, Reason::Orphaned, vec![still_down], vec![end]);
     None

@@ -57,7 +57,7 @@ impl Template {
             own.configs.iter_mut().zip(&new.configs).for_each(|(own, new)| own.id = new.id);
             own.pull.clone_from(&new.pull);
         }
-        own == spec.task && self.endpoint == spec.endpoint
+        own == *spec.task_spec() && self.endpoint == spec.endpoint
     }
 }
 

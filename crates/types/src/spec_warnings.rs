@@ -33,6 +33,14 @@ pub fn spec_warnings(spec: &ServiceSpec) -> Vec<String> {
             spec.annotations.name
         ));
     }
+    let starts_first = spec.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
+    if starts_first && spec.has_task_address() {
+        spec_warnings.push(format!(
+            "service {} stops its task first, despite the order start-first: the new task needs its \
+             fixed address",
+            spec.annotations.name
+        ));
+    }
     let Some(container) = spec.task.container() else { return spec_warnings };
     spec_warnings.extend(socket_rights(&spec.annotations.name, container));
     for mount in container.mounts.iter().filter(|mount| is_of_engine(mount)) {

@@ -11,7 +11,7 @@ use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
 use swarm_types::{Change, Refusal, Service};
 
 use super::spec::is_scaled_down;
-use super::{Effect, hosts, left_behind, writers};
+use super::{Effect, fixed_addresses, hosts, left_behind, writers};
 use crate::orchestrate::check_scheduled_job;
 use crate::sidecars::review_sidecars;
 use crate::volumes::{folders, other_stacks, review_volumes};
@@ -112,6 +112,7 @@ impl Review {
             if policy.allow_port_conflict { Ok(()) } else { hosts::check_ports(view, spec, old) },
             check_heartbeat(spec, period),
             check_issuer(view, old, spec),
+            fixed_addresses::check(view, old, new),
             old.map_or(Ok(()), |old| check_scheduled_job(view, old, spec)),
         ] {
             self.record("service", name, checked.map(|()| Vec::new()));

@@ -8,7 +8,7 @@
 //! | labels to fields, defaults, validation | each submitted spec | `spec` |
 //! | rights and quota | the effect on the state | `rights` |
 //! | templates | each spec that changes | `templates` |
-//! | conflicts with the state and with hosts | each spec that changes | `conflicts`, `hosts`, `writers`, `left_behind` |
+//! | conflicts with the state and with hosts | each spec that changes | `conflicts`, `hosts`, `fixed_addresses`, `writers`, `left_behind` |
 //!
 //! The last three steps see only the [`Effect`] of the changes. So a rollback has the rules of an update.
 //! An automatic rollback takes the last step too, and gets warnings in place of refusals. It never adds a
@@ -16,6 +16,7 @@
 
 pub(crate) mod conflicts;
 mod effect;
+mod fixed_addresses;
 mod hosts;
 mod left_behind;
 pub(crate) mod rights;

@@ -1,7 +1,8 @@
 //! Finds free addresses of a network.
 //!
 //! The search starts at a random address and takes the next free one. So a released address is
-//! rarely reused while other nodes still forward to its previous owner.
+//! rarely reused while other nodes still forward to its previous owner. The search skips the fixed
+//! addresses of all services, because such an address has no holder between two tasks.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -58,6 +59,7 @@ fn take_ipv6(
     let Some(config) = config else { return Ok(None) };
     // People choose low addresses, so the search starts far above them in a large subnet.
     let skipped = builder.between(1 << 16, 1 << 31);
+    find_fixed(builder);
     let is_unused = |address: &Ipv6Addr| {
         let ip = IpAddr::V6(*address);
         !builder.given.addresses.contains(&(id, ip))
@@ -67,9 +69,15 @@ fn take_ipv6(
         Some(wanted) => Some(wanted)
             .filter(|it| config.admits_ipv6(*it) && is_unused(it))
             .ok_or_else(|| format!("address {wanted} of network {name} is taken"))?,
-        None => config.ipv6_candidates(skipped).find(is_unused).ok_or_else(|| {
-            format!("no address left in network {name} ({}): use a larger subnet", config.subnet)
-        })?,
+        None => config
+            .ipv6_candidates(skipped)
+            .find(|it| is_unused(it) && !is_fixed(builder, id, (*it).into()))
+            .ok_or_else(|| {
+                format!(
+                    "no address left in network {name} ({}): use a larger subnet",
+                    config.subnet
+                )
+            })?,
     };
     builder.given.addresses.insert((id, address.into()));
     Ok(IpNetwork::new(address.into(), config.subnet.prefix()).ok())
@@ -139,7 +147,22 @@ fn free(
     let (first, last) = (u32::from(range.network()), u32::from(range.broadcast()));
     let start = builder.between(first, last);
     let mut candidates = (start..=last).chain(first..start).map(Ipv4Addr::from);
-    candidates.find(|address| is_free(builder, network, subnet, config, *address))
+    find_fixed(builder);
+    candidates.find(|address| {
+        is_free(builder, network, subnet, config, *address)
+            && !is_fixed(builder, network, (*address).into())
+    })
+}
+
+/// Reads the fixed addresses of all services, once in each plan.
+fn find_fixed(builder: &mut PlanBuilder<'_>) {
+    let services = builder.view.services();
+    let fixed = || services.flat_map(|it| it.spec.task.fixed_addresses()).collect();
+    builder.given.fixed.get_or_insert_with(fixed);
+}
+
+fn is_fixed(builder: &PlanBuilder<'_>, network: NetworkId, address: IpAddr) -> bool {
+    builder.given.fixed.as_ref().is_some_and(|it| it.contains(&(network, address)))
 }
 
 fn is_free(

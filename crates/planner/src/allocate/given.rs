@@ -11,6 +11,8 @@ use swarm_types::spec::service::Protocol;
 #[derive(Debug, Default)]
 pub(crate) struct Given {
     pub(super) addresses: BTreeSet<(NetworkId, IpAddr)>,
+    /// The addresses that specs of services ask for; `None` until the plan needs them.
+    pub(super) fixed: Option<BTreeSet<(NetworkId, IpAddr)>>,
     pub(super) ports: BTreeSet<(Protocol, u16)>,
     pub(super) subnets: Vec<Ipv4Network>,
     pub(super) vnis: BTreeSet<u32>,

@@ -16,4 +16,4 @@ pub use network::default_mtu;
 pub(crate) use network::network;
 pub(crate) use node::node;
 pub(crate) use service::{Allocated, service};
-pub(crate) use task::{awaits_address, pending, task, tasks};
+pub(crate) use task::{awaits_address, pending, task, tasks, yields_address};

@@ -9,6 +9,7 @@ use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{Change, NetworkId, ObjectId, Reason, Service};
 
 use super::address::take_all;
+use super::task::holds;
 use crate::plan_builder::{PlanBuilder, decided_service};
 
 /// Range of published ports for services that do not choose one.
@@ -129,8 +130,8 @@ fn free_port(
     Ok(port)
 }
 
-/// An address that the spec requests belongs to the service, because tasks get new addresses with each
-/// update.
+/// A fixed address is the virtual address of a service with several tasks. A service whose task has the
+/// fixed address gets none on that network, so that its name resolves to the task.
 fn virtual_ips_on(
     builder: &mut PlanBuilder<'_>,
     service: &Service,
@@ -142,6 +143,12 @@ fn virtual_ips_on(
     let network = network.ok_or_else(|| format!("network {id} was removed"))?;
     let mut wanted = service.spec.task.networks.iter();
     let wanted = wanted.find(|it| it.target == NetworkTarget::Network(id));
+    let fixed = || service.spec.task.fixed_addresses().filter(|(network, _)| *network == id);
+    // After a scale-up, the only task keeps the address until it is replaced.
+    let is_held = |address| builder.view.tasks_of_service(&service.id).any(|it| holds(it, address));
+    if fixed().any(|address| service.spec.has_one_task() || is_held(address)) {
+        return Ok(Vec::new());
+    }
     let addresses = take_all(builder, &network, wanted, &had)?;
     Ok(addresses.into_iter().map(|address| VirtualIp { network: id, address }).collect())
 }

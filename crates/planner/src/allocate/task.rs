@@ -1,14 +1,19 @@
 //! Addresses of tasks. A task gets a node only after it has its addresses.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use swarm_state::Snapshot;
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::service::PublishMode;
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
-use swarm_types::{Change, Network, ObjectId, Reason, Task, TaskId, TaskState, Template};
+use swarm_types::{
+    Change, Network, NetworkId, NodeId, ObjectId, Reason, Task, TaskId, TaskState, Template,
+};
 
 use super::address::take_all;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup};
+use crate::volumes::folders::Home;
 
 /// Allocates for the tasks of a service in state NEW.
 pub(crate) fn tasks(builder: &mut PlanBuilder<'_>, tasks: &[Arc<Task>]) {
@@ -63,13 +68,31 @@ pub(crate) fn pending(
 
 /// Whether `new` cannot get its addresses before `old` has ended, because `old` has one that it asks for.
 pub(crate) fn awaits_address(new: &Task, old: &Task) -> bool {
-    let is_held = |wanted: &NetworkAttachmentConfig| {
-        let on =
-            old.networks.iter().filter(|it| wanted.target == NetworkTarget::Network(it.network));
-        let asked = wanted.address(std::net::IpAddr::is_ipv4);
-        on.flat_map(|it| &it.addresses).any(|it| Some(it.ip()) == asked)
+    new.status.state == TaskState::New && new.spec().fixed_addresses().any(|it| holds(old, it))
+}
+
+/// Whether a task on the `down` node gives up its fixed address, although its container may still run.
+/// Peers on an overlay network reach only the new holder. On a macvlan network both containers would
+/// answer. A task also keeps its address while the data of its service is on that node.
+pub(crate) fn yields_address(view: &Snapshot, task: &Task, down: NodeId) -> bool {
+    let Some(service) = task.service().filter(|_| task.spec().has_fixed_address()) else {
+        return false;
     };
-    new.status.state == TaskState::New && new.spec().networks.iter().any(is_held)
+    let mut networks = task.spec().fixed_addresses().filter_map(|(id, _)| view.network(&id));
+    let mut volumes = task.volumes.iter().filter_map(|it| view.volume(&it.copy.as_ref()?.volume));
+    let home = view.service(&service).and_then(|it| Home::of_spec(view, &it.spec));
+    let mut successors = view.tasks_of_service(&service).filter(|it| it.wanted());
+    networks.all(|it| !it.spec.is_macvlan())
+        && volumes.all(|it| it.node != Some(down))
+        && home.is_none_or(|it| !it.is(down))
+        && (!task.wanted() || successors.any(|new| awaits_address(new, task)))
+}
+
+/// Whether the task has that address on that network.
+pub(super) fn holds(task: &Task, (network, address): (NetworkId, IpAddr)) -> bool {
+    let attachments = task.networks.iter().filter(|it| it.network == network);
+    !task.status.state.is_terminal()
+        && attachments.flat_map(|it| &it.addresses).any(|it| it.ip() == address)
 }
 
 fn attachments(
@@ -81,9 +104,7 @@ fn attachments(
         let NetworkTarget::Network(network) = wanted.target else { continue };
         let network = builder.view.network(&network).cloned();
         let network = network.ok_or("a network of the service was removed")?;
-        // An address in the spec of a service is its virtual address. A macvlan network has none.
-        let fixed = (template.service.is_none() || network.spec.is_macvlan()).then_some(wanted);
-        attachments.push(attach(builder, &network, wanted.aliases.clone(), fixed)?);
+        attachments.push(attach(builder, &network, wanted.aliases.clone(), Some(wanted))?);
     }
     // An unfinished update can leave a slot with a routed spec after the last route has gone.
     if template.is_routed() && builder.view.needs_proxy() {

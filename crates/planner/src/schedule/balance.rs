@@ -160,6 +160,7 @@ impl<'v> Balance<'v> {
             task.primary.is_none() && !is_primary(self.view, &task.template.service_annotations);
         serves
             && is_alone
+            && !spec.has_fixed_address()
             && takes
             && restarts
             && mounts.iter().all(|mount| mount.kind == MountKind::Tmpfs)

@@ -11,6 +11,7 @@ mod drill;
 mod evict;
 mod explain;
 mod failure;
+mod fixed_addresses;
 mod global;
 mod health;
 mod job_runs;

@@ -35,7 +35,7 @@ fn on(network: NetworkId) -> impl FnOnce(&mut ServiceSpec) {
     }
 }
 
-fn subnet(text: &str) -> impl FnOnce(&mut NetworkSpec) {
+pub(crate) fn subnet(text: &str) -> impl FnOnce(&mut NetworkSpec) {
     let subnet = text.parse().expect("a subnet");
     let config = IpamConfig { subnet, range: None, gateway: None, reserved: Default::default() };
     move |spec| spec.ipam = Some(IpamSpec { configs: vec![config], ..IpamSpec::default() })
@@ -209,7 +209,7 @@ fn services_and_tasks_get_an_address_of_each_ip_version() {
 }
 
 #[test]
-fn a_service_has_the_address_that_it_asks_for() {
+fn service_with_several_tasks_has_its_fixed_address_as_virtual_address() {
     let mut world = cluster(1);
     let network = world.network(subnet("10.5.0.0/24"));
     let at = |address: &str| {
@@ -219,7 +219,7 @@ fn a_service_has_the_address_that_it_asks_for() {
             spec.task.networks[0].addresses = vec![address];
         }
     };
-    let dns = world.service_of(1, at("10.5.0.53"));
+    let dns = world.service_of(2, at("10.5.0.53"));
     world.settle();
     let others = ["10.5.0.53", "192.0.2.1"].map(|address| world.service_of(1, at(address)));
 

@@ -107,7 +107,7 @@ impl Template {
             service_annotations: spec.annotations.clone(),
             endpoint: spec.endpoint.clone(),
             global: spec.mode.is_global(),
-            spec: spec.task.clone(),
+            spec: spec.task_spec().into_owned(),
         }
     }
 
@@ -115,10 +115,10 @@ impl Template {
     /// count, and neither do the options of volumes.
     #[must_use]
     pub fn difference(&self, service: &Service) -> SpecDiff {
-        let (wanted, found) = (&service.spec.task, &self.spec);
         if self.spec_version == service.meta.spec_version {
             return SpecDiff::Nothing;
         }
+        let (wanted, found) = (&*service.spec.task_spec(), &self.spec);
         if self.endpoint != service.spec.endpoint
             || self.keeps_unhealthy() != service.spec.keeps_unhealthy()
             || self.is_routed() != service.spec.is_routed()

@@ -1,5 +1,6 @@
 //! A service: a task template, how many, how updates roll, and what is published.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -80,16 +81,43 @@ impl ServiceSpec {
     }
 
     /// The order of updates for a spec that names none. A routed service starts the new task first, so
-    /// that it loses no request, unless both tasks would write the same files or need the same port.
+    /// that it loses no request, unless both tasks would write the same files, or need the same port or address.
     #[must_use]
     pub fn default_update_order(&self) -> UpdateOrder {
         let mut mounts = self.task.container().into_iter().flat_map(|it| &it.mounts);
         let writes = mounts.any(|it| !it.read_only && it.kind != MountKind::Tmpfs);
         let has_host_port = self.endpoint.ports.iter().any(|it| it.mode == PublishMode::Host);
-        match self.is_routed() && !writes && !has_host_port {
+        match self.is_routed() && !writes && !has_host_port && !self.has_task_address() {
             true => UpdateOrder::StartFirst,
             false => UpdateOrder::StopFirst,
         }
+    }
+
+    /// Whether at most one task runs at a time. A fixed address belongs to that task, as in Compose. With
+    /// several tasks, a fixed address is the virtual address of the service.
+    #[must_use]
+    pub const fn has_one_task(&self) -> bool {
+        matches!(
+            self.mode,
+            ServiceMode::Replicated { replicas: 0 | 1 }
+                | ServiceMode::ReplicatedJob { max_concurrent: 0 | 1, .. }
+        )
+    }
+
+    /// Whether its only task has a fixed address.
+    #[must_use]
+    pub fn has_task_address(&self) -> bool {
+        self.has_one_task() && self.task.has_fixed_address()
+    }
+
+    /// The spec that its tasks get. That spec has only the fixed addresses that belong to the task.
+    #[must_use]
+    pub fn task_spec(&self) -> Cow<'_, TaskSpec> {
+        let mut task = Cow::Borrowed(&self.task);
+        if !self.has_one_task() && task.has_fixed_address() {
+            task.to_mut().networks.iter_mut().for_each(|it| it.addresses.clear());
+        }
+        task
     }
 
     /// The longest time of a run; `None` without a limit.

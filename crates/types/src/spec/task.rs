@@ -245,10 +245,28 @@ pub struct NetworkAttachmentConfig {
     pub target: NetworkTarget,
     /// Further names of the task on that network.
     pub aliases: Vec<String>,
-    /// A service can ask for one: its virtual address on that network.
+    /// One of each IP version at most. See [`super::service::ServiceSpec::has_one_task`] for their owner.
     pub addresses: Vec<String>,
     /// Options for the network's driver.
     pub driver_options: BTreeMap<String, String>,
+}
+
+impl TaskSpec {
+    /// Whether it asks for an address on any network.
+    #[must_use]
+    pub fn has_fixed_address(&self) -> bool {
+        self.networks.iter().any(|it| !it.addresses.is_empty())
+    }
+
+    /// The addresses that it asks for, each with its network.
+    pub fn fixed_addresses(&self) -> impl Iterator<Item = (NetworkId, IpAddr)> {
+        self.networks.iter().flat_map(|network| {
+            network.addresses.iter().filter_map(|text| match network.target {
+                NetworkTarget::Network(id) => Some((id, text.parse().ok()?)),
+                NetworkTarget::Host | NetworkTarget::None => None,
+            })
+        })
+    }
 }
 
 impl NetworkAttachmentConfig {

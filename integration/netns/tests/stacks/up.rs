@@ -88,3 +88,49 @@ fn folders_and_addresses_are_those_of_the_host_where_the_command_runs() {
     assert_eq!(node.ok(), "m1");
     let _ = folder.swarm(&["down", "-p", "s"]).ok();
 }
+
+#[test]
+fn fixed_address_is_that_of_the_container_also_after_an_update_and_a_lost_node() {
+    let cluster = Cluster::up(2);
+    cluster.load_image();
+    let folder = Folder::new(&cluster, "m1");
+    let up = |version: u8| {
+        let text = format!(
+            "x-common: &common {{image: 'busybox:test', stop_signal: KILL, restart: always}}
+services:
+  dns:
+    <<: *common
+    command: sh -c 'echo {version} > /index.html; exec busybox httpd -f -p 10.5.0.53:80 -h /'
+    networks: {{n: {{ipv4_address: 10.5.0.53}}}}
+    healthcheck: {{test: busybox wget -qO- http://dns, interval: 1s}}
+    deploy: {{placement: {{constraints: [node.role==worker]}}, update_config: {{monitor: 1s}}}}
+  peer:
+    <<: *common
+    command: sleep 1000000
+    networks: [n]
+    deploy: {{placement: {{constraints: [node.role==manager]}}}}
+networks: {{n: {{ipam: {{config: [{{subnet: 10.5.0.0/24}}]}}}}}}"
+        );
+        folder.write("compose.yaml", &text);
+        let _ = folder.swarm(&["up", "-p", "s"]).ok();
+    };
+    let serves = |version: &str| {
+        for url in ["http://10.5.0.53", "http://dns"] {
+            let get =
+                ["exec", "s_peer.1", "busybox", "timeout", "3", "busybox", "wget", "-qO-", url];
+            until("the peer gets the page", || match folder.swarm(&get) {
+                ran if ran.stdout.trim() == version => Ok(()),
+                ran => Err(ran.to_string()),
+            });
+        }
+    };
+
+    up(1);
+    serves("1");
+    up(2);
+    serves("2");
+    let running =
+        ["service", "ps", "-f", "desired-state=running", "--format", "{{.Node}}", "s_dns"];
+    let _ = cluster.dev(&["kill", folder.swarm(&running).ok()]).ok();
+    serves("2");
+}

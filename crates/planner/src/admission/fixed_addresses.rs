@@ -1,0 +1,39 @@
+//! Refuses fixed addresses that the tasks of a service could not get, or could not keep.
+
+use swarm_state::Snapshot;
+use swarm_types::Service;
+use swarm_types::spec::service::ServiceSpec;
+
+/// `view` has the new specs of all services of the request, so services can exchange their addresses.
+pub(super) fn check(
+    view: &Snapshot,
+    old: Option<&ServiceSpec>,
+    new: &Service,
+) -> Result<(), String> {
+    for fixed @ (network, address) in new.spec.task.fixed_addresses() {
+        let Some(network) = view.network(&network) else { continue };
+        let name = &network.spec.annotations.name;
+        if network.spec.is_macvlan() && !new.spec.has_one_task() {
+            return Err(format!(
+                "address {address} of the macvlan network {name} can serve only one task: keep one \
+                 replica, or remove the address"
+            ));
+        }
+        let asks = |spec: &ServiceSpec| spec.task.fixed_addresses().any(|it| it == fixed);
+        if old.is_some_and(asks) {
+            continue;
+        }
+        // Between two tasks of that service, this one would take the address away.
+        if let Some(other) = view.services().find(|it| it.id != new.id && asks(&it.spec)) {
+            return Err(format!(
+                "address {address} of network {name} belongs to another service: choose another \
+                 address{}",
+                match other.spec.annotations.stack() == new.spec.annotations.stack() {
+                    true => format!(", or remove service {}", other.spec.annotations.name),
+                    false => String::new(),
+                }
+            ));
+        }
+    }
+    Ok(())
+}
