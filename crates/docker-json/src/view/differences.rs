@@ -14,6 +14,10 @@ use super::json;
 
 /// Lists whose order and repetitions matter, so that they are one value.
 pub const ORDERED: [&str; 3] = ["Args", "Command", "Test"];
+/// Begins the path of a variable.
+const VARIABLES: &str = "ContainerSpec.Env.";
+/// Stands for a missing value.
+const NONE: &str = "none";
 /// Longest value that is shown whole.
 const MAX_VALUE_LEN: usize = 100;
 
@@ -39,11 +43,23 @@ pub enum Edit {
     NewVersion(String),
 }
 
-/// As in `ContainerSpec.Env.LEVEL: info -> debug`.
+impl Difference {
+    /// The name of the environment variable that differs; `None` for any other setting.
+    #[must_use]
+    pub fn variable(&self) -> Option<&str> {
+        self.path.strip_prefix(VARIABLES)
+    }
+}
+
+/// As in `ContainerSpec.Hostname: a -> b`. Variables often hold passwords, and the logs of a CI system may
+/// be public. So a variable is only `added`, `removed` or `changed`, unless the format is `{:#}`.
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let path = &self.path;
+        let (path, hides_values) = (&self.path, self.variable().is_some() && !f.alternate());
         match &self.edit {
+            Edit::Changed(old, _) if hides_values && old == NONE => write!(f, "{path}: added"),
+            Edit::Changed(_, new) if hides_values && new == NONE => write!(f, "{path}: removed"),
+            _ if hides_values => write!(f, "{path}: changed"),
             Edit::Changed(old, new) => write!(f, "{path}: {old} -> {new}"),
             Edit::Added(entry) => write!(f, "{path}: + {entry}"),
             Edit::Removed(entry) => write!(f, "{path}: - {entry}"),
@@ -79,6 +95,19 @@ pub fn spec(object: &Object) -> Value {
         spec["HTTPS"] = serde_json::to_value(https).unwrap_or_default();
     }
     spec
+}
+
+/// Leaves only `NAME=` of each variable in a result of [`spec`].
+pub fn remove_variable_values(spec: &mut Value) {
+    let variables =
+        spec.pointer_mut("/TaskTemplate/ContainerSpec/Env").and_then(Value::as_array_mut);
+    for variable in variables.into_iter().flatten() {
+        if let Value::String(pair) = variable
+            && let Some(sign) = pair.find('=')
+        {
+            pair.truncate(sign + 1);
+        }
+    }
 }
 
 /// The values that differ between two results of [`spec`].
@@ -176,7 +205,7 @@ fn rendered_entry(entry: &Value) -> String {
 
 fn rendered(value: &Value) -> String {
     let text = match value {
-        Value::Null => "none".to_owned(),
+        Value::Null => NONE.to_owned(),
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
@@ -246,6 +275,21 @@ mod tests {
     }
 
     #[test]
+    fn values_of_variables_appear_only_on_request() {
+        let spec = |env: &[&str]| json!({"TaskTemplate": {"ContainerSpec": {"Env": env}}});
+        let (old, mut new) = (spec(&["A=1", "B=2"]), spec(&["B=3", "C=4=5"]));
+
+        let found = super::differences(&old, &new);
+        remove_variable_values(&mut new);
+
+        let lines = found.iter().map(|it| format!("{it} / {it:#}").replace(VARIABLES, ""));
+        let expected =
+            ["A: removed / A: 1 -> none", "B: changed / B: 2 -> 3", "C: added / C: none -> 4=5"];
+        assert_eq!(Vec::from_iter(lines), expected);
+        assert_eq!(new, spec(&["B=", "C="]));
+    }
+
+    #[test]
     fn each_value_that_differs_has_a_line() {
         let config =
             |id: &str| json!({"ConfigID": id, "ConfigName": "page", "File": {"Name": "a"}});
@@ -270,7 +314,7 @@ mod tests {
             "EndpointSpec.Ports: + {\"TargetPort\":81}",
             "ContainerSpec.Args: [\"a\",\"b\"] -> [\"b\",\"a\"]",
             "ContainerSpec.Configs: page has changed",
-            "ContainerSpec.Env.B: 2 -> 3",
+            "ContainerSpec.Env.B: changed",
             "ContainerSpec.Hostname: none -> h",
             "ContainerSpec.Image: web:1 -> web:2",
             "Placement.Constraints: + node.labels.x==y",

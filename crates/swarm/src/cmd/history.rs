@@ -1,13 +1,14 @@
-//! `swarm history [--since TIME] [--stale] [SERVICE|NODE]`
+//! `swarm history [--since TIME] [--stale] [--show-values] [SERVICE|NODE]`
 //!
-//! Lists who changed what, the newest first, with the old and new values.
+//! Lists who changed what, the newest first, with the old and new values. Those of variables need a flag.
 
 use serde_json::{Value, json as value};
-use swarm_client::{Client, StackChange};
+use swarm_client::{Client, SpecChange, StackChange};
 use swarm_types::{Object, Timestamp};
 
+use crate::flags::show_values::ShowValues;
 use crate::output::{Printer, Row};
-use crate::view::differences::{differences, spec};
+use crate::view::differences::{differences, remove_variable_values, spec};
 use crate::view::moment::{self, Moment};
 use crate::view::{ReadArgs, ago, json, user};
 
@@ -22,6 +23,8 @@ pub(crate) struct History {
     since: Option<Moment>,
     #[command(flatten)]
     read: ReadArgs,
+    #[command(flatten)]
+    values: ShowValues,
     /// Service, node, network, secret or config by name or id [default: all]
     #[arg(value_name = "SERVICE|NODE")]
     name: Option<String>,
@@ -39,23 +42,27 @@ pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> an
             out.warn(format_args!("{name} is a stack: use `swarm stack history {name}`"));
         }
     }
-    show(&changes, out)
+    show(&changes, args.values, out)
 }
 
 /// Prints the changes.
-pub(crate) fn show(changes: &[StackChange], out: &mut Printer) -> anyhow::Result<()> {
+pub(crate) fn show(
+    changes: &[StackChange],
+    values: ShowValues,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
     let (template, now) = (out.row_template()?, Timestamp::now());
     // A command that removes the objects it has created, such as `run --like`, leaves no change to show.
     for change in changes.iter().filter(|it| it.specs.iter().any(|spec| spec.newest().is_some())) {
         match &template {
-            Some(template) => out.row(&row(change), template)?,
-            None => lines(change, now).iter().try_for_each(|line| out.line(line))?,
+            Some(template) => out.row(&row(change, values), template)?,
+            None => lines(change, values, now).iter().try_for_each(|line| out.line(line))?,
         }
     }
     Ok(())
 }
 
-fn lines(change: &StackChange, now: Timestamp) -> Vec<String> {
+fn lines(change: &StackChange, values: ShowValues, now: Timestamp) -> Vec<String> {
     let when = format!("{}, {}", moment::local(change.at), ago(change.at, now));
     let command = &change.origin.command;
     let head = match change.origin.caller.as_str() {
@@ -67,24 +74,36 @@ fn lines(change: &StackChange, now: Timestamp) -> Vec<String> {
     for it in change.visible() {
         let (kind, name) = it.title();
         lines.push(format!("  {kind} {name}: {}", change.verb(it)));
-        if let Some((old, new)) = change.comparable(it) {
-            let differences = differences(&spec_of(old), &spec_of(new));
-            lines.extend(differences.into_iter().map(|line| format!("    {line}")));
-        }
+        lines.extend(edits(change, it, values).iter().map(|line| format!("    {line}")));
     }
     lines
+}
+
+/// A line for each value of an object that has changed.
+fn edits(change: &StackChange, object: &SpecChange, values: ShowValues) -> Vec<String> {
+    let Some((old, new)) = change.comparable(object) else { return Vec::new() };
+    differences(&spec_of(old), &spec_of(new)).iter().map(|it| values.line(it)).collect()
 }
 
 fn spec_of(object: &Object) -> Value {
     if let Object::User(it) = object { user::settings(it) } else { spec(object) }
 }
 
-fn row(change: &StackChange) -> Row {
-    let object = |object: &Option<Object>| object.as_ref().map_or(Value::Null, spec_of);
+fn row(change: &StackChange, values: ShowValues) -> Row {
+    let object = |object: &Option<Object>| {
+        let mut spec = object.as_ref().map_or(Value::Null, spec_of);
+        if !values.show_values {
+            remove_variable_values(&mut spec);
+        }
+        spec
+    };
     let specs = change.visible().map(|it| {
         let ((kind, name), what) = (it.title(), change.verb(it));
         let (old, new) = (object(&it.before), object(&it.after));
-        value!({ "Kind": kind, "Name": name, "Action": what, "Old": old, "New": new })
+        let edits = edits(change, it, values);
+        value!({
+            "Kind": kind, "Name": name, "Action": what, "Old": old, "New": new, "Differences": edits,
+        })
     });
     Row::new([("Caller", change.origin.caller.clone()), ("Command", change.origin.command.clone())])
         .with("Time", json::time(change.at))
@@ -93,7 +112,6 @@ fn row(change: &StackChange) -> Row {
 
 #[cfg(test)]
 mod tests {
-    use swarm_client::SpecChange;
     use swarm_types::object::node::{NodeState, NodeStatus};
     use swarm_types::spec::service::ServiceMode;
     use swarm_types::{Origin, Service};
@@ -120,7 +138,7 @@ mod tests {
             Some(Object::Node(node.into()))
         };
         let render_change = |change| {
-            let lines = lines(&change, Timestamp::now());
+            let lines = lines(&change, ShowValues::default(), Timestamp::now());
             let (_, head) = lines[0].split_once(": ").unwrap();
             [&[head.to_owned()][..], &lines[1..]].concat()
         };

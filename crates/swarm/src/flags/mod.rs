@@ -18,6 +18,7 @@ pub(crate) mod port_conflict;
 pub(crate) mod rolling;
 pub(crate) mod schedule;
 pub(crate) mod settings;
+pub(crate) mod show_values;
 mod values;
 
 use anyhow::Context;

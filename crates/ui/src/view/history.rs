@@ -43,7 +43,7 @@ pub(super) fn objects(change: &StackChange, own: Option<&str>) -> Markup {
                 @if differences.is_empty() || own != Some(name.as_str()) {
                     p { span.dim { (kind) } " " b { (name) } " " (change.verb(object)) }
                 }
-                @if !differences.is_empty() { (table(&differences, own.is_some())) }
+                @if !differences.is_empty() { (table(&differences)) }
             }
         }
     }
@@ -54,8 +54,8 @@ fn differences_of(change: &StackChange, object: &SpecChange) -> Vec<Difference> 
     specs.map(|(old, new)| differences(&spec(old), &spec(new))).unwrap_or_default()
 }
 
-/// The differences under their paths. With `folds_values`, the values of variables need a click.
-fn table(differences: &[Difference], folds_values: bool) -> Markup {
+/// The differences under their paths. The values of variables need a click.
+fn table(differences: &[Difference]) -> Markup {
     html! {
         dl.diff {
             @for group in differences.chunk_by(|a, b| a.path == b.path) {
@@ -63,7 +63,7 @@ fn table(differences: &[Difference], folds_values: bool) -> Markup {
                 @let edits = html! { @for it in group { (edit(&it.edit)) } };
                 dt { (path) }
                 dd {
-                    @if folds_values && path.starts_with("ContainerSpec.Env.") {
+                    @if group.iter().any(|it| it.variable().is_some()) {
                         details { summary { "values" } (edits) }
                     } @else {
                         (edits)

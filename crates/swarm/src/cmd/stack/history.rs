@@ -1,4 +1,4 @@
-//! `swarm stack history STACK`
+//! `swarm stack history [--show-values] STACK`
 //!
 //! Lists the changes of a stack, the newest first: when, who, by which command, and what each object was
 //! before and after.
@@ -7,12 +7,15 @@ use swarm_client::Client;
 
 use super::name;
 use crate::cmd::history;
+use crate::flags::show_values::ShowValues;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:\n  swarm stack history shop\n  swarm stack history --format \
                         '{{.Time}} {{.Caller}} {{.Command}}' shop")]
 pub(crate) struct History {
+    #[command(flatten)]
+    values: ShowValues,
     #[arg(value_parser = name)]
     stack: String,
 }
@@ -22,5 +25,5 @@ pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> an
     if history.is_empty() {
         out.warn(format_args!("No change of stack {} is in the history", args.stack));
     }
-    history::show(&history, out)
+    history::show(&history, args.values, out)
 }
