@@ -9,13 +9,37 @@ use crate::Caller;
 
 /// Why a caller may not do something, for people.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("permission denied: {0}")]
-pub struct Denied(String);
+#[error("permission denied: {}", .0.join("\npermission denied: "))]
+pub struct Denied(Vec<String>);
+
+/// A refusal ends after this number of causes, because it must fit into a header of the answer.
+const MAX_CAUSES: usize = 8;
 
 impl Denied {
+    /// Joins the results of independent checks, so that the caller learns all missing rights at once.
+    pub(crate) fn all(checks: impl IntoIterator<Item = Result<(), Self>>) -> Result<(), Self> {
+        let mut causes = Vec::new();
+        for cause in checks.into_iter().filter_map(Result::err).flat_map(|it| it.0) {
+            if !causes.contains(&cause) {
+                causes.push(cause);
+            }
+            if causes.len() == MAX_CAUSES {
+                break;
+            }
+        }
+        if causes.is_empty() { Ok(()) } else { Err(Self(causes)) }
+    }
+
+    /// Adds a further cause.
+    #[must_use]
+    pub fn and(mut self, cause: impl Display) -> Self {
+        self.0.push(cause.to_string());
+        self
+    }
+
     /// The refusal of a request whose objects are unknown, so that it cannot be checked.
     pub(crate) fn unreadable(cause: impl Display) -> Self {
-        Self(format!("the request cannot be checked: {cause}"))
+        Self(vec![format!("the request cannot be checked: {cause}")])
     }
 }
 
@@ -25,7 +49,8 @@ pub(crate) enum Grant<'a> {
     Role(Role),
     Stack(&'a str),
     AllStacks,
-    Network(&'a str),
+    /// Names, separated by commas.
+    Networks(&'a str),
     /// Numbers, separated by commas.
     Ports(&'a str),
     /// Host names, separated by commas.
@@ -46,7 +71,7 @@ impl Caller {
             Stacks::Only(names) => Vec::from_iter(names.iter().map(String::as_str)).join(", "),
         };
         let (role, remedy) = (self.rights.role.as_str(), self.remedy(grant));
-        Denied(format!("{self} ({role} of {stacks}) may not {action}; {remedy}"))
+        Denied(vec![format!("{self} ({role} of {stacks}) may not {action}; {remedy}")])
     }
 
     fn remedy(&self, grant: Grant<'_>) -> String {
@@ -55,7 +80,7 @@ impl Caller {
             Grant::Role(role) => format!("--role {}", role.as_str()),
             Grant::Stack(stack) => format!("--stack-add {stack}"),
             Grant::AllStacks => "--all-stacks".to_owned(),
-            Grant::Network(network) => format!("--network-add {network}"),
+            Grant::Networks(names) => format!("--network-add {names}"),
             Grant::Ports(ports) => format!("--port-add {ports}"),
             Grant::Hostnames(names) => format!("--hostname-add {names}"),
         };

@@ -63,7 +63,7 @@ pub(crate) fn check_owner(
 }
 
 /// Whether the name begins with `STACK_`.
-pub(crate) fn has_prefix(name: &str, stack: &str) -> bool {
+fn has_prefix(name: &str, stack: &str) -> bool {
     name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
 }
 

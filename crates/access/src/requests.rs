@@ -6,10 +6,12 @@ use swarm_types::spec::{EXTERNAL_LABEL, NAMESPACE_LABEL};
 use swarm_types::{Object, Stacks};
 
 use crate::denied::ADMIN;
-use crate::ownership::has_prefix;
 use crate::{Action, Context, Denied};
 
 type Checked = Result<(), Denied>;
+
+/// Maximum number of prefixes of a name that may be its stack. No valid name has more characters.
+const MAX_PREFIXES: usize = 128;
 
 pub(crate) fn read_tasks(cx: &Context<'_>, ids: &[Vec<u8>]) -> Checked {
     ids.iter().try_for_each(|id| read_task(cx, id))
@@ -113,10 +115,13 @@ pub(crate) fn deploy(cx: &Context<'_>, request: &v1::DeployStackRequest) -> Chec
 /// Gives a new object without a stack the caller's stack with which its name begins. The fields of a
 /// request are not trusted: managers derive them from the labels.
 pub(crate) fn infer_stack(cx: &Context<'_>, object: Option<&mut v1::Annotations>) {
-    let (Some(object), Stacks::Only(stacks)) = (object, &cx.caller.rights.stacks) else { return };
-    // The last match is the longest.
-    if let Some(stack) = stacks.iter().rfind(|stack| has_prefix(&object.name, stack)) {
-        object.labels.entry(NAMESPACE_LABEL.to_owned()).or_insert_with(|| stack.clone());
+    let stacks = &cx.caller.rights.stacks;
+    let (Some(object), Stacks::Only(_)) = (object, stacks) else { return };
+    // The name has no checked length yet.
+    let ends = object.name.match_indices('_').take(MAX_PREFIXES);
+    let prefixes = ends.map(|(end, _)| &object.name[..end]);
+    if let Some(longest) = prefixes.filter(|it| stacks.contains(it)).last() {
+        object.labels.entry(NAMESPACE_LABEL.to_owned()).or_insert_with(|| longest.to_owned());
     }
 }
 

@@ -37,28 +37,27 @@ pub(crate) fn check_write(
         Some(old) => check_unreserved(own, old, "change more than the replicas of")?,
         None => own.check_name("service", name, stack)?,
     }
-    if let Some(access) = service_host_access(new).first() {
-        let action = format!("give {object} host access ({})", access.setting);
-        return Err(own.caller.deny(action, ADMIN));
-    }
-    check_container_labels(own, old, new)?;
+    let host_access = service_host_access(new).first().map_or(Ok(()), |access| {
+        Err(own.caller.deny(format!("give {object} host access ({})", access.setting), ADMIN))
+    });
     // A later service with that name must be the caller's too.
-    if let Some(primary) = new.task.primary().filter(|it| after.service_by_name(it).is_none()) {
-        own.check_name("sidecar of service", primary, stack)?;
-    }
-    own.check_data(after, old, new)?;
-    let target = new.task.container().and_then(|it| own.state.task(&it.target_task?));
-    target.map_or(Ok(()), |task| check_enter(own, &task.template))?;
+    let primary = new.task.primary().filter(|it| after.service_by_name(it).is_none());
     // Nobody can grant anything to a container, so it keeps what an admin has written.
     let granted = old.filter(|_| matches!(own.caller.principal, Principal::Container(_)));
-    check_networks(own, after, granted, new)?;
-    check_ports(own, granted, new)?;
-    check_hostnames(own, granted, new)?;
-    check_admin_labels(own, old, new)?;
-    match old.is_some_and(|old| repository(old) == repository(new)) {
-        true => Ok(()),
-        false => registry::check(own.caller, new.image()),
-    }
+    let has_new_repository = old.is_none_or(|old| repository(old) != repository(new));
+    let target = new.task.container().and_then(|it| own.state.task(&it.target_task?));
+    Denied::all([
+        host_access,
+        check_container_labels(own, old, new),
+        primary.map_or(Ok(()), |it| own.check_name("sidecar of service", it, stack)),
+        own.check_data(after, old, new),
+        target.map_or(Ok(()), |task| check_enter(own, &task.template)),
+        check_networks(own, after, granted, new),
+        check_ports(own, granted, new),
+        check_hostnames(own, granted, new),
+        check_admin_labels(own, old, new),
+        if has_new_repository { registry::check(own.caller, new.image()) } else { Ok(()) },
+    ])
 }
 
 /// Refuses container labels that claim another stack or one of its names. Tools select containers by them.
@@ -197,6 +196,7 @@ fn check_networks(
     spec: &ServiceSpec,
 ) -> Result<(), Denied> {
     let known = granted.map(|it| reached_networks(state, it)).unwrap_or_default();
+    let mut missing = BTreeSet::new();
     for joined in reached_networks(state, spec).into_iter().filter(|it| !known.contains(it)) {
         let NetworkTarget::Network(id) = joined.target else { continue };
         let Some(network) = state.network(&id).map(|it| &it.spec.annotations) else { continue };
@@ -205,10 +205,13 @@ fn check_networks(
         let is_macvlan = state.network(&id).is_some_and(|it| it.spec.is_macvlan());
         let is_own = deploys(own.caller, network.stack()) && !is_macvlan;
         if !is_own && !own.caller.rights.networks.contains(name) {
-            return Err(own.caller.deny(format!("use network {name}"), Grant::Network(name)));
+            missing.insert(name.as_str());
         }
     }
-    Ok(())
+    match Vec::from_iter(missing).join(",") {
+        names if names.is_empty() => Ok(()),
+        names => Err(own.caller.deny(format!("use network {names}"), Grant::Networks(&names))),
+    }
 }
 
 /// The networks that a spec's tasks reach. A sidecar also reaches those of each primary in its chain.

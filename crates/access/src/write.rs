@@ -25,7 +25,7 @@ pub(crate) fn check(own: &Ownership<'_>, after: &Snapshot, events: &[Event]) -> 
     for event in events {
         changed.entry(event.object()).or_insert((event.before(), None)).1 = event.after();
     }
-    changed.into_values().try_for_each(|(old, new)| check_object(own, after, old, new))
+    Denied::all(changed.into_values().map(|(old, new)| check_object(own, after, old, new)))
 }
 
 fn check_object(

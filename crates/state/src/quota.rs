@@ -1,9 +1,10 @@
-//! The usage of a stack, and the check against its quota.
+//! The usage of a stack, and the check against its quota. The stacks of a granted pattern share one quota.
 //!
 //! Only growth is refused. So a stack beyond its quota can always be scaled down and removed.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 use ipnetwork::IpNetwork;
@@ -17,7 +18,9 @@ use swarm_types::spec::quota::StackQuota;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::Reservations;
 use swarm_types::volume_names::{SLOT, anonymous_name};
-use swarm_types::{Cluster, Network, Object, ObjectId, Refusal, Service, Task, TaskState};
+use swarm_types::{
+    Cluster, Network, Object, ObjectId, Refusal, Role, Service, StackPattern, Task, TaskState,
+};
 
 use crate::index::Tables;
 use crate::{Event, Snapshot};
@@ -33,34 +36,80 @@ impl Snapshot {
     }
 }
 
+/// The stacks that share one quota.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope<'a> {
+    Stack(&'a str),
+    /// A deployer can create any number of these stacks.
+    Pattern(StackPattern<'a>),
+}
+
+impl Scope<'_> {
+    fn contains(self, stack: &str) -> bool {
+        match self {
+            Self::Stack(name) => name == stack,
+            Self::Pattern(pattern) => pattern.matches(stack),
+        }
+    }
+}
+
+impl fmt::Display for Scope<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stack(name) => write!(f, "stack {name}"),
+            Self::Pattern(pattern) => write!(f, "the stacks {pattern} together"),
+        }
+    }
+}
+
+/// The patterns come from the state and not from the caller. Otherwise a container of a matching stack
+/// could pass their limits through its own socket.
 pub(crate) fn check(before: &Tables, after: &Tables, events: &[Event]) -> Result<(), Refusal> {
     let Some(cluster) = &after.cluster else { return Ok(()) };
-    let stacks: BTreeSet<&str> =
-        events.iter().filter_map(Event::after).map(Object::stack).collect();
-    for stack in stacks.into_iter().filter(|stack| !stack.is_empty()) {
-        let limits = cluster.spec.stack_quota.amounts();
-        // Stopping tasks raise `old`, which would admit larger specs. So the second pass counts only specs.
-        for counts_tasks in [true, false] {
-            let new = usage(after, cluster, stack, counts_tasks).amounts();
-            if new.iter().zip(limits).all(|((_, new), (_, limit))| *new <= limit) {
-                break;
+    let stacks = events.iter().filter_map(Event::after).map(Object::stack);
+    let stacks = BTreeSet::from_iter(stacks.filter(|stack| !stack.is_empty()));
+    let deployers = after.users.values().filter(|it| it.rights.role == Role::Deployer);
+    let patterns = deployers.flat_map(|it| it.rights.stacks.patterns());
+    let patterns = BTreeSet::from_iter(patterns.filter(|it| stacks.iter().any(|s| it.matches(s))));
+    let mut scopes =
+        patterns.into_iter().map(Scope::Pattern).chain(stacks.iter().map(|it| Scope::Stack(it)));
+    scopes.try_for_each(|scope| check_scope(before, after, cluster, scope))
+}
+
+fn check_scope(
+    before: &Tables,
+    after: &Tables,
+    cluster: &Cluster,
+    scope: Scope<'_>,
+) -> Result<(), Refusal> {
+    let limits = cluster.spec.stack_quota.amounts();
+    // Stopping tasks raise `old`, which would admit larger specs. So the second pass counts only specs.
+    for counts_tasks in [true, false] {
+        let new = usage(after, cluster, scope, counts_tasks).amounts();
+        if new.iter().zip(limits).all(|((_, new), (_, limit))| *new <= limit) {
+            break;
+        }
+        let old = usage(before, cluster, scope, counts_tasks).amounts();
+        let (mut needed, mut allowed) = (Vec::new(), Vec::new());
+        for (((name, limit), (_, old)), (_, new)) in limits.into_iter().zip(old).zip(new) {
+            if new > limit.max(old) {
+                needed.push(format!("{name}={new}"));
+                allowed.push(limit.to_string());
             }
-            let old = usage(before, cluster, stack, counts_tasks).amounts();
-            for (((name, limit), (_, old)), (_, new)) in limits.into_iter().zip(old).zip(new) {
-                if new > limit.max(old) {
-                    return Err(Refusal::Invalid(format!(
-                        "quota exceeded: stack {stack} would use {name}={new}, and may use {limit}; \
-                         an admin can raise that with `swarm update --stack-quota {name}={new}`"
-                    )));
-                }
-            }
+        }
+        if !needed.is_empty() {
+            let (needed, allowed) = (needed.join(","), allowed.join(" and "));
+            return Err(Refusal::Invalid(format!(
+                "quota exceeded: {scope} would use {needed}, and may use {allowed}; an admin can \
+                 raise that with `swarm update --stack-quota {needed}`"
+            )));
         }
     }
     Ok(())
 }
 
-fn usage(tables: &Tables, cluster: &Cluster, stack: &str, counts_tasks: bool) -> StackQuota {
-    let is_own = |it: &Annotations| it.stack() == stack;
+fn usage(tables: &Tables, cluster: &Cluster, scope: Scope<'_>, counts_tasks: bool) -> StackQuota {
+    let is_own = |it: &Annotations| scope.contains(it.stack());
     let services =
         Vec::from_iter(tables.services.values().filter(|it| is_own(&it.spec.annotations)));
     let networks =
@@ -70,14 +119,14 @@ fn usage(tables: &Tables, cluster: &Cluster, stack: &str, counts_tasks: bool) ->
     let files =
         secrets.map(|it| ObjectId::Secret(it.id)).chain(configs.map(|it| ObjectId::Config(it.id)));
     let files = Vec::from_iter(files.map(|id| file_bytes(tables, id)));
-    let specs = possible_specs(tables, stack, &services);
+    let specs = possible_specs(tables, scope, &services);
     let of_services = |amount: &dyn Fn(&ServiceSpec) -> u64| {
         sum(specs.values().filter_map(|specs| specs.iter().map(|it| amount(it)).max()))
     };
     // A volume outlives its mount. Names are looked up only if their number is small.
     let mut volumes = of_services(&mounts);
     if volumes <= cluster.spec.stack_quota.volumes {
-        let stored = tables.volumes.values().filter(|it| it.stack == stack).count() as u64;
+        let stored = tables.volumes.values().filter(|it| scope.contains(&it.stack)).count() as u64;
         volumes = volumes.max(stored + of_services(&|spec| new_volumes(tables, spec)));
     }
     let task_bytes = of_services(&|spec| {
@@ -87,7 +136,7 @@ fn usage(tables: &Tables, cluster: &Cluster, stack: &str, counts_tasks: bool) ->
     let pools = sum(cluster.ipv4_pools().into_iter().map(|pool| size(pool.into())));
     let pooled =
         sum(networks.iter().map(|it| addresses(cluster, it, |subnet| pooled(cluster, subnet))));
-    let placed = if counts_tasks { placed_tasks(tables, stack) } else { Vec::new() };
+    let placed = if counts_tasks { placed_tasks(tables, scope) } else { Vec::new() };
     // A long grace period keeps a task on its node after a scale-down, and after the removal of its service.
     let stopping = placed.iter().filter(|task| task.desired == TaskState::Remove).count() as u64;
     StackQuota {
@@ -159,7 +208,7 @@ fn stop_seconds(spec: &ServiceSpec) -> u64 {
 /// The specs of each service by name: the present one, and those that an automatic rollback may restore.
 fn possible_specs<'t>(
     tables: &'t Tables,
-    stack: &str,
+    scope: Scope<'_>,
     services: &[&'t Arc<Service>],
 ) -> BTreeMap<&'t str, Vec<Cow<'t, ServiceSpec>>> {
     let mut all = BTreeMap::<&str, Vec<Cow<'_, ServiceSpec>>>::new();
@@ -167,7 +216,8 @@ fn possible_specs<'t>(
         let specs = [&service.spec].into_iter().chain(service.previous_in_use());
         all.insert(&service.spec.annotations.name, specs.map(Cow::Borrowed).collect());
     }
-    let running = tables.deployments_of(stack).filter(|it| it.status.state.is_active());
+    let running = tables.deployments.values();
+    let running = running.filter(|it| it.status.state.is_active() && scope.contains(it.stack()));
     for before in running.flat_map(|it| &it.services).filter_map(|it| it.before.as_ref()) {
         let specs = all.entry(&before.annotations.name).or_default();
         // The rollback keeps a number of replicas that was set by hand.
@@ -190,11 +240,11 @@ fn new_volumes(tables: &Tables, spec: &ServiceSpec) -> u64 {
 }
 
 /// The assigned, non-terminal tasks of a stack. Tasks of removed services are included.
-fn placed_tasks(tables: &Tables, stack: &str) -> Vec<Arc<Task>> {
+fn placed_tasks(tables: &Tables, scope: Scope<'_>) -> Vec<Arc<Task>> {
     let own = tables
         .templates
         .into_iter()
-        .filter(|(_, it)| it.template.service_annotations.stack() == stack);
+        .filter(|(_, it)| scope.contains(it.template.service_annotations.stack()));
     let services = BTreeSet::from_iter(own.map(|((service, _), _)| *service));
     let tasks =
         services.into_iter().flat_map(|it| tables.tasks.at_rows(tables.in_slots(it, 0, u64::MAX)));

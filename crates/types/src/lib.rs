@@ -74,7 +74,7 @@ pub use object::service::Service;
 pub use object::task::{Task, TaskStatus, Template};
 pub use object::user::User;
 pub use object::volume::Volume;
-pub use principal::{ContainerPrincipal, Principal, Rights, Role, Stacks};
+pub use principal::{ContainerPrincipal, Principal, Rights, Role, StackPattern, Stacks};
 pub use reason::Reason;
 pub use record::{Record, RememberedRequest, SnapshotHeader};
 pub use sensitive::Sensitive;

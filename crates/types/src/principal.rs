@@ -98,7 +98,7 @@ impl Role {
 pub enum Stacks {
     /// All stacks. Objects without a stack can be read, but not changed.
     All,
-    /// The stacks with these names.
+    /// The stacks with these names, and those that match a [`StackPattern`] among them.
     Only(BTreeSet<String>),
 }
 
@@ -114,7 +114,83 @@ impl Stacks {
     pub fn contains(&self, stack: &str) -> bool {
         match self {
             Self::All => true,
-            Self::Only(names) => names.contains(stack),
+            Self::Only(names) => {
+                names.contains(stack) && !stack.contains('*')
+                    || self.patterns().any(|it| it.matches(stack))
+            }
+        }
+    }
+
+    /// The patterns among the names.
+    pub fn patterns(&self) -> impl Iterator<Item = StackPattern<'_>> {
+        let names = if let Self::Only(names) = self { Some(names) } else { None };
+        names.into_iter().flatten().filter_map(|it| StackPattern::parse(it))
+    }
+}
+
+/// A grant for all stacks with one prefix, such as `shop-pr-*`.
+///
+/// No matching stack has `_` in its name. The objects of a stack `shop_db` begin with `shop_`, so its
+/// deployer could take names of the stack `shop`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct StackPattern<'a> {
+    /// Ends with `-`.
+    prefix: &'a str,
+}
+
+impl<'a> StackPattern<'a> {
+    /// Reads `PREFIX-*`. The prefix consists of lower-case letters, digits and `-`.
+    #[must_use]
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let prefix = text.strip_suffix('*')?;
+        (prefix.ends_with('-') && !prefix.starts_with('-') && is_plain_name(prefix))
+            .then_some(Self { prefix })
+    }
+
+    /// Whether the prefix is followed by lower-case letters, digits and `-`.
+    #[must_use]
+    pub fn matches(self, stack: &str) -> bool {
+        stack.strip_prefix(self.prefix).is_some_and(is_plain_name)
+    }
+}
+
+impl std::fmt::Display for StackPattern<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}*", self.prefix)
+    }
+}
+
+/// Upper case is left out, because names of objects that differ only in case collide.
+fn is_plain_name(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pattern_matches_only_plain_names_with_its_prefix() {
+        let stacks = Stacks::Only(["blog", "shop-pr-*", "bank*"].map(String::from).into());
+
+        for stack in ["blog", "shop-pr-1", "shop-pr-new-cart"] {
+            assert!(stacks.contains(stack), "{stack}");
+        }
+        for stack in [
+            "",
+            "shop",
+            "shop-pr-",
+            "shop-prod",
+            "shop-pr-*",
+            "shop-pr-1_db",
+            "shop-pr-1.2",
+            "shop-pr-A",
+            "blog-1",
+            "bank",
+            "bank1",
+            "bank*",
+        ] {
+            assert!(!stacks.contains(stack), "{stack}");
         }
     }
 }

@@ -235,8 +235,10 @@ fn a_deployer_cannot_try_guesses_of_other_secrets() {
 
 #[test]
 fn a_new_object_gets_the_stack_that_its_name_begins_with() {
-    let (world, caller) = (World::new(), user(Role::Deployer, &["shop", "shop_eu"]));
+    let (world, caller) = (World::new(), user(Role::Deployer, &["shop", "shop_eu", "pr-*"]));
     for (name, label, expected) in [
+        ("pr-7_db_key", "", Some("pr-7")),
+        ("pr-*_key", "", None),
         ("shop_key", "", Some("shop")),
         ("shop_eu_key", "", Some("shop_eu")),
         ("shop_key", "bank", Some("bank")),

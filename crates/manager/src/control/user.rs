@@ -5,8 +5,8 @@ use swarm_types::object::user::{OidcIdentity, UserToken};
 use swarm_types::route::HostName;
 use swarm_types::spec::Annotations;
 use swarm_types::{
-    Change, Expect, Expected, Meta, ObjectId, RequestId, Rights, Role, Stacks, Timestamp, User,
-    UserId,
+    Change, Expect, Expected, Meta, ObjectId, RequestId, Rights, Role, StackPattern, Stacks,
+    Timestamp, User, UserId,
 };
 use tonic::Status;
 
@@ -135,7 +135,21 @@ fn check(user: &User) -> Result<(), Status> {
             return Err(invalid(format!("user {name} gets no token: it logs in by OIDC")));
         }
     }
-    check_rights(&user.rights).map_err(invalid)
+    check_rights(&user.rights).map_err(invalid)?;
+    check_patterns(&user.rights.stacks).map_err(invalid)
+}
+
+/// Refuses a name that looks like a pattern, and would match nothing.
+fn check_patterns(stacks: &Stacks) -> Result<(), String> {
+    let Stacks::Only(names) = stacks else { return Ok(()) };
+    let is_invalid =
+        |name: &&String| name.contains(['*', '?', '[', '{']) && StackPattern::parse(name).is_none();
+    names.iter().find(is_invalid).map_or(Ok(()), |name| {
+        Err(format!(
+            "invalid stack pattern {name:?}: use lower-case letters, digits and -, and end with -*, as \
+             in 'shop-pr-*'; --all-stacks grants all stacks"
+        ))
+    })
 }
 
 /// Refuses limits and grants that the role would ignore.

@@ -154,6 +154,8 @@ fn principal(owner: &Owner) -> Principal {
     let rights = match access {
         ApiAccess::Admin => Rights::admin(),
         ApiAccess::Read => Rights::new(Role::Viewer, Stacks::All),
+        // The name comes from a label, and must not act as a pattern.
+        ApiAccess::Deploy { stack } if stack.contains('*') => Rights::default(),
         ApiAccess::Deploy { stack } => {
             Rights::new(Role::Deployer, Stacks::Only([stack.clone()].into()))
         }

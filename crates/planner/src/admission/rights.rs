@@ -1,7 +1,7 @@
 //! The rights and the quota of the caller, judged by the effect of a write. No caller may change the proxy.
 
 use swarm_access::{Action, Caller, Denied, authorize};
-use swarm_state::Snapshot;
+use swarm_state::{Event, Snapshot};
 use swarm_types::{Change, Deployment, Expect, Expected, ObjectId, Principal, Role, Stacks};
 
 use super::{Effect, Rejection};
@@ -35,11 +35,19 @@ pub fn authorize_write(
 
 pub(super) fn check(effect: &Effect<'_>, caller: &Caller) -> Result<(), Rejection> {
     let Effect { before, after, events, .. } = effect;
-    if !caller.is_admin() {
-        authorize(caller, Action::Write { before, after, events })?;
-        before.check_quota(after, events)?;
+    if caller.is_admin() {
+        return Ok(());
     }
-    Ok(())
+    let Err(denied) = authorize(caller, Action::Write { before, after, events }) else {
+        return Ok(before.check_quota(after, events)?);
+    };
+    // A refusal must not show the usage of another stack.
+    let mut objects = events.iter().filter_map(Event::after);
+    let is_own = objects.all(|it| authorize(caller, Action::Change(it.stack())).is_ok());
+    Err(match is_own.then(|| before.check_quota(after, events)) {
+        Some(Err(quota)) => denied.and(quota).into(),
+        _ => denied.into(),
+    })
 }
 
 /// Refuses an automatic rollback that would restore a port, host name, network or host access which the

@@ -5,7 +5,8 @@ use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::network::{IpamConfig, IpamSpec, NetworkSpec};
 use swarm_types::spec::service::{FailureAction, PortConfig};
-use swarm_types::{Principal, Rights, Role, Stacks};
+use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
+use swarm_types::{Principal, Rights, Role, Stacks, User};
 
 use super::*;
 
@@ -381,4 +382,94 @@ fn deployer_keeps_a_login_only_for_its_repository() {
             );
         }
     }
+}
+
+#[test]
+fn refusal_names_all_missing_grants_and_exceeded_limits() {
+    let mut rig = as_deployer(cluster());
+    set_cluster(&mut rig, |it| (it.stack_quota.services, it.stack_quota.tasks) = (1, 3));
+    let (mut web, mut agent) = (service("s_web", "web:1"), service("s_agent", "agent:1"));
+    web.spec.endpoint.ports = vec![PortConfig { target: 80, published: 80, ..Default::default() }];
+    label(&mut web.spec, "swarm.https", "shop.internal");
+    container(&mut agent.spec).privileged = true;
+
+    let refusal = rig.plan(&stack([web, agent]), DeployOptions::default());
+
+    for part in [
+        "--port-add 80",
+        "--hostname-add shop.internal",
+        "service s_agent host access",
+        "--stack-quota services=2,tasks=4",
+    ] {
+        assert_refused([refusal.clone()], part);
+    }
+}
+
+#[test]
+fn stacks_of_a_pattern_share_one_quota() {
+    let mut rig = cluster();
+    set_cluster(&mut rig, |it| it.stack_quota.tasks = 5);
+    let only = |names: &[&str]| Stacks::Only(names.iter().map(ToString::to_string).collect());
+    let user = User {
+        id: rig.ids.draw(),
+        meta: Default::default(),
+        annotations: Annotations { name: "ci".to_owned(), ..Annotations::default() },
+        rights: Rights::new(Role::Deployer, only(&["shop", "shop-pr-*"])),
+        expires_at: None,
+        oidc: None,
+        token: None,
+        keys: Vec::new(),
+    };
+    rig.caller = Caller {
+        principal: Principal::User(user.id),
+        name: "ci".into(),
+        rights: user.rights.clone(),
+    };
+    rig.world.change(Change::CreateUser(Box::new(user)));
+    let plan = |rig: &mut Rig, name: &str, replicas| {
+        let mut web = service(&format!("{name}_web"), "web:1");
+        label(&mut web.spec, NAMESPACE_LABEL, name);
+        web.spec.mode = ServiceMode::Replicated { replicas };
+        rig.plan(&StackSpec { name: name.to_owned(), ..stack([web]) }, DeployOptions::default())
+    };
+    for name in ["shop", "shop-pr-1", "shop-pr-2"] {
+        let admitted = plan(&mut rig, name, 2).expect(name);
+        rig.propose(&admitted);
+    }
+    let exceeded = "the stacks shop-pr-* together would use tasks=6";
+
+    assert_refused([plan(&mut rig, "shop-pr-3", 2)], exceeded);
+    assert_refused([plan(&mut rig, "shop-prod", 1), plan(&mut rig, "shop-pr-1_db", 1)], "denied");
+    // Both plans fit, and `apply` refuses the second one.
+    let racing = ["shop-pr-3", "shop-pr-4"].map(|name| {
+        let changes = plan(&mut rig, name, 1).expect(name).changes;
+        let expect = authorize_write(&rig.world.view(), &rig.caller, &changes).expect(name);
+        Group { request: rig.ids.draw(), expect, changes }
+    });
+    let results = rig.world.apply(racing.into()).results;
+    assert!(matches!(&results[..], [Ok(_), Err(it)] if it.to_string().contains(exceeded)));
+    // The socket of a container has only its own stack.
+    rig.caller.rights.stacks = only(&["shop-pr-1"]);
+    assert_refused([plan(&mut rig, "shop-pr-1", 3)], exceeded);
+}
+
+#[test]
+fn fixed_address_belongs_to_one_service_and_on_macvlan_to_one_task() {
+    let mut rig = cluster();
+    let overlay = rig.world.network(|_| {});
+    let lan = rig.world.network(|it| "macvlan".clone_into(&mut it.driver.name));
+    let at = |network, replicas| {
+        move |spec: &mut ServiceSpec| {
+            let (target, addresses) = (NetworkTarget::Network(network), vec!["10.0.0.9".into()]);
+            spec.task.networks =
+                vec![NetworkAttachmentConfig { target, addresses, ..Default::default() }];
+            spec.mode = ServiceMode::Replicated { replicas };
+        }
+    };
+    rig.submit(&web(at(overlay, 0)), DeployOptions::default());
+
+    assert_refused([create(&mut rig, at(overlay, 1))], "belongs to another service");
+    assert_refused([create(&mut rig, at(lan, 2))], "can serve only one task");
+    assert!(create(&mut rig, at(lan, 1)).is_ok());
+    assert!(rig.plan_update("s_web", at(overlay, 2)).is_ok());
 }

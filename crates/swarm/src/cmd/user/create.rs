@@ -19,7 +19,7 @@ pub(crate) struct Create {
     /// Role: viewer, deployer or admin
     #[arg(long, value_parser = role)]
     role: Role,
-    /// Stack that a viewer or deployer may use; may be repeated
+    /// Stack that a viewer or deployer may use, or a pattern such as 'shop-pr-*'; may be repeated
     #[arg(long, value_delimiter = ',')]
     stack: Vec<String>,
     /// Let a viewer or deployer use all stacks

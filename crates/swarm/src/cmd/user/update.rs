@@ -21,7 +21,7 @@ pub(crate) struct Update {
     /// Replace the list of stacks; may be repeated
     #[arg(long, value_delimiter = ',')]
     stack: Vec<String>,
-    /// Add a stack
+    /// Add a stack, or a pattern such as 'shop-pr-*'
     #[arg(long, value_name = "STACK", value_delimiter = ',')]
     stack_add: Vec<String>,
     /// Remove a stack
