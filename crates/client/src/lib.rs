@@ -92,8 +92,8 @@ pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
 pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{
-    DeployOutcome, ImageLookup, RollbackMode, SpecChange, StackChange, StackError, StackRemoval,
-    StackStep,
+    DeployOutcome, ImageLookup, SpecChange, StackChange, StackError, StackRemoval, StackStep,
+    WriteMode,
 };
 pub use swarm_proto::RefusalCode;
 pub use swarm_proto::v1::ClusterBackupView;
@@ -162,6 +162,8 @@ pub struct Client {
     is_remote: bool,
     /// That host as the user named it, if it is known.
     remote_host: Option<String>,
+    /// The name of the user's context that leads to the node.
+    context: Option<String>,
 }
 
 impl Client {
@@ -197,6 +199,7 @@ impl Client {
             command: None,
             is_remote: false,
             remote_host: None,
+            context: None,
         }
     }
 
@@ -221,7 +224,21 @@ impl Client {
             command: None,
             is_remote: true,
             remote_host: None,
+            context: None,
         }
+    }
+
+    /// The same client, which knows the name of its context.
+    #[must_use]
+    pub fn in_context(self, context: Option<String>) -> Self {
+        Self { context, ..self }
+    }
+
+    /// How the user has chosen the cluster, such as `context prod`; `None` for the socket of this host.
+    #[must_use]
+    pub fn chosen_by(&self) -> Option<String> {
+        let context = self.context.as_ref().map(|name| format!("context {name}"));
+        context.or_else(|| self.remote_host.as_ref().map(|host| format!("through {host}")))
     }
 
     /// Whether the node is on another host, and so does not see the files of this process.

@@ -213,6 +213,13 @@ impl Project {
         paths.filter(|it| it.starts_with(['/', '.'])).cloned().collect()
     }
 
+    /// The profiles of these services. As in Compose, a command that names a service chooses them.
+    #[must_use]
+    pub fn profiles_of(&self, services: &[String]) -> Vec<String> {
+        let named = services.iter().filter_map(|name| self.config.services.get(name));
+        named.flat_map(|it| it.profiles.iter().cloned()).collect()
+    }
+
     /// Leaves out services whose profiles are all missing in `chosen`, and the optional dependencies
     /// on them.
     pub fn choose_profiles(&mut self, chosen: &[String]) {

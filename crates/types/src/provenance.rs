@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::spec::service::ServiceSpec;
+use crate::spec::task::TaskRuntime;
 
 /// Label of a service: the [`Commit`] from which its image was built.
 pub const COMMIT_LABEL: &str = "swarm.build.commit";
@@ -99,6 +100,20 @@ impl ServiceSpec {
     #[must_use]
     pub fn build_commit(&self) -> Option<&Commit> {
         self.build_digest().and(self.annotations.fields.commit.as_ref())
+    }
+
+    /// Takes over the image of `source`, with its platforms and the labels of its build.
+    pub fn take_image(&mut self, source: &Self) {
+        self.set_build_commit(source.annotations.fields.commit.clone());
+        self.task.placement.platforms.clone_from(&source.task.placement.platforms);
+        if let (TaskRuntime::Container(container), Some(source)) =
+            (&mut self.task.runtime, source.task.container())
+        {
+            container.image.clone_from(&source.image);
+            container.labels.remove(BUILD_LABEL);
+            let digest = source.labels.get(BUILD_LABEL);
+            container.labels.extend(digest.map(|it| (BUILD_LABEL.to_owned(), it.clone())));
+        }
     }
 
     /// Sets [`COMMIT_LABEL`] and its field, or removes them.

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use swarm_compose::{IMAGE_LABEL, Stack};
 use swarm_proto::{DecodeError, v1};
-use swarm_types::object::deployment::{DeploymentView, PlannedObject};
+use swarm_types::object::deployment::{DataEffect, DeploymentView, PlannedObject};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
@@ -39,25 +39,36 @@ pub struct DeployOutcome {
     pub deployment: Option<DeploymentView>,
     /// Networks, secrets and configs that change, and then all services.
     pub objects: Vec<PlannedObject>,
+    /// What the request does to volumes and host folders.
+    pub data_effects: Vec<DataEffect>,
     /// For the user, one sentence each.
     pub warnings: Vec<String>,
-    /// Message about a running migration that blocks the deploy. Nothing was written: retry later.
+    /// Message about a running migration or rollout that blocks the deploy. Nothing was written: retry later.
     pub blocked_by: Option<String>,
     /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
     pub target_revision: u64,
-    /// For [`RollbackMode::IfVersion`]; 0 after a deploy.
+    /// For [`WriteMode::IfVersion`].
     pub stack_version: u64,
 }
 
-/// Whether the rollback of a stack is written.
+/// Whether the deploy or the rollback of a stack is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum RollbackMode {
+pub enum WriteMode {
     /// It is written.
     Write,
     /// It is only planned and checked.
     DryRun,
     /// It is written if the stack still has the [`DeployOutcome::stack_version`] of a dry run.
     IfVersion(u64),
+}
+
+impl WriteMode {
+    const fn stack_version(self) -> Option<u64> {
+        match self {
+            Self::IfVersion(version) => Some(version),
+            Self::Write | Self::DryRun => None,
+        }
+    }
 }
 
 impl Client {
@@ -90,7 +101,7 @@ impl Client {
         })
     }
 
-    /// Deploys a stack in one write, or with `dry_run` only checks it. The managers drive the
+    /// Deploys a stack in one write, or only checks it. The managers drive the
     /// deployment from then on: see [`Self::follow_deployment`].
     ///
     /// # Errors
@@ -100,14 +111,15 @@ impl Client {
         &'a self,
         stack: &'a StackSpec,
         options: &'a DeployOptions,
-        dry_run: bool,
+        mode: WriteMode,
     ) -> BoxFuture<'a, Result<DeployOutcome, ClientError>> {
         Box::pin(async move {
             let request = v1::DeployStackRequest {
                 request_id: request_id(),
                 stack: Some(stack.into()),
                 options: Some(options.into()),
-                dry_run,
+                dry_run: mode == WriteMode::DryRun,
+                stack_version: mode.stack_version(),
                 allow_port_conflict: self.allow_port_conflict,
             };
             outcome(call!(self.control().deploy_stack(request))?).map_err(|it| self.unreadable(it))
@@ -124,7 +136,7 @@ impl Client {
         stack: &'a str,
         revision: Option<u64>,
         progress_deadline: Duration,
-        mode: RollbackMode,
+        mode: WriteMode,
     ) -> BoxFuture<'a, Result<DeployOutcome, ClientError>> {
         Box::pin(async move {
             let request = v1::RollbackStackRequest {
@@ -132,11 +144,8 @@ impl Client {
                 stack: stack.to_owned(),
                 revision: revision.unwrap_or_default(),
                 progress_deadline_ns: progress_deadline.as_nanos().try_into().unwrap_or(u64::MAX),
-                dry_run: mode == RollbackMode::DryRun,
-                stack_version: match mode {
-                    RollbackMode::IfVersion(version) => Some(version),
-                    RollbackMode::Write | RollbackMode::DryRun => None,
-                },
+                dry_run: mode == WriteMode::DryRun,
+                stack_version: mode.stack_version(),
                 allow_port_conflict: self.allow_port_conflict,
             };
             outcome(call!(self.control().rollback_stack(request))?)
@@ -172,6 +181,11 @@ fn outcome(answer: v1::DeployStackResponse) -> Result<DeployOutcome, DecodeError
         deployment: answer.deployment.map(DeploymentView::try_from).transpose()?,
         objects: answer
             .objects
+            .into_iter()
+            .map(TryInto::try_into)
+            .collect::<Result<_, DecodeError>>()?,
+        data_effects: answer
+            .data_effects
             .into_iter()
             .map(TryInto::try_into)
             .collect::<Result<_, DecodeError>>()?,

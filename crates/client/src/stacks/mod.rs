@@ -17,7 +17,7 @@ use swarm_types::spec::Annotations;
 
 use crate::{Client, ClientError, Consistency, ServiceRow};
 
-pub use deploy::{DeployOutcome, ImageLookup, RollbackMode};
+pub use deploy::{DeployOutcome, ImageLookup, WriteMode};
 pub use history::{SpecChange, StackChange};
 pub use remove::StackRemoval;
 

@@ -36,9 +36,14 @@ impl Control {
         let stack: StackSpec = field::part(deploy.stack, "stack").map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
         let policy = self.conflict_policy(deploy.allow_port_conflict);
-        let submission =
-            |_: &Snapshot, origin| Ok(Submission::Deploy(stack.clone(), options, origin));
-        self.release(request, snapshot, deploy.dry_run, &policy, &stack.secrets, &submission).await
+        let submission = |view: &Snapshot, origin| {
+            check_version(view, &stack.name, deploy.stack_version)?;
+            Ok(Submission::Deploy(stack.clone(), options, origin))
+        };
+        let (version, secrets) = (stack_version(&snapshot, &stack.name), &stack.secrets);
+        let response =
+            self.release(request, snapshot, deploy.dry_run, &policy, secrets, &submission).await?;
+        Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 
     pub(super) async fn roll_back_stack(
@@ -50,11 +55,7 @@ impl Control {
             (&*rollback.stack, Duration::from_nanos(rollback.progress_deadline_ns));
         let policy = self.conflict_policy(rollback.allow_port_conflict);
         let submission = |view: &Snapshot, origin| {
-            if rollback.stack_version.is_some_and(|it| it != stack_version(view, stack)) {
-                let text =
-                    format!("stack {stack} has changed, and nothing was written: look again");
-                return Err(RefusalCode::OutOfSequence.on(Status::failed_precondition(text)));
-            }
+            check_version(view, stack, rollback.stack_version)?;
             let target = match rollback.revision {
                 0 => single_calls::rollback_target(view, stack).unwrap_or(RollbackTarget::Previous),
                 revision => RollbackTarget::Revision(revision),
@@ -215,6 +216,15 @@ impl Control {
     }
 }
 
+/// Refuses a write whose dry run has seen another state of the stack.
+fn check_version(view: &Snapshot, stack: &str, expected: Option<u64>) -> Result<(), Status> {
+    if expected.is_some_and(|it| it != stack_version(view, stack)) {
+        let text = format!("stack {stack} has changed, and nothing was written: look again");
+        return Err(RefusalCode::OutOfSequence.on(Status::failed_precondition(text)));
+    }
+    Ok(())
+}
+
 /// A sum of versions. Unlike their maximum, it also changes when a service is removed.
 fn stack_version(view: &Snapshot, stack: &str) -> u64 {
     let services = view.services().filter(|it| it.spec.annotations.stack() == stack);
@@ -238,6 +248,7 @@ fn response(
     v1::DeployStackResponse {
         deployment: snapshot.deployment(&id).map(|it| (&deployment_view(snapshot, it)).into()),
         objects: plan.objects.into_iter().map(object).collect(),
+        data_effects: plan.data_effects.iter().map(Into::into).collect(),
         warnings: plan.warnings,
         blocked_by: plan.blocked_by.unwrap_or_default(),
         target_revision: plan.target_revision,

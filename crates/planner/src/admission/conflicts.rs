@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::object::deployment::DataEffect;
 use swarm_types::route::{CERTIFICATE_LABEL, HostName, Route};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec, UpdateOrder};
 use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
@@ -51,6 +52,8 @@ pub(crate) struct Review {
     pub(crate) warnings: Vec<String>,
     /// The warnings about data that a service no longer mounts.
     left_data: Vec<String>,
+    /// All data that stays behind, also that of removed services.
+    pub(crate) left_behind: Vec<DataEffect>,
     /// Changes of volumes, to write together with the specs.
     pub(crate) changes: Vec<Change>,
     /// The state with these changes.
@@ -60,10 +63,11 @@ pub(crate) struct Review {
 /// Reviews the new networks and the changed services.
 pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Review, Refusal> {
     let (conflicts, warnings, changes) = Default::default();
-    let left_data = left_behind::of_changed_services(effect);
+    let unmounted = left_behind::of_changed_services(effect);
     let mut review = Review {
         conflicts,
-        left_data,
+        left_data: unmounted.iter().map(|it| it.warning.clone()).collect(),
+        left_behind: Vec::new(),
         second_writer: None,
         warnings,
         changes,
@@ -84,8 +88,10 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
             review.warnings.extend(review.conflicts.drain(known..).map(|it| it.message));
         }
     }
-    review.warnings.extend_from_slice(&review.left_data);
-    review.warnings.extend(left_behind::of_undefined_services(effect));
+    for it in unmounted.into_iter().chain(left_behind::of_undefined_services(effect)) {
+        review.warnings.push(it.warning);
+        review.left_behind.push(it.effect);
+    }
     for it in writers::added(effect, &review.after) {
         let checked = match &it.way_out {
             Some(way_out) if !policy.allow_second_writer => Err(format!("{}; {way_out}", it.fact)),

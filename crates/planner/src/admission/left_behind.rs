@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use swarm_state::{Event, Snapshot};
+use swarm_types::object::deployment::{DataEffect, DataEffectKind};
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, Service, ServiceId};
@@ -20,9 +21,15 @@ struct Mounted {
     subpath: String,
 }
 
+/// Data that a service no longer finds.
+pub(crate) struct LeftData {
+    pub(crate) effect: DataEffect,
+    pub(crate) warning: String,
+}
+
 /// The data that services lose by a change of their mounts.
-pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<String> {
-    let (view, mut warnings) = (effect.before, Vec::new());
+pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
+    let (view, mut found) = (effect.before, Vec::new());
     for (old, new) in effect.services() {
         let Some(old) = old.filter(|old| mounts(old) != mounts(&new.spec)) else { continue };
         let now = mounted(view, new.id, &new.spec, slots(old));
@@ -38,17 +45,17 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<String> {
         };
         let is_left = |it: &Mounted| !stays(it) || has_mount(old, it) && !has_mount(&new.spec, it);
         let left = stored(view, new.id, old).into_iter().filter(is_left);
-        warnings.extend(left.map(|it| {
+        found.extend(left.map(|it| {
             let successor = now.iter().find(|new| new.data == it.data && new.target == it.target);
             let has_subpath = successor.is_some_and(|new| !new.subpath.is_empty());
-            warning(old, &it, "no longer mounts it", has_subpath)
+            left_data(old, &it, "no longer mounts it", has_subpath)
         }));
     }
-    warnings
+    found
 }
 
 /// The data of pruned services, and of left-over ones that a new service probably replaces.
-pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<String> {
+pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let view = effect.before;
     let mut undefined: Vec<&Service> = effect.left_over();
     let created = Vec::from_iter(effect.services().filter(|it| it.0.is_none()).map(|it| it.1));
@@ -70,18 +77,18 @@ pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<String> {
         Data::Volume(name) => users_of(&effect.after, name, 1).iter().any(|it| it.id != old),
         _ => false,
     };
-    let mut warnings = Vec::new();
+    let mut found = Vec::new();
     for old in undefined {
         let left =
             stored(view, old.id, &old.spec).into_iter().filter(|it| !is_used(&it.data, old.id));
-        warnings.extend(
-            left.map(|it| warning(&old.spec, &it, "is not in this release, and had it", false)),
+        found.extend(
+            left.map(|it| left_data(&old.spec, &it, "is not in this release, and had it", false)),
         );
     }
-    warnings
+    found
 }
 
-fn warning(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bool) -> String {
+fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bool) -> LeftData {
     let (data, service, target) = (&left.data, &old.annotations.name, left.target.display());
     let hint = match data {
         _ if !left.subpath.is_empty() => format!(", with the subpath {}", left.subpath),
@@ -91,10 +98,12 @@ fn warning(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bool
         }
         Data::Path(_) => ", or stop the service and move the files".to_owned(),
     };
-    format!(
+    let warning = format!(
         "the data in {data} stays behind: service {service} {cause} at {target}; to go on with that \
          data, mount it there again{hint}"
-    )
+    );
+    let (kind, service, data) = (DataEffectKind::LeftBehind, service.clone(), data.to_string());
+    LeftData { effect: DataEffect { kind, service, data }, warning }
 }
 
 /// The part of [`mounted`] that may hold data of the service. A read-only path holds only its input.

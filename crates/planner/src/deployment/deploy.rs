@@ -1,7 +1,6 @@
 //! Plans a deploy: compares the services of the files with those of the cluster.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::host_access::gains_host_access;
@@ -20,7 +19,7 @@ use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release, update_status};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, declarations, is_same_release, jobs, newest,
-    services_of,
+    partial, services_of,
 };
 use crate::admission::ConflictPolicy;
 use crate::orchestrate::has_stopped_slot;
@@ -40,7 +39,7 @@ struct Candidate<'a> {
 pub(crate) struct DeployDraft<'v> {
     release: Release<'v>,
     stack: &'v StackSpec,
-    progress_deadline: Duration,
+    options: DeployOptions,
 }
 
 impl<'v> DeployDraft<'v> {
@@ -70,7 +69,7 @@ impl<'v> DeployDraft<'v> {
         }
         release.changes.extend(folders.changes);
         release.objects.warnings.extend(folders.warnings);
-        Ok(Self { release, stack, progress_deadline: options.progress_deadline })
+        Ok(Self { release, stack, options: *options })
     }
 
     pub(crate) fn changes(&self) -> Vec<Change> {
@@ -83,14 +82,18 @@ impl<'v> DeployDraft<'v> {
         origin: DeploymentOrigin,
         policy: &ConflictPolicy,
     ) -> Result<DeployPlan, DeployError> {
-        let Self { release, stack, progress_deadline } = self;
-        let view = release.view;
+        let Self { release, stack, options } = self;
+        let (view, progress_deadline) = (release.view, options.progress_deadline);
         if let Some(removal) = crate::removal::in_progress(view).remove(stack.name.as_str()) {
             return Ok(DeployPlan { blocked_by: Some(removal), ..DeployPlan::default() });
         }
         let provenance = stack.provenance.clone();
         let header = Header { origin, provenance, target_revision: None, progress_deadline };
         let mut plan = release.finish(header, policy)?;
+        if options.is_partial {
+            partial::check_shared_payloads(view, stack, &plan.objects)?;
+            plan.blocked_by = partial::other_rollout(view, stack);
+        }
         if may_interrupt_migration(view, &stack.name, &plan) {
             match jobs::no_migration_runs(view, &stack.name) {
                 Ok(expect) => plan.expect.extend(expect),

@@ -7,11 +7,9 @@ use swarm_state::Snapshot;
 use swarm_types::Service;
 use swarm_types::host_access::{gains_host_access, service_host_access};
 use swarm_types::object::deployment::{DeployAction, DeploymentState, Workload};
-use swarm_types::provenance::BUILD_LABEL;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
-use swarm_types::spec::task::TaskRuntime;
 
 use super::view::drifted_services;
 use super::{DeployError, newest, service_of, services_of};
@@ -40,7 +38,7 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<Stri
         });
     }
     for (file, source) in stack.services.iter_mut().zip(sources) {
-        source.into_iter().for_each(|source| take_image(&mut file.spec, source));
+        source.into_iter().for_each(|source| file.spec.take_image(source));
     }
     Ok(warnings)
 }
@@ -174,17 +172,4 @@ fn has_host_access<'s>(stack: &'s StackSpec, mut spec: &'s ServiceSpec) -> bool 
         }
     }
     true
-}
-
-fn take_image(spec: &mut ServiceSpec, source: &ServiceSpec) {
-    spec.set_build_commit(source.annotations.fields.commit.clone());
-    spec.task.placement.platforms.clone_from(&source.task.placement.platforms);
-    if let (TaskRuntime::Container(container), Some(source)) =
-        (&mut spec.task.runtime, source.task.container())
-    {
-        container.image.clone_from(&source.image);
-        container.labels.remove(BUILD_LABEL);
-        let label = source.labels.get_key_value(BUILD_LABEL);
-        container.labels.extend(label.map(|(key, value)| (key.clone(), value.clone())));
-    }
 }

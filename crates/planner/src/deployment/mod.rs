@@ -7,6 +7,7 @@
 //! [`convergence`] applies the same judgement to one service, for commands that wait for it.
 
 mod convergence;
+mod data_effects;
 pub(crate) mod declarations;
 mod deploy;
 pub(crate) mod drive;
@@ -16,6 +17,7 @@ pub(crate) mod images;
 pub(crate) mod jobs;
 mod later_changes;
 mod objects;
+mod partial;
 mod previous;
 mod release;
 mod rollback;
@@ -26,7 +28,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeploymentState, PlannedObject};
+use swarm_types::object::deployment::{DataEffect, DeploymentState, PlannedObject};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::NotUpdatable;
@@ -64,9 +66,11 @@ pub struct DeployPlan {
     pub changes: Vec<Change>,
     /// Networks, secrets and configs that change, and then all services by name.
     pub objects: Vec<PlannedObject>,
+    /// What the changes do to volumes and host folders, sorted.
+    pub data_effects: Vec<DataEffect>,
     /// For the user, one sentence each.
     pub warnings: Vec<String>,
-    /// Message about a running migration that must end before the changes may be proposed.
+    /// Message about a running migration or rollout that must end before the changes may be proposed.
     pub blocked_by: Option<String>,
     /// The revision to which a rollback returns; 0 if no deployment recorded that state.
     pub target_revision: u64,

@@ -18,8 +18,8 @@ use swarm_types::{Change, ClusterTime, Deployment, Expect, Expected, Meta, Objec
 use super::health::Health;
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
 use super::{
-    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, is_same_release,
-    is_unfinished, jobs, newest, services_of,
+    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, data_effects,
+    is_same_release, is_unfinished, jobs, newest, services_of,
 };
 use crate::admission::conflicts::{Conflict, Review, review};
 use crate::admission::{ConflictPolicy, Effect, Files};
@@ -156,6 +156,7 @@ impl<'v> Release<'v> {
         let mut plan = DeployPlan {
             changes: self.all_changes(),
             objects: std::mem::take(&mut self.objects.objects),
+            data_effects: review.left_behind,
             warnings: std::mem::take(&mut self.objects.warnings),
             ..DeployPlan::default()
         };
@@ -203,6 +204,9 @@ impl<'v> Release<'v> {
             && !self.declares_more_writers();
         let entries = self.services.values().map(|(entry, _)| planned(view, &after, entry));
         plan.objects.extend(entries.flatten());
+        plan.data_effects.extend(data_effects::of(view, &after, &plan.objects));
+        plan.data_effects.sort();
+        plan.data_effects.dedup();
         plan.target_revision = header.target_revision.unwrap_or_default();
         let last = newest(view, stack);
         let is_settled = last.is_some_and(|it| match it.status.state {
@@ -357,7 +361,8 @@ fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option
     };
     object.runs_job = (is_new_run || is_released) && jobs::must_complete(after, new);
     object.spec = Some(new.spec.clone());
-    if entry.action != DeployAction::Keep {
+    // A service of another profile follows the new version of a secret or config.
+    if entry.action != DeployAction::Keep || old.is_some_and(|old| old.spec != new.spec) {
         object.replaced_tasks = replaced_tasks(after, new);
     }
     Some(object)

@@ -1,9 +1,9 @@
 //! Stacks and their deployments.
 
 use swarm_types::object::deployment::{
-    DeployAction, DeployedService, Deployment, DeploymentFailure, DeploymentState,
-    DeploymentStatus, DeploymentView, FailureReason, PlannedObject, RolloutState, ServiceStatus,
-    ServiceView, VersionChange, Workload,
+    DataEffect, DataEffectKind, DeployAction, DeployedService, Deployment, DeploymentFailure,
+    DeploymentState, DeploymentStatus, DeploymentView, FailureReason, PlannedObject, RolloutState,
+    ServiceStatus, ServiceView, VersionChange, Workload,
 };
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::spec::stack::{DeployOptions, StackNetwork, StackServiceSpec, StackSpec};
@@ -11,6 +11,7 @@ use swarm_types::spec::stack::{DeployOptions, StackNetwork, StackServiceSpec, St
 use crate::codec::{mirror, words};
 
 words! {
+    DataEffectKind { Interrupted, StartsEmpty, LeftBehind }
     Workload { Unknown, Server, OneShot }
     DeployAction { Keep, Await, Create, Update, Remove }
     DeploymentState { Running, Completed, RollingBack, RolledBack, Failed, Superseded }
@@ -60,6 +61,7 @@ mirror!(DeploymentFailure {
     task: maybe_id,
     is_of_rollback: same,
 });
+mirror!(DataEffect { kind: word, service: same, data: same });
 mirror!(PlannedObject {
     kind: same,
     name: same,
@@ -118,5 +120,10 @@ mirror!(StackServiceSpec {
     names_failure_action: same,
     move_to: same
 });
-mirror!(DeployOptions { prune: same, run_ended: same, node: maybe_id, failure_action: word }
-    as { progress_deadline_ns = progress_deadline: span });
+mirror!(DeployOptions {
+    prune: same,
+    run_ended: same,
+    is_partial: same,
+    node: maybe_id,
+    failure_action: word,
+} as { progress_deadline_ns = progress_deadline: span });

@@ -1,4 +1,4 @@
-//! `swarm up [--build] [--file FILE] [--project-name NAME] [--profile NAME] [--detach | --timeout DURATION]`
+//! `swarm up [--build] [--file FILE] [--project-name NAME] [--profile NAME] [--dry-run | --detach | --timeout DURATION] [SERVICE...]`
 //!
 //! Deploys the compose file of a folder, after it built its images if asked to. Waits until all services run or, for jobs, have completed.
 //! Then prints their addresses. Creates a swarm if the node belongs to none.
@@ -8,6 +8,8 @@ mod compose_flags;
 mod context;
 mod images;
 mod on_node;
+mod plan;
+mod select;
 mod travel;
 
 use std::net::{IpAddr, SocketAddr};
@@ -25,7 +27,7 @@ use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use super::service::wait::Wait;
 use super::stack::files::{self, ProjectArgs};
 use super::stack::provenance::Message;
-use super::stack::{self, Images, OnFailure};
+use super::stack::{self, Images, OnFailure, PlanArgs};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
 
@@ -66,6 +68,10 @@ pub(crate) struct Up {
     wait: Wait,
     #[command(flatten)]
     compose: compose_flags::ComposeFlags,
+    #[command(flatten)]
+    plan: PlanArgs,
+    #[command(flatten)]
+    selection: select::Selection,
 }
 
 pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
@@ -79,16 +85,21 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     project.warnings.drain(..).for_each(|warning| out.warn(warning));
     // Services of other profiles may run too.
     let writable = project.writable_paths();
-    project.choose_profiles(&files::profiles(&args.profile, &environment));
-    let builds = project.name_builds(&name);
+    let implied = project.profiles_of(&args.selection.services);
+    project.choose_profiles(&[files::profiles(&args.profile, &environment), implied].concat());
+    let mut builds = project.name_builds(&name);
     let mut stack = project.stack(&name, &environment)?;
     for service in &mut stack.services {
         service.spec.annotations.labels.insert(RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned());
         swarm_types::labels::derive(&mut service.spec);
     }
     project.check(&stack)?;
+    args.selection.apply(&mut stack, &mut builds, client, out).await?;
     travel::apply(&mut stack, &writable, &environment, client, out)?;
     if client.info().await?.state == LocalState::Inactive {
+        if args.plan.dry_run {
+            return plan::dry_run_without_swarm(&stack, &builds, out);
+        }
         let created = client.init("").await.context("cannot create the swarm")?;
         out.note(format_args!("Created a swarm: this node ({}) is its manager.", created.node));
     }
@@ -98,21 +109,27 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     if client.is_remote() {
         require_constraints(&stack)?;
     }
-    let provenance = args.message.provenance(&environment.folder, out).await;
-    let missing = images::choose(&mut stack, builds, &args.builds, client, out).await?;
-    build::all(&mut stack, &missing, &environment, client, out).await?;
     let client = &args.port_conflict.apply(client);
     let options = DeployOptions {
         prune: args.prune,
         run_ended: true,
+        is_partial: args.selection.is_partial(),
         node: here,
         ..args.on_failure.options()
     };
-    let mut stack = stack::prepare(stack, &args.images, client, out).await?;
-    (stack.provenance, stack.images_from) =
-        (provenance, args.builds.images_from.unwrap_or_default());
-    order_moves(&mut stack, &args.move_without_data)?;
-    let outcome = stack::submit(&stack, &options, args.wait.timeout, client, out).await?;
+    let builds = images::choose(&mut stack, builds, &args.builds, client, out).await?;
+    if args.plan.dry_run {
+        return plan::dry_run(stack, &builds, &options, &args, client, out).await;
+    }
+    let provenance = args.message.provenance(&environment.folder, out).await;
+    if !builds.is_empty() {
+        plan::check_before_build(&stack, &options, &args, client).await?;
+        build::all(&mut stack, &builds, &environment, client, out).await?;
+    }
+    let stack = stack::prepare(stack, &args.images, client, out).await?;
+    let stack = args.complete(StackSpec { provenance, ..stack })?;
+    let outcome =
+        stack::submit(&stack, &options, args.plan, args.wait.timeout, client, out).await?;
     stack::conclude(&stack, &outcome, args.wait, client, out).await?;
     if args.wait.detach {
         return Ok(());
@@ -135,17 +152,21 @@ fn require_constraints(stack: &Stack) -> anyhow::Result<()> {
     )
 }
 
-/// A service is named as in the files, or with its stack.
-fn order_moves(stack: &mut StackSpec, moves: &[(String, String)]) -> anyhow::Result<()> {
-    for (name, node) in moves {
-        let names = [name.clone(), format!("{}_{name}", stack.name)];
-        let service =
-            stack.services.iter_mut().find(|it| names.contains(&it.spec.annotations.name));
-        let service = service
-            .with_context(|| format!("cannot move {name}: the files have no such service"))?;
-        service.move_to.clone_from(node);
+impl Up {
+    /// Adds `--images-from` and `--move-without-data` to a request. A service is named as in the files, or
+    /// with its stack.
+    fn complete(&self, mut stack: StackSpec) -> anyhow::Result<StackSpec> {
+        stack.images_from = self.builds.images_from.clone().unwrap_or_default();
+        for (name, node) in &self.move_without_data {
+            let names = [name.clone(), format!("{}_{name}", stack.name)];
+            let service =
+                stack.services.iter_mut().find(|it| names.contains(&it.spec.annotations.name));
+            let service = service
+                .with_context(|| format!("cannot move {name}: the files have no such service"))?;
+            service.move_to.clone_from(node);
+        }
+        Ok(stack)
     }
-    Ok(())
 }
 
 fn parse_move(text: &str) -> Result<(String, String), &'static str> {

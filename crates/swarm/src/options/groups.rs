@@ -71,6 +71,7 @@ node.labels.disk==ssd postgres
         "Examples:
   swarm up --build
   swarm up --project-name staging --env-file staging.env
+  swarm up --dry-run web
   swarm up --project-name shop --prune",
     ),
     (

@@ -86,6 +86,7 @@ impl Target {
                  `swarm --context default {command}`"
             );
         }
+        let context = if let Self::User(name, _) = &self { name.clone() } else { None };
         let client = match self {
             Self::Socket(path) => Client::unix(&path),
             Self::Ssh(host) => Client::ssh(host).await?,
@@ -100,6 +101,6 @@ impl Target {
                 }
             }),
         };
-        Ok(client.for_command(command))
+        Ok(client.for_command(command).in_context(context))
     }
 }

@@ -156,6 +156,28 @@ impl PlannedObject {
     }
 }
 
+/// What a deploy or a rollback does to a volume or a host folder.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct DataEffect {
+    /// What happens.
+    pub kind: DataEffectKind,
+    /// The service that mounts the data, or has mounted it.
+    pub service: String,
+    /// The data, for people: `volume NAME`, or a path.
+    pub data: String,
+}
+
+/// Kind of a [`DataEffect`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum DataEffectKind {
+    /// A running task stops that writes to the data. Volumes that are shared or on each node do not count.
+    Interrupted,
+    /// The service gets a volume that no node has.
+    StartsEmpty,
+    /// The service no longer finds the data.
+    LeftBehind,
+}
+
 /// The name of a secret or config passed from one version to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VersionChange {

@@ -36,7 +36,8 @@ pub struct StackSpec {
     pub configs: Vec<ConfigSpec>,
     /// Its services.
     pub services: Vec<StackServiceSpec>,
-    /// Names of services that the files define for other profiles. A prune leaves them.
+    /// Names of services that the files define, and that a profile or `swarm up SERVICE` leaves out. A
+    /// prune leaves them.
     pub inactive_services: Vec<String>,
     /// The stack whose images the services get; empty for none.
     pub images_from: String,
@@ -78,6 +79,8 @@ pub struct DeployOptions {
     pub prune: bool,
     /// Starts ended services again, as `docker compose up` does.
     pub run_ended: bool,
+    /// The user has named the services of the request. The other services of the stack must not change.
+    pub is_partial: bool,
     /// The node on which `swarm up` runs. New host folders are there, unless constraints choose.
     pub node: Option<NodeId>,
     /// What happens if a service fails that names neither `pause` nor `continue`.
@@ -91,6 +94,7 @@ impl Default for DeployOptions {
         Self {
             prune: false,
             run_ended: false,
+            is_partial: false,
             node: None,
             failure_action: FailureAction::Rollback,
             progress_deadline: defaults::PROGRESS_DEADLINE,

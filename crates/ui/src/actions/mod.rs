@@ -13,7 +13,7 @@ mod volume;
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
-use swarm_client::{Client, ClientError, RefusalCode, RollbackMode, VolumeOperation};
+use swarm_client::{Client, ClientError, RefusalCode, VolumeOperation, WriteMode};
 use swarm_types::defaults::PROGRESS_DEADLINE;
 use swarm_types::spec::node::NodeSpec;
 use swarm_types::spec::service::ServiceSpec;
@@ -251,7 +251,7 @@ impl Question {
             Write::UpdateService(old, spec) => client.update_service(old, spec).await?.warnings,
             Write::RollBackService(service) => client.rollback_service(service).await?.warnings,
             Write::RollBackStack { stack, revision } => {
-                let mode = RollbackMode::IfVersion(self.version);
+                let mode = WriteMode::IfVersion(self.version);
                 let outcome =
                     client.rollback_stack(stack, *revision, PROGRESS_DEADLINE, mode).await?;
                 outcome.blocked_by.map_or(Ok(outcome.warnings), |it| Err(Refusal::conflict(it)))?

@@ -2,7 +2,7 @@
 
 use swarm_client::Consistency::Linearizable;
 use swarm_client::deployment_report::{rollback_target, version};
-use swarm_client::{Client, RollbackMode};
+use swarm_client::{Client, WriteMode};
 use swarm_types::defaults::PROGRESS_DEADLINE;
 use swarm_types::object::deployment::{DeployAction, PlannedObject};
 
@@ -13,7 +13,7 @@ pub(super) async fn roll_back(
     stack: &str,
     revision: Option<u64>,
 ) -> Result<Question, Refusal> {
-    let plan = client.rollback_stack(stack, revision, PROGRESS_DEADLINE, RollbackMode::DryRun);
+    let plan = client.rollback_stack(stack, revision, PROGRESS_DEADLINE, WriteMode::DryRun);
     let plan = plan.await?;
     if let Some(migration) = plan.blocked_by {
         return Err(Refusal::conflict(migration));

@@ -33,6 +33,7 @@ mod options;
 mod output;
 mod page;
 mod payloads;
+mod plans;
 mod problems;
 mod refusals;
 mod restarts;

@@ -4,6 +4,7 @@ mod backups;
 mod external;
 mod isolation;
 mod oidc;
+mod previews;
 mod roles;
 mod ssh;
 

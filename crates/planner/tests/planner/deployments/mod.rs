@@ -9,6 +9,7 @@ mod failures;
 mod folders;
 mod images;
 mod migrations;
+mod plans;
 mod references;
 mod rollback;
 mod writers;

@@ -6,7 +6,7 @@ use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 
 use super::*;
 
-fn writer(name: &str, image: &str, source: &str) -> StackServiceSpec {
+pub(super) fn writer(name: &str, image: &str, source: &str) -> StackServiceSpec {
     let mut it = service(name, image);
     let (read_only, source) = (source.ends_with(":ro"), source.replace(":ro", ""));
     container(&mut it.spec).mounts =

@@ -1,10 +1,10 @@
-//! `swarm stack deploy -c FILE [-c FILE] [--prune] [--dry-run | --detach] STACK`
+//! `swarm stack deploy -c FILE [-c FILE] [--prune] [--dry-run | --detach] [--yes] STACK`
 //!
-//! Prints a line for each object that it creates, changes or removes. Then follows the deployment.
+//! Prints the plan, and a line for each object that it creates, changes or removes. Then follows the deployment.
 
 use std::time::{Duration, Instant};
 
-use swarm_client::{Client, DeployOutcome, ResolveImage};
+use swarm_client::{Client, DeployOutcome, RefusalCode, ResolveImage, WriteMode};
 use swarm_compose::Stack;
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::spec::service::FailureAction;
@@ -12,20 +12,21 @@ use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::text::format_duration;
 use swarm_types::text::grammar::word;
 
-use super::diff::preview;
+use super::diff::{dry_run_result, preview};
 use super::files;
 use super::follow::{await_routes, follow};
 use super::input::{Files, Images, prepare};
+use super::plan::{Plan, PlanArgs};
 use super::provenance::Message;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
 use crate::flags::grammar;
 use crate::flags::port_conflict::PortConflict;
-use crate::output::{Exit, Printer};
+use crate::output::Printer;
 use crate::remote::binds;
 
-/// Exit code of a dry run that found changes.
-const CHANGES: u8 = 2;
+/// Maximum number of plans for a stack that others change meanwhile.
+const MAX_PLANS: usize = 5;
 /// Interval between two attempts while a migration runs.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -37,9 +38,8 @@ pub(crate) struct Deploy {
     images: Images,
     #[command(flatten)]
     port_conflict: PortConflict,
-    /// Change nothing, and print what would happen to each task; exit code 2 if anything would change
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    plan: PlanArgs,
     #[command(flatten)]
     message: Message,
     #[command(flatten)]
@@ -88,32 +88,58 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     let mut stack = prepare(stack, &args.images, client, out).await?;
     stack.provenance = args.message.provenance(&files::folder(&args.files.files)?, out).await;
     let options = DeployOptions { prune: args.files.prune, ..args.on_failure.options() };
-    if args.dry_run {
-        let is_change = preview(&stack, &options, client, out).await?;
-        let changes = Exit { code: CHANGES, why: String::new() };
-        return if is_change { Err(changes.into()) } else { Ok(()) };
+    if args.plan.dry_run {
+        return dry_run_result(
+            preview(&stack, &options, &[], args.plan.values, client, out).await?,
+        );
     }
-    let outcome = submit(&stack, &options, args.wait.timeout, client, out).await?;
+    let outcome = submit(&stack, &options, args.plan, args.wait.timeout, client, out).await?;
     conclude(&stack, &outcome, args.wait, client, out).await
 }
 
-/// Submits a stack, and prints the changes. The managers reject the write while an earlier migration
-/// runs, so this function retries until the progress deadline.
+/// Prints the plan, submits the stack, and prints the changes. If the stack changes between a confirmed
+/// plan and the write, the user gets a new plan.
 pub(crate) async fn submit(
     stack: &StackSpec,
     options: &DeployOptions,
+    args: PlanArgs,
     timeout: Timeout,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<DeployOutcome> {
+    for _ in 0..MAX_PLANS {
+        let plan = Plan::of(stack, options, client).await?;
+        let mode = plan.confirm(&stack.name, args, client, out).await?;
+        if let Some(mut outcome) = write(stack, options, mode, timeout, client, out).await? {
+            outcome.warnings.retain(|it| !plan.outcome.warnings.contains(it));
+            print_changes(&outcome, out);
+            return Ok(outcome);
+        }
+        out.warn(format_args!("Stack {} has changed since this plan.", stack.name));
+    }
+    anyhow::bail!("nothing was deployed: stack {} keeps changing; try again", stack.name)
+}
+
+/// Returns `None` if the stack no longer has the version of `mode`. The managers reject the write while
+/// an earlier migration runs, so this function retries until the progress deadline.
+async fn write(
+    stack: &StackSpec,
+    options: &DeployOptions,
+    mode: WriteMode,
+    timeout: Timeout,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<Option<DeployOutcome>> {
     let (started, deadline) = (Instant::now(), options.progress_deadline);
     let limit = format_duration(deadline);
     loop {
-        let outcome = client.deploy_stack(stack, options, false).await?;
-        let Some(migration) = &outcome.blocked_by else {
-            print_changes(&outcome, out);
-            return Ok(outcome);
+        let outcome = match client.deploy_stack(stack, options, mode).await {
+            Err(error) if error.refusal_code() == Some(RefusalCode::OutOfSequence) => {
+                return Ok(None);
+            }
+            other => other?,
         };
+        let Some(migration) = &outcome.blocked_by else { return Ok(Some(outcome)) };
         anyhow::ensure!(
             started.elapsed() < deadline,
             "nothing was deployed within {limit} (--progress-deadline): {migration}"
@@ -160,7 +186,8 @@ pub(crate) async fn dry_run(
 ) -> anyhow::Result<()> {
     let images = Images { with_registry_auth: true, resolve_image: ResolveImage::Always };
     let stack = prepare(stack, &images, client, out).await?;
-    out.warn_once(&client.deploy_stack(&stack, &DeployOptions::default(), true).await?.warnings);
+    let outcome = client.deploy_stack(&stack, &DeployOptions::default(), WriteMode::DryRun).await?;
+    out.warn_once(&outcome.warnings);
     Ok(())
 }
 

@@ -1,22 +1,26 @@
-//! `swarm stack diff -c FILE [-c FILE] [--prune] STACK`
+//! `swarm stack diff -c FILE [-c FILE] [--prune] [--show-values] STACK`
 //!
-//! Dry run of a deploy: prints the planned changes with their reasons, and each volume's node.
+//! Dry run of a deploy: prints the planned changes with their reasons, each volume's node, and the
+//! summary that a deploy prints too.
 
 use swarm_client::Consistency::Linearizable;
 use swarm_client::{Client, TaskFilter};
 use swarm_types::object::deployment::{DeployAction, PlannedObject};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::{Object, Service, Task};
+use swarm_types::{Service, Task};
 
 use super::input::{Files, Images, prepare};
+use super::plan::{Plan, changed_settings};
 use super::volumes;
-use crate::output::Printer;
-use crate::view::differences::{differences, spec};
+use crate::flags::show_values::ShowValues;
+use crate::output::{Exit, Printer};
 use crate::view::task_table;
 
 /// Most tasks that a line names.
 const MAX_NAMES: usize = 20;
+/// Exit code of a dry run that found changes.
+const CHANGES: u8 = 2;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  swarm stack diff -c compose.yaml shop")]
@@ -25,25 +29,34 @@ pub(crate) struct Diff {
     files: Files,
     #[command(flatten)]
     images: Images,
+    #[command(flatten)]
+    values: ShowValues,
 }
 
 pub(crate) async fn run(args: Diff, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let stack = prepare(args.files.load(out)?, &args.images, client, out).await?;
     let options = DeployOptions { prune: args.files.prune, ..DeployOptions::default() };
-    preview(&stack, &options, client, out).await.map(drop)
+    preview(&stack, &options, &[], args.values, client, out).await.map(drop)
 }
 
-/// Prints what a deploy would do. Returns whether it would change anything.
-pub(super) async fn preview(
+/// The end of a command with `--dry-run`.
+pub(crate) fn dry_run_result(is_change: bool) -> anyhow::Result<()> {
+    if is_change { Err(Exit { code: CHANGES, why: String::new() }.into()) } else { Ok(()) }
+}
+
+/// Prints what a deploy would do. Returns whether it would change anything. `builds` names the services
+/// whose images the deploy would build first.
+pub(crate) async fn preview(
     stack: &StackSpec,
     options: &DeployOptions,
+    builds: &[&str],
+    values: ShowValues,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<bool> {
-    let outcome = client.deploy_stack(stack, options, true).await?;
+    let plan = Plan::of(stack, options, client).await?;
+    let Plan { outcome, present } = &plan;
     out.warn_once(&outcome.warnings);
-    let present: Vec<Service> =
-        client.stack_services(&stack.name).await?.into_iter().map(|row| row.service).collect();
     let filter =
         TaskFilter { services: present.iter().map(|it| it.id).collect(), ..TaskFilter::default() };
     let tasks = match present.is_empty() {
@@ -63,8 +76,8 @@ pub(super) async fn preview(
             out.line(format_args!("{kind} {name}: {verb}"))?;
             continue;
         };
-        let preview = ServicePreview::of(object, spec, &present, &tasks);
-        lines(&preview).iter().try_for_each(|line| out.line(line))?;
+        let preview = ServicePreview::of(object, spec, present, &tasks);
+        lines(&preview, values).iter().try_for_each(|line| out.line(line))?;
     }
     let specs: Vec<_> = outcome.objects.iter().filter_map(|it| it.spec.as_ref()).collect();
     volumes::locations(&specs, client).await?.iter().try_for_each(|line| out.line(line))?;
@@ -89,10 +102,10 @@ pub(super) async fn preview(
     outcome.blocked_by.iter().for_each(|it| out.warn(format_args!("The deploy would wait: {it}")));
     let changed = outcome.objects.iter().filter(is_written).filter_map(|it| it.spec.as_ref());
     volumes::warn_of_images(&changed.collect::<Vec<_>>(), client, out).await;
-    Ok(outcome
-        .objects
-        .iter()
-        .any(|it| it.action != DeployAction::Keep || it.runs_job || !it.replaced_tasks.is_empty()))
+    out.line("")?;
+    let summary = plan.summary(&stack.name, builds, values, client).await?;
+    summary.iter().try_for_each(|line| out.line(line))?;
+    Ok(plan.is_change())
 }
 
 /// The effects of a deploy on a service.
@@ -130,7 +143,7 @@ impl ServicePreview {
 }
 
 /// The fate of a service and of its tasks, and the reasons.
-fn lines(preview: &ServicePreview) -> Vec<String> {
+fn lines(preview: &ServicePreview, values: ShowValues) -> Vec<String> {
     let name = &preview.spec.annotations.name;
     let Some(present) = &preview.present else {
         let tasks = match preview.spec.mode {
@@ -151,13 +164,9 @@ fn lines(preview: &ServicePreview) -> Vec<String> {
             .chain(tasks("untouched", &preview.remaining))
             .collect();
     }
-    let wanted = Service { spec: preview.spec.clone(), ..present.clone() };
-    let why = differences(
-        &spec(&Object::Service(present.clone().into())),
-        &spec(&Object::Service(wanted.into())),
-    );
+    let why = changed_settings(present, &preview.spec);
     let mut lines = vec![format!("service {name}: updated")];
-    lines.extend(why.into_iter().map(|line| format!("  {line}")));
+    lines.extend(why.iter().map(|it| format!("  {}", values.line(it))));
     lines.extend(tasks("replaced", &preview.replaced));
     lines.extend(tasks("updated in place", &preview.remaining));
     if let (ServiceMode::Replicated { replicas: old }, ServiceMode::Replicated { replicas: new }) =
@@ -207,10 +216,11 @@ mod tests {
             "  tasks updated in place: web.3",
             "  tasks: 2 new",
         ];
+        let lines = |preview| lines(preview, ShowValues::default());
         assert_eq!(lines(&preview), expected);
         let same = ServicePreview { spec: web.spec.clone(), replaced: vec![], ..preview.clone() };
         assert_eq!(lines(&same), ["service web: untouched", "  tasks untouched: web.3"]);
-        let new = ServicePreview { present: None, ..preview };
+        let new = ServicePreview { present: None, ..preview.clone() };
         assert_eq!(lines(&new), ["service web: created", "  tasks: 3 new"]);
     }
 }

@@ -100,7 +100,7 @@ pub(crate) fn read(files: &[String]) -> anyhow::Result<(Vec<Source>, PathBuf)> {
 }
 
 /// The folder of a project with these compose files.
-fn folder(files: &[String]) -> anyhow::Result<PathBuf> {
+pub(super) fn folder(files: &[String]) -> anyhow::Result<PathBuf> {
     let first = files.first().filter(|file| *file != "-");
     let folder = first.and_then(|file| Path::new(file).parent()).unwrap_or(Path::new(""));
     std::path::absolute(Path::new(".").join(folder)).context("find the folder")

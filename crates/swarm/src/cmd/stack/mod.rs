@@ -10,6 +10,7 @@ mod history;
 mod input;
 mod logs;
 mod ls;
+mod plan;
 pub(crate) mod provenance;
 mod ps;
 mod rm;
@@ -23,7 +24,9 @@ use swarm_client::Client;
 use crate::output::Printer;
 
 pub(super) use deploy::{OnFailure, conclude, submit};
+pub(super) use diff::{dry_run_result, preview};
 pub(super) use input::{Images, prepare};
+pub(super) use plan::{PlanArgs, summary};
 pub(super) use rm::remove;
 #[cfg(feature = "daemon")]
 pub(super) use {deploy::dry_run, input::load};

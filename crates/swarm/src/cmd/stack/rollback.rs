@@ -4,7 +4,7 @@
 
 use swarm_client::Consistency::Linearizable;
 use swarm_client::deployment_report::rollback_target;
-use swarm_client::{Client, RollbackMode};
+use swarm_client::{Client, WriteMode};
 use swarm_types::object::deployment::DeployAction;
 
 use super::deploy::{Deadline, print_changes};
@@ -37,7 +37,7 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
     let client = &args.port_conflict.apply(client);
     let (stack, deadline) = (&args.stack, args.deadline.progress_deadline);
     let outcome =
-        client.rollback_stack(stack, args.to_revision, deadline, RollbackMode::Write).await?;
+        client.rollback_stack(stack, args.to_revision, deadline, WriteMode::Write).await?;
     // Only the name of the target is missing without this answer.
     let deployments = client.deployments(stack, Linearizable).await.map(|it| it.value);
     let target = rollback_target(outcome.target_revision, &deployments.unwrap_or_default());

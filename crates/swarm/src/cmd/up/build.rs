@@ -32,16 +32,14 @@ pub(super) async fn all(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    if builds.is_empty() {
-        return Ok(());
-    }
     // Read before the builds, during which the user may commit.
     let mut commits = BTreeMap::new();
     for build in builds {
         let Some(context) = build.local_context() else { continue };
         commits.insert(&build.image, provenance::commit(context).await);
     }
-    let (mut digests, others) = super::on_node::build(&host.folder, builds, host, client, out).await?;
+    let (mut digests, others) =
+        super::on_node::build(&host.folder, builds, host, client, out).await?;
     if !others.is_empty() {
         digests.extend(build(host, &others, client, out).await?);
     }

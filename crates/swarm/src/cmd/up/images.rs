@@ -49,12 +49,11 @@ enum Source {
 /// Sets the images of `stack` that need no build, and returns the other builds.
 pub(super) async fn choose(
     stack: &mut Stack,
-    mut builds: Vec<Build>,
+    builds: Vec<Build>,
     args: &BuildArgs,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<Vec<Build>> {
-    builds.retain(|build| stack.services.iter().any(|it| it.spec.image() == build.image));
     if args.build || builds.is_empty() {
         return Ok(builds);
     }

@@ -1,0 +1,112 @@
+//! What a plan says about data, and deploys of some services of a stack.
+
+use swarm_types::object::deployment::DataEffectKind::{self, Interrupted, LeftBehind, StartsEmpty};
+
+use super::writers::writer;
+use super::*;
+
+fn partial() -> DeployOptions {
+    DeployOptions { is_partial: true, prune: true, ..DeployOptions::default() }
+}
+
+/// The request of `swarm up NAME`.
+fn only(name: &str, mut files: StackSpec) -> StackSpec {
+    let others = files.services.extract_if(.., |it| it.spec.annotations.name != name);
+    files.inactive_services = others.map(|it| it.spec.annotations.name).collect();
+    files
+}
+
+fn release(web: &str, worker: &str) -> StackSpec {
+    stack([service("web", web), service("worker", worker)])
+}
+
+#[test]
+fn plan_names_interrupted_writers_new_volumes_and_data_that_stays_behind() {
+    let files = |db, reader| stack([db, writer("reader", reader, "pg:ro")]);
+    let db = |image, source| writer("db", image, source);
+    let edited = |edit: fn(&mut ServiceSpec)| {
+        let mut db = db("db:1", "pg");
+        edit(&mut db.spec);
+        files(db, "r:1")
+    };
+    let mut rig = Rig::with_disk();
+    let first = rig.submit(&files(db("db:1", "pg"), "r:1"), DeployOptions::default());
+    rig.finish();
+    assert!(first.data_effects.iter().map(|it| it.kind).eq([StartsEmpty; 2]));
+    let pg = |kind: DataEffectKind| (kind, "volume pg");
+    let new = (StartsEmpty, "volume new");
+
+    for (case, next, expected) in [
+        ("no change", files(db("db:1", "pg"), "r:1"), vec![]),
+        ("a reader restarts", files(db("db:1", "pg"), "r:2"), vec![]),
+        (
+            "in place",
+            edited(|it| drop(it.annotations.labels.insert("a".into(), "b".into()))),
+            vec![],
+        ),
+        ("new image", files(db("db:2", "pg"), "r:1"), vec![pg(Interrupted)]),
+        (
+            "no replica",
+            edited(|it| it.mode = ServiceMode::Replicated { replicas: 0 }),
+            vec![pg(Interrupted)],
+        ),
+        (
+            "other volume",
+            files(db("db:1", "new"), "r:1"),
+            vec![pg(Interrupted), new, pg(LeftBehind)],
+        ),
+        ("pruned", stack([service("web", "web:1")]), vec![pg(Interrupted), pg(LeftBehind)]),
+    ] {
+        let prune = DeployOptions { prune: true, ..DeployOptions::default() };
+        let plan = rig.plan(&next, prune).expect(case);
+
+        let of_db = plan.data_effects.iter().filter(|it| it.service == "db" || case != "pruned");
+        assert_eq!(Vec::from_iter(of_db.map(|it| (it.kind, it.data.as_str()))), expected, "{case}");
+    }
+}
+
+#[test]
+fn partial_deploy_and_its_rollback_change_only_the_named_service() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&release("web:1", "worker:1"));
+
+    rig.submit(&only("web", release("web:2", "worker:2")), partial());
+
+    assert_eq!(rig.finish(), DeploymentState::Completed);
+    assert_eq!(rig.running(), ["web:2", "web:2", "worker:1", "worker:1"]);
+    assert_eq!(rig.roll_back(RollbackTarget::Previous), DeploymentState::Completed);
+    assert_eq!(rig.running(), ["web:1", "web:1", "worker:1", "worker:1"]);
+    assert_eq!(rig.started("worker").len(), 2);
+}
+
+#[test]
+fn partial_deploy_refuses_new_data_of_a_shared_secret() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&with_secret(release("web:1", "worker:1"), "old"));
+    let next = |data| only("web", with_secret(release("web:2", "worker:1"), data));
+
+    let refusal = rig.plan(&next("new"), partial()).expect_err("the worker would follow");
+
+    let expected = "secret key: its new data would also change worker";
+    assert!(refusal.to_string().starts_with(expected), "{refusal}");
+    assert!(rig.plan(&next("old"), partial()).is_ok());
+    // A service of another profile follows the secret, and the plan shows that.
+    let plan = rig.plan(&next("new"), DeployOptions::default()).expect("it is allowed");
+    assert_eq!(plan.objects.last().map(|it| it.replaced_tasks.len()), Some(2));
+}
+
+#[test]
+fn partial_deploy_waits_for_the_rollout_of_another_service() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&release("web:1", "worker:1"));
+    rig.submit(&release("web:1", "worker:2"), DeployOptions::default());
+    let blocked_by = |rig: &mut Rig, name| {
+        let next = only(name, release("web:3", "worker:3"));
+        rig.plan(&next, partial()).expect("it is allowed").blocked_by
+    };
+
+    assert!(blocked_by(&mut rig, "web").is_some_and(|it| it.contains("rolls out service worker")));
+    assert_eq!(blocked_by(&mut rig, "worker"), None);
+    rig.finish();
+    assert_eq!(blocked_by(&mut rig, "web"), None);
+}

@@ -1,0 +1,281 @@
+//! The plan of a deploy: the managers' dry run in a few lines, and the question before it harms data.
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal};
+
+use swarm_client::{Client, DeployOutcome, WriteMode};
+use swarm_types::object::deployment::{DataEffectKind, DeployAction, PlannedObject};
+use swarm_types::provenance::{BUILD_LABEL, COMMIT_LABEL};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::{Object, Service};
+
+use crate::flags::show_values::ShowValues;
+use crate::output::Printer;
+use crate::prompt;
+use crate::view::differences::{Difference, Edit, differences, spec};
+
+/// Maximum number of names in a line.
+const MAX_NAMES: usize = 20;
+/// Length of the cluster's id in the heading.
+const SHORT_ID: usize = 12;
+
+/// Flags for the plan of a deploy.
+#[derive(clap::Args, Clone, Copy, Debug)]
+pub(crate) struct PlanArgs {
+    /// Change nothing, and print the plan; exit code 2 if anything would change
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask before the deploy interrupts a database or leaves data behind
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    pub(crate) values: ShowValues,
+}
+
+/// What a deploy would do.
+pub(super) struct Plan {
+    /// The managers' answer to the dry run.
+    pub(super) outcome: DeployOutcome,
+    /// The present services of the stack.
+    pub(super) present: Vec<Service>,
+}
+
+impl Plan {
+    /// Makes a dry run.
+    pub(super) async fn of(
+        stack: &StackSpec,
+        options: &DeployOptions,
+        client: &Client,
+    ) -> anyhow::Result<Self> {
+        let outcome = client.deploy_stack(stack, options, WriteMode::DryRun).await?;
+        let rows = client.stack_services(&stack.name).await?;
+        Ok(Self { outcome, present: rows.into_iter().map(|row| row.service).collect() })
+    }
+
+    pub(super) fn is_change(&self) -> bool {
+        let mut objects = self.outcome.objects.iter();
+        objects.any(|it| {
+            it.action != DeployAction::Keep || it.runs_job || !it.replaced_tasks.is_empty()
+        })
+    }
+
+    /// The heading with the cluster, and a line for each kind of effect. `builds` names the services
+    /// whose images the command has not built yet.
+    pub(super) async fn summary(
+        &self,
+        stack: &str,
+        builds: &[&str],
+        values: ShowValues,
+        client: &Client,
+    ) -> anyhow::Result<Vec<String>> {
+        let info = client.info().await?;
+        let id = info.cluster.map(|it| it.to_string()).unwrap_or_default();
+        let chosen_by = client.chosen_by().unwrap_or_else(|| "this host".to_owned());
+        let cluster = format!("cluster {id:.SHORT_ID$} at {} ({chosen_by})", info.host());
+        let builds = builds.iter().map(ToString::to_string).collect();
+        Ok(summary(stack, &cluster, [vec![("builds", builds)], self.effects(values)].concat()))
+    }
+
+    /// Prints the plan, and asks on a terminal if it harms data. Returns how to write the deploy.
+    ///
+    /// # Errors
+    ///
+    /// The user has not agreed.
+    pub(super) async fn confirm(
+        &self,
+        stack: &str,
+        args: PlanArgs,
+        client: &Client,
+        out: &mut Printer,
+    ) -> anyhow::Result<WriteMode> {
+        let may_ask = !args.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
+        let question = self.question().filter(|_| may_ask);
+        if self.is_change() && (question.is_some() || !out.quiet()) {
+            let lines = self.summary(stack, &[], args.values, client).await?;
+            lines.iter().for_each(|line| out.warn(line));
+        }
+        out.warn_once(&self.outcome.warnings);
+        if let Some(question) = question {
+            let is_agreed = prompt::agreed(format_args!("{question} Continue? [y/N] "), out)?;
+            anyhow::ensure!(is_agreed, "nothing was deployed: the plan was not confirmed");
+        }
+        // A plan that needed no question may need one after another user's change.
+        Ok(if may_ask {
+            WriteMode::IfVersion(self.outcome.stack_version)
+        } else {
+            WriteMode::Write
+        })
+    }
+
+    fn question(&self) -> Option<&'static str> {
+        let has = |kind| self.outcome.data_effects.iter().any(|it| it.kind == kind);
+        match (has(DataEffectKind::Interrupted), has(DataEffectKind::LeftBehind)) {
+            (true, true) => Some("This deploy stops a service with data, and leaves data behind."),
+            (true, false) => Some("This deploy stops a service with data."),
+            (false, true) => Some("This deploy leaves data behind."),
+            (false, false) => None,
+        }
+    }
+
+    /// Each verb with its objects.
+    fn effects(&self, values: ShowValues) -> Vec<(&'static str, Vec<String>)> {
+        let objects = || self.outcome.objects.iter();
+        let titled = |action| {
+            let chosen = objects().filter(|it| it.action == action);
+            chosen.map(|it| format!("{} {}", it.kind, it.name)).collect()
+        };
+        let named = |is_chosen: &dyn Fn(&PlannedObject) -> bool| {
+            objects().filter(|it| is_chosen(it)).map(|it| it.name.clone()).collect()
+        };
+        let data = |kind| {
+            let effects = self.outcome.data_effects.iter().filter(move |it| it.kind == kind);
+            let texts = effects.map(|it| match kind {
+                DataEffectKind::Interrupted => format!("{} (writes to {})", it.service, it.data),
+                DataEffectKind::StartsEmpty | DataEffectKind::LeftBehind => it.data.clone(),
+            });
+            Vec::from_iter(BTreeSet::from_iter(texts))
+        };
+        let changes = objects().filter_map(|it| self.change(it, values));
+        let mut effects = vec![("creates", titled(DeployAction::Create))];
+        effects.extend(changes.map(|line| ("changes", vec![line])));
+        effects.extend([
+            ("removes", titled(DeployAction::Remove)),
+            ("runs", named(&|it| it.runs_job)),
+            ("restarts", objects().filter_map(restart).collect()),
+            ("waits for", named(&|it| it.action == DeployAction::Await)),
+            ("interrupts", data(DataEffectKind::Interrupted)),
+            ("starts empty", data(DataEffectKind::StartsEmpty)),
+            ("leaves behind", data(DataEffectKind::LeftBehind)),
+        ]);
+        effects
+    }
+
+    /// An object that changes, and for a service its changed settings.
+    fn change(&self, object: &PlannedObject, values: ShowValues) -> Option<String> {
+        let title = format!("{} {}", object.kind, object.name);
+        let is_updated = object.action == DeployAction::Update;
+        let present = self.present.iter().find(|it| it.spec.annotations.name == object.name);
+        let Some((present, spec)) = present.zip(object.spec.as_ref()) else {
+            return is_updated.then_some(title);
+        };
+        let mut settings = Vec::new();
+        for setting in changed_settings(present, spec).iter().map(|it| setting(it, values)) {
+            if !settings.contains(&setting) {
+                settings.push(setting);
+            }
+        }
+        match settings.is_empty() {
+            true => is_updated.then_some(title),
+            false => Some(format!("{title}: {}", list(settings))),
+        }
+    }
+}
+
+/// The values in which a spec differs from that of the `present` service.
+pub(super) fn changed_settings(present: &Service, new: &ServiceSpec) -> Vec<Difference> {
+    let wanted = Service { spec: new.clone(), ..present.clone() };
+    let [old, new] = [present.clone(), wanted].map(|it| spec(&Object::Service(it.into())));
+    differences(&old, &new)
+}
+
+/// A few words for a difference. `swarm stack diff` prints the whole of it.
+fn setting(difference: &Difference, values: ShowValues) -> String {
+    let path = difference.path.strip_prefix("ContainerSpec.").unwrap_or(&difference.path);
+    match (difference.variable(), path, &difference.edit) {
+        (Some(name), _, Edit::Changed(old, new)) if values.show_values => {
+            format!("variable {name} ({old} -> {new})")
+        }
+        (Some(name), ..) => format!("variable {name}"),
+        (_, "Image" | "Placement.Platforms", _) => "image".to_owned(),
+        _ if path.strip_prefix("Labels.") == Some(BUILD_LABEL) => "image".to_owned(),
+        _ if difference.path.strip_prefix("Labels.") == Some(COMMIT_LABEL) => "commit".to_owned(),
+        (_, "Mode.Replicated.Replicas", Edit::Changed(old, new)) => {
+            format!("replicas {old} -> {new}")
+        }
+        (_, "ForceUpdate", _) => "new tasks".to_owned(),
+        (.., Edit::NewVersion(name)) => format!("data of {name}"),
+        _ => {
+            let path = path.strip_prefix("EndpointSpec.").unwrap_or(path);
+            path.split('.').next().unwrap_or(path).to_owned()
+        }
+    }
+}
+
+fn restart(object: &PlannedObject) -> Option<String> {
+    match object.replaced_tasks.len() {
+        _ if object.runs_job => None,
+        0 => None,
+        1 => Some(format!("{} (1 task)", object.name)),
+        tasks => Some(format!("{} ({tasks} tasks)", object.name)),
+    }
+}
+
+/// The lines of a plan. Verbs without objects are left out.
+pub(crate) fn summary(
+    stack: &str,
+    cluster: &str,
+    effects: Vec<(&'static str, Vec<String>)>,
+) -> Vec<String> {
+    let effects = effects.into_iter().filter(|(_, objects)| !objects.is_empty());
+    let mut lines = vec![format!("Plan for stack {stack} on {cluster}:")];
+    lines.extend(effects.map(|(verb, objects)| format!("  {verb:<13}  {}", list(objects))));
+    if lines.len() == 1 {
+        lines.push("  no changes".to_owned());
+    }
+    lines
+}
+
+fn list(mut names: Vec<String>) -> String {
+    let more = names.len().saturating_sub(MAX_NAMES);
+    names.truncate(MAX_NAMES);
+    names.extend((more > 0).then(|| format!("{more} more")));
+    names.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::object::deployment::DataEffect;
+    use swarm_types::spec::service::ServiceMode;
+    use swarm_types::spec::task::TaskRuntime;
+
+    use super::*;
+    use crate::view::fixture;
+
+    #[test]
+    fn summary_names_variables_and_shows_their_values_only_on_request() {
+        let db = fixture::service("db", 1);
+        let mut spec =
+            ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..db.spec.clone() };
+        let TaskRuntime::Container(container) = &mut spec.task.runtime else { panic!() };
+        (container.image, container.env) = ("db:2".to_owned(), vec!["KEY=hunter2".to_owned()]);
+        let updated = PlannedObject {
+            spec: Some(spec),
+            replaced_tasks: vec![fixture::task(&db, 1, 1).id],
+            ..PlannedObject::new("service", "db", DeployAction::Update)
+        };
+        let (service, data) = ("db".to_owned(), "volume pg".to_owned());
+        let outcome = DeployOutcome {
+            deployment: None,
+            objects: vec![PlannedObject::new("network", "back", DeployAction::Create), updated],
+            data_effects: vec![DataEffect { kind: DataEffectKind::Interrupted, service, data }],
+            warnings: Vec::new(),
+            blocked_by: None,
+            target_revision: 0,
+            stack_version: 0,
+        };
+        let plan = Plan { outcome, present: vec![db] };
+
+        let lines = |show_values| summary("s", "c", plan.effects(ShowValues { show_values }));
+
+        let expected = [
+            "Plan for stack s on c:",
+            "  creates        network back",
+            "  changes        service db: replicas 1 -> 2, variable KEY, image",
+            "  restarts       db (1 task)",
+            "  interrupts     db (writes to volume pg)",
+        ];
+        assert_eq!(lines(false), expected);
+        assert!(lines(true)[2].contains("variable KEY (none -> hunter2)"));
+    }
+}
