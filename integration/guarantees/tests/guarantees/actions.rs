@@ -29,6 +29,8 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "{by-up}{deploy} --env-file /dev/null --wait {|--remove-orphans}",
     "set {service} value={n}; {deploy-without-build}",
     "set {service} secret={n}; {deploy}",
+    "{by-swarm}set {service} value={n}; {deploy} --dry-run {|--show-values}; {deploy} --yes",
+    "{by-up}set other{n}; {deploy}; set other{n} value={n}; set {service} value={n}; {deploy} {|--prune|--no-deps} {service}; swarm stack rollback --progress-deadline 20s STACK; remove other{n}; {deploy} --prune",
     "{by-up}set {service} bind={file|folder}; {deploy}; set {service} secret={n} value={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK; set {service} bind=",
     "{on-host}set live{n} bind={file|folder} label=swarm.bind.live=true; {deploy}; remove live{n}; {deploy} --prune",
     "set {service} image={image} mode={serve|slow|exit-zero}; {deploy}",

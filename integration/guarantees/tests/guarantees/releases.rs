@@ -43,6 +43,10 @@ pub(crate) fn check(hosts: &Hosts, event: &Event, earlier: &[Event], calm: &[Eve
     }
     let object = event.command.object().trim_start_matches(&format!("{}_", claim.stack));
     match event.name.as_str() {
+        "up" if event.is_partial() => {
+            claim.check_deploy()?;
+            completed.next().map_or(Ok(()), |it| claim.check_others_stay(object, &it.project))
+        }
         "up" | "stack deploy" => claim.check_deploy(),
         "down" | "stack rm" => claim.check_gone(|_| true),
         "service rm" => claim.check_gone(|it| it == object),
@@ -214,12 +218,29 @@ impl Claim<'_> {
             self.check_service(name)
                 .map_err(|it| it.tag_if(self.is_unchanged(name), "unchanged"))?;
         }
-        if self.event.command.has("--prune") {
+        if self.event.command.has("--prune") && !self.event.is_partial() {
             self.check_gone(|it| !project.services.contains_key(it))?;
         }
         project.services.iter().try_for_each(|(name, service)| {
             self.check_old_store(&project.release(name))?;
             self.check_label(&service["label"])
+        })
+    }
+
+    /// After a completed deploy, `swarm up SERVICE` stops no healthy task of another service.
+    fn check_others_stay(&self, named: &str, previous: &Project) -> Verdict {
+        let serving = self.hosts.serving(self.stack);
+        let mut others = self.event.before.iter().filter(|it| it.release.service != named);
+        let has_ended = |it: &&Witness| {
+            it.release.mode.is_healthy() && serving.iter().all(|now| now.id != it.id)
+        };
+        // The tasks of an earlier release, or of a left-over service, may end at any time.
+        let is_settled = |it: &Witness| {
+            let name = &it.release.service;
+            previous.services.contains_key(name) && previous.release(name) == it.release
+        };
+        others.find(|it| has_ended(it) && is_settled(it)).map_or(Ok(()), |it| {
+            Err(self.violation("G4/unnamed-service-changed", &format!("{it:?}")))
         })
     }
 

@@ -16,6 +16,11 @@ use crate::{data, isolation, releases, within};
 /// Output of a command that has switched a volume or continued a deployment. The history lacks both.
 const SIGNS_OF_WORK: [&str; 3] = [" is now ", " tasks run\n", "\nRevision "];
 
+/// The [`Event::name`] of a deploy with `--dry-run`.
+const DRY_RUN: &str = "dry run";
+/// Begins the plan of a deploy.
+const PLAN: &str = "Plan for stack ";
+
 /// A command that has run.
 pub(crate) struct Event {
     pub(crate) command: Command,
@@ -38,8 +43,13 @@ pub(crate) struct Event {
 
 impl Event {
     pub(crate) fn begin(command: &Command, project: &Project, before: Vec<Witness>) -> Self {
-        let (name, start) = (command.name(), Instant::now());
-        let (command, project, output) = (command.clone(), project.clone(), String::new());
+        let name = if command.has("--dry-run") { DRY_RUN.into() } else { command.name() };
+        let (command, mut project) = (command.clone(), project.clone());
+        let (start, output) = (Instant::now(), String::new());
+        // `swarm up SERVICE` claims nothing about the other services of the files.
+        if name == "up" && project.services.contains_key(command.object()) {
+            project.services.retain(|it, _| it == command.object());
+        }
         Self {
             command,
             name,
@@ -60,6 +70,11 @@ impl Event {
 
     pub(crate) fn is_deploy(&self) -> bool {
         self.name == "up" || self.name == "stack deploy"
+    }
+
+    /// It is `swarm up SERVICE`.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.name == "up" && self.project.services.contains_key(self.command.object())
     }
 
     /// It waited for its result, and exited with 0.
@@ -233,7 +248,7 @@ impl Stack {
             {
                 let healthy = hosts.serving(&name).into_iter().filter(|it| {
                     it.release.mode.is_healthy()
-                        && self.project.services.contains_key(&it.release.service)
+                        && event.project.services.contains_key(&it.release.service)
                 });
                 self.undisturbed = healthy.map(|it| it.id).collect();
             }
@@ -256,7 +271,18 @@ impl Stack {
         event.is_refused = event.code.is_some_and(|it| it != 0)
             && !has_started
             && !SIGNS_OF_WORK.iter().any(|it| event.output.contains(it))
-            && earlier_changes.map_or(event.output.contains("in use"), |it| it == changes());
+            && earlier_changes
+                .as_ref()
+                .map_or(event.output.contains("in use"), |it| *it == changes());
+        if event.name == DRY_RUN {
+            // Exit code 2 means that the plan has changes.
+            event.code =
+                event.code.map(|it| if it == 2 && event.output.contains(PLAN) { 0 } else { it });
+            // The managers may roll back an earlier deploy meanwhile.
+            let deploy = format!(r#""Command":"{}""#, command.name());
+            let count = |history: &str| history.matches(&deploy).count();
+            event.is_refused = earlier_changes.is_none_or(|it| count(&changes()) <= count(&it));
+        }
         if event.created_in_silence().next().is_some() && !self.events.is_empty() {
             event.doctor = hosts.admin("doctor").stdout;
         }
@@ -264,8 +290,19 @@ impl Stack {
         let output: String =
             event.output.lines().flat_map(|it| ["\n", name, "|     ", it]).collect();
         println!("{name}| {line}: {} after {seconds:.1} s{output}", result(&event));
+        event.output = without_plan(&event.output);
         event
     }
+}
+
+/// A plan names changed labels and interrupted volumes. That must not count as a warning about them.
+fn without_plan(output: &str) -> String {
+    let mut is_in_plan = false;
+    let lines = output.split_inclusive('\n').filter(|line| {
+        is_in_plan = line.starts_with(PLAN) || is_in_plan && line.starts_with("  ");
+        !is_in_plan
+    });
+    lines.collect()
 }
 
 const fn result(event: &Event) -> &'static str {
@@ -285,6 +322,7 @@ fn check_expected(event: &Event) -> Verdict {
         _ if event.code.is_none() && event.command.interrupt.is_none() => {
             violation("G4/command-hangs")
         }
+        _ if event.name == DRY_RUN && !event.is_refused => violation("G8/dry-run-writes"),
         // clap's exit code. The command would count as drawn, but never run.
         _ if event.code == Some(2) => violation("script/bad-usage"),
         Some((wanted, text)) if wanted != result(event) || !event.output.contains(text) => {
