@@ -203,8 +203,8 @@ pub struct Endpoint {
     /// Whether the container runs, healthy or not. Its own names and `tasks.SERVICE` resolve to it then:
     /// programs that form a cluster must find each other before they are healthy.
     pub running: bool,
-    /// Whether the task follows Compose's rule for health checks, and is starting or unhealthy. See
-    /// [`ClusterNetwork::backends`].
+    /// Whether the task follows Compose's rule for health checks, and is starting or unhealthy. Also true
+    /// until a task has passed its port probe. See [`ClusterNetwork::backends`].
     pub awaits_health: bool,
     /// The stack of the task; empty without one.
     #[serde(default, skip_serializing_if = "String::is_empty")]

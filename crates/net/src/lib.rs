@@ -67,6 +67,7 @@ mod on_demand;
 mod overlay;
 mod paths;
 mod peers;
+pub mod port_probe;
 mod ports;
 mod private;
 mod reset;

@@ -31,7 +31,8 @@ impl ListeningPorts {
     pub(crate) fn look(&mut self, with_ipv6: bool) -> io::Result<()> {
         let mut found = sockets::listeners(&mut Socket::open_diag()?)?;
         let chosen = ports::chosen_by_kernel();
-        found.retain(|listener| !listener.is_loopback && !chosen.contains(&listener.port));
+        found
+            .retain(|listener| !listener.address.is_loopback() && !chosen.contains(&listener.port));
         found.retain(|listener| with_ipv6 || !listener.is_only_ipv6);
         self.find_owners(&found);
         let is_container = |it: &Listener| self.owners.get(&it.inode) == Some(&true);

@@ -352,7 +352,7 @@ impl Dirty {
             let runs = takes_over(TaskState::Running);
             (task.desired, is_ready, runs, state.is_terminal(), state.min(TaskState::Assigned))
         };
-        if step(old) != step(new) || old.status.unhealthy != new.status.unhealthy {
+        if step(old) != step(new) || old.fails_probe() != new.fails_probe() {
             self.task(new);
         }
         // The retry of a failed backup depends on these.

@@ -161,10 +161,16 @@ pub(crate) fn primary_task<'v>(
         (None, None) => format!(" in slot {}", waiting.slot),
     };
     let task = best.ok_or_else(|| format!("waiting for service {name} to run{place}"))?;
-    if !task.status.is_healthy() && needs_health(view, &waiting.template, name) {
+    if !is_healthy_for_sidecars(task) && needs_health(view, &waiting.template, name) {
         return Err(format!("waiting for service {name} to be healthy{place}"));
     }
     Ok(task.as_ref())
+}
+
+/// Whether a task is healthy as far as its sidecars are concerned. The port probe does not count, because a
+/// sidecar may be what listens on that port.
+pub(crate) fn is_healthy_for_sidecars(task: &Task) -> bool {
+    task.status.is_healthy() || task.awaits_port()
 }
 
 /// A sidecar that depends on the health of its primary does so at each start: the firewall of a new VPN task

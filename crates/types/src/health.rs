@@ -3,9 +3,13 @@
 //! By swarm mode's rule, the node stops an unhealthy task, and no name leads to a task before its first
 //! passed check. By Compose's rule, the task keeps running and is reported as unhealthy. The label
 //! [`RESTART_LABEL`] chooses the rule. A task keeps its rule, so a change of the rule replaces the tasks.
+//!
+//! A routed task without a health check has a port probe instead: it stays STARTING until its port accepts
+//! connections. The node never stops a task for that probe.
 
-use crate::Template;
+use crate::spec::container::HealthConfig;
 use crate::spec::service::ServiceSpec;
+use crate::{Task, TaskState, Template};
 
 /// Label of a service or of its container: `true` for swarm mode's rule, which is the default, and `false`
 /// for Compose's. The label of the container has priority.
@@ -24,5 +28,36 @@ impl Template {
     #[must_use]
     pub fn keeps_unhealthy(&self) -> bool {
         self.service_annotations.fields.keeps_unhealthy
+    }
+}
+
+impl Task {
+    /// True if the task has a health check. That of an image is known once the node has prepared the task.
+    #[must_use]
+    pub fn has_health_check(&self) -> bool {
+        let in_spec = self.spec().container().and_then(|it| it.healthcheck.as_ref());
+        in_spec.is_some_and(HealthConfig::is_enabled)
+            || self.status.container.as_ref().is_some_and(|it| it.has_health_check)
+    }
+
+    /// True if the task serves only after its port has accepted a connection.
+    #[must_use]
+    pub fn has_port_probe(&self) -> bool {
+        self.template.is_routed() && !self.has_health_check()
+    }
+
+    /// True while the process runs, and its port has not accepted a connection.
+    #[must_use]
+    pub fn awaits_port(&self) -> bool {
+        self.status.state == TaskState::Starting
+            && self.status.has_process()
+            && self.has_port_probe()
+    }
+
+    /// True while the node lets the task run although its health check or its port probe fails. Only the
+    /// progress deadline ends a wait for such a task.
+    #[must_use]
+    pub fn fails_probe(&self) -> bool {
+        self.status.unhealthy || self.awaits_port()
     }
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
+use swarm_net::port_probe::PortState;
 use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime, Signal};
 use swarm_types::route::{self, exposed_tcp_ports};
 use swarm_types::spec::container::ContainerSpec;
@@ -211,7 +212,16 @@ impl Containerd {
             return Err(ExecError::Spec { field: route::LABEL, why: error.to_string() });
         }
         let ports = config::bound(task, attached.as_ref());
-        Ok(Prepared { ports, warnings, image_id, exposed_ports, has_image_volumes })
+        let of_image = image.defaults().healthcheck;
+        let has_health_check = Check::of(spec.healthcheck.as_ref(), of_image.as_ref()).is_some();
+        Ok(Prepared {
+            ports,
+            warnings,
+            image_id,
+            exposed_ports,
+            has_image_volumes,
+            has_health_check,
+        })
     }
 
     /// Warns of `VOLUME` paths in the image that have no mount: their data ends with the task.
@@ -361,6 +371,11 @@ impl Executor for Containerd {
                 Probed::Failed { code: TIMED_OUT, output }
             }
         }
+    }
+
+    async fn probe_port(&self, task: &Task, port: u16) -> Result<PortState, ExecError> {
+        let field = "TaskTemplate.Networks";
+        self.networks.as_ref().ok_or(ExecError::Unsupported { field })?.probe_port(task, port).await
     }
 
     async fn stop(&self, task: TaskId, grace: Duration) -> Result<Option<Exit>, ExecError> {

@@ -1,8 +1,10 @@
 //! An executor whose containers are entries of a table.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use swarm_net::port_probe::PortState;
 use swarm_types::spec::container::HealthConfig;
 use swarm_types::{Task, TaskId, Timestamp};
 use tokio::sync::watch;
@@ -33,6 +35,8 @@ pub(crate) struct World {
     pub(crate) no_start: bool,
     /// The result of its probes; `None` without a health check.
     pub(crate) probe: Option<Probed>,
+    /// The addresses on which each container listens.
+    pub(crate) listeners: BTreeSet<SocketAddr>,
     /// How long other nodes keep sending new connections to a task that stops.
     pub(crate) drain: Duration,
     /// Tasks with an attached client.
@@ -171,6 +175,13 @@ impl Executor for Fake {
             Ok(()) => self.0.borrow().probe.clone().unwrap_or(away),
             Err(_) => away,
         }
+    }
+
+    async fn probe_port(&self, task: &Task, port: u16) -> Result<PortState, ExecError> {
+        self.call("probe port", task.id)?;
+        let listeners = self.0.borrow().listeners.clone();
+        let is_open = listeners.iter().any(|it| it.ip().is_unspecified() && it.port() == port);
+        Ok(if is_open { PortState::Open } else { PortState::Closed(listeners) })
     }
 
     async fn client_arrived(&self, task: TaskId) {

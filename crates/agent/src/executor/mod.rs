@@ -22,6 +22,7 @@ use std::time::Duration;
 
 pub(crate) use config::grace;
 pub use resolv::host_servers;
+use swarm_net::port_probe::PortState;
 use swarm_types::drill::Breach;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::text::with_causes;
@@ -65,6 +66,12 @@ pub(crate) trait Executor: Send + Sync + 'static {
         command: &[String],
         limit: Duration,
     ) -> impl Future<Output = Probed> + Send;
+    /// Connects to a port of a routed task, as the proxy would.
+    fn probe_port(
+        &self,
+        task: &Task,
+        port: u16,
+    ) -> impl Future<Output = Result<PortState, ExecError>> + Send;
     /// Resolves when a stopping task gets no new connections, its shutdown delay is over, and its
     /// sidecars have ended.
     fn deregistered(&self, task: &Task) -> impl Future<Output = ()> + Send;
@@ -98,6 +105,8 @@ pub(crate) struct Prepared {
     pub(crate) exposed_ports: Vec<u16>,
     /// The image declares a `VOLUME` that no mount covers.
     pub(crate) has_image_volumes: bool,
+    /// The spec or the image defines a health check.
+    pub(crate) has_health_check: bool,
 }
 
 /// How a container's first process ended.

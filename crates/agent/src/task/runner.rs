@@ -23,7 +23,7 @@ use super::health::HealthState;
 use super::step::{self, Call, CallOutcome, Step};
 use super::target::{FailureReason, Target, TaskAction, Work, grace, memory_limit, wanted};
 use super::watch::{Age, Seen, until_changed};
-use super::{client, ending};
+use super::{client, ending, port};
 use crate::backoff::Backoff;
 use crate::executor::{ExecError, Executor, Exit, Pid};
 use crate::lease::Lease;
@@ -249,7 +249,7 @@ impl<E: Executor> Runner<E> {
             }
             None => match step::next(self.status.state, wanted(task)) {
                 Step::Call(Call::Stop) if self.is_serving() => TaskAction::Deregister,
-                // The task waits for its first passed health check.
+                // The task waits for its first passed health check, or for its port.
                 Step::Call(Call::Start) if self.status.has_process() => {
                     TaskAction::Step(Step::Call(Call::Wait))
                 }
@@ -305,6 +305,7 @@ impl<E: Executor> Runner<E> {
                         image_id: prepared.image_id,
                         exposed_ports: prepared.exposed_ports,
                         has_image_volumes: prepared.has_image_volumes,
+                        has_health_check: prepared.has_health_check,
                         ..self.container(0)
                     });
                     status.ports = prepared.ports;
@@ -335,6 +336,7 @@ impl<E: Executor> Runner<E> {
                     })
                 }
                 Ok(Seen::Unhealthy { why }) => Done::Failing(FailureReason::Unhealthy { why }),
+                Ok(Seen::PortClosed(err)) => self.revised(|status| status.err = err),
                 Err(error @ (ExecError::Gone | ExecError::Unattended)) => {
                     self.refused("wait for", error)
                 }
@@ -353,6 +355,10 @@ impl<E: Executor> Runner<E> {
     async fn watch(&self, task: &Task) -> Result<Seen, ExecError> {
         let check = self.executor.check(task).await?;
         self.adoption.done(self.task);
+        if let Some(port) = port::awaited(task, &self.status).filter(|_| check.is_none()) {
+            let known = (&self.status, self.age());
+            return port::until_changed(&*self.executor, task, port, known).await;
+        }
         let known = match self.status.state {
             _ if self.status.unhealthy => HealthState::Unhealthy,
             TaskState::Running => HealthState::Healthy,
@@ -363,7 +369,7 @@ impl<E: Executor> Runner<E> {
         client::while_attached(&*self.executor, task, changed).await
     }
 
-    /// Starts the process. A task with a health check stays STARTING, and reports its process.
+    /// Starts the process. A task with a health check or a route stays STARTING, and reports its process.
     async fn start(&self, task: &Task) -> Result<Done, ExecError> {
         client::arrived(&*self.executor, task).await?;
         let pid = self.executor.start(task).await?;
@@ -371,11 +377,12 @@ impl<E: Executor> Runner<E> {
             status.container = Some(self.container(pid));
             status.err.clear();
         };
-        Ok(match self.executor.check(task).await? {
+        let has_check = self.executor.check(task).await?.is_some();
+        Ok(match has_check || port::awaited(task, &self.status).is_some() {
             // An earlier call has started the process, and the process has ended since.
-            Some(_) if pid == 0 => self.ended(task, self.executor.wait(task).await?),
-            Some(_) => self.revised(note),
-            None => self.apply_outcome(CallOutcome::Started, note),
+            true if pid == 0 => self.ended(task, self.executor.wait(task).await?),
+            true => self.revised(note),
+            false => self.apply_outcome(CallOutcome::Started, note),
         })
     }
 
@@ -550,17 +557,8 @@ impl<E: Executor> Runner<E> {
     }
 
     fn container(&self, pid: Pid) -> ContainerStatus {
-        let ContainerStatus { image_id, exposed_ports, has_image_volumes, .. } =
-            self.status.container.clone().unwrap_or_default();
-        let id = self.task.to_string();
-        ContainerStatus {
-            id,
-            pid,
-            image_id,
-            exposed_ports,
-            has_image_volumes,
-            ..ContainerStatus::default()
-        }
+        let known = self.status.container.clone().unwrap_or_default();
+        ContainerStatus { id: self.task.to_string(), pid, ..known }
     }
 
     /// Writes exit code and time of the process into `status`, if they are known.

@@ -15,13 +15,15 @@ use crate::store::{LocalTasks, ProbeRecord};
 pub(crate) enum Seen {
     /// The process ended by itself.
     Exited(Exit),
-    /// A starting or unhealthy container has passed a probe, or has no health check.
+    /// A starting or unhealthy container has passed a probe, or needs none.
     Healthy,
     /// Too many probes failed.
     Unhealthy {
         /// Message of the last probe.
         why: String,
     },
+    /// The port of a starting task is closed, and the task's status does not say so in these words.
+    PortClosed(String),
 }
 
 /// Age of a container. It keeps growing.
@@ -37,7 +39,7 @@ impl Age {
         Self { before, since: Instant::now() }
     }
 
-    fn now(self) -> Duration {
+    pub(super) fn now(self) -> Duration {
         self.before + self.since.elapsed()
     }
 }
@@ -79,7 +81,7 @@ pub(crate) async fn show_health<E: Executor>(
 
 /// Returns the exit if the container has ended, even if a probe failed at the same time because of
 /// that.
-async fn first<E: Executor>(
+pub(super) async fn first<E: Executor>(
     executor: &E,
     task: &Task,
     probing: impl Future<Output = Seen>,

@@ -1,6 +1,7 @@
 mod disconnect;
 mod health;
 mod law;
+mod port;
 mod restarts;
 
 use swarm_types::spec::task::TaskRuntime;

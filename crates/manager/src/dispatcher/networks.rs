@@ -75,9 +75,7 @@ impl NetworkTables {
                     self.tables.values_mut().for_each(|table| _ = table.readers.remove(&node.id));
                 }
                 Event::Updated { old: Object::Service(old), new: Object::Service(new) }
-                    if old.endpoint.ports != new.endpoint.ports
-                        || new.spec.is_routed()
-                            && old.meta.spec_version != new.meta.spec_version =>
+                    if old.endpoint.ports != new.endpoint.ports =>
                 {
                     keys.extend(view.tasks_of_service(&new.id).flat_map(|task| task_keys(task)));
                 }

@@ -71,12 +71,8 @@ fn config(view: &Snapshot) -> v1::ProxyConfig {
 
 /// The port to which the proxy sends the requests for a task; `None` while it is not known.
 ///
-/// An update can change the port together with the image. So a task that the update has yet to
-/// replace keeps the port of the previous spec.
-pub(super) fn port(view: &Snapshot, task: &Task) -> Option<v1::PortConfig> {
-    let service = view.service(&task.service()?)?;
-    let previous = service.previous.as_ref().filter(|_| !task.is_up_to_date(service));
-    let spec = previous.map(|it| &it.spec).filter(|it| it.is_routed()).unwrap_or(&service.spec);
-    let target = spec.routes().first()?.port_of(task).ok()?;
+/// A task keeps the port with which it was created, because a change of the port replaces the tasks.
+pub(super) fn port(task: &Task) -> Option<v1::PortConfig> {
+    let target = task.template.service_annotations.fields.routes.first()?.port_of(task).ok()?;
     Some((&PortConfig { target, ..PortConfig::default() }).into())
 }

@@ -58,8 +58,7 @@ fn request(kind: u16, flags: u16, name: &[u8]) -> Message {
 pub(crate) struct Listener {
     pub(crate) protocol: Protocol,
     pub(crate) port: u16,
-    /// Whether it only listens on loopback addresses.
-    pub(crate) is_loopback: bool,
+    pub(crate) address: IpAddr,
     /// Whether it takes no clients with IPv4.
     pub(crate) is_only_ipv6: bool,
     /// Its inode, as shown by `/proc/PID/fd`; 0 for a socket of the kernel.
@@ -123,11 +122,5 @@ fn listener(protocol: Protocol, body: &[u8]) -> Option<Listener> {
     let only_ipv6 = message::find(body.get(ATTRIBUTES..)?, ONLY_IPV6) == [1];
     let is_only_ipv6 = address.is_ipv6() && (only_ipv6 || !address.is_unspecified());
     let inode = message::number(body, INODE);
-    (port > 0).then_some(Listener {
-        protocol,
-        port,
-        is_loopback: address.is_loopback(),
-        is_only_ipv6,
-        inode,
-    })
+    (port > 0).then_some(Listener { protocol, port, address, is_only_ipv6, inode })
 }

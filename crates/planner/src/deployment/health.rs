@@ -239,7 +239,7 @@ impl<'v> Health<'v> {
         }
     }
 
-    /// The failure of a service with a task that has been unhealthy for the progress deadline, counted from
+    /// The failure of a service with a task that has failed its probe for the progress deadline, counted from
     /// `since` at the earliest. A deployment has a deadline of its own.
     pub(super) fn overdue(&self, since: ClusterTime, now: ClusterTime) -> Option<Verdict> {
         let mut tasks = self.slots.iter().flat_map(|slot| &slot.fresh);
@@ -247,10 +247,11 @@ impl<'v> Health<'v> {
             let is_late = || {
                 now.since(task.status.applied_at.max(since)) >= progress_deadline(self.view, task)
             };
-            task.wanted() && task.status.unhealthy && is_late()
+            task.wanted() && task.fails_probe() && is_late()
         })?;
         let limit = format_duration(progress_deadline(self.view, task));
-        let message = format!("a task has been unhealthy for {limit}: {}", ending(task));
+        let state = if task.awaits_port() { "starting" } else { "unhealthy" };
+        let message = format!("a task has been {state} for {limit}: {}", ending(task));
         let is_judged = !self.must_complete && !self.service.is_updating();
         is_judged.then_some(Verdict::Failed(FailureReason::DeadlineExceeded, message))
     }
@@ -348,7 +349,7 @@ impl<'v> Health<'v> {
     }
 
     /// Whether the task was created with the present labels of its service. New labels replace no task, but
-    /// they can remove the cause of a failure, as `swarm.https.port` does.
+    /// they can remove the cause of a failure.
     pub(super) fn has_present_labels(&self, task: &Task) -> bool {
         task.template.service_annotations.labels == self.service.spec.annotations.labels
     }

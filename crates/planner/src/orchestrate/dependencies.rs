@@ -12,6 +12,7 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode};
 use swarm_types::{Service, Task, TaskState};
 
+use crate::sidecars::{chain, is_healthy_for_sidecars};
 use crate::volumes::handover::former_writer;
 
 /// A dependency that is not ready.
@@ -28,7 +29,8 @@ pub(crate) fn unmet(view: &Snapshot, service: &Service) -> Option<UnmetDependenc
 }
 
 fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
-    let mut missing = service.spec.depends_on.iter().filter(|it| !is_met(view, it)).peekable();
+    let mut missing =
+        service.spec.depends_on.iter().filter(|it| !is_met(view, service, it)).peekable();
     missing.peek()?;
     let has_started = |task: &Task| {
         let has_ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
@@ -57,7 +59,7 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
     Some(UnmetDependency { service: missing.service.clone(), explanation })
 }
 
-fn is_met(view: &Snapshot, dependency: &Dependency) -> bool {
+fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool {
     let Some(service) = view.service_by_name(&dependency.service) else { return false };
     let mut tasks = view.tasks_of_service(&service.id).filter(|task| !view.is_lost(task));
     match dependency.condition {
@@ -66,7 +68,13 @@ fn is_met(view: &Snapshot, dependency: &Dependency) -> bool {
             TaskState::Complete | TaskState::Failed => task.desired < TaskState::Remove,
             _ => task.wanted() && task.status.has_process(),
         }),
-        DependencyCondition::Healthy => tasks.any(|task| task.wanted() && task.status.is_healthy()),
+        DependencyCondition::Healthy => {
+            let is_sidecar = chain(view, &dependent.spec).iter().any(|it| it.id == service.id);
+            tasks.filter(|task| task.wanted()).any(|task| match is_sidecar {
+                true => is_healthy_for_sidecars(task),
+                false => task.status.is_healthy(),
+            })
+        }
         DependencyCondition::Completed => !rolled_back(service) && has_completed(view, service),
     }
 }

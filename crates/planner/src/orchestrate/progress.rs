@@ -77,14 +77,14 @@ pub(super) fn progress(
             builder.wake(desired.service.id, at);
         }
         // If no old task was serving, a task that could not start yet is not a failure.
-        let is_unhealthy = task.status.unhealthy;
-        let in_vain = missed.is_some() && (is_unhealthy || took_over(builder, desired, slot));
+        let fails_probe = task.fails_probe();
+        let in_vain = missed.is_some() && (fails_probe || took_over(builder, desired, slot));
         if ends && let Some(last) = slot.newest() {
             return Some(run(builder, slot, last));
         }
         let failed = in_vain || has_failed(desired, slot, task, config.monitor);
         let arrived = arrived(task).or(missed);
-        Some(First { task: task.id, arrived, failed, waits: missed.is_some() && !is_unhealthy })
+        Some(First { task: task.id, arrived, failed, waits: missed.is_some() && !fails_probe })
     });
     let is_exhausted = slot.wanted().next().is_none();
     let mut old = slot.wanted().chain(slot.newest().filter(|_| is_exhausted));

@@ -86,7 +86,7 @@ pub(super) fn good_at(task: &Task, monitor: Duration) -> Option<ClusterTime> {
     let runs = task.status.state == TaskState::Running && task.ran_at != ClusterTime::default();
     let runs = runs && !task.status.unhealthy;
     // With a health check, RUNNING is only reported after the first success.
-    let watch = if has_health_check(task) { Duration::ZERO } else { monitor };
+    let watch = if task.has_health_check() { Duration::ZERO } else { monitor };
     runs.then(|| task.ran_at.after(watch))
 }
 
@@ -96,10 +96,10 @@ pub(crate) fn is_over(at: ClusterTime, span: Duration, now: ClusterTime) -> bool
     at <= now || at > now.after(span)
 }
 
-/// When a task that is unhealthy, or not READY yet, counts as failed; `None` for any other task.
+/// When a task that fails its probe, or is not READY yet, counts as failed; `None` for any other task.
 pub(super) fn deadline(view: &Snapshot, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
     let limit = match task.status.state {
-        _ if task.status.unhealthy => progress_deadline(view, task),
+        _ if task.fails_probe() => progress_deadline(view, task),
         state if state < TaskState::Assigned => PLACEMENT_TIMEOUT,
         state if state < TaskState::Ready => PREPARATION_TIMEOUT,
         _ => return None,
@@ -113,18 +113,12 @@ fn ends(task: &Task, limit: Duration, now: ClusterTime) -> ClusterTime {
     if is_over(at, limit, now) { at.min(now) } else { at }
 }
 
-/// When an outgoing task stops waiting for `new`; `None` once `new` is READY, unless it is unhealthy.
+/// When an outgoing task stops waiting for `new`; `None` once `new` is READY, unless it fails its probe.
 pub(super) fn departure(view: &Snapshot, new: &Task, now: ClusterTime) -> Option<ClusterTime> {
     match new.status.state {
         state if state < TaskState::Assigned => Some(ends(new, DEPARTURE_TIMEOUT, now)),
         _ => deadline(view, new, now),
     }
-}
-
-/// Health checks that are only defined in the image are unknown here.
-fn has_health_check(task: &Task) -> bool {
-    let check = task.spec().container().and_then(|it| it.healthcheck.as_ref());
-    check.and_then(|check| check.test.first()).is_some_and(|kind| kind != "NONE")
 }
 
 #[cfg(test)]

@@ -54,6 +54,7 @@ mirror!(ContainerStatus {
     image_id: same,
     exposed_ports: smalls,
     has_image_volumes: same,
+    has_health_check: same,
 });
 mirror!(NetworkAttachment { network: id, addresses: addrs, aliases: same });
 

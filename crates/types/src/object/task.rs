@@ -121,7 +121,7 @@ impl Template {
         let (wanted, found) = (&*service.spec.task_spec(), &self.spec);
         if self.endpoint != service.spec.endpoint
             || self.keeps_unhealthy() != service.spec.keeps_unhealthy()
-            || self.is_routed() != service.spec.is_routed()
+            || route_port(&self.service_annotations) != route_port(&service.spec.annotations)
         {
             return SpecDiff::More;
         }
@@ -140,6 +140,12 @@ impl Template {
         wanted.placement = found.placement.clone();
         if wanted == *found { SpecDiff::Placement } else { SpecDiff::More }
     }
+}
+
+/// The port in the label of the routes; `None` without routes. A node probes that port before a task serves,
+/// so another port needs another task.
+fn route_port(service: &Annotations) -> Option<Option<u16>> {
+    service.fields.routes.first().map(|route| route.port)
 }
 
 fn without_volume_options(spec: &TaskSpec) -> TaskSpec {
@@ -377,6 +383,8 @@ pub struct ContainerStatus {
     pub exposed_ports: Vec<u16>,
     /// The image declares a `VOLUME` that no mount covers. Its data ends with the task.
     pub has_image_volumes: bool,
+    /// The spec or the image defines a health check.
+    pub has_health_check: bool,
 }
 
 /// A task's addresses on a network.

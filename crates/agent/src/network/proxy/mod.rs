@@ -9,6 +9,7 @@ mod traefik;
 
 use std::fs::{self, Permissions};
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,10 +17,11 @@ use std::time::Duration;
 
 use swarm_crypto::https::generate_fallback;
 use swarm_net::ClusterNetwork;
+use swarm_net::port_probe::{self, PortState};
 use swarm_proto::v1;
-use swarm_types::Timestamp;
 use swarm_types::object::certificate::KeyPair;
 use swarm_types::proxy::FOLDER;
+use swarm_types::{Task, Timestamp};
 
 use self::challenges::Challenges;
 use super::Networks;
@@ -127,6 +129,26 @@ impl Networks {
             return Err(ExecError::Later { verb: "prepare", source });
         }
         Ok(swarm_runtime::File { source, target: FOLDER.to_owned() })
+    }
+
+    /// Probes a port of a routed task, at the address to which the proxy connects.
+    pub(crate) async fn probe_port(&self, task: &Task, port: u16) -> Result<PortState, ExecError> {
+        let Some(address) = self.routed_address(task)? else { return Ok(PortState::Open) };
+        let probed = port_probe::probe(self.netns(task.id), SocketAddr::new(address, port)).await;
+        probed.map_err(|error| ExecError::Later { verb: "probe", source: Box::new(error) })
+    }
+
+    /// The task's address on the network of the proxy. A task has none if it was created with an earlier
+    /// spec, after the last route of the cluster had gone.
+    fn routed_address(&self, task: &Task) -> Result<Option<IpAddr>, ExecError> {
+        let applied = self.shared.applied.borrow();
+        for attachment in &task.networks {
+            let unknown = || ExecError::Waits("its networks have not arrived on this node".into());
+            if applied.get(attachment.network.as_str()).ok_or_else(unknown)?.is_proxy() {
+                return Ok(attachment.addresses.iter().map(|it| it.ip()).find(IpAddr::is_ipv4));
+            }
+        }
+        Ok(None)
     }
 }
 

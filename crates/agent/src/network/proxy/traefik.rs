@@ -61,7 +61,7 @@ pub(super) fn render(
     let middlewares = json!({
         "redirect": {"redirectScheme": {"scheme": "https", "port": "443", "permanent": true}},
         // Traefik repeats only requests that it could not send. This covers about 3 s in which a
-        // new task without a health check does not listen yet.
+        // task has crashed and is still listed.
         "retry": {"retry": {"attempts": 20, "initialInterval": "100ms"}},
     });
     let certificates = config

@@ -69,7 +69,7 @@ fn task_endpoint(
     let ports = if view.ingress().is_some_and(|it| it.id == network) {
         mesh_ports(view, task)
     } else if view.proxy_network().is_some_and(|it| it.id == network) {
-        Vec::from_iter(proxy::port(view, task))
+        Vec::from_iter(proxy::port(task))
     } else {
         Vec::new()
     };
@@ -88,7 +88,8 @@ fn task_endpoint(
         names,
         serving: runs && (!task.status.unhealthy || health.is_last(task)),
         running: is_led_to && matches!(state, TaskState::Starting | TaskState::Running),
-        awaits_health: task.template.keeps_unhealthy() && !task.status.is_healthy(),
+        awaits_health: task.template.keeps_unhealthy() && !task.status.is_healthy()
+            || task.has_port_probe() && state < TaskState::Running,
         stack: task.template.service_annotations.stack().to_owned(),
         ports,
     })

@@ -103,7 +103,9 @@ fields! {
     }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
     TaskStatus { state, at, message, err, container, ports, applied_at, unready, unhealthy, revision, warning }
-    ContainerStatus { id, pid, exit_code, out_of_memory, image_id, exposed_ports, has_image_volumes }
+    ContainerStatus {
+        id, pid, exit_code, out_of_memory, image_id, exposed_ports, has_image_volumes, has_health_check
+    }
     NetworkAttachment { network, addresses, aliases }
     Network { id, meta, spec, ipam, vnis, driver_options }
     Secret { id, meta, spec, internal }

@@ -1,0 +1,70 @@
+//! The port probe: a routed task without a health check stays STARTING until its port accepts connections.
+//!
+//! The probe has no time limit and stops no task. The managers apply the progress deadline.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use swarm_net::port_probe::PortState;
+use swarm_types::route::PORT_LABEL;
+use swarm_types::{Task, TaskState, TaskStatus};
+use tokio::time::sleep;
+
+use super::watch::{Age, Seen, first};
+use crate::executor::{ExecError, Executor};
+
+/// The pause between two probes grows with the age of the task, within these bounds.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// Age from which the status names the closed port. A shorter wait is part of a normal start.
+const REPORT_DELAY: Duration = Duration::from_secs(2);
+/// Revision of the status at which the reports end. Each report restarts the managers' deadline.
+const MAX_REVISION: u64 = 20;
+/// Maximum number of listening addresses in the status.
+const MAX_LISTED: usize = 8;
+
+/// The port that a task without a health check must open; `None` unless the task is routed and starting.
+pub(super) fn awaited(task: &Task, status: &TaskStatus) -> Option<u16> {
+    let container = status.container.as_ref().filter(|_| status.state == TaskState::Starting)?;
+    let route = task.template.service_annotations.fields.routes.first()?;
+    route.port_among(&container.exposed_ports).ok()
+}
+
+/// Waits until the container ends, the port accepts a connection, or `status` needs another error.
+pub(super) async fn until_changed<E: Executor>(
+    executor: &E,
+    task: &Task,
+    port: u16,
+    (status, age): (&TaskStatus, Age),
+) -> Result<Seen, ExecError> {
+    let probing = async {
+        loop {
+            let why = match executor.probe_port(task, port).await {
+                Ok(PortState::Open) => return Seen::Healthy,
+                Ok(PortState::Closed(listeners)) => describe(port, &listeners),
+                Err(error) => error.in_full(),
+            };
+            let err = format!("waiting for port {port}: {why}");
+            if age.now() >= REPORT_DELAY && status.revision < MAX_REVISION && err != status.err {
+                return Seen::PortClosed(err);
+            }
+            sleep((age.now() / 8).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+        }
+    };
+    first(executor, task, probing).await
+}
+
+/// Where the task listens instead of on `port`, and what to do.
+fn describe(port: u16, listeners: &BTreeSet<SocketAddr>) -> String {
+    if listeners.is_empty() {
+        return "the task listens on no port".to_owned();
+    }
+    let mut listed: Vec<_> = listeners.iter().take(MAX_LISTED).map(ToString::to_string).collect();
+    listed.extend((listeners.len() > MAX_LISTED).then(|| "...".to_owned()));
+    let advice = match listeners.iter().any(|it| it.port() == port) {
+        true => String::new(),
+        false => format!(", or set the label {PORT_LABEL}"),
+    };
+    format!("the task listens on {}; let it listen on 0.0.0.0:{port}{advice}", listed.join(", "))
+}
