@@ -96,6 +96,7 @@ impl Default for UpdateConfig {
             delay: Duration::ZERO,
             failure_action: FailureAction::Pause,
             monitor: UPDATE_MONITOR,
+            names_default_monitor: false,
             max_failure_millionths: 0,
             order: UpdateOrder::StopFirst,
         }

@@ -98,18 +98,20 @@ pub(super) fn rollout(rollout: Option<&model::Rollout>, path: &Path) -> Read<Opt
     let Some(rollout) = rollout else { return Ok(None) };
     let defaults = UpdateConfig::default();
     let ratio = swarm_types::text::grammar::ratio(&rollout.max_failure_ratio.to_string());
-    Ok(Some(UpdateConfig {
+    let config = UpdateConfig {
         parallelism: rollout.parallelism.unwrap_or(defaults.parallelism),
         delay: rollout.delay.0,
         failure_action: word(&rollout.failure_action, &FAILURE_ACTIONS).map_err(|_| {
             path.child("failure_action").fault("must be pause, continue or rollback")
         })?,
-        monitor: if rollout.monitor.0.is_zero() { defaults.monitor } else { rollout.monitor.0 },
         max_failure_millionths: ratio
             .map_err(|error| path.child("max_failure_ratio").fault(error.to_string()))?,
         order: word(&rollout.order, &UPDATE_ORDERS)
             .map_err(|_| path.child("order").fault("must be stop-first or start-first"))?,
-    }))
+        ..defaults
+    };
+    let monitor = rollout.monitor.0;
+    Ok(Some(if monitor.is_zero() { config } else { config.with_monitor(monitor) }))
 }
 
 /// Gives the sections that name no `order` the default for this service.

@@ -91,6 +91,7 @@ fn update(spec: &docker::UpdateConfig, path: &str) -> Result<UpdateConfig, ReadE
         delay: spec.delay.0,
         failure_action: word((path, "FailureAction"), action, &actions, words::failure_action)?,
         monitor: if monitor.is_zero() { UpdateConfig::default().monitor } else { monitor },
+        names_default_monitor: false,
         max_failure_millionths: millionths(spec.max_failure_ratio.0, path)?,
         order: word((path, "Order"), &spec.order, &orders, words::update_order)?,
     })

@@ -42,7 +42,6 @@ macro_rules! carried {
 carried! {
     Annotations { name labels fields }
     Driver { name options }
-    UpdateConfig { parallelism delay failure_action monitor max_failure_millionths order }
     EndpointSpec { mode ports }
     Resources { limits reservations swap_bytes memory_swappiness }
     Limits { nano_cpus memory_bytes pids }
@@ -88,8 +87,19 @@ pub(super) fn cluster(new: &mut ClusterSpec, stored: &ClusterSpec) {
 pub(super) fn service(new: &mut ServiceSpec, stored: &ServiceSpec) {
     keep! { ServiceSpec: stored => new;
         retained: depends_on;
-        by_hand: task endpoint;
-        carried: annotations mode update rollback
+        by_hand: task endpoint update rollback;
+        carried: annotations mode
+    }
+    for (new, stored) in [(&mut new.update, &stored.update), (&mut new.rollback, &stored.rollback)]
+    {
+        let both = new.as_mut().zip(stored.as_ref());
+        let Some((new, stored)) = both.filter(|(new, it)| new.monitor == it.monitor) else {
+            continue;
+        };
+        keep! { UpdateConfig: stored => new;
+            retained: names_default_monitor;
+            carried: parallelism delay failure_action monitor max_failure_millionths order
+        }
     }
     task(&mut new.task, &stored.task);
     // Two ports can differ only in their address, so each stored port counts once.

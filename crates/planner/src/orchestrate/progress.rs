@@ -27,6 +27,8 @@ pub(super) struct Progress {
     pub(super) due: Due,
     /// The new task is being prepared, is not stable yet, or is replaced before it has run.
     pub(super) busy: bool,
+    /// The slot is busy only because its new task, which serves, is in its monitor period.
+    pub(super) watched: bool,
     /// Both tasks exist, and the old one serves.
     pub(super) paired: bool,
     /// The first new task of the update; `None` if there is none.
@@ -51,6 +53,8 @@ pub(super) struct First {
     pub(super) task: TaskId,
     pub(super) arrived: Option<ClusterTime>,
     pub(super) failed: bool,
+    /// It is healthy, and has passed its monitor period.
+    pub(super) is_good: bool,
     /// It missed its deadline, but may still start.
     pub(super) waits: bool,
 }
@@ -84,7 +88,9 @@ pub(super) fn progress(
         }
         let failed = in_vain || has_failed(desired, slot, task, config.monitor);
         let arrived = arrived(task).or(missed);
-        Some(First { task: task.id, arrived, failed, waits: missed.is_some() && !fails_probe })
+        let is_good = good_at(task, config.monitor).is_some_and(|at| at <= builder.now);
+        let waits = missed.is_some() && !fails_probe;
+        Some(First { task: task.id, arrived, failed, is_good, waits })
     });
     let is_exhausted = slot.wanted().next().is_none();
     let mut old = slot.wanted().chain(slot.newest().filter(|_| is_exhausted));
@@ -99,10 +105,18 @@ pub(super) fn progress(
     // If the new task's node is drained before the task has run, the slot still has no serving task.
     let unserved = occupants.outgoing.filter(|it| due == Due::AtOnce && it.is_idle());
     let is_unserved = unserved.is_some_and(|it| last_served(builder, slot, it.task).is_some());
+    let busy = is_unserved || is_busy(builder, desired, slot, occupants);
+    let watched = busy
+        && occupants.current.is_some_and(|new| {
+            new.status.is_healthy()
+                && good_at(new, config.monitor).is_some_and(|at| at > builder.now)
+                && !sidecars::are_starting(builder, desired.service, new)
+        });
     Progress {
         dirty,
         due,
-        busy: is_unserved || is_busy(builder, desired, slot, occupants),
+        busy,
+        watched,
         paired: occupants.current.is_some() && occupants.outgoing.is_some_and(|it| it.serves()),
         first,
         rank: (slot.wanted().any(|task| task.status.is_healthy()), slot.number),
@@ -121,7 +135,13 @@ fn run(builder: &PlanBuilder<'_>, slot: &Slot<'_>, last: &Task) -> First {
     let is_over = has_succeeded
         || last.ended_by_itself() && !restart::allowed(last, &slot.tasks, builder.now, false);
     let arrived = is_over.then_some(done.unwrap_or(last).status.applied_at);
-    First { task: last.id, arrived, failed: is_over && !has_succeeded, waits: false }
+    First {
+        task: last.id,
+        arrived,
+        failed: is_over && !has_succeeded,
+        is_good: false,
+        waits: false,
+    }
 }
 
 /// A migration is not moved: it may have started, and on a node that is down it may still run.

@@ -8,10 +8,14 @@
 //! the parallelism. A replacement lasts from the creation of the new task until that task is good.
 //! Second, the number of slots without a serving task never exceeds the parallelism either. Tasks
 //! on a drained node are replaced in the same way.
+//!
+//! Once a new task is good, the monitor periods of the next ones may overlap, see [`Rollout::window`].
+//! A new task that serves then no longer counts against the parallelism.
 
 use std::time::Duration;
 
 use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::{FailureAction, UpdateConfig};
 use swarm_types::{Change, ClusterTime, ObjectId, Reason, TaskId, TaskState};
 
@@ -160,15 +164,40 @@ impl Rollout {
             chosen.take(most).for_each(|index| turns[*index] = Turn::Begin);
         };
         begin(|slot| slot.due == Due::AtOnce, usize::MAX);
+        let window = self.window(desired);
         if self.slots.iter().any(|slot| slot.paired) {
-            let out = self.apart + self.busy(builder, desired, |slot| !slot.paired);
-            begin(|slot| slot.paired && slot.busy, self.free(out));
+            let out = match window {
+                Some(_) => self.busy(builder, desired, |slot| !slot.paired && !slot.watched),
+                None => self.busy(builder, desired, |slot| !slot.paired),
+            };
+            begin(|slot| slot.paired && slot.busy && !slot.watched, self.free(self.apart + out));
         }
         if self.slots.iter().any(|slot| slot.due == Due::InTurn) {
             let busy = self.apart + self.busy(builder, desired, |_| true);
-            begin(|slot| slot.due == Due::InTurn, self.free(busy));
+            let free = window.map_or(self.free(busy), |window| {
+                let watched = self.slots.iter().filter(|slot| slot.watched).count();
+                self.free(busy - watched).min(window.saturating_sub(busy))
+            });
+            begin(|slot| slot.due == Due::InTurn, free);
         }
         turns
+    }
+
+    /// Number of replacements that may be in progress while their monitor periods overlap: a third of the
+    /// slots. `None` if the parallelism alone applies.
+    ///
+    /// A user who sets a delay or a monitor period has chosen the pace. Tasks with volumes may be members
+    /// of a database, which need that time to catch up.
+    fn window(&self, desired: &DesiredService<'_>) -> Option<usize> {
+        let mut mounts =
+            desired.service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
+        let has_data = mounts
+            .any(|it| it.kind == MountKind::Volume || it.kind == MountKind::Bind && !it.read_only);
+        let is_paced = !self.config.delay.is_zero() || self.config.has_explicit_monitor();
+        let firsts = || self.slots.iter().filter_map(|slot| slot.first.as_ref());
+        let is_proven = firsts().any(|it| it.is_good) && !firsts().any(|it| it.failed);
+        let third = self.slots.len() / 3;
+        (is_proven && !is_paced && !has_data && third > self.free(0)).then_some(third)
     }
 
     /// Number of slots with a replacement in progress, or in the delay after one. Only slots for

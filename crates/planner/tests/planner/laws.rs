@@ -322,7 +322,8 @@ proptest! {
     }
 
     /// For any speed of the nodes and any change of leader, the number of slots without a running
-    /// task, and the number of slots with two tasks, never exceed the parallelism.
+    /// task, and the number of new tasks that do not run yet, never exceed the parallelism. Without a delay,
+    /// up to a third of the slots may have two tasks.
     #[test]
     fn an_update_never_exceeds_its_parallelism(
         (replicas, parallelism, delay) in (1..8u64, 1..4u64, 0..2u64),
@@ -354,7 +355,10 @@ proptest! {
                 *runs.entry(task.slot).or_default() += usize::from(counts);
             }
             let out = runs.values().filter(|count| **count != 1).count();
-            prop_assert!(out as u64 <= parallelism, "{out} places are exchanged at once");
+            let overlap = if start_first && delay.is_zero() { replicas / 3 } else { 0 };
+            prop_assert!(out as u64 <= parallelism.max(overlap), "{out} places are exchanged at once");
+            let starting = world.wanted(web).into_iter().filter(|it| it.status.state < TaskState::Running);
+            prop_assert!(starting.count() as u64 <= parallelism);
         }
         prop_assert_eq!(world.finish(web), Some(UpdateState::Completed));
     }

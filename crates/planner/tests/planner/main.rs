@@ -20,6 +20,7 @@ mod laws;
 mod networks;
 mod no_node;
 mod nodes;
+mod pace;
 mod port_probe;
 mod preferences;
 mod problems;

@@ -42,6 +42,7 @@ mirror!(UpdateConfig {
     failure_action: word,
     max_failure_millionths: same,
     order: word,
+    names_default_monitor: same,
 } as { delay_ns = delay: span, monitor_ns = monitor: span });
 mirror!(EndpointSpec { mode: word, ports: list });
 mirror!(PortConfig {

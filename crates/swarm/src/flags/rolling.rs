@@ -130,15 +130,19 @@ impl RollingValues {
             return;
         }
         let old = config.take().unwrap_or(UpdateConfig { order, ..UpdateConfig::default() });
+        let old = match self.monitor {
+            Some(monitor) => old.with_monitor(monitor),
+            None => old,
+        };
         *config = Some(UpdateConfig {
             parallelism: self.parallelism.unwrap_or(old.parallelism),
             delay: self.delay.unwrap_or(old.delay),
-            monitor: self.monitor.unwrap_or(old.monitor),
             failure_action: self.failure_action.unwrap_or(old.failure_action),
             max_failure_millionths: self
                 .max_failure_millionths
                 .unwrap_or(old.max_failure_millionths),
             order: self.order.unwrap_or(old.order),
+            ..old
         });
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Annotations;
 use super::mount::MountKind;
 use super::task::{TaskRuntime, TaskSpec};
+use crate::defaults::UPDATE_MONITOR;
 use crate::image::ImageRef;
 use crate::schedule::Schedule;
 
@@ -231,10 +232,27 @@ pub struct UpdateConfig {
     pub failure_action: FailureAction,
     /// How long a new task is watched after it runs.
     pub monitor: Duration,
+    /// The user has set `monitor` to its default value. Docker's API cannot say so, because its clients
+    /// send that value unasked.
+    pub names_default_monitor: bool,
     /// Share of failed tasks that is tolerated (Docker's `max_failure_ratio`), in millionths (1,000,000 = all).
     pub max_failure_millionths: u32,
     /// Whether the old task stops before the new one starts.
     pub order: UpdateOrder,
+}
+
+impl UpdateConfig {
+    /// These settings with a monitor period that the user has chosen.
+    #[must_use]
+    pub fn with_monitor(self, monitor: Duration) -> Self {
+        Self { monitor, names_default_monitor: monitor == UPDATE_MONITOR, ..self }
+    }
+
+    /// True if the user has chosen the monitor period.
+    #[must_use]
+    pub fn has_explicit_monitor(&self) -> bool {
+        self.names_default_monitor || self.monitor != UPDATE_MONITOR
+    }
 }
 
 /// Reaction of an update to too many failed tasks.

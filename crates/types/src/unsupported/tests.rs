@@ -66,13 +66,21 @@ fn service(it: &mut ServiceSpec) -> Vec<Leaf<'_>> {
 }
 
 fn update_config(it: &mut UpdateConfig) -> Vec<Leaf<'_>> {
-    let UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_millionths, order } =
-        it;
+    let UpdateConfig {
+        parallelism,
+        delay,
+        failure_action,
+        monitor,
+        names_default_monitor,
+        max_failure_millionths,
+        order,
+    } = it;
     vec![
         served(|| *parallelism = 2),
         served(|| *delay = Duration::from_secs(1)),
         served(|| *failure_action = FailureAction::Continue),
         served(|| *monitor = Duration::ZERO),
+        served(|| *names_default_monitor = true),
         served(|| *max_failure_millionths = 1),
         served(|| *order = UpdateOrder::StartFirst),
     ]

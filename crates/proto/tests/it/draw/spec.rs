@@ -33,7 +33,9 @@ fields! {
     Driver { name, options }
     ServiceSpec { annotations, task, mode, update, rollback, endpoint, depends_on }
     Dependency { service, condition }
-    UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_millionths, order }
+    UpdateConfig {
+        parallelism, delay, failure_action, monitor, names_default_monitor, max_failure_millionths, order
+    }
     EndpointSpec { mode, ports }
     PortConfig { name, protocol, target, published, mode, host_ip }
     TaskSpec {

@@ -313,6 +313,14 @@ fn health_and_rolling_flags_start_from_current_spec() {
 }
 
 #[test]
+fn monitor_flag_is_explicit_also_with_the_default_value() {
+    let is_explicit = |flags: &[&[&str]]| after(flags).update.unwrap().has_explicit_monitor();
+
+    assert!(is_explicit(&[&["--update-monitor", "5s"], &["--update-parallelism", "3"]]));
+    assert!(!is_explicit(&[&["--update-parallelism", "3"]]));
+}
+
+#[test]
 fn force_counts_up() {
     assert_eq!(after(&[&["--force"], &["--force"]]).task.force_update, 2);
 }
