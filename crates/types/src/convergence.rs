@@ -12,9 +12,17 @@ use crate::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
 /// Begins the reason of a task that starts again after a failure.
 pub const LAST_TRY: &str = "last try: ";
 
-/// Numbers of failed tasks, by the number of their slot, or by their node in a global service. The task
-/// history is too short to count them.
-pub type FailedTasks = BTreeMap<String, u64>;
+/// The tasks of a service that have failed during a deployment or a wait. The task history is too short to
+/// count them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct FailedTasks {
+    /// Their numbers, by the number of their slot, or by their node in a global service.
+    pub by_slot: BTreeMap<String, u64>,
+    /// Number of those that were created during that time, and that no node has rejected.
+    pub crashes: u64,
+    /// The longest time for which one of the crashed tasks was RUNNING.
+    pub longest_run: Duration,
+}
 
 /// The history of a wait. It begins with the answer to a change, and clients pass it on.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -4,6 +4,7 @@
 //! command sends its history with each request, as a [`WaitCursor`].
 
 use std::cmp::Reverse;
+use std::iter;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -15,6 +16,7 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::{ClusterTime, Service, Task, TaskState};
 
+use super::crashes::{self, Crashes};
 use super::health::{Health, Verdict, no_suitable_node};
 use super::later_changes::LaterChanges;
 
@@ -30,7 +32,8 @@ pub fn service_progress(
 ) -> ServiceProgress {
     let now = leader_time(view, cursor, now);
     let health = Health::of(view, service).after_change(cursor.initial_update.as_ref());
-    health.count_failures(&mut cursor.failed_tasks, &mut cursor.counted_until);
+    let counts = (&mut cursor.failed_tasks, &mut cursor.counted_until);
+    let health = health.count_failures(counts, cursor.changed_at);
     let rollback =
         service.update_status.as_ref().filter(|it| it.state == UpdateState::RollbackStarted);
     let rolling_back = rollback.map(|it| it.message.clone());
@@ -40,7 +43,15 @@ pub fn service_progress(
     let is_global = service.spec.mode.is_global();
     let has_no_node = is_global && health.desired == 0 && !has_tasks(view, service);
     let later = LaterChanges::of(view, service, cursor.index);
-    let verdict = match health.verdict(&cursor.failed_tasks, cursor.changed_at, now) {
+    let is_updated = service.update_status.as_ref().is_some_and(|it| {
+        matches!(it.state, UpdateState::Updating | UpdateState::Completed)
+            && it.started_at >= Some(cursor.changed_at)
+    });
+    let crashes = match is_updated {
+        true => crashes::judge((view, service), &health, iter::empty(), (cursor.changed_at, now)),
+        false => Crashes::Tolerated,
+    };
+    let verdict = match health.verdict(&crashes, cursor.changed_at, now) {
         pending @ Verdict::Pending(_) => health.overdue(cursor.changed_at, now).unwrap_or(pending),
         verdict => verdict,
     };

@@ -24,6 +24,7 @@ use swarm_types::{
     TaskState,
 };
 
+use super::crashes::{self, Crashes};
 use super::health::{Health, Verdict};
 use super::{is_same_release, rollback, service_of};
 use crate::orchestrate::unmet_dependency;
@@ -67,6 +68,10 @@ struct Step<'v> {
     progress: u64,
     /// The services that are neither healthy nor failed, with their positions.
     pending: Vec<(usize, &'v Service)>,
+    /// When the last pending service whose tasks all run will be healthy.
+    watched_until: ClusterTime,
+    /// The services that have failed in this step by their crashes. Their updates may still run.
+    crashed: Vec<&'v Service>,
     /// The actions of the services that have failed in this step.
     actions: Vec<FailureAction>,
 }
@@ -84,6 +89,8 @@ impl<'v> Step<'v> {
             examined: 0,
             progress: 0,
             pending: Vec::new(),
+            watched_until: ClusterTime::default(),
+            crashed: Vec::new(),
             actions: Vec::new(),
         }
     }
@@ -156,14 +163,20 @@ impl<'v> Step<'v> {
         );
         let Some(mut status) = self.status.services.get(position).cloned() else { return Ok(()) };
         let mut counted_until = status.counted_until.max(since);
-        health.count_failures(&mut status.failed_tasks, &mut counted_until);
+        let health = health.count_failures((&mut status.failed_tasks, &mut counted_until), since);
         if counted_until > since {
             status.counted_until = counted_until;
         }
         if !self.rolls_back() && entry.workload == Workload::OneShot {
             status.is_irreversible |= health.any_fresh(Task::may_have_started);
         }
-        let verdict = health.verdict(&status.failed_tasks, since, self.now);
+        let crashes = match entry.before.is_some() && !self.rolls_back() {
+            true => {
+                crashes::judge((self.view, service), &health, self.changing(), (since, self.now))
+            }
+            false => Crashes::Tolerated,
+        };
+        let verdict = health.verdict(&crashes, since, self.now);
         // In a rollback, a sidecar may fail until its earlier primary is back.
         let is_early = (verdict == Verdict::Healthy || self.rolls_back())
             && has_yet_to_follow(self.view, service);
@@ -182,15 +195,28 @@ impl<'v> Step<'v> {
             Verdict::Healthy => {}
             Verdict::Pending(until) => {
                 self.wake = until.map_or(self.wake, |until| until.min(self.wake));
+                self.watched_until = self.watched_until.max(until.unwrap_or_default());
                 self.pending.push((position, service));
             }
-            Verdict::Failed(reason, message) => self.fail(position, reason, message),
+            Verdict::Failed(reason, message) => {
+                self.crashed.extend(matches!(crashes, Crashes::Fatal(_)).then_some(service));
+                self.fail(position, reason, message);
+            }
         }
         Ok(())
     }
 
+    /// The services for which the deployment waits or has waited, without those that have failed.
+    fn changing(&self) -> impl Iterator<Item = &'v Service> + use<'v> {
+        let (view, deployment) = (self.view, self.deployment);
+        let awaited = deployment.entries().filter(|(_, status)| {
+            matches!(status.state, RolloutState::InProgress | RolloutState::Healthy)
+        });
+        awaited.filter_map(move |(entry, _)| service_of(view, deployment.stack(), &entry.name))
+    }
+
     /// Fails the services that are left if there was no progress for too long. The pauses that an update
-    /// makes by its settings do not count.
+    /// makes by its settings do not count, and tasks get the time to outlive those that crashed.
     fn check_deadline(&mut self) {
         if self.progress > self.status.progress {
             (self.status.progress, self.status.progressed_at) = (self.progress, self.now);
@@ -200,6 +226,7 @@ impl<'v> Step<'v> {
         let deadline = self.deployment.progress_deadline;
         let limit = deadline.saturating_add(pauses.max().unwrap_or(Duration::ZERO));
         let at = self.status.progressed_at.max(self.deployment.meta.created_at).after(limit);
+        let at = at.max(self.watched_until);
         if at > self.now {
             self.wake = self.wake.min(at);
             return;
@@ -249,7 +276,7 @@ impl<'v> Step<'v> {
         self.status.state = DeploymentState::Failed;
         let (stack, revision) = (self.deployment.stack(), self.deployment.revision);
         let reason = format!("revision {revision} of stack {stack} failed");
-        for (_, service) in &self.pending {
+        for service in self.pending.iter().map(|(_, it)| it).chain(&self.crashed) {
             if let Some(change) = rollback::pause(service, &reason) {
                 self.expect.extend(decided_service(service));
                 self.changes.push(change);

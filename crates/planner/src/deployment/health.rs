@@ -2,7 +2,8 @@
 //!
 //! A service is healthy when each slot has a task of the present spec that has run for the monitor period
 //! or has completed, the update has ended, and all older tasks have stopped. Tasks on nodes that are down
-//! do not count, and a global service has slots only on nodes that accept tasks.
+//! do not count, and a global service has slots only on nodes that accept tasks. After a crash, the tasks must
+//! also outlive the crashed ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use swarm_types::spec::task::RestartCondition;
 use swarm_types::text::format_duration;
 use swarm_types::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
 
+use super::crashes::{Crashes, has_run, is_crash};
 use super::jobs;
 use super::rollback_rules::progress_deadline;
 use crate::orchestrate::{awaited_order, global_slots, is_over, replaced_tasks, unmet_dependency};
@@ -46,6 +48,8 @@ pub(super) struct Health<'v> {
     pub(super) slots: Vec<Slot<'v>>,
     /// Tasks of a global service on nodes that get no task now.
     elsewhere: Vec<&'v Task>,
+    /// The tasks that have failed since the change that is judged.
+    pub(super) failures: FailedTasks,
 }
 
 /// The tasks of a slot in the present run, oldest first.
@@ -113,6 +117,7 @@ impl<'v> Health<'v> {
             stays_paused: false,
             slots: slots.into_values().collect(),
             elsewhere,
+            failures: FailedTasks::default(),
         }
     }
 
@@ -155,14 +160,25 @@ impl<'v> Health<'v> {
         tasks.filter(|task| self.is_failure(task))
     }
 
-    /// Adds the tasks that have failed after `counted_until` to `counts`, and advances that time.
-    pub(super) fn count_failures(&self, counts: &mut FailedTasks, counted_until: &mut ClusterTime) {
+    /// Adds the tasks that have failed after `counted_until` to `failures`, and advances that time. Judges the
+    /// service with these failures of the change that was written at `since`.
+    pub(super) fn count_failures(
+        self,
+        (failures, counted_until): (&mut FailedTasks, &mut ClusterTime),
+        since: ClusterTime,
+    ) -> Self {
         let counted = *counted_until;
         for task in self.failed_tasks().filter(|task| task.status.applied_at > counted) {
-            let count = counts.entry(slot_key(task)).or_default();
+            let count = failures.by_slot.entry(slot_key(task)).or_default();
             *count = count.saturating_add(1);
             *counted_until = task.status.applied_at.max(*counted_until);
+            if is_crash(task, since) {
+                failures.crashes = failures.crashes.saturating_add(1);
+                let run = has_run(task).then(|| task.status.applied_at.since(task.ran_at));
+                failures.longest_run = failures.longest_run.max(run.unwrap_or_default());
+            }
         }
+        Self { failures: failures.clone(), ..self }
     }
 
     fn is_failure(&self, task: &Task) -> bool {
@@ -184,10 +200,10 @@ impl<'v> Health<'v> {
         self.service.job.and_then(|job| job.outcome()) == Some(RunOutcome::TimedOut)
     }
 
-    /// Judges the service. `counts` has its failed tasks since `since`.
+    /// Judges the change that was written at `since`.
     pub(super) fn verdict(
         &self,
-        counts: &FailedTasks,
+        crashes: &Crashes<'_>,
         since: ClusterTime,
         now: ClusterTime,
     ) -> Verdict {
@@ -206,7 +222,8 @@ impl<'v> Health<'v> {
         if self.must_complete && stable_at.is_some() {
             return Verdict::Healthy;
         }
-        let count = |task: &Task| counts.get(&slot_key(task)).copied().unwrap_or_default();
+        let count =
+            |task: &Task| self.failures.by_slot.get(&slot_key(task)).copied().unwrap_or_default();
         let last = self.failed_tasks().max_by_key(|task| task.status.applied_at);
         let update = self.service.update_status.as_ref();
         if let Some(update) = update.filter(|_| !self.has_earlier_update) {
@@ -221,20 +238,27 @@ impl<'v> Health<'v> {
                 return Verdict::Failed(FailureReason::UpdateFailed, message);
             }
         }
+        if let Crashes::Fatal(task) = crashes {
+            return Verdict::Failed(
+                FailureReason::TasksFailed,
+                failed(task, self.failures.crashes),
+            );
+        }
         // A running update judges its failed tasks itself. However, it would repeat a migration forever,
         // and it takes exit code 0 for a success.
         let is_judged =
             |task: &&Task| self.must_complete || !self.service.is_updating() || !task.has_failed();
         let late = self.slots.iter().filter(|slot| self.stable_at(slot).is_none());
         let ended = late.filter_map(|it| it.fresh.iter().copied().rfind(|it| self.is_failure(it)));
-        let looping = ended.filter(|task| count(task) >= MAX_FAILURES);
+        let is_excused = matches!(crashes, Crashes::Excused);
+        let looping = ended.filter(|task| count(task) >= MAX_FAILURES && !is_excused);
         let exhausted = self.exhausted().filter(|task| self.is_failure(task));
         let task = exhausted.chain(looping).find(is_judged);
         if let Some(task) = task.filter(|_| stable_at.is_none() && !self.stays_paused) {
             return Verdict::Failed(FailureReason::TasksFailed, failed(task, count(task)));
         }
         match stable_at.filter(|_| !self.service.is_updating() && !self.has_leaving_task()) {
-            Some(at) if is_over(at, self.monitor(), now) => Verdict::Healthy,
+            Some(at) if is_over(at, self.watch(), now) => Verdict::Healthy,
             at => Verdict::Pending(at),
         }
     }
@@ -306,7 +330,7 @@ impl<'v> Health<'v> {
         is_all.then(|| times.into_iter().max().unwrap_or_default())
     }
 
-    /// When the slot's task has run for the monitor period; `None` if the slot is not ready.
+    /// When the slot's task has run for [`Self::watch`]; `None` if the slot is not ready.
     fn stable_at(&self, slot: &Slot<'_>) -> Option<ClusterTime> {
         let has_completed = slot.fresh.iter().any(|it| it.status.state == TaskState::Complete);
         if has_completed && self.may_complete() {
@@ -316,7 +340,7 @@ impl<'v> Health<'v> {
         let mut tasks = slot.fresh.iter().chain(outdated);
         let running = tasks.find(|task| runs(task) && !self.must_complete);
         let is_broken = self.stays_paused && slot.fresh.iter().any(|task| task.has_failed());
-        let stable_at = running.map(|task| task.ran_at.after(self.monitor()));
+        let stable_at = running.map(|task| task.ran_at.after(self.watch()));
         stable_at.or(is_broken.then(ClusterTime::default))
     }
 
@@ -346,6 +370,13 @@ impl<'v> Health<'v> {
 
     fn monitor(&self) -> Duration {
         jobs::monitor_of(self.service)
+    }
+
+    /// How long a task must run: the monitor period, after the longest run of a crashed task. A long run gets a
+    /// longer margin, because the time of a crash varies.
+    fn watch(&self) -> Duration {
+        let longest = self.failures.longest_run;
+        longest.saturating_add(self.monitor().max(longest / 2))
     }
 
     /// Whether the task was created with the present labels of its service. New labels replace no task, but

@@ -3,10 +3,12 @@
 //! [`DeployDraft`] and [`draft_rollback`] turn a request into one group of changes, by way of a
 //! [`release::Release`]. From then on [`drive`] compares the deployment with the [`health`] of its
 //! services in each round, and completes it, stops it or rolls it back. The rolling update of each
-//! service stays the job of [`crate::orchestrate`]. [`jobs`] has the rules for work that ends.
+//! service stays the job of [`crate::orchestrate`]. [`jobs`] has the rules for work that ends,
+//! and [`crashes`] those for an updated service that keeps crashing.
 //! [`convergence`] applies the same judgement to one service, for commands that wait for it.
 
 mod convergence;
+mod crashes;
 mod data_effects;
 pub(crate) mod declarations;
 mod deploy;

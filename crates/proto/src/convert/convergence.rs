@@ -1,6 +1,8 @@
 //! The wait for one service.
 
-use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress, WaitCursor};
+use swarm_types::convergence::{
+    ConvergenceState, FailedTasks, ServiceProgress, SlotProgress, WaitCursor,
+};
 
 use crate::codec::{mirror, words};
 
@@ -8,10 +10,11 @@ words! {
     ConvergenceState { Pending, Converged, Failed }
 }
 
+mirror!(FailedTasks { by_slot: same, crashes: same } as { longest_run_ns = longest_run: span });
 mirror!(WaitCursor {
     index: same,
     initial_update: maybe,
-    failed_tasks: same,
+    failed_tasks: need,
     rollback_message: same,
     was_ready: same,
 } as {

@@ -52,7 +52,7 @@ mirror!(DeployedService {
 mirror!(VersionChange { name: same, before: need, after: need });
 mirror!(DeploymentStatus { state: word, services: list, progress: same, failures: list }
     as { progressed_at_ns = progressed_at: time });
-mirror!(ServiceStatus { state: word, failed_tasks: same, is_irreversible: same }
+mirror!(ServiceStatus { state: word, failed_tasks: need, is_irreversible: same }
     as { counted_until_ns = counted_until: time });
 mirror!(DeploymentFailure {
     reason: word,

@@ -3,6 +3,7 @@
 mod admission;
 mod builds;
 mod convergence;
+mod crashes;
 mod deploy;
 mod disk;
 mod failures;

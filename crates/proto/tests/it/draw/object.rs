@@ -1,6 +1,7 @@
 //! Objects.
 
 use swarm_types::cdi::CdiDevice;
+use swarm_types::convergence::FailedTasks;
 use swarm_types::object::alert::*;
 use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
@@ -124,6 +125,7 @@ fields! {
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible }
+    FailedTasks { by_slot, crashes, longest_run }
     DeploymentFailure { reason, service, message, task, is_of_rollback }
     VolumeActivity {
         operation, standby_round, outcomes, last_backup, standby, moved_from, old_copies,
