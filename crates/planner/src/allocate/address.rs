@@ -18,13 +18,23 @@ use crate::plan_builder::PlanBuilder;
 ///
 /// # Errors
 ///
-/// A sentence for `service ps` about the address that cannot be had.
+/// A sentence for `service ps` about the address that cannot be had. It is empty if this plan gives the
+/// network its subnet, because that wait is part of a normal start.
 pub(super) fn take_all(
     builder: &mut PlanBuilder<'_>,
     network: &Network,
     wanted: Option<&NetworkAttachmentConfig>,
     had: &[IpNetwork],
 ) -> Result<Vec<IpNetwork>, String> {
+    if builder.given.networks.contains(&network.id) {
+        return Err(String::new());
+    }
+    if network.vnis.is_empty() {
+        return Err(format!(
+            "network {} has no subnet: the address pools are exhausted; remove unused networks",
+            network.spec.annotations.name
+        ));
+    }
     let of = |version: fn(&IpAddr) -> bool| {
         let asked = wanted.and_then(|it| it.address(version));
         let fits = |it: &IpNetwork| version(&it.ip()) && asked.is_none_or(|asked| asked == it.ip());
@@ -87,12 +97,9 @@ fn take_ipv6(
 ///
 /// # Errors
 ///
-/// A sentence for `service ps`: the network has no subnet yet, or no address left.
+/// A sentence for `service ps`: the network has no address left.
 pub(super) fn take(builder: &mut PlanBuilder<'_>, network: &Network) -> Result<IpNetwork, String> {
     let name = &network.spec.annotations.name;
-    if network.vnis.is_empty() {
-        return Err(format!("network {name} has no subnet yet"));
-    }
     for config in &network.ipam {
         let IpNetwork::V4(subnet) = config.subnet else { continue };
         let Some(address) = free(builder, network.id, subnet, config) else { continue };

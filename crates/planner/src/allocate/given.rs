@@ -13,6 +13,8 @@ pub(crate) struct Given {
     pub(super) addresses: BTreeSet<(NetworkId, IpAddr)>,
     /// The addresses that specs of services ask for; `None` until the plan needs them.
     pub(super) fixed: Option<BTreeSet<(NetworkId, IpAddr)>>,
+    /// The networks that get their subnets.
+    pub(super) networks: BTreeSet<NetworkId>,
     pub(super) ports: BTreeSet<(Protocol, u16)>,
     pub(super) subnets: Vec<Ipv4Network>,
     pub(super) vnis: BTreeSet<u32>,

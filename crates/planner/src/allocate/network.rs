@@ -30,6 +30,7 @@ pub(crate) fn network(builder: &mut PlanBuilder<'_>, network: &Network) {
     let Some(vni) = free_vni(builder, &cluster) else { return };
     let mtu = network.spec.driver.options.get(MTU).cloned();
     let mtu = mtu.unwrap_or_else(|| default_mtu(builder.view, &network.spec).to_string());
+    builder.given.networks.insert(network.id);
     let about = ObjectId::Network(network.id);
     let unchanged = Expect { object: about, what: Expected::Version(network.meta.version) };
     let change = Change::SetNetwork {

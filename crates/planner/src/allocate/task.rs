@@ -48,7 +48,8 @@ pub(crate) fn task(builder: &mut PlanBuilder<'_>, task: &Task) {
 ///
 /// # Errors
 ///
-/// A sentence for `service ps` that names the missing part. The task stays in state NEW.
+/// A sentence for `service ps` that names the missing part; empty if this plan provides that part. The task
+/// stays in state NEW.
 pub(crate) fn pending(
     builder: &mut PlanBuilder<'_>,
     id: TaskId,
@@ -109,7 +110,8 @@ fn attachments(
     // An unfinished update can leave a slot with a routed spec after the last route has gone.
     if template.is_routed() && builder.view.needs_proxy() {
         let network = builder.view.proxy_network().cloned();
-        let network = network.ok_or("the network of the proxy does not exist yet")?;
+        // This plan creates a missing network of the proxy.
+        let network = network.ok_or_else(String::new)?;
         attachments.push(attach(builder, &network, Vec::new(), None)?);
     }
     if template.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress) {

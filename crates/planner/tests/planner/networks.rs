@@ -387,6 +387,26 @@ fn a_network_gets_the_subnet_of_one_that_was_removed() {
 }
 
 #[test]
+fn task_reports_a_missing_subnet_only_if_the_pools_are_exhausted() {
+    let mut world = cluster(1);
+    let mut small = world.view().cluster().expect("it is there").as_ref().clone();
+    small.address_pools = vec!["10.0.0.0/24".parse().expect("a subnet")];
+    world.change(Change::SetCluster(Box::new(small)));
+    for is_exhausted in [false, true] {
+        let network = world.network(|_| {});
+        let web = world.service_of(1, on(network));
+
+        world.step();
+
+        let error = world.wanted_in(web, 1).status.err.clone();
+        assert_eq!(error.contains("pools are exhausted"), is_exhausted, "{error}");
+        assert_eq!(error.is_empty(), !is_exhausted, "{error}");
+        world.settle();
+        assert_eq!(world.wanted_in(web, 1).node.is_none(), is_exhausted);
+    }
+}
+
+#[test]
 fn a_released_network_can_be_removed() {
     let mut world = cluster(1);
     let network = world.network(|_| {});
