@@ -100,19 +100,42 @@ impl<'v> DeployDraft<'v> {
                 Err(migration) => plan.blocked_by = Some(migration),
             }
         }
+        let kept = plan.objects.iter().filter(|it| it.action == DeployAction::Keep);
+        let kept = kept.filter_map(|it| view.service_by_name(&it.name));
+        plan.warnings.extend(kept.filter_map(|it| shortage(view, it)));
         Ok(plan)
     }
 }
 
-/// Whether a server is short of healthy tasks. In a crash loop, a task runs for moments.
-fn is_degraded(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
+/// Whether a service is down or crashes. One that only lacks a node for some replicas is not broken:
+/// releases must go on while a host is away. In a crash loop, a task runs for moments.
+fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     if service.spec.mode.is_job() || jobs::must_complete(view, service) {
         return false;
     }
     let health = Health::of(view, service);
-    let has_just_restarted =
-        health.failed_tasks().next().is_some() && health.stable_at_all().is_some_and(|at| at > now);
-    health.ready() < health.desired || has_just_restarted
+    let has_failed = health.failed_tasks().next().is_some();
+    match health.ready() < health.desired {
+        true => {
+            health.ready() == 0
+                || has_failed
+                || health.any_fresh(|it| it.wanted() && it.fails_probe())
+                || has_stopped_slot(view, service, now)
+        }
+        false => has_failed && health.stable_at_all().is_some_and(|at| at > now),
+    }
+}
+
+/// The warning for a server that is short of tasks, and for which the deploy does not wait.
+fn shortage(view: &Snapshot, service: &Service) -> Option<String> {
+    let health = Health::of(view, service);
+    let (name, ready, desired) = (&service.spec.annotations.name, health.ready(), health.desired);
+    let is_server = !service.spec.mode.is_job() && !jobs::must_complete(view, service);
+    (is_server && ready < desired).then(|| {
+        format!(
+            "service {name} has {ready} of {desired} healthy tasks; see `swarm service ps {name}`"
+        )
+    })
 }
 
 impl<'a> Candidate<'a> {
@@ -168,8 +191,12 @@ impl<'a> Candidate<'a> {
         let view = release.view;
         // Exit code 0 also needs the unchanged services. The release has not broken them, so their
         // failure rolls nothing back.
-        let was_broken = self.action == DeployAction::Keep
-            && self.present.is_some_and(|present| is_degraded(view, present, now));
+        let was_broken = self.present.is_some_and(|present| {
+            let earlier = release.unfinished(&present.spec.annotations.name, Some(present));
+            let is_retry = self.action == DeployAction::Await
+                && earlier.is_some_and(|(it, _)| it.failure_action == FailureAction::Continue);
+            is_retry || self.action == DeployAction::Keep && is_broken(view, present, now)
+        });
         if was_broken {
             self.action = DeployAction::Await;
         }

@@ -157,6 +157,8 @@ pub(super) fn after_failure(
             if status.state != RolloutState::Healthy || health.is_some_and(|it| it.serving() > 0) {
                 status.state = RolloutState::Cancelled;
             }
+        } else if present.is_some_and(|it| was_only_awaited(entry, it)) {
+            status.state = RolloutState::Unchanged;
         } else if let Some(service) = present.filter(|it| keeps_image(view, entry, it)) {
             status.state = RolloutState::Retained;
             release.changes.extend(pause(service, &reason));
@@ -191,6 +193,15 @@ pub(super) fn after_failure(
         failure.message.push_str(&review.conflicts_as_warnings());
     }
     Ok(release.plan(review).0)
+}
+
+/// Whether the deployment has only waited for a service that was broken before. The rollback has nothing to
+/// undo there, and must not wait for it again.
+fn was_only_awaited(entry: &DeployedService, present: &Service) -> bool {
+    entry.action == DeployAction::Await
+        && entry.failure_action == FailureAction::Continue
+        && entry.before.as_ref() == Some(&present.spec)
+        && present.spec.task.primary().is_none()
 }
 
 /// Pauses the update of a service if one runs.

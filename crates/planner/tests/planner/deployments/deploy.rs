@@ -2,7 +2,7 @@
 
 use swarm_planner::{REVISION_HISTORY_LIMIT, upload_payload};
 use swarm_types::object::deployment::DeployAction::{self, Await, Create, Keep, Update};
-use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Superseded};
+use swarm_types::object::deployment::DeploymentState::{Completed, Failed, RolledBack, Superseded};
 use swarm_types::spec::service::{Dependency, PortConfig, ServiceMode};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Change, Refusal, Sensitive};
@@ -263,9 +263,12 @@ fn service_that_was_broken_before_fails_the_deploy_but_rolls_nothing_back() {
     rig.world.set_availability(node, swarm_types::spec::node::Availability::Drain);
     rig.pass(900);
 
-    assert_eq!(rig.deploy(&files("a:2")), swarm_types::object::deployment::DeploymentState::Failed);
+    for _ in 0..2 {
+        assert_eq!(rig.deploy(&files("a:2")), Failed);
 
-    assert_eq!(rig.running(), ["a:2", "a:2"]);
+        assert_eq!(rig.running(), ["a:2", "a:2"]);
+    }
+    assert_eq!(rig.deploy(&files("a:crash")), RolledBack);
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn rollback_removes_new_services_and_creates_pruned_ones_again() {
 }
 
 #[test]
-fn broken_unchanged_service_and_a_node_that_is_down_neither_delay_nor_fail_it() {
+fn unchanged_service_that_lacks_a_node_for_one_replica_neither_delays_nor_fails_it() {
     let mut rig = Rig::new(3);
     let global: Edit = |it| it.spec.mode = ServiceMode::Global;
     let with = |worker: &str| {
@@ -159,8 +159,14 @@ fn broken_unchanged_service_and_a_node_that_is_down_neither_delay_nor_fail_it() 
     rig.world.down(node);
     let start = rig.world.now;
 
-    assert_eq!(rig.deploy(&with("worker:2")), Completed);
+    let plan = rig.submit(&with("worker:2"), DeployOptions::default());
 
+    assert_eq!(rig.finish(), Completed);
+    assert!(
+        plan.warnings.iter().any(|it| it.contains("has 2 of 3 healthy tasks")),
+        "{:?}",
+        plan.warnings
+    );
     assert!(rig.world.now.since(start) < 30 * SECOND);
     assert_eq!(rig.started("worker:2").len(), 2);
 }
