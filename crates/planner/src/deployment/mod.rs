@@ -30,7 +30,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DataEffect, DeploymentState, PlannedObject};
+use swarm_types::object::deployment::{
+    DataEffect, DeploymentState, FailureReason, PlannedObject, RolloutState,
+};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::NotUpdatable;
@@ -164,6 +166,19 @@ fn newest<'v>(view: &'v Snapshot, stack: &str) -> Option<&'v Deployment> {
 /// True for a deployment that may have left some of its specs in place without completing.
 const fn is_unfinished(deployment: &Deployment) -> bool {
     !matches!(deployment.status.state, DeploymentState::Completed | DeploymentState::RolledBack)
+}
+
+/// True for a deployment whose earlier specs the managers have written again, also if they have failed too.
+fn is_undone(deployment: &Deployment) -> bool {
+    let mut services = deployment.status.services.iter();
+    matches!(deployment.status.state, DeploymentState::RollingBack | DeploymentState::RolledBack)
+        || services
+            .any(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack))
+        || deployment
+            .status
+            .failures
+            .iter()
+            .any(|it| it.is_of_rollback && it.reason != FailureReason::RollbackRefused)
 }
 
 /// Whether the tasks of the service are those of `spec`, apart from forced restarts and from rotated

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use swarm_types::Deployment;
-use swarm_types::object::deployment::{DeployedService, DeploymentState};
+use swarm_types::object::deployment::{DeployedService, DeploymentState, Workload};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
+
+use super::is_undone;
 
 /// The newest completed revision whose specs differ from the last of `all`, which are sorted by revision.
 /// After an automatic rollback, it is the revision to which the stack has already returned. `None` if no
@@ -17,9 +19,6 @@ use swarm_types::spec::task::TaskRuntime;
 pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployment>, String> {
     let Some((last, earlier)) = all.split_last() else { return Ok(None) };
     let has_completed = |it: &Deployment| it.status.state == DeploymentState::Completed;
-    let is_undone = |it: &Deployment| {
-        matches!(it.status.state, DeploymentState::RollingBack | DeploymentState::RolledBack)
-    };
     let has_rotated_since = |revision: u64| {
         all.iter().any(|it| it.revision > revision && !it.versions.is_empty() && !is_undone(it))
     };
@@ -42,8 +41,9 @@ fn has_same_specs(earlier: &Deployment, later: &Deployment) -> bool {
         && earlier.values().zip(later.values()).all(|((_, old), new)| is_same(old, new))
 }
 
+/// The specs that a rollback restores. It leaves jobs as they are.
 fn specs(deployment: &Deployment) -> BTreeMap<&str, (&DeployedService, &ServiceSpec)> {
-    let entries = deployment.services.iter();
+    let entries = deployment.services.iter().filter(|it| it.workload != Workload::OneShot);
     entries.filter_map(|it| Some((it.name.as_str(), (it, it.spec.as_ref()?)))).collect()
 }
 

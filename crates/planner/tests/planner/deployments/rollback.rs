@@ -141,10 +141,13 @@ fn rollback_skips_revisions_with_the_present_specs() {
         assert!(refusal.contains("have the present specs"), "{refusal}");
         up(&mut rig, "app:bad");
         up(&mut rig, "app:bad");
+        let options = DeployOptions { run_ended: true, ..DeployOptions::default() };
+        rig.submit(&super::with_migration(mode, "migrate:ends2", "app:bad"), options);
+        assert_eq!(rig.finish(), Completed);
 
         assert_eq!(rig.roll_back(Previous), Completed);
 
-        assert_eq!((rig.newest().revision, rig.newest().target_revision), (5, 2));
+        assert_eq!((rig.newest().revision, rig.newest().target_revision), (6, 2));
         assert_eq!(rig.running(), ["app:good", "app:good"]);
     }
 }
