@@ -5,14 +5,14 @@
 
 use swarm_state::Snapshot;
 use swarm_types::Service;
-use swarm_types::host_access::{gains_host_access, service_host_access};
-use swarm_types::object::deployment::{DeployAction, DeploymentState, Workload};
+use swarm_types::host_access::service_host_access;
+use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState, Workload};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
 
 use super::view::drifted_services;
-use super::{DeployError, newest, service_of, services_of};
+use super::{DeployError, is_undone, newest, service_of, services_of};
 
 /// Completes the images of a stack whose specs are validated. Returns warnings.
 ///
@@ -78,7 +78,7 @@ fn source<'v>(
         })?,
         other => promoted(view, (other, &stack.name), file)?,
     };
-    if !may_take(stack, &file.spec, source) {
+    if !may_take(view, stack, &file.spec, source) {
         return Err(format!(
             "it gets host access, and a deployer may have chosen the image of service {}; build it \
              again with `swarm up --build`",
@@ -91,9 +91,8 @@ fn source<'v>(
 /// The spec that has the stack's image of that name: that of the same service, or else that of another.
 fn kept<'v>(view: &'v Snapshot, stack: &str, spec: &ServiceSpec) -> Option<&'v ServiceSpec> {
     let own = service_of(view, stack, &spec.annotations.name);
-    let services = || own.into_iter().chain(services_of(view, stack).into_values());
-    let released = services().filter_map(|it| released_spec(view, it));
-    released.chain(services().map(|it| &it.spec)).find(|it| it.has_pinned_image_of(spec))
+    let services = own.into_iter().chain(services_of(view, stack).into_values());
+    services.filter_map(|it| released_spec(view, it)).find(|it| it.has_pinned_image_of(spec))
 }
 
 /// The spec of the same service in the stack `other`.
@@ -118,58 +117,64 @@ fn promoted<'v>(
 fn released_spec<'v>(view: &'v Snapshot, service: &'v Service) -> Option<&'v ServiceSpec> {
     let (present, name) = (&service.spec, &service.spec.annotations.name);
     let all = Vec::from_iter(view.deployments_of(present.annotations.stack()));
-    let is_left = all.last().and_then(|it| it.service(name)).is_some_and(|(entry, _)| {
+    let Some(last) = all.last() else { return Some(present) };
+    let is_left = last.service(name).is_some_and(|(entry, _)| {
         entry.workload == Workload::OneShot
             && entry.spec.as_ref().is_some_and(|it| it.image() == present.image())
     });
-    if !is_left {
+    // A service that has written to its volume keeps the newer image, and so does a job with that image.
+    let is_retained = last.entries().any(|(entry, status)| {
+        status.state == RolloutState::Retained
+            && entry.spec.as_ref().is_some_and(|it| digest(it) == digest(present))
+    });
+    if !is_left || is_retained {
         return Some(present);
     }
     // The newest revision that may count, and whether a rollback has been passed.
-    let (mut limit, mut is_undone) = (u64::MAX, false);
+    let (mut limit, mut is_past_rollback, mut released) = (u64::MAX, false, None);
     for deployment in all.into_iter().rev() {
-        let state = deployment.status.state;
-        if deployment.revision > limit || is_undone && state != DeploymentState::Completed {
+        let has_completed = deployment.status.state == DeploymentState::Completed;
+        if deployment.revision > limit || is_past_rollback && !has_completed {
             continue;
         }
         if deployment.is_rollback {
-            (limit, is_undone) = (deployment.target_revision, true);
-        } else if matches!(state, DeploymentState::RollingBack | DeploymentState::RolledBack) {
-            is_undone = true;
+            (limit, is_past_rollback, released) = (deployment.target_revision, true, None);
+        } else if is_undone(deployment) {
+            (is_past_rollback, released) = (true, None);
         } else {
             let (entry, _) = deployment.service(name)?;
+            released = entry.spec.as_ref();
             // A deploy that did not touch the job has only copied its stored spec.
             if entry.action != DeployAction::Keep {
-                return entry.spec.as_ref();
+                break;
             }
         }
     }
-    (!is_undone).then_some(present)
+    released
 }
 
 /// Deployers choose the images of services without host access. Such an image must not get host access,
 /// unless the request names its digest.
-fn may_take(stack: &StackSpec, spec: &ServiceSpec, source: &ServiceSpec) -> bool {
-    fn digest(spec: &ServiceSpec) -> Option<&str> {
-        spec.image().split_once('@').map(|it| it.1)
-    }
-    !has_host_access(stack, spec)
-        || !service_host_access(source).is_empty()
-        || spec.annotations.name == source.annotations.name && !gains_host_access(source, spec)
+fn may_take(view: &Snapshot, stack: &StackSpec, spec: &ServiceSpec, source: &ServiceSpec) -> bool {
+    let stored = |name: &str| view.service_by_name(name).map(|it| &it.spec);
+    let requested = |name: &str| {
+        let mut specs = stack.services.iter().map(|it| &it.spec);
+        specs.find(|it| it.annotations.name == name).or_else(|| stored(name))
+    };
+    !has_host_access(spec, requested)
+        || has_host_access(source, stored)
         || digest(spec) == digest(source)
 }
 
-/// A sidecar has the host access of its primaries. One outside of the files may have any.
-fn has_host_access<'s>(stack: &'s StackSpec, mut spec: &'s ServiceSpec) -> bool {
-    for _ in 0..=MAX_CHAIN {
-        if !service_host_access(spec).is_empty() {
-            return true;
-        }
-        let Some(primary) = spec.task.primary() else { return false };
-        match stack.services.iter().find(|it| it.spec.annotations.name == primary) {
-            Some(file) => spec = &file.spec,
-            None => return true,
-        }
-    }
-    true
+/// A sidecar has the host access of its primaries, which `find` finds by name.
+fn has_host_access<'s>(
+    spec: &'s ServiceSpec,
+    find: impl Fn(&str) -> Option<&'s ServiceSpec>,
+) -> bool {
+    let chain = std::iter::successors(Some(spec), |it| find(it.task.primary()?));
+    chain.take(MAX_CHAIN + 1).any(|it| !service_host_access(it).is_empty())
+}
+
+fn digest(spec: &ServiceSpec) -> Option<&str> {
+    spec.image().split_once('@').map(|it| it.1)
 }

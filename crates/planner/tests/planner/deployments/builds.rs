@@ -43,7 +43,7 @@ fn assert_build(rig: &Rig, name: &str, build: u8) {
 }
 
 fn refusal(rig: &mut Rig, files: &StackSpec) -> String {
-    rig.plan(files, DeployOptions::default()).unwrap_err().to_string()
+    rig.plan(files, DeployOptions::default()).map(drop).expect_err("it is refused").to_string()
 }
 
 #[test]
@@ -134,4 +134,33 @@ fn rollback_has_the_provenance_of_its_target() {
 
     assert_eq!(rig.newest().provenance, files(1).provenance);
     assert_eq!(rig.newest().services[0].old_commit.as_ref().unwrap().short(), "2222222");
+}
+
+#[test]
+fn job_that_only_a_rejected_release_had_needs_a_new_build() {
+    let files = |build| built(with_migration(MIGRATION_MODES[0], "migrate:ends", "app:1"), build);
+    let mut rig = Rig::new(1);
+    rig.deploy(&built(stack([service("app", "app:1")]), Some(1)));
+    rig.deploy(&files(Some(2)));
+    rig.roll_back(Previous);
+
+    assert!(refusal(&mut rig, &files(None)).contains("the stack has no image migrate:ends"));
+}
+
+#[test]
+fn sidecar_keeps_no_build_when_its_primary_gets_host_access() {
+    let files = |build, privileged| {
+        let mut sidecar = service("sidecar", "sidecar:1");
+        container(&mut sidecar.spec).network_mode = "service:app".to_owned();
+        let (mut files, mut app) = (built(stack([sidecar]), build), service("app", "app:1"));
+        container(&mut app.spec).privileged = privileged;
+        files.services.push(app);
+        files
+    };
+    let mut rig = Rig::new(1);
+    rig.deploy(&files(Some(1), false));
+
+    assert!(refusal(&mut rig, &files(None, true)).contains("service sidecar: it gets host access"));
+    rig.deploy(&files(Some(2), true));
+    assert!(rig.plan(&files(None, true), DeployOptions::default()).is_ok());
 }

@@ -5,7 +5,7 @@
 //! | with `--build` | a new build |
 //! | with `--images-from` | the other stack |
 //! | that the stack has built or loaded | the stack |
-//! | that the stack has pulled | its registry, or else the stack |
+//! | that the stack has pulled | its registry, unless the node has a build of that name; or else the stack |
 //! | that the stack lacks | an image that an admin has loaded, its registry, or else a new build |
 
 use swarm_client::{Client, ClientError, Image, ResolvedImage};
@@ -64,7 +64,8 @@ pub(super) async fn choose(
             Vec::from_iter(stack.services.iter_mut().filter(|it| it.spec.image() == build.image));
         // Another build has the same name.
         let Some(user) = users.first() else { continue };
-        let stored = rows.iter().map(|it| &it.service.spec);
+        let stored =
+            rows.iter().filter(|it| it.service.removal.is_none()).map(|it| &it.service.spec);
         let stored = Vec::from_iter(stored.filter(|it| it.has_pinned_image_of(&user.spec)));
         match source(&build, &stored, loaded(&images, &build.image), args, client).await? {
             Source::Build => missing.push(build),
