@@ -52,9 +52,9 @@ pub fn release_name(deployment: &DeploymentView) -> String {
     Vec::from_iter(parts.into_iter().filter(|it| !it.is_empty())).join(" ")
 }
 
-/// The revision to which a rollback returns, with its [`release_name`] if `deployments` have it.
+/// A revision, with its [`release_name`] if `deployments` have it. 0 is the state that no deployment recorded.
 #[must_use]
-pub fn rollback_target(revision: u64, deployments: &[DeploymentView]) -> String {
+pub fn revision_name(revision: u64, deployments: &[DeploymentView]) -> String {
     let name = deployments.iter().find(|it| it.revision == revision).map(release_name);
     match name.filter(|it| !it.is_empty()) {
         _ if revision == 0 => "its earlier specs".to_owned(),
@@ -316,7 +316,7 @@ mod tests {
             service("web", ["web:latest@sha256:1", "web:latest@sha256:2"], RolloutState::Healthy);
         let web = ServiceView { old_commit: old.clone(), new_commit: new.clone(), ..web };
         let mut release = deployment(DeploymentState::Completed, Vec::new());
-        assert_eq!(rollback_target(8, std::slice::from_ref(&release)), "revision 8");
+        assert_eq!(revision_name(8, std::slice::from_ref(&release)), "revision 8");
         release.build_commits = [old, new.clone()].into_iter().flatten().collect();
         release.provenance =
             Provenance { commit: new, subject: "Add a cart".into(), message: String::new() };
@@ -325,7 +325,7 @@ mod tests {
         assert_eq!(release_name(&release), "2222222+dirty Add a cart (images of 1111111)");
         release.provenance.message = "hotfix".into();
         assert_eq!(
-            rollback_target(8, &[release]),
+            revision_name(8, &[release]),
             "revision 8: 2222222+dirty hotfix (images of 1111111)"
         );
     }

@@ -23,6 +23,8 @@ const MAX_CONCURRENT: usize = 8;
 pub struct StackChange {
     /// When it began.
     pub at: Timestamp,
+    /// Index of its last log entry.
+    pub index: u64,
     /// The command and its caller. The caller is empty if managers rolled back an update that failed.
     pub origin: Origin,
     /// Each object once, the oldest change first.
@@ -184,7 +186,12 @@ fn grouped(entries: Vec<HistoryEntry>) -> Vec<StackChange> {
             .filter(|it| !change.origin.caller.is_empty() || !it.specs.iter().any(is_object));
         let Some(command) = command else {
             let specs = vec![SpecChange { before, after }];
-            commands.push(StackChange { at: change.at, origin: change.origin, specs });
+            commands.push(StackChange {
+                at: change.at,
+                index: change.index,
+                origin: change.origin,
+                specs,
+            });
             continue;
         };
         command.at = change.at;

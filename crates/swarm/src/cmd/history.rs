@@ -3,7 +3,9 @@
 //! Lists who changed what, the newest first, with the old and new values. Those of variables need a flag.
 
 use serde_json::{Value, json as value};
+use swarm_client::deployment_report::revision_name;
 use swarm_client::{Client, SpecChange, StackChange};
+use swarm_types::object::deployment::DeploymentView;
 use swarm_types::{Object, Timestamp};
 
 use crate::flags::show_values::ShowValues;
@@ -42,12 +44,13 @@ pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> an
             out.warn(format_args!("{name} is a stack: use `swarm stack history {name}`"));
         }
     }
-    show(&changes, args.values, out)
+    show(&changes, &[], args.values, out)
 }
 
-/// Prints the changes.
+/// Prints the changes, each with the revision among `deployments` that it began.
 pub(crate) fn show(
     changes: &[StackChange],
+    deployments: &[DeploymentView],
     values: ShowValues,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
@@ -56,7 +59,14 @@ pub(crate) fn show(
     for change in changes.iter().filter(|it| it.specs.iter().any(|spec| spec.newest().is_some())) {
         match &template {
             Some(template) => out.row(&row(change, values), template)?,
-            None => lines(change, values, now).iter().try_for_each(|line| out.line(line))?,
+            None => {
+                let mut lines = lines(change, values, now);
+                let revision = deployments.iter().find(|it| it.index == change.index);
+                let name =
+                    revision.map(|it| format!("  {}", revision_name(it.revision, deployments)));
+                lines.splice(1..1, name);
+                lines.iter().try_for_each(|line| out.line(line))?;
+            }
         }
     }
     Ok(())
@@ -121,7 +131,12 @@ mod tests {
 
     fn change(caller: &str, before: Option<Object>, after: Option<Object>) -> StackChange {
         let origin = Origin { caller: caller.to_owned(), ..Origin::default() };
-        StackChange { at: Timestamp::now(), origin, specs: vec![SpecChange { before, after }] }
+        StackChange {
+            at: Timestamp::now(),
+            index: 0,
+            origin,
+            specs: vec![SpecChange { before, after }],
+        }
     }
 
     #[test]

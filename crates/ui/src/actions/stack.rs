@@ -1,7 +1,7 @@
 //! The question about the rollback of a stack. A dry run of the managers has the effects.
 
 use swarm_client::Consistency::Linearizable;
-use swarm_client::deployment_report::{rollback_target, version};
+use swarm_client::deployment_report::{revision_name, version};
 use swarm_client::{Client, WriteMode};
 use swarm_types::defaults::PROGRESS_DEADLINE;
 use swarm_types::object::deployment::{DeployAction, PlannedObject};
@@ -19,7 +19,7 @@ pub(super) async fn roll_back(
         return Err(Refusal::conflict(migration));
     }
     let deployments = client.deployments(stack, Linearizable).await?.value;
-    let target = rollback_target(plan.target_revision, &deployments);
+    let target = revision_name(plan.target_revision, &deployments);
     let mut effects: Vec<String> = plan.objects.iter().filter_map(effect).collect();
     if effects.is_empty() {
         return Err(Refusal::conflict(format!("Stack {stack} already runs {target}.")));

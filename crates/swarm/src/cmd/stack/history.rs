@@ -4,6 +4,7 @@
 //! before and after.
 
 use swarm_client::Client;
+use swarm_client::Consistency::Linearizable;
 
 use super::name;
 use crate::cmd::history;
@@ -25,5 +26,6 @@ pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> an
     if history.is_empty() {
         out.warn(format_args!("No change of stack {} is in the history", args.stack));
     }
-    history::show(&history, args.values, out)
+    let deployments = client.deployments(&args.stack, Linearizable).await?.value;
+    history::show(&history, &deployments, args.values, out)
 }

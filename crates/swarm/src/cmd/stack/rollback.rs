@@ -3,7 +3,7 @@
 //! Returns a stack to an earlier deployment, and prints a line for each object that changes.
 
 use swarm_client::Consistency::Linearizable;
-use swarm_client::deployment_report::rollback_target;
+use swarm_client::deployment_report::revision_name;
 use swarm_client::{Client, WriteMode};
 use swarm_types::object::deployment::DeployAction;
 
@@ -40,7 +40,7 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
         client.rollback_stack(stack, args.to_revision, deadline, WriteMode::Write).await?;
     // Only the name of the target is missing without this answer.
     let deployments = client.deployments(stack, Linearizable).await.map(|it| it.value);
-    let target = rollback_target(outcome.target_revision, &deployments.unwrap_or_default());
+    let target = revision_name(outcome.target_revision, &deployments.unwrap_or_default());
     // The answer to a repeated request lists no objects.
     if !outcome.objects.is_empty()
         && outcome.objects.iter().all(|it| it.action == DeployAction::Keep)
