@@ -93,6 +93,7 @@ impl<'v> DeployDraft<'v> {
         if options.is_partial {
             partial::check_shared_payloads(view, stack, &plan.objects)?;
             plan.blocked_by = partial::other_rollout(view, stack);
+            partial::check_unnamed(view, stack, &plan.objects)?;
         }
         if may_interrupt_migration(view, &stack.name, &plan) {
             match jobs::no_migration_runs(view, &stack.name) {

@@ -2,9 +2,11 @@
 
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState};
+use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::stack::StackSpec;
 
-use super::{DeployError, newest, services_of};
+use super::health::Health;
+use super::{DeployError, DeploymentState, is_same_release, jobs, newest, service_of, services_of};
 
 fn is_named(stack: &StackSpec, service: &str) -> bool {
     stack.services.iter().any(|it| it.spec.annotations.name == service)
@@ -51,4 +53,40 @@ pub(super) fn other_rollout(view: &Snapshot, stack: &StackSpec) -> Option<String
         "revision {} still rolls out service {}; a `swarm up` that includes this service does not wait",
         last.revision, entry.name
     ))
+}
+
+/// Refuses a plan that an unnamed service would spoil. The new revision would record a failed release of
+/// that service as complete, or would wait for a migration that nothing runs.
+pub(super) fn check_unnamed(
+    view: &Snapshot,
+    stack: &StackSpec,
+    objects: &[PlannedObject],
+) -> Result<(), DeployError> {
+    let refuse = |name: &str, cause: &str| {
+        let message = format!("{cause}: add it to the services of `swarm up`, or name no service");
+        Err(DeployError::Conflict { object: format!("service {name}"), message })
+    };
+    let failed = newest(view, &stack.name).filter(|it| it.status.state == DeploymentState::Failed);
+    for (entry, status) in failed.iter().flat_map(|it| it.entries()) {
+        let is_new = entry.action == DeployAction::Create
+            || entry.before.as_ref().zip(entry.spec.as_ref()).is_some_and(|(old, new)| old != new);
+        let is_unproven = matches!(status.state, RolloutState::InProgress | RolloutState::Failed);
+        let is_in_place = service_of(view, &stack.name, &entry.name)
+            .zip(entry.spec.as_ref())
+            .is_some_and(|(service, spec)| is_same_release(service, spec));
+        if is_new && is_unproven && is_in_place && !is_named(stack, &entry.name) {
+            return refuse(&entry.name, "its last release has not completed");
+        }
+    }
+    let changed = objects.iter().filter(|it| it.action != DeployAction::Keep);
+    let needed = changed.filter_map(|it| it.spec.as_ref()).flat_map(|it| &it.depends_on);
+    for dependency in needed.filter(|it| it.condition == DependencyCondition::Completed) {
+        let Some(job) = view.service_by_name(&dependency.service) else { continue };
+        let health = Health::of(view, job);
+        let has_stopped = jobs::is_cancelled(view, job) || jobs::is_finished(view, job);
+        if has_stopped && health.ready() < health.desired && !is_named(stack, &dependency.service) {
+            return refuse(&dependency.service, "this migration has not completed");
+        }
+    }
+    Ok(())
 }

@@ -389,14 +389,15 @@ fn refusal_names_all_missing_grants_and_exceeded_limits() {
     let mut rig = as_deployer(cluster());
     set_cluster(&mut rig, |it| (it.stack_quota.services, it.stack_quota.tasks) = (1, 3));
     let (mut web, mut agent) = (service("s_web", "web:1"), service("s_agent", "agent:1"));
-    web.spec.endpoint.ports = vec![PortConfig { target: 80, published: 80, ..Default::default() }];
+    web.spec.endpoint.ports =
+        vec![PortConfig { target: 80, published: 8080, ..Default::default() }];
     label(&mut web.spec, "swarm.https", "shop.internal");
     container(&mut agent.spec).privileged = true;
 
     let refusal = rig.plan(&stack([web, agent]), DeployOptions::default());
 
     for part in [
-        "--port-add 80",
+        "--port-add 8080",
         "--hostname-add shop.internal",
         "service s_agent host access",
         "--stack-quota services=2,tasks=4",

@@ -110,3 +110,20 @@ fn partial_deploy_waits_for_the_rollout_of_another_service() {
     rig.finish();
     assert_eq!(blocked_by(&mut rig, "web"), None);
 }
+
+#[test]
+fn partial_deploy_does_not_pass_over_a_failed_service_or_migration() {
+    let refusal =
+        |rig: &mut Rig, files| rig.plan(&files, partial()).map(drop).unwrap_err().to_string();
+    let mut rig = Rig::new(1);
+    assert_eq!(rig.deploy(&release("web:1", "worker:crash")), DeploymentState::Failed);
+    let refused = refusal(&mut rig, only("web", release("web:2", "worker:1")));
+    assert!(refused.starts_with("service worker: its last release has not completed"), "{refused}");
+
+    let mut rig = Rig::new(1);
+    let files = |migration, app| super::with_migration(super::MIGRATION_MODES[0], migration, app);
+    rig.deploy(&files("migrate:ends", "app:1"));
+    assert_eq!(rig.deploy(&files("migrate:crash", "app:2")), DeploymentState::RolledBack);
+    let refused = refusal(&mut rig, only("app", files("migrate:ends", "app:3")));
+    assert!(refused.starts_with("service migrate: this migration has not completed"), "{refused}");
+}

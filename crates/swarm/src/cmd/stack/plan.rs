@@ -55,9 +55,10 @@ impl Plan {
 
     pub(super) fn is_change(&self) -> bool {
         let mut objects = self.outcome.objects.iter();
-        objects.any(|it| {
-            it.action != DeployAction::Keep || it.runs_job || !it.replaced_tasks.is_empty()
-        })
+        self.outcome.blocked_by.is_some()
+            || objects.any(|it| {
+                it.action != DeployAction::Keep || it.runs_job || !it.replaced_tasks.is_empty()
+            })
     }
 
     /// The heading with the cluster, and a line for each kind of effect. `builds` names the services
@@ -144,6 +145,7 @@ impl Plan {
             ("runs", named(&|it| it.runs_job)),
             ("restarts", objects().filter_map(restart).collect()),
             ("waits for", named(&|it| it.action == DeployAction::Await)),
+            ("blocked", self.outcome.blocked_by.iter().cloned().collect()),
             ("interrupts", data(DataEffectKind::Interrupted)),
             ("starts empty", data(DataEffectKind::StartsEmpty)),
             ("leaves behind", data(DataEffectKind::LeftBehind)),
