@@ -10,6 +10,7 @@ use swarm_types::{ClusterTime, Service, Task, TaskState};
 
 use super::health::Health;
 use super::jobs;
+use crate::orchestrate::unmet_dependency;
 
 /// Number of crashes in all slots together after which an updated service has failed.
 const MAX_CRASHES: u64 = 3;
@@ -39,17 +40,20 @@ pub(super) fn judge<'v>(
     {
         return Crashes::Tolerated;
     }
-    let mut needed = changing.filter(|other| may_need(service, other));
+    let mut needed = changing.filter(|other| may_need(view, service, other));
     let ready_at = needed.try_fold(since, |at, it| Some(at.max(started_at(view, it, now)?)));
     let Some(ready_at) = ready_at else { return Crashes::Excused };
     let crashed =
-        health.failed_tasks().filter(|it| is_crash(it, since) && start_of(it) >= ready_at);
+        health.failed_tasks().filter(|it| is_crash(it, service, since) && start_of(it) >= ready_at);
     crashed.max_by_key(|task| task.status.applied_at).map_or(Crashes::Excused, Crashes::Fatal)
 }
 
-/// Whether a failed task counts as a crash of the change that was written at `since`.
-pub(super) fn is_crash(task: &Task, since: ClusterTime) -> bool {
-    task.meta.created_at >= since && task.status.state != TaskState::Rejected
+/// Whether a failed task counts as a crash of the change that was written at `since`. Some workers exit with 0
+/// after a time limit, to be restarted.
+pub(super) fn is_crash(task: &Task, service: &Service, since: ClusterTime) -> bool {
+    let is_recycled = task.status.state == TaskState::Complete
+        && task.status.applied_at.since(start_of(task)) > jobs::monitor_of(service);
+    task.meta.created_at >= since && task.status.state != TaskState::Rejected && !is_recycled
 }
 
 /// Whether `max_failure_ratio` allows failures in that many of the `desired` slots.
@@ -58,8 +62,9 @@ fn is_within_ratio(service: &Service, failures: &FailedTasks, desired: u64) -> b
     failures.by_slot.len() as u128 * 1_000_000 <= u128::from(millionths) * u128::from(desired)
 }
 
-/// Compose files often omit `depends_on`, so each service that the tasks can reach counts too.
-fn may_need(service: &Service, other: &Service) -> bool {
+/// Compose files often omit `depends_on`, so each service that the tasks can reach counts too. A service
+/// that waits for others does not: it may wait for this one.
+fn may_need(view: &Snapshot, service: &Service, other: &Service) -> bool {
     let names = |from: &Service, to: &Service| {
         let name = &to.spec.annotations.name;
         from.spec.depends_on.iter().any(|it| it.service.eq_ignore_ascii_case(name))
@@ -70,7 +75,8 @@ fn may_need(service: &Service, other: &Service) -> bool {
     let shares_network =
         targets(service).iter().any(|it| *it != NetworkTarget::None && targets(other).contains(it));
     let reaches = shares_network || joins(service, other) || joins(other, service);
-    other.id != service.id && (names(service, other) || reaches && !names(other, service))
+    let waits = names(other, service) || unmet_dependency(view, other).is_some();
+    other.id != service.id && (names(service, other) || reaches && !waits)
 }
 
 /// When the first task of the present spec had run for the monitor period, or when the work of a job was done.

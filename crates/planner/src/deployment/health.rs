@@ -172,7 +172,7 @@ impl<'v> Health<'v> {
             let count = failures.by_slot.entry(slot_key(task)).or_default();
             *count = count.saturating_add(1);
             *counted_until = task.status.applied_at.max(*counted_until);
-            if is_crash(task, since) {
+            if is_crash(task, self.service, since) {
                 failures.crashes = failures.crashes.saturating_add(1);
                 let run = has_run(task).then(|| task.status.applied_at.since(task.ran_at));
                 failures.longest_run = failures.longest_run.max(run.unwrap_or_default());
