@@ -4,7 +4,8 @@ use swarm_state::Snapshot;
 use swarm_types::Service;
 use swarm_types::spec::service::ServiceSpec;
 
-/// `view` has the new specs of all services of the request, so services can exchange their addresses.
+/// `view` has the new specs of all services of the request, so a service can take the address that another
+/// one gives up.
 pub(super) fn check(
     view: &Snapshot,
     old: Option<&ServiceSpec>,

@@ -161,10 +161,11 @@ fn free(
     })
 }
 
-/// Reads the fixed addresses of all services, once in each plan.
+/// Reads the fixed addresses of all services, once in each plan. A rollback needs those of previous specs.
 fn find_fixed(builder: &mut PlanBuilder<'_>) {
     let services = builder.view.services();
-    let fixed = || services.flat_map(|it| it.spec.task.fixed_addresses()).collect();
+    let specs = services.flat_map(|it| it.previous.iter().map(|it| &it.spec).chain([&it.spec]));
+    let fixed = || specs.flat_map(|it| it.task.fixed_addresses()).collect();
     builder.given.fixed.get_or_insert_with(fixed);
 }
 

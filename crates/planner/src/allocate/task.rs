@@ -13,6 +13,7 @@ use swarm_types::{
 
 use super::address::take_all;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup};
+use crate::schedule::constraint::has_node;
 use crate::volumes::folders::Home;
 
 /// Allocates for the tasks of a service in state NEW.
@@ -82,7 +83,8 @@ pub(crate) fn yields_address(view: &Snapshot, task: &Task, down: NodeId) -> bool
     let mut networks = task.spec().fixed_addresses().filter_map(|(id, _)| view.network(&id));
     let mut volumes = task.volumes.iter().filter_map(|it| view.volume(&it.copy.as_ref()?.volume));
     let home = view.service(&service).and_then(|it| Home::of_spec(view, &it.spec));
-    let mut successors = view.tasks_of_service(&service).filter(|it| it.wanted());
+    let mut successors =
+        view.tasks_of_service(&service).filter(|it| it.wanted() && has_node(view, it.spec()));
     networks.all(|it| !it.spec.is_macvlan())
         && volumes.all(|it| it.node != Some(down))
         && home.is_none_or(|it| !it.is(down))

@@ -117,7 +117,10 @@ fn take_over(
     if new.desired == TaskState::Ready && delay_ends > now {
         return builder.wake(service, delay_ends);
     }
-    let step = match crate::allocate::awaits_address(new, old.task) && old.tenure != Tenure::Away {
+    let needs_address = crate::allocate::awaits_address(new, old.task)
+        && old.tenure != Tenure::Away
+        && schedule::constraint::has_node(builder.view, new.spec());
+    let step = match needs_address {
         true => Step::StopOld,
         false => succession::next(order(builder, desired, new, old), progress),
     };

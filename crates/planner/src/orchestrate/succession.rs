@@ -21,6 +21,7 @@ use swarm_state::Snapshot;
 use swarm_types::spec::service::UpdateOrder;
 use swarm_types::{ClusterTime, Task, TaskState};
 
+use crate::allocate::awaits_address;
 use crate::deployment::rollback_rules::progress_deadline;
 
 /// How long a new task may wait for a node, since the last change of the reason.
@@ -100,6 +101,14 @@ pub(crate) fn is_over(at: ClusterTime, span: Duration, now: ClusterTime) -> bool
 pub(super) fn deadline(view: &Snapshot, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
     let limit = match task.status.state {
         _ if task.fails_probe() => progress_deadline(view, task),
+        // The wait for a node begins when the predecessor has released the address.
+        TaskState::New if task.spec().has_fixed_address() => {
+            let tasks = || task.template.service.iter().flat_map(|it| view.tasks_of_service(it));
+            if tasks().any(|old| !old.wanted() && awaits_address(task, old)) {
+                return None;
+            }
+            return tasks().map(|it| ends(it, PLACEMENT_TIMEOUT, now)).max();
+        }
         state if state < TaskState::Assigned => PLACEMENT_TIMEOUT,
         state if state < TaskState::Ready => PREPARATION_TIMEOUT,
         _ => return None,

@@ -91,6 +91,12 @@ pub(super) fn label<'n>(labels: &'n BTreeMap<String, String>, name: &str) -> &'n
     labels.get(name).map_or("", String::as_str)
 }
 
+/// Whether a node that takes tasks satisfies the constraints.
+pub(crate) fn has_node(view: &Snapshot, spec: &TaskSpec) -> bool {
+    let constraints = Constraints::read(&spec.placement.constraints);
+    view.nodes().any(|node| node.is_up() && node.takes_tasks() && constraints.met_by(node))
+}
+
 /// Names the constraints that exclude all nodes; `None` if a node satisfies them.
 pub(crate) fn unmet_constraints(view: &Snapshot, spec: &TaskSpec) -> Option<String> {
     let is_met = |texts: &[String]| {

@@ -19,7 +19,7 @@ use swarm_types::{
 
 use crate::world::World;
 
-fn cluster(nodes: usize) -> World {
+pub(crate) fn cluster(nodes: usize) -> World {
     let mut world = World::new(nodes);
     world.set_history_limit(5);
     world
