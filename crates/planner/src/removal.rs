@@ -14,6 +14,9 @@ use crate::plan_builder::{PlanBuilder, decided_service};
 
 /// How long a task may take to report its end after its grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(10);
+/// How long a service waits for a chain of dependents, unless one of them may take longer to stop. Otherwise
+/// a long chain could delay the removal for hours.
+const MAX_WAIT: Duration = Duration::from_secs(600);
 /// Interval at which a waiting service looks at its dependents.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -30,6 +33,7 @@ pub fn remove_stack(
     let dependents: BTreeMap<_, _> = own.iter().map(|it| (it.id, dependents(view, it))).collect();
     let stop_times: BTreeMap<_, _> =
         own.iter().filter_map(|it| Some((it.id, stop_time(view, it.id)?))).collect();
+    let latest = now.after(stop_times.values().copied().fold(MAX_WAIT, Duration::max));
     // A service has more dependents than each of its dependents outside of a cycle.
     own.sort_by_key(|it| dependents.get(&it.id).map(BTreeSet::len));
     // When the tasks of each visited service have ended at the latest.
@@ -47,6 +51,7 @@ pub fn remove_stack(
         let start = match (&service.removal, deadline) {
             (Some(pending), _) => pending.deadline,
             (None, Some(&deadline)) => {
+                let deadline = deadline.min(latest);
                 let removal = PendingRemoval { after, deadline, origin: origin.clone() };
                 changes.push(Change::DeferRemoval(id, Box::new(removal)));
                 deadline

@@ -166,7 +166,9 @@ impl Client {
                     (pending, last_removal, idle_since) = (left, Instant::now(), None);
                 }
             }
-            let tasks = self.tasks(&filter, Consistency::Linearizable).await?.value;
+            let mut tasks = self.tasks(&filter, Consistency::Linearizable).await?.value;
+            // These tasks have no order to stop yet.
+            tasks.retain(|it| it.service().is_none_or(|service| !pending.contains(&service)));
             let nodes = self.nodes(Consistency::Linearizable).await?.value;
             let waited = if limit.is_some() { started } else { last_removal }.elapsed();
             match have_ended(&tasks, &nodes, limit, waited) {

@@ -138,7 +138,8 @@ impl<'v> Step<'v> {
     /// A sentence about a change by hand that replaced the service.
     fn observe(&mut self, position: usize, entry: &'v DeployedService) -> Result<(), String> {
         let service = service_of(self.view, self.deployment.stack(), &entry.name);
-        let service = service.ok_or("it was removed meanwhile")?;
+        let service =
+            service.filter(|it| it.removal.is_none()).ok_or("it was removed meanwhile")?;
         let spec = if self.rolls_back() { &entry.before } else { &entry.spec };
         // A node has refused the earlier image, and the service has the newer one again.
         let is_retained = self.rolls_back()
