@@ -22,18 +22,20 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     std::fs::write(&file, format!("services:\n{}", lines.concat()))?;
     let path = file.path().to_string_lossy();
     let deploy = ["stack", "deploy", "--resolve-image", "never", "-c", &path, "s"];
-    let _ = cluster.swarm("m1", &deploy).ok();
-
-    let mut took = Vec::new();
-    for _ in 0..rounds {
-        let start = Instant::now();
-        let ran = cluster.swarm("m1", &deploy);
-        took.push(start.elapsed().as_secs_f64());
-        if !ran.stderr.contains("is up to date") {
-            return Err(format!("the stack is not unchanged: {ran}").into());
-        }
-    }
+    let up = ["up", "--file", &path, "--project-name", "u"];
     note(format_args!("stacks: n = {rounds}, {services} services, {managers} managers"));
-    spread("stack_deploy_unchanged", &mut took, "s");
+    for (figure, command) in [("stack_deploy_unchanged", &deploy[..]), ("up_unchanged", &up[..])] {
+        let _ = cluster.swarm("m1", command).ok();
+        let mut took = Vec::new();
+        for _ in 0..rounds {
+            let start = Instant::now();
+            let ran = cluster.swarm("m1", command);
+            took.push(start.elapsed().as_secs_f64());
+            if !ran.stderr.contains("is up to date") {
+                return Err(format!("the stack is not unchanged: {ran}").into());
+            }
+        }
+        spread(figure, &mut took, "s");
+    }
     Ok(())
 }
