@@ -66,13 +66,19 @@ impl Runtime {
         })
     }
 
-    /// The user with which a container was created, as `UID:GID`.
+    /// The user of a container's first process, as `UID:GID`. Many images start as root and then switch. Without
+    /// a process, it is the user with which the container was created.
     ///
     /// # Errors
     ///
     /// [`Error::NotFound`] when there is no container with this id.
     pub fn user_of<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<String, Error>> {
         Box::pin(async move {
+            if let Status::Running { pid } | Status::Paused { pid } = self.status(id).await?
+                && let Some(user) = effective_user(pid)
+            {
+                return Ok(user);
+            }
             let spec = list::spec(&self.container(id).await?)?;
             let user = spec.process().as_ref().map(|it| it.user().clone()).unwrap_or_default();
             Ok(format!("{}:{}", user.uid(), user.gid()))
@@ -201,4 +207,12 @@ fn mount_shm(place: &Path, tmpfs: String) -> io::Result<()> {
         fs::set_permissions(parent, fs::Permissions::from_mode(0o700))?;
     }
     options::mount(&tmpfs, &fs::canonicalize(place)?)
+}
+
+/// `None` if the process has ended. proc_pid_status(5) lists the real id first, then the effective one.
+fn effective_user(pid: u32) -> Option<String> {
+    let status = fs::read(format!("/proc/{pid}/status")).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    let id = |key| status.lines().find_map(|it| it.strip_prefix(key)?.split_whitespace().nth(1));
+    Some(format!("{}:{}", id("Uid:")?, id("Gid:")?))
 }

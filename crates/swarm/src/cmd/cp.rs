@@ -146,8 +146,14 @@ async fn download(
         return Ok(());
     }
     let mut target = PathBuf::from(&args.target);
-    let target_kind = match fs::metadata(&target) {
+    let target_kind = match fs::symlink_metadata(&target) {
         Ok(found) => {
+            // An earlier copy from a hostile container may have made the link.
+            ensure!(
+                !found.is_symlink(),
+                "{0} is a symbolic link: remove it, name its target, or write {0}/ for a folder",
+                args.target
+            );
             ensure!(
                 found.is_dir() || found.is_file(),
                 "{} is no regular file or folder",

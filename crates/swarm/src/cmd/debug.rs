@@ -13,7 +13,7 @@ use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::sidecar::SERVICE_MODE;
 use swarm_types::spec::task::{RestartCondition, TaskRuntime};
-use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
+use swarm_types::spec::{Annotations, Driver, NAMESPACE_LABEL};
 use swarm_types::{IdSource, Task, TaskId};
 
 use super::run::attached_job;
@@ -112,6 +112,8 @@ fn job(
         ..ServiceSpec::default()
     };
     spec.task.runtime = TaskRuntime::Container(Box::new(container));
+    // Viewers may read logs, and the session may show the task's secrets.
+    spec.task.log_driver = Some(Driver { name: "none".to_owned(), ..Driver::default() });
     spec.task.restart.condition = RestartCondition::None;
     spec.task.resources.limits = target.spec().resources.limits.clone();
     Ok(spec)

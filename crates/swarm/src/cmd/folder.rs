@@ -27,12 +27,12 @@ pub(super) async fn full_name(typed: &str, client: &Client) -> anyhow::Result<St
             });
         }
     };
+    // A worker cannot list services, but it may have a container of that name.
+    if !keys.iter().any(|key| is_of(typed, key)) {
+        return Ok(typed.to_owned());
+    }
     // Some commands work without a quorum. A lagging replica causes an error, never another service.
-    let rows = match client.services(Consistency::Stale).await {
-        // A worker cannot list services, but it may have a container of that name.
-        Err(_) if !keys.iter().any(|key| is_of(typed, key)) => return Ok(typed.to_owned()),
-        rows => rows?.value,
-    };
+    let rows = client.services(Consistency::Stale).await?.value;
     let services = rows.iter().map(|row| &row.service.spec.annotations);
     let services = Vec::from_iter(services.map(|it| (it.stack(), it.name.as_str())));
     resolve(typed, &stack, &keys, &services)
@@ -49,6 +49,9 @@ pub(super) async fn full_names(typed: &[String], client: &Client) -> anyhow::Res
 
 /// The name of this folder's stack, and the services in its files; `None` outside of a project.
 fn project() -> anyhow::Result<Option<(String, BTreeSet<String>)>> {
+    if !ProjectArgs::has_default_files() {
+        return Ok(None);
+    }
     let project = ProjectArgs::default().locate()?;
     if project.name.is_empty() {
         return Ok(None);
@@ -69,10 +72,11 @@ fn resolve(
     services: &[(&str, &str)],
 ) -> anyhow::Result<String> {
     let full = format!("{stack}_{typed}");
+    // A deployer of this stack must not capture another name by a service that the files lack.
+    let Some(key) = keys.iter().find(|key| is_of(typed, key)) else { return Ok(typed.to_owned()) };
     if services.iter().any(|(of, name)| *of == stack && is_of(&full, name)) {
         return Ok(full);
     }
-    let Some(key) = keys.iter().find(|key| is_of(typed, key)) else { return Ok(typed.to_owned()) };
     let namesake = services.iter().find(|(of, name)| *name == format!("{of}_{key}"));
     let other = namesake.map(|(_, name)| format!(", or name another stack's, such as {name}"));
     bail!(
@@ -109,7 +113,7 @@ mod tests {
         for (typed, expected) in [
             ("web", Ok("shop_web")),
             ("web.2", Ok("shop_web.2")),
-            ("old", Ok("shop_old")),
+            ("old", Ok("old")),
             ("shop_web", Ok("shop_web")),
             ("blog_db", Ok("blog_db")),
             ("webs", Ok("webs")),

@@ -81,6 +81,15 @@ impl ProjectArgs {
         Self { files: files.to_vec(), ..Self::default() }
     }
 
+    /// Whether the current folder has compose files, or variables that may name some. Any other `.env` may
+    /// belong to another program.
+    pub(crate) fn has_default_files() -> bool {
+        let host = Environment::default();
+        [FILE, ENV_FILES].iter().any(|name| host.variable(name).is_some())
+            || has_text(&host, Path::new(DOTENV), FILE)
+            || std::env::current_dir().is_ok_and(|here| !found(&here).is_empty())
+    }
+
     /// Reads the project. Also returns its name and its variables.
     pub(crate) fn load(&self) -> anyhow::Result<(Project, String, Environment)> {
         let located = self.locate()?;
