@@ -89,9 +89,10 @@ impl<'v> DeployDraft<'v> {
         }
         let provenance = stack.provenance.clone();
         let header = Header { origin, provenance, target_revision: None, progress_deadline };
+        let versions = release.objects.versions.clone();
         let mut plan = release.finish(header, policy)?;
         if options.is_partial {
-            partial::check_shared_payloads(view, stack, &plan.objects)?;
+            partial::check_shared_payloads(view, stack, &versions, &plan.objects)?;
             plan.blocked_by = partial::other_rollout(view, stack);
             partial::check_unnamed(view, stack, &plan.objects)?;
         }

@@ -1,7 +1,7 @@
 //! The rules of `swarm up SERVICE`: the other services of the stack stay as they are.
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState};
+use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState, VersionChange};
 use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::stack::StackSpec;
 
@@ -12,32 +12,30 @@ fn is_named(stack: &StackSpec, service: &str) -> bool {
     stack.services.iter().any(|it| it.spec.annotations.name == service)
 }
 
-/// Refuses a plan in which a service that was not named follows a new version of a secret or config.
+/// Refuses a new version of a secret or config that a service uses which was not named. That service
+/// would keep the old version for now, but any later rollback would give it the new one.
 pub(super) fn check_shared_payloads(
     view: &Snapshot,
     stack: &StackSpec,
+    versions: &[VersionChange],
     objects: &[PlannedObject],
 ) -> Result<(), DeployError> {
     let present = services_of(view, &stack.name);
-    let (mut payload, mut followers) = (None, Vec::new());
-    for object in objects.iter().filter(|it| !is_named(stack, &it.name)) {
-        let old = present.get(object.name.as_str()).and_then(|it| it.spec.task.container());
-        let new = object.spec.as_ref().and_then(|it| it.task.container());
-        let Some((old, new)) = old.zip(new) else { continue };
-        let secret = old.secrets.iter().find(|it| !new.secrets.contains(it));
-        let config = old.configs.iter().find(|it| !new.configs.contains(it));
-        let changed = secret.map(|it| format!("secret {}", it.name));
-        if let Some(changed) = changed.or_else(|| config.map(|it| format!("config {}", it.name))) {
-            payload.get_or_insert(changed);
-            followers.push(object.name.as_str());
+    let staying = objects.iter().filter(|it| it.spec.is_some() && !is_named(stack, &it.name));
+    let others = Vec::from_iter(staying.filter_map(|it| present.get(it.name.as_str())));
+    for VersionChange { name, after, .. } in versions {
+        let users = others.iter().filter(|it| it.needs_version(name, *after));
+        let users = Vec::from_iter(users.map(|it| it.spec.annotations.name.as_str())).join(", ");
+        if !users.is_empty() {
+            let object = format!("{} {name}", after.kind());
+            let message = format!(
+                "it has new data, and is also used by {users}: add that to the services of `swarm \
+                 up`, or name no service"
+            );
+            return Err(DeployError::Conflict { object, message });
         }
     }
-    let Some(object) = payload else { return Ok(()) };
-    let message = format!(
-        "its new data would also change {}: add that to the services of `swarm up`, or name no service",
-        followers.join(", ")
-    );
-    Err(DeployError::Conflict { object, message })
+    Ok(())
 }
 
 /// The reason to wait while a deployment rolls out a service that was not named. A partial deployment in

@@ -361,8 +361,7 @@ fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option
     };
     object.runs_job = (is_new_run || is_released) && jobs::must_complete(after, new);
     object.spec = Some(new.spec.clone());
-    // A service of another profile follows the new version of a secret or config.
-    if entry.action != DeployAction::Keep || old.is_some_and(|old| old.spec != new.spec) {
+    if entry.action != DeployAction::Keep {
         object.replaced_tasks = replaced_tasks(after, new);
     }
     Some(object)

@@ -85,14 +85,13 @@ fn partial_deploy_refuses_new_data_of_a_shared_secret() {
     rig.deploy(&with_secret(release("web:1", "worker:1"), "old"));
     let next = |data| only("web", with_secret(release("web:2", "worker:1"), data));
 
-    let refusal = rig.plan(&next("new"), partial()).expect_err("the worker would follow");
+    let refusal = rig.plan(&next("new"), partial()).expect_err("the worker has the secret too");
 
-    let expected = "secret key: its new data would also change worker";
+    let expected = "secret key: it has new data, and is also used by worker";
     assert!(refusal.to_string().starts_with(expected), "{refusal}");
     assert!(rig.plan(&next("old"), partial()).is_ok());
-    // A service of another profile follows the secret, and the plan shows that.
-    let plan = rig.plan(&next("new"), DeployOptions::default()).expect("it is allowed");
-    assert_eq!(plan.objects.last().map(|it| it.replaced_tasks.len()), Some(2));
+    let pruned = StackSpec { inactive_services: Vec::new(), ..next("new") };
+    assert!(rig.plan(&pruned, partial()).is_ok());
 }
 
 #[test]
