@@ -26,9 +26,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Most characters of the service's name in that of the job.
 const MAX_NAME_PREFIX: usize = 48;
 
-/// The name of a job: `SERVICE-VERB-ID`, with the start of a random id.
+/// The name of a job: `SERVICE-VERB-ID`, with the start of a random id. Only the names of `swarm up` may have dots.
 pub(crate) fn name(service: &str, verb: &str, id: &str) -> String {
-    let prefix: String = service.chars().take(MAX_NAME_PREFIX).collect();
+    let prefix: String = service.replace('.', "-").chars().take(MAX_NAME_PREFIX).collect();
     format!("{prefix}-{verb}-{}", id.get(..8).unwrap_or(id))
 }
 
