@@ -239,9 +239,9 @@ async fn messages_that_are_none_are_refused_by_every_call_and_change_nothing() {
     for &(service, whom, methods) in CALLS {
         for method in methods {
             let path = format!("/swarm.v1.{service}/{method}");
-            // Calls of `Tasks` are only forwarded here, and some calls only exist on the node's own
-            // socket.
-            let is_read = whom != For::ItsOwnSocket && service != "Tasks";
+            // Calls of `Tasks` and `Files` are only forwarded here, and some calls only exist on the
+            // node's own socket.
+            let is_read = whom != For::ItsOwnSocket && !["Tasks", "Files"].contains(&service);
             for frame in Frame::BAD {
                 let code = call(&to, &path, frame).await;
                 assert_ne!(code, Code::Ok, "{path}: {frame:?}");
