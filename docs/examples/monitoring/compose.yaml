@@ -3,11 +3,12 @@
 #   1. On each node, write metrics_addr = "0.0.0.0:9323" to /etc/swarm/daemon.toml and restart the
 #      daemon. The port has no password: let only the nodes reach it.
 #   2. Write your receiver to alertmanager.yml.
-#   3. swarm stack deploy -c compose.yaml monitoring
+#   3. swarm up
 #   4. Open http://ANY-NODE:3000, log in as admin with the password admin, and choose another one.
 services:
   prometheus:
     image: prom/prometheus:v3.5.0
+    restart: unless-stopped
     user: root                                    # the socket below belongs to root
     command:
       - --config.file=/etc/prometheus/prometheus.yml
@@ -25,11 +26,13 @@ services:
 
   alertmanager:
     image: prom/alertmanager:v0.28.1
+    restart: unless-stopped
     configs:
       - {source: alertmanager, target: /etc/alertmanager/alertmanager.yml}
 
   grafana:
     image: grafana/grafana:12.1.0
+    restart: unless-stopped
     ports: ["3000:3000"]
     configs:
       - {source: datasource, target: /etc/grafana/provisioning/datasources/swarm.yml}

@@ -1,12 +1,13 @@
 # Traefik in front of the services of a swarm, with a service that answers who it is:
 #
-#   swarm stack deploy -c compose.yaml edge          (or: docker stack deploy -c compose.yaml edge)
+#   swarm up -p edge
 #   curl -H 'Host: whoami.example' http://ANY-NODE/
 #
 # Services of other stacks join the network edge as an external one.
 services:
   traefik:
     image: traefik:v3.7
+    restart: unless-stopped
     command:
       - --providers.swarm.endpoint=unix:///var/run/docker.sock
       - --providers.swarm.exposedByDefault=false
@@ -23,6 +24,7 @@ services:
 
   whoami:
     image: traefik/whoami:v1.11
+    restart: unless-stopped
     networks: [edge]
     deploy:
       replicas: 2
