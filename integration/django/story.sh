@@ -176,8 +176,8 @@ step_folder() {
     run 'swarm logs worker'
     printed 'shipped order 2$'
     ! grep -q 'shipped order 5' "$dir/output" || die "these are the logs of production"
-    run 'swarm exec web printenv SITE'
-    printed "^$STAGING"
+    run 'swarm exec web env | grep SITE'
+    printed "^SITE=$STAGING"
     run 'swarm run --like web python3 -m django showmigrations'
     printed '\[X\] 0002_quantity'
     run "swarm cp web:/app/shop/__init__.py $dir/copy.py"
