@@ -21,6 +21,23 @@ pub(crate) fn read_task(cx: &Context<'_>, id: &[u8]) -> Checked {
     cx.authorize(Action::Read(&cx.stack_of_task(id)))
 }
 
+/// The output of a `swarm debug` session may show the secrets of its target, so it needs the right to `exec`.
+/// A request for several tasks loses only those sessions.
+pub(crate) fn logs(cx: &Context<'_>, request: &mut v1::LogsRequest) -> Checked {
+    read_tasks(cx, &request.tasks)?;
+    let check = |id: &Vec<u8>| match cx.template(id) {
+        Some(task) if task.spec.container().is_some_and(|it| it.target_task.is_some()) => {
+            enter(cx, id)
+        }
+        _ => Ok(()),
+    };
+    if request.tasks.iter().all(|id| check(id).is_err()) {
+        return request.tasks.iter().try_for_each(check);
+    }
+    request.tasks.retain(|id| check(id).is_ok());
+    Ok(())
+}
+
 pub(crate) fn enter(cx: &Context<'_>, id: &[u8]) -> Checked {
     match cx.template(id) {
         Some(task) => cx.authorize(Action::Enter(&task, cx.state()?)),

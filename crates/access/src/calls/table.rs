@@ -226,7 +226,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Tasks/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListLocalTasksResponse| answers::local_tasks(cx, it))),
     Call::new("Tasks/Logs", Viewer)
-        .request(|cx, bytes| filter(bytes, |it: &mut v1::LogsRequest| requests::read_tasks(cx, &it.tasks))),
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::LogsRequest| requests::logs(cx, it))),
     Call::new("Tasks/Stats", Viewer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::StatsRequest| requests::read_tasks(cx, &it.tasks)))
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::StatsResponse| {

@@ -93,6 +93,30 @@ fn deployer_gets_only_new_events_of_its_containers() {
 }
 
 #[test]
+fn viewer_gets_no_output_of_a_debug_session() {
+    let world = World::new();
+    let web = world.task("shop_web");
+    let mut session = (*web.template).clone();
+    if let swarm_types::spec::task::TaskRuntime::Container(it) = &mut session.spec.runtime {
+        it.target_task = Some(web.id);
+    }
+    let (session, session_id) = (std::sync::Arc::new(session), id());
+    let logs = |tasks: &[swarm_types::TaskId]| {
+        let tasks = tasks.iter().copied().map(field::put_id).collect();
+        v1::LogsRequest { tasks, ..Default::default() }.encode_to_vec()
+    };
+    let passed = |caller: &Caller, tasks| {
+        let cx = Context { caller, state: Some(&world.0), local_task: &|_| Some(session.clone()) };
+        call("/swarm.v1.Tasks/Logs").request.unwrap()(&cx, &logs(tasks))
+    };
+    let (viewer, both) = (user(Role::Viewer, &["shop"]), [web.id, session_id]);
+
+    assert_eq!(passed(&ann(), &both), Ok(Some(logs(&both))));
+    assert_eq!(passed(&viewer, &both), Ok(Some(logs(&[web.id]))));
+    assert!(passed(&viewer, &both[1..]).is_err());
+}
+
+#[test]
 fn a_deployer_enters_only_tasks_that_it_could_write() {
     let world = World::new();
     let task = |service| field::put_id(world.task(service).id);

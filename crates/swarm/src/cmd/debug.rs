@@ -112,8 +112,8 @@ fn job(
         ..ServiceSpec::default()
     };
     spec.task.runtime = TaskRuntime::Container(Box::new(container));
-    // Viewers may read logs, and the session may show the task's secrets.
-    spec.task.log_driver = Some(Driver { name: "none".to_owned(), ..Driver::default() });
+    // The session may show the task's secrets, so it must not go to the cluster's log server.
+    spec.task.log_driver = Some(Driver { name: "json-file".to_owned(), ..Driver::default() });
     spec.task.restart.condition = RestartCondition::None;
     spec.task.resources.limits = target.spec().resources.limits.clone();
     Ok(spec)
