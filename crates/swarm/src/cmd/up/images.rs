@@ -120,17 +120,14 @@ async fn source(
         let is_from_up = image.labels.get(key).is_some_and(|it| it == value);
         return Ok(match stored {
             [_, ..] => from_stack(),
-            [] if is_from_up && !args.no_build => Source::Build,
+            [] if is_from_up => Source::Build,
             [] => Source::Loaded(image.digest.clone()),
         });
     }
-    let found =
-        if build.is_named || args.no_build { look_up(&build.image, client).await? } else { None };
+    let found = if build.is_named { look_up(&build.image, client).await? } else { None };
     Ok(match found {
         Some(it) if !it.is_loaded && it.worker.is_empty() => Source::Registry,
         _ if !stored.is_empty() => from_stack(),
-        // This node cannot see which command has built the image of another manager.
-        Some(it) if args.no_build && it.worker.is_empty() => Source::Loaded(it.digest),
         _ => Source::Build,
     })
 }
