@@ -122,7 +122,9 @@ fn damaged_snapshot(rig: &Rig) {
 /// The volume moves after the backup of the cluster.
 fn newer_copy(rig: &Rig) {
     rig.start("newer", "w1");
-    rig.start("home", "m1");
+    rig.create_volume("home", "m1");
+    rig.run(&format!("{CREATE} --name home --mount source=home,target=/data {SLEEP}"));
+    rig.runs("home", "m1");
     let key = rig.write("passphrase", "correct horse battery staple");
     let files = format!("--key-file {key} {}", rig.path("cluster.backup"));
     rig.run(&format!("backup {files}"));
