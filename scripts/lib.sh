@@ -7,6 +7,9 @@ TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
 # The program under test.
 # shellcheck disable=SC2034 # not every script runs it
 PROGRAM=${SWARM_PROGRAM:-$TARGET/debug/swarm}
+# The image of the builder, after `need_buildkit`. `testbed::builder_archive` has the same path.
+# shellcheck disable=SC2034 # not every script builds
+BUILDER_ARCHIVE=${XDG_CACHE_HOME:-~/.cache}/swarm-tests/buildkit.tar
 
 say() { printf '\n\033[1m%s\033[0m\n' "$*" >&2; }
 die() { printf '%s\n' "$*" >&2; exit 1; }
@@ -55,6 +58,18 @@ debian_mirror() {
     apt_mirror Debian | grep . || die "no Debian mirror in apt's settings: add one to /etc/apt/sources.list.d"
 }
 
+# use_release SUITE FOLDER TYPE...: fetches the lists of that Debian release into the folder. Sets the caller's array
+# `apt` to the options with which apt-get reads them. A type is `deb` or `deb-src`.
+use_release() {
+    local keys=/usr/share/keyrings/debian-archive-keyring.gpg mirror type
+    mirror=$(debian_mirror)
+    mkdir -p "$2/lists/partial"
+    for type in "${@:3}"; do echo "$type [signed-by=$keys] $mirror $1 main"; done >"$2/sources.list"
+    apt=(-o "Dir::State::lists=$2/lists" -o "Dir::Cache=$2/lists" -o "Dir::Etc::sourcelist=$2/sources.list"
+        -o Dir::Etc::sourceparts=- -o APT::Sandbox::User=root)
+    apt-get update -qq "${apt[@]}"
+}
+
 # need_build_tools: installs the tools for compiling; containerd-client's build script runs protoc.
 need_build_tools() { need_rust; need_packages gcc libc6-dev protobuf-compiler; }
 
@@ -63,32 +78,33 @@ need_build_tools() { need_rust; need_packages gcc libc6-dev protobuf-compiler; }
 need_runtime() {
     need_root
     need_packages containerd runc docker-registry apache2-utils busybox-static iproute2 nftables \
-        rsync restic bubblewrap buildah xfsprogs sqlite3 openssl openssh-server openssh-client pebble
+        rsync restic bubblewrap xfsprogs sqlite3 openssl openssh-server openssh-client pebble
 }
 
 # need_etcd: the benchmarks compare with it.
 need_etcd() { need_packages etcd-server; }
 
-# need_docker: the stock command line with its plugins buildx and compose. Debian's package has the engine
-# too, so only the client is taken from it. Debian 13 is the first release with the plugins.
+# need_buildkit: makes $BUILDER_ARCHIVE, which a node must load before it builds.
+need_buildkit() {
+    need_packages busybox-static runc xz-utils
+    "$ROOT/scripts/buildkit"
+}
+
+# need_docker: the stock command line with its plugins buildx and compose. Debian 12's command line does not build
+# with buildx, and Compose 5 refuses Debian 13's buildx.
 need_docker() {
     need_packages openssl python3-venv tini
-    local dir=$TARGET/docker-cli
+    local dir=$TARGET/docker-cli apt
     export PATH="$PATH:$dir/usr/bin"
-    mkdir -p "$dir/lists/partial" "$dir/usr/bin"
-    if ! command -v docker >/dev/null; then
-        say "fetching the docker command line"
-        take_package docker.io ./usr/bin/docker
-    fi
-    [ ! -e "$dir/usr/libexec" ] || return 0
-    say "fetching the plugins of the docker command line"
-    local keys=/usr/share/keyrings/debian-archive-keyring.gpg mirror
-    mirror=$(debian_mirror)
-    echo "deb [signed-by=$keys] $mirror trixie main" >"$dir/trixie.list"
-    local trixie=(-o "Dir::State::lists=$dir/lists" -o "Dir::Etc::sourcelist=$dir/trixie.list" -o Dir::Etc::sourceparts=-)
-    apt-get update -qq "${trixie[@]}"
-    take_package docker-buildx ./usr/libexec "${trixie[@]}"
-    take_package docker-compose ./usr/libexec "${trixie[@]}"
+    if [ -e "$dir/complete" ] && command -v docker >/dev/null; then return; fi
+    say "fetching the docker command line and its plugins"
+    mkdir -p "$dir/usr/bin"
+    use_release trixie "$dir" deb
+    take_package docker-compose ./usr/libexec "${apt[@]}"
+    use_release sid "$dir" deb
+    take_package docker-buildx ./usr/libexec "${apt[@]}"
+    command -v docker >/dev/null || take_package docker-cli ./usr/bin/docker "${apt[@]}"
+    touch "$dir/complete"
 }
 
 # take_package NAME PATH [OPTION...]: unpacks a part of a Debian package into the folder of the docker command
@@ -104,17 +120,12 @@ take_package() {
 # suite `parity` and `scripts/bench versus`.
 # Installing the package would start the engine in this host's network.
 need_dockerd() {
-    local dir=$TARGET/dockerd/$1 keys=/usr/share/keyrings/debian-archive-keyring.gpg mirror package
+    local dir=$TARGET/dockerd/$1 apt package
     [ ! -e "$dir" ] || return 0
     say "fetching the Docker Engine of Debian $1"
     rm -rf "$dir.new"
-    mkdir -p "$dir.new/lists/partial"
-    mirror=$(debian_mirror)
-    echo "deb [signed-by=$keys] $mirror $1 main" >"$dir.new/sources.list"
-    local release=(-o "Dir::State::lists=$dir.new/lists" -o "Dir::Cache=$dir.new/lists"
-        -o "Dir::Etc::sourcelist=$dir.new/sources.list" -o Dir::Etc::sourceparts=-)
-    apt-get update -qq "${release[@]}"
-    (cd "$dir.new" && apt-get download -qq "${release[@]}" docker.io &&
+    use_release "$1" "$dir.new" deb
+    (cd "$dir.new" && apt-get download -qq "${apt[@]}" docker.io &&
         apt-get download -qq iptables libxtables12 libip4tc2 libip6tc2 libnetfilter-conntrack3 libnfnetlink0 tini)
     for package in "$dir.new"/*.deb; do dpkg-deb -x "$package" "$dir.new/root"; done
     mv "$dir.new/root" "$dir"

@@ -200,6 +200,12 @@ impl Cluster {
         let _ = self.try_load_image().ok();
     }
 
+    /// Loads the image that a node needs to build.
+    #[track_caller]
+    pub fn load_builder(&self, node: &str) {
+        let _ = self.swarm(node, &["image", "load", "-i", &testbed::builder_archive()]).ok();
+    }
+
     /// Loads the image busybox:test into every node that takes it.
     ///
     /// # Panics

@@ -54,6 +54,12 @@ impl Node {
         let _ = std::fs::remove_file(path);
     }
 
+    /// Loads the image that the node needs to build.
+    #[track_caller]
+    pub fn load_builder(&self) {
+        let _ = self.swarm(&["image", "load", "-i", &testbed::builder_archive()]).ok();
+    }
+
     /// Asks a port of the node for a page over HTTP, from the node itself.
     ///
     /// # Errors

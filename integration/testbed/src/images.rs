@@ -1,5 +1,6 @@
-//! Images of busybox, which is fetched once per process.
+//! Images of busybox, which is fetched once per process, and of the builder.
 
+use std::env;
 use std::sync::OnceLock;
 
 use mkimage::{Config, Format, Image, Layers, Tree};
@@ -46,4 +47,19 @@ pub fn busybox_archive(format: Format, layers: Layers) -> Vec<u8> {
     let written = busybox("busybox:test", &config, layers).write(format, &mut archive);
     written.unwrap_or_else(|why| panic!("write busybox: {why}"));
     archive
+}
+
+/// The path of the archive with BuildKit, under the default name of the builder's image.
+///
+/// # Panics
+///
+/// When `scripts/buildkit` has not made it.
+#[must_use]
+pub fn builder_archive() -> String {
+    let cache = env::var("XDG_CACHE_HOME").ok().filter(|it| !it.is_empty());
+    let home = env::home_dir().unwrap_or_default();
+    let cache = cache.unwrap_or_else(|| format!("{}/.cache", home.display()));
+    let path = format!("{cache}/swarm-tests/buildkit.tar");
+    assert!(std::path::Path::new(&path).exists(), "{path} is missing: run `scripts/buildkit`");
+    path
 }

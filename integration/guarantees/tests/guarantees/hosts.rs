@@ -88,6 +88,11 @@ impl Hosts {
             hosts.witnesses.write_image(BAIT, hosts.file("bait").as_ref());
         }
         node_test::until("all nodes are ready", || hosts.check_nodes());
+        if script.steps.iter().any(|it| it.line.contains(" build=")) {
+            for manager in shape.nodes().iter().filter(|it| it.starts_with('m')) {
+                hosts.cluster.load_builder(manager);
+            }
+        }
         if script.steps.iter().any(|it| it.line.starts_with("drill") || it.line.contains("backup"))
         {
             let _ = Repository::set_up(&hosts.cluster);
@@ -103,8 +108,10 @@ impl Hosts {
         for (stack, manager) in users.collect::<BTreeSet<_>>() {
             let (user, address) = (format!("{stack}-{manager}"), self.addresses[manager]);
             let own = script.steps.iter().filter(|it| it.stack() == Some(stack));
+            let builds = own.clone().any(|it| it.line.contains(" build="));
             let ports = own.flat_map(|it| it.line.split(' ')).filter(|it| it.starts_with("port="));
-            let grants: String = ports.flat_map(|it| [" --", it]).collect();
+            let grants = ports.chain(builds.then_some("build"));
+            let grants: String = grants.flat_map(|it| [" --", it]).collect();
             let token = self
                 .admin(&format!("user create -q {user} --role deployer --stack {stack}{grants}"));
             let create =

@@ -74,6 +74,7 @@ fn drill_answers_clients_and_reaches_no_other_host() {
     let on_host = on("w2", "run --rm --network host busybox:test true");
     assert!(on_host.stderr.contains("a drill allows no host access"), "{on_host}");
 
+    cluster.load_builder("w1");
     fs::create_dir(format!("{dir}/app")).unwrap();
     fs::write(format!("{dir}/app/Dockerfile"), "FROM busybox:test\nRUN true\n").unwrap();
     let file = format!("{dir}/app/compose.yaml");

@@ -7,7 +7,5 @@ swarm_allow_downgrade: false
 swarm_address: "{{ ansible_facts.default_ipv4.address }}"
 # Labels for constraints on `node.labels`. Labels that are not named here stay.
 swarm_labels: {}
-# Whether to install buildah, which `docker build` and `swarm up --build` need.
-swarm_builds: true
 # Addresses or subnets that may reach the web page of the managers, on 2378/tcp.
 swarm_page_sources: []

@@ -60,12 +60,3 @@
         update_cache: true
         cache_valid_time: 3600
       when: not ansible_check_mode
-
-- name: Install the builder of images
-  # The module does not install what a package file recommends.
-  ansible.builtin.apt:
-    name: buildah
-    install_recommends: false
-    update_cache: true
-    cache_valid_time: 3600
-  when: swarm_builds | bool
