@@ -41,6 +41,15 @@ impl Pair {
         Self { swarm, docker }
     }
 
+    /// Loads the builder's image into Swarm, where it stays for all blocks.
+    pub(crate) fn with_builder(mut self) -> Self {
+        if let Engine::Swarm(node) = &self.swarm.engine {
+            node.load_builder();
+        }
+        self.swarm.images = self.swarm.image_names();
+        self
+    }
+
     pub(crate) fn compare(&self, blocks: &[&Block]) -> Vec<Difference> {
         let play = |daemon: &Daemon| blocks.iter().flat_map(|block| daemon.play(block)).collect();
         let (swarm, docker): (Vec<_>, Vec<_>) = both(|| play(&self.swarm), || play(&self.docker));

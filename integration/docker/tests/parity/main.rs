@@ -27,6 +27,8 @@ use crate::on_purpose::OnPurpose;
 
 /// The file with the cases for [`Release::Newer`].
 const NEWER: &str = "newer/";
+/// The file with the cases that build. Other cases would see the builder's image and its cache.
+const BUILDS: &str = "builds/";
 /// The file with the cases of real clients, which need programs from conda-forge and PyPI.
 const CLIENTS: &str = "clients/";
 
@@ -63,7 +65,12 @@ fn cases_get_the_answers_of_docker() {
 
     let (newer, stable): (Vec<&Block>, Vec<&Block>) =
         blocks.iter().partition(|block| block.cases[0].name.starts_with(NEWER));
+    let (builds, stable): (Vec<&Block>, Vec<&Block>) =
+        stable.into_iter().partition(|block| block.cases[0].name.starts_with(BUILDS));
     let mut differences = Vec::new();
+    if !builds.is_empty() {
+        differences.extend(Pair::start(Release::Stable).with_builder().compare(&builds));
+    }
     for (release, blocks) in [(Release::Stable, stable), (Release::Newer, newer)] {
         if !blocks.is_empty() {
             differences.extend(Pair::start(release).compare(&blocks));

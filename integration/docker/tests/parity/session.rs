@@ -150,6 +150,10 @@ impl<'a> Session<'a> {
                 "dir" => self.daemon.scratch().display().to_string(),
                 "registry" => self.daemon.registry.host(),
                 "clients" => crate::file("clients").display().to_string(),
+                "builds" => {
+                    let (plugins, script) = (docker_test::plugins(), crate::file("builds"));
+                    format!("PLUGINS='{}' '{}'", plugins.display(), script.display())
+                }
                 "mark" => self.mark.clone(),
                 "now" => now(),
                 path => {
