@@ -1,7 +1,7 @@
 """usage: compare.py RESULTS LIBRARY...
 
 Prints how many of the tests that Docker passed Swarm passed too, and fails below the aim. Tests that build
-an image are reported beside it: Swarm builds with another program. Only the tests that ran on
+an image are reported beside it: Docker builds them without BuildKit. Only the tests that ran on
 Swarm count, so that a selection can be compared with an earlier run of all tests.
 """
 

@@ -4,7 +4,6 @@
 
 mod applications;
 mod build;
-mod buildx;
 mod commands;
 mod compose;
 mod containers;

@@ -47,7 +47,7 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "set {service} network=net{n}; {deploy}",
     "set {service} label={misspelled}=20s; {deploy}; set {service} label=",
     "{by-swarm}set migrate restart=none mode={complete|complete|crash} value={n}; set {service} value={n}; {deploy}; set migrate mode=complete",
-    "{on-host}set {stateless} build={copy|bind} source={n}; {deploy-without-build} --build",
+    "{on-host}set {stateless} build={copy|bind} source={n}; {deploy-without-build} --build {|--no-cache}",
     "set {built} source={n}; {deploy}",
     "{on-host}set built{n} build=copy; {deploy-without-build} {|--no-build}; {deploy-without-build} --message m{n}",
     "set {built} source={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK; set {built} value={n}; {deploy-without-build}",
