@@ -24,7 +24,7 @@ eventually() {
 # admin ARGUMENT...: runs `swarm` as root on the manager.
 admin() { SWARM_SOCKET=/var/lib/swarm-dev/$NAME/m1/run/swarm.sock "$PROGRAM" "$@"; }
 
-# start_docker: starts the Docker Engine of the laptop in new namespaces, where it has no network.
+# start_docker: starts the Docker Engine that makes the stand-ins, in new namespaces, where it has no network.
 start_docker() {
     export DOCKER_HOST=unix://$dir/docker.sock DOCKER_CONFIG=$dir/docker
     mkdir "$DOCKER_CONFIG"
@@ -47,7 +47,7 @@ unpack() (
     for package in *.deb; do dpkg-deb --extract "$package" "$1"; done
 )
 
-# make_images: gives the laptop the base image, and writes the archives of the images that the nodes need.
+# make_images: writes the archives of the images that the nodes need.
 make_images() {
     local context=$dir/stand-ins archive=type=docker,compression=uncompressed,dest=$dir
     cp -R "$ROOT/integration/django/stand-ins" "$context"
@@ -57,7 +57,7 @@ make_images() {
     strip -o "$context/traefik" "$(command -v traefik)"
     /usr/bin/python3 -m pip download --quiet --disable-pip-version-check --dest "$context/wheels" \
         --requirement "$EXAMPLE/requirements.txt" pip
-    stand_in python "$(sed -n 's/^FROM //p' "$EXAMPLE/Dockerfile")"
+    stand_in python "$(sed -n 's/^FROM //p' "$EXAMPLE/Dockerfile")" --output "$archive/python.tar"
     stand_in postgres "$(sed -n 's/^ *image: //p' "$EXAMPLE/compose.yaml")" --output "$archive/postgres.tar"
     stand_in traefik traefik:v3.7 --output "$archive/traefik.tar"
 }
@@ -67,19 +67,22 @@ stand_in() { docker build --quiet --target "$1" --tag "${@:2}" "$dir/stand-ins" 
 
 # start_cluster: starts a manager and a worker. The worker copies all images from the manager.
 start_cluster() {
+    local archive
     "$PROGRAM" --quiet dev down --name "$NAME"
     "$PROGRAM" --quiet dev up --name "$NAME" --managers 1 --workers 1 >/dev/null
     # On a busy machine, the default would declare the worker down.
     admin update --dispatcher-heartbeat 30s --proxy-constraint node.role==manager >/dev/null
-    admin image load --input "$dir/postgres.tar" >/dev/null
-    admin image load --input "$dir/traefik.tar" >/dev/null
+    for archive in "$dir"/{postgres,python,traefik}.tar "$BUILDER_ARCHIVE"; do
+        admin image load --input "$archive" >/dev/null
+    done
     manager=$(admin node inspect m1 --format '{{.Status.Addr}}')
 }
 
 # set_up_laptop: makes a Git repository of the example, and enters it. `curl` reaches the proxy from there.
+# The laptop has no Docker Engine.
 set_up_laptop() {
     PATH=$(dirname "$PROGRAM"):$PATH
-    export SWARM_CONFIG=$dir/swarm CURL_HOME=$dir NO_COLOR=1 BUILDKIT_PROGRESS=quiet
+    export SWARM_CONFIG=$dir/swarm CURL_HOME=$dir NO_COLOR=1 DOCKER_HOST=unix://$dir/none
     export GIT_CONFIG_GLOBAL=$dir/gitconfig GIT_CONFIG_NOSYSTEM=1
     printf -- '--%s\n' silent show-error fail-with-body 'max-time 20' 'noproxy *' 'write-out "\n"' \
         "cacert $dir/root.pem" "connect-to ::$manager:" >"$dir/.curlrc"

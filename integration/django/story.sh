@@ -1,6 +1,6 @@
 # What the deployer does, and what must be true afterwards; sourced by `test`, never run. Each step needs those before it.
 
-STEPS=(log_in staging production migration bad_release rollback variables folder preview)
+STEPS=(log_in staging production migration bad_release rollback variables folder preview edits)
 STAGING=staging.shop.localhost PRODUCTION=shop.localhost
 PROMOTE='swarm up --env-file prod.env --images-from shop-staging'
 
@@ -55,7 +55,7 @@ create_secrets() {
 step_log_in() {
     local token
     token=$(admin user create --quiet ann --role deployer --stack shop --stack shop-staging --stack 'shop-pr-*' \
-        --hostname $PRODUCTION --hostname "*.$PRODUCTION")
+        --build --hostname $PRODUCTION --hostname "*.$PRODUCTION")
     swarm --quiet context create prod --token "$token" "$manager:2377" >/dev/null
     swarm context use prod >/dev/null
 }
@@ -74,8 +74,8 @@ step_production() {
     create_secrets shop
     exits 2 "$PROMOTE --dry-run"
     [ "$(swarm service ls --format '{{.Name}}' | grep -c ^shop_)" = 0 ] || die "the dry run has created services"
-    # Without the Docker Engine, a build would fail.
-    DOCKER_HOST=unix://$dir/none run "$PROMOTE --message 'Open the shop'"
+    run "$PROMOTE --message 'Open the shop'"
+    ! grep -q '^Building' "$dir/output" || die "the promotion has built an image"
     serves $PRODUCTION 1.0 Welcome
     order $PRODUCTION tea
     for service in migrate web worker; do
@@ -218,4 +218,17 @@ step_preview() {
     serves $STAGING 1.1 "Test orders only"
     serves $PRODUCTION 1.0 Sale
     has_shipped $PRODUCTION tea coffee milk sugar honey
+}
+
+# With --detach, the command ends when the managers have begun the rollout. The first round may have to start the builder.
+step_edits() {
+    local round start
+    for round in 1 2 3; do
+        set_version 3.$round
+        start=$(date +%s%3N)
+        run 'swarm up --env-file staging.env --build --detach'
+        echo "django_edit_to_rollout $(($(date +%s%3N) - start)) ms" >&2
+        run 'swarm up --env-file staging.env'
+        serves $STAGING 3.$round "Test orders only"
+    done
 }

@@ -1,9 +1,10 @@
-//! `docker build` on a node, in turns with plain `buildah` on the same Dockerfile.
+//! `docker build` on a node, in turns with a real Docker Engine.
+//!
+//! Both have BuildKit 0.13. The node's is compiled without optimization, which counts against Swarm.
 
 use std::fs;
-use std::process::Command;
 
-use docker_test::Docker;
+use docker_test::{Docker, Dockerd, Release, Storage, plugins};
 use node_test::Node;
 use testbed::Format;
 
@@ -13,13 +14,13 @@ use crate::versus::timed;
 use crate::{Effort, Outcome};
 
 const DOCKERFILE: &str = "\
-FROM base:1 AS first
+FROM busybox:test AS first
 ARG MIB
 RUN dd if=/dev/urandom of=/data bs=1M count=$MIB
-FROM base:1
+FROM busybox:test
 RUN mkdir /app
 COPY --from=first /data /app/
-COPY Dockerfile /app/
+COPY source /app/
 ";
 
 pub(crate) fn run(effort: Effort) -> Outcome {
@@ -28,50 +29,48 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Smoke => (1, 1),
     };
     let node = Node::start();
-    let archive = node.archive(Format::DockerArchive);
-    let _ = node.swarm(&["image", "load", "-i", &archive]).ok();
-    let docker = Docker::at(&node.dir().join("run/docker.sock"));
-    let dir = tempfile::tempdir()?;
-    let context = dir.path().join("context");
-    fs::create_dir(&context)?;
-    // Plain buildah needs a base image with a history. The test image has none, and a build of it has one.
-    fs::write(context.join("Dockerfile"), "FROM busybox:test\n")?;
-    let mut base = docker.command(&["build", "--tag=base:1", "."]);
-    seconds(base.env("DOCKER_BUILDKIT", "0").current_dir(&context));
-    let archive = dir.path().join("base.tar").display().to_string();
-    seconds(&mut docker.command(&["save", "--output", &archive, "base:1"]));
-    fs::write(context.join("Dockerfile"), DOCKERFILE)?;
-    let buildah = |words: &[&str]| {
-        let mut command = Command::new("unshare");
-        command.args(["--mount", "--net", "buildah", "--storage-driver", "overlay"]);
-        command.arg("--root").arg(dir.path().join("store"));
-        command.arg("--runroot").arg(dir.path().join("run")).args(words);
-        command
-    };
-    seconds(&mut buildah(&["pull", &format!("docker-archive:{archive}")]));
-
-    note(format_args!("builds: n = {rounds} rounds, a layer of {mebibytes} MiB"));
+    node.mount_run_dirs();
+    node.load_builder();
+    let dockerd = Dockerd::start(Release::Stable, Storage::Disk);
+    let swarm = Docker::at(&node.dir().join("run/docker.sock"));
+    let docker = Docker::at(&dockerd.socket());
+    let context = tempfile::tempdir()?;
+    let source = context.path().join("source");
+    fs::write(context.path().join("Dockerfile"), DOCKERFILE)?;
+    fs::write(&source, "")?;
     let argument = format!("--build-arg=MIB={mebibytes}");
-    for (name, cache) in
-        [("docker_build", "--no-cache=true"), ("docker_build_cached", "--no-cache=false")]
-    {
-        let words = ["build", "--tag=app", "--network=host", &argument, cache];
-        let (mut times, mut ratios) = (Vec::new(), Vec::new());
-        for _ in 0..rounds {
-            let mut plain = buildah(&words);
-            let least =
-                seconds(plain.args(["--layers", "--pull=never", "."]).current_dir(&context));
-            let mut ours = docker.command(&words);
-            let time = seconds(ours.arg(".").env("DOCKER_BUILDKIT", "0").current_dir(&context));
-            times.push(time);
-            ratios.push(time / least);
+    let build = |engine: &Docker, cache: &str| {
+        let mut command = engine.command(&["build", "--quiet", "--tag=app", &argument, cache, "."]);
+        command.env("DOCKER_CONFIG", plugins()).env("BUILDX_CONFIG", node.dir().join("buildx"));
+        timed(|| finish(command.current_dir(&context)))
+    };
+    // The first build starts the builder, which copies the base.
+    for engine in [&swarm, &docker] {
+        let _ = engine.run(&["load", "--input", &node.archive(Format::DockerArchive)]).ok();
+        build(engine, "--no-cache=true");
+    }
+
+    note(format_args!("builds: n = {rounds} rounds in turns, a layer of {mebibytes} MiB"));
+    for (name, cache, is_edited) in [
+        ("docker_build", "--no-cache=true", false),
+        ("docker_build_cached", "--no-cache=false", false),
+        ("docker_build_edited", "--no-cache=false", true),
+    ] {
+        let (mut ours, mut theirs) = (Vec::<f64>::new(), Vec::<f64>::new());
+        for round in 0..rounds {
+            if is_edited {
+                fs::write(&source, format!("{round}"))?;
+            }
+            let mut turns = [(&swarm, &mut ours), (&docker, &mut theirs)];
+            // Neither daemon always follows the other.
+            turns.rotate_left(round % 2);
+            for (engine, times) in turns {
+                times.push(build(engine, cache));
+            }
         }
-        spread(name, &mut times, "s");
-        spread(&format!("{name}_to_buildah"), &mut ratios, "ratio");
+        let mut ratios: Vec<f64> = ours.iter().zip(&theirs).map(|(a, b)| a / b).collect();
+        spread(name, &mut ours, "s");
+        spread(&format!("{name}_to_docker"), &mut ratios, "ratio");
     }
     Ok(())
-}
-
-fn seconds(command: &mut Command) -> f64 {
-    timed(|| finish(command))
 }
