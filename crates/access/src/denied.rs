@@ -49,6 +49,7 @@ pub(crate) enum Grant<'a> {
     Role(Role),
     Stack(&'a str),
     AllStacks,
+    Builds,
     /// Names, separated by commas.
     Networks(&'a str),
     /// Numbers, separated by commas.
@@ -80,6 +81,7 @@ impl Caller {
             Grant::Role(role) => format!("--role {}", role.as_str()),
             Grant::Stack(stack) => format!("--stack-add {stack}"),
             Grant::AllStacks => "--all-stacks".to_owned(),
+            Grant::Builds => "--build".to_owned(),
             Grant::Networks(names) => format!("--network-add {names}"),
             Grant::Ports(ports) => format!("--port-add {ports}"),
             Grant::Hostnames(names) => format!("--hostname-add {names}"),

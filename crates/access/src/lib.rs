@@ -51,6 +51,8 @@ pub enum Action<'a> {
     UseVolume(&'a str, &'a Snapshot),
     /// To let nodes connect to the registry of this image.
     UseImage(&'a str),
+    /// To run a Dockerfile on a node.
+    Build,
     /// To have managers restore earlier specs of services.
     Restore {
         /// The state before.
@@ -103,6 +105,8 @@ pub fn authorize(caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
         Action::Enter(task, state) => service::check_enter(&Ownership::new(caller, state), task),
         Action::UseVolume(name, state) => Ownership::new(caller, state).check_volume_data(name),
         Action::UseImage(image) => registry::check(caller, image),
+        Action::Build if caller.rights.may_build => Ok(()),
+        Action::Build => Err(caller.deny("build on a node", Grant::Builds)),
         Action::Restore { before, after, specs } => {
             let own = Ownership::new(caller, before);
             specs.iter().try_for_each(|(present, target)| {

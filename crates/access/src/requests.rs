@@ -5,7 +5,7 @@ use swarm_proto::{field, v1};
 use swarm_types::spec::{EXTERNAL_LABEL, NAMESPACE_LABEL};
 use swarm_types::{Object, Stacks};
 
-use crate::denied::ADMIN;
+use crate::denied::{ADMIN, Grant};
 use crate::{Action, Context, Denied};
 
 type Checked = Result<(), Denied>;
@@ -83,6 +83,24 @@ pub(crate) fn load_images(cx: &Context<'_>, request: &mut v1::LoadRequest) -> Ch
         return Err(cx.caller.deny("import files as an image", ADMIN));
     }
     header.by_digest = true;
+    Ok(())
+}
+
+/// A deployer builds for one of its stacks, in the builder of that stack.
+pub(crate) fn build(cx: &Context<'_>, request: &v1::BuildRequest) -> Checked {
+    let Some(v1::build_request::Part::Options(options)) = &request.part else {
+        return Err(no_header());
+    };
+    if options.stack.is_empty() {
+        let advice = Grant::Advice("deployers build with `swarm up --build`");
+        return Err(cx.caller.deny("build an image without a stack", advice));
+    }
+    cx.state()?;
+    cx.authorize(Action::Build)?;
+    cx.authorize(Action::Change(&options.stack))?;
+    if options.network == "host" {
+        return Err(cx.caller.deny("build in the network of the host", ADMIN));
+    }
     Ok(())
 }
 

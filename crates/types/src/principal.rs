@@ -41,6 +41,8 @@ pub struct Rights {
     /// Host names that a deployer's services may have routes for: `NAME`, or `*.DOMAIN` for all
     /// names below a domain.
     pub hostnames: BTreeSet<String>,
+    /// Whether a deployer may build the images of its stacks on a node.
+    pub may_build: bool,
 }
 
 impl Rights {
@@ -53,6 +55,7 @@ impl Rights {
             networks: BTreeSet::new(),
             ports: BTreeSet::new(),
             hostnames: BTreeSet::new(),
+            may_build: false,
         }
     }
 

@@ -6,7 +6,7 @@ use swarm_proto::v1;
 use swarm_types::Role::{Admin, Deployer, Viewer};
 
 use super::{Call, filter};
-use crate::Action::{Change, Read, UseImage};
+use crate::Action::{Build, Change, Read, UseImage};
 use crate::answers::{self, list, of_tasks, one};
 use crate::{redact, requests};
 
@@ -301,9 +301,15 @@ pub static CALLS: &[Call] = &[
     Call::new("Images/Remove", Admin),
     Call::new("Images/Save", Admin),
     Call::new("Images/Login", Admin),
-    // buildah works as root on the files of the host, and a step may ask for its network.
-    Call::new("Images/Build", Admin)
-        .alternative("`swarm up --build` builds with `docker buildx` on your machine"),
+    Call::new("Images/Build", Deployer)
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::BuildRequest| requests::build(cx, it))),
+    Call::new("Images/BuildInfo", Deployer)
+        .answer(|cx, bytes| filter(bytes, |it: &mut v1::BuildInfoResponse| {
+            it.refusal = cx.authorize(Build).err().map(|it| it.to_string()).unwrap_or_default();
+        })),
+    // BuildKit's protocol names no stack.
+    Call::new("Images/ConnectBuilder", Admin)
+        .alternative("deployers build with `swarm up --build`"),
     Call::new("Images/BuildCache", Admin),
     // Nodes and the cluster.
     Call::new("Control/ListNodes", Viewer)

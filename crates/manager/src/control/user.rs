@@ -154,8 +154,10 @@ fn check_patterns(stacks: &Stacks) -> Result<(), String> {
 
 /// Refuses limits and grants that the role would ignore.
 fn check_rights(rights: &Rights) -> Result<(), &'static str> {
-    let has_grants =
-        !rights.networks.is_empty() || !rights.ports.is_empty() || !rights.hostnames.is_empty();
+    let has_grants = !rights.networks.is_empty()
+        || !rights.ports.is_empty()
+        || !rights.hostnames.is_empty()
+        || rights.may_build;
     // A grant is compared with host names, which are in lower case.
     let is_pattern = |text: &String| {
         let domain = text.strip_prefix("*.").map(|domain| format!("a.{domain}"));
@@ -169,8 +171,8 @@ fn check_rights(rights: &Rights) -> Result<(), &'static str> {
         // The empty name stands for the objects without a stack.
         (_, Stacks::Only(names)) if names.contains("") => Err("the name of a stack is empty"),
         (Role::Admin | Role::Viewer, _) if has_grants => Err(
-            "networks, ports and host names are granted only to deployers: remove them, or use \
-             --role deployer",
+            "builds, networks, ports and host names are granted only to deployers: remove them, or \
+             use --role deployer",
         ),
         _ if rights.ports.contains(&0) => Err("port 0 cannot be granted: use 1 to 65535"),
         _ if !rights.hostnames.iter().all(is_pattern) => Err(

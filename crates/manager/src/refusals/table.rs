@@ -176,6 +176,8 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "Login",
             "Remove",
             "Build",
+            "BuildInfo",
+            "ConnectBuilder",
             "BuildCache",
         ],
     ),

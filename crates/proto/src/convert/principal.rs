@@ -48,6 +48,7 @@ impl From<&Rights> for v1::Rights {
             networks: it.networks.iter().cloned().collect(),
             ports: it.ports.iter().copied().map(u32::from).collect(),
             hostnames: it.hostnames.iter().cloned().collect(),
+            may_build: it.may_build,
         }
     }
 }
@@ -66,6 +67,7 @@ impl TryFrom<v1::Rights> for Rights {
             networks: it.networks.into_iter().collect(),
             ports: ports.into_iter().collect(),
             hostnames: it.hostnames.into_iter().collect(),
+            may_build: it.may_build,
         })
     }
 }

@@ -7,7 +7,7 @@ use swarm_types::{Stacks, Timestamp, User};
 use crate::output::{List, ListKind, Row};
 
 const USERS: ListKind = ListKind {
-    table: "{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Networks}}\t{{.Ports}}\t{{.Hostnames}}\t{{.Expires}}\t{{.Login}}",
+    table: "{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Networks}}\t{{.Ports}}\t{{.Hostnames}}\t{{.Build}}\t{{.Expires}}\t{{.Login}}",
     headers: &[
         ("ID", "ID"),
         ("Name", "NAME"),
@@ -16,6 +16,7 @@ const USERS: ListKind = ListKind {
         ("Networks", "NETWORKS"),
         ("Ports", "PORTS"),
         ("Hostnames", "HOSTNAMES"),
+        ("Build", "BUILD"),
         ("Expires", "EXPIRES"),
         ("Login", "LOGIN"),
     ],
@@ -35,6 +36,7 @@ pub(crate) fn list(users: &[User], now: Timestamp) -> List {
             ("Networks", joined(&user.rights.networks)),
             ("Ports", joined(&user.rights.ports)),
             ("Hostnames", joined(&user.rights.hostnames)),
+            ("Build", if user.rights.may_build { "yes" } else { "" }.to_owned()),
             ("Expires", expiry(user.expires_at, now)),
             ("Login", login(user, now)),
         ])
@@ -53,6 +55,7 @@ pub(crate) fn settings(user: &User) -> Value {
         "Networks": joined(&user.rights.networks),
         "Ports": joined(&user.rights.ports),
         "Hostnames": joined(&user.rights.hostnames),
+        "Build": user.rights.may_build.then_some(true),
         "Expires": user.expires_at.and_then(time),
     })
 }

@@ -57,7 +57,7 @@ fields! {
     RootRotation { cert, key, cross_signed }
     DataPathKey { key, generation, created_at }
     ContainerPrincipal { name, rights }
-    Rights { role, stacks, networks, ports, hostnames }
+    Rights { role, stacks, networks, ports, hostnames, may_build }
     RemovedNode { node, until }
     User { id, meta, annotations, rights, expires_at, oidc, token, keys }
     OidcIdentity { issuer, subject }

@@ -34,6 +34,9 @@ pub(crate) struct Create {
     /// Let a deployer's services serve HTTPS under this name, or under all of *.DOMAIN; may be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     hostname: Vec<String>,
+    /// Let a deployer build the images of its stacks on the managers
+    #[arg(long)]
+    build: bool,
     /// End the access after this time, such as 90d or 12h
     #[arg(long, value_name = "DURATION", default_value = "never", value_parser = Lifetime::parse)]
     expires: Lifetime,
@@ -55,7 +58,13 @@ pub(super) async fn run(args: Create, client: &Client, out: &mut Printer) -> any
     };
     let (networks, ports) = (args.network.into_iter().collect(), args.port.into_iter().collect());
     let hostnames = args.hostname.into_iter().collect();
-    let rights = Rights { networks, ports, hostnames, ..Rights::new(args.role, stacks) };
+    let rights = Rights {
+        networks,
+        ports,
+        hostnames,
+        may_build: args.build,
+        ..Rights::new(args.role, stacks)
+    };
     let oidc = args.oidc_issuer.zip(args.oidc_subject);
     let oidc = oidc.map(|(issuer, subject)| OidcIdentity { issuer, subject });
     let secret = oidc.is_none().then(UserSecret::generate);

@@ -15,7 +15,7 @@ use crate::output::Printer;
 
 #[derive(clap::Args, Debug, Default)]
 pub(crate) struct Update {
-    /// Role: viewer, deployer or admin. Only a deployer keeps its networks, ports and host names
+    /// Role: viewer, deployer or admin. Only a deployer keeps its grants
     #[arg(long, value_parser = role)]
     role: Option<Role>,
     /// Replace the list of stacks; may be repeated
@@ -48,6 +48,9 @@ pub(crate) struct Update {
     /// Withdraw a host name; running services keep it
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     hostname_rm: Vec<String>,
+    /// Let the user build the images of its stacks on the managers; --build=false withdraws that
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    build: Option<bool>,
     /// End the access after this time from now, such as 90d or 12h, or never
     #[arg(long, value_name = "DURATION", value_parser = Lifetime::parse)]
     expires: Option<Lifetime>,
@@ -96,6 +99,7 @@ impl Update {
         edit(&mut rights.networks, &self.network_add, &self.network_rm, "network")?;
         edit(&mut rights.ports, &self.port_add, &self.port_rm, "port")?;
         edit(&mut rights.hostnames, &self.hostname_add, &self.hostname_rm, "host name")?;
+        rights.may_build = self.build.unwrap_or(rights.may_build);
         Ok(rights)
     }
 }
