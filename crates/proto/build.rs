@@ -84,7 +84,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for part in ["endpoints", "services"] {
         build = build.bytes(format!(".swarm.v1.NetworkUpdate.{part}"));
     }
-    build.compile_fds(files)?;
+    build.bytes(".swarm.v1.BuilderBytes.data").compile_fds(files)?;
     use_native_async(&out.join("swarm.v1.rs"))
 }
 

@@ -148,7 +148,8 @@ pub(crate) fn facts(description: &NodeDescription) -> NodeFacts {
 }
 
 /// Differs after every boot of the machine.
-pub(crate) fn boot_id() -> String {
+#[must_use]
+pub fn boot_id() -> String {
     let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     text.trim().to_owned()
 }

@@ -1,14 +1,18 @@
 //! Builds on the node behind the socket.
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
 use swarm_proto::v1;
 use swarm_proto::v1::build_request::Part;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, DuplexStream};
+use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::{Status, Streaming};
 
 pub use swarm_proto::v1::build_response::What as BuildStep;
 
-use crate::tar::upload;
+use crate::tar::{CHUNK, upload};
 use crate::{Client, ClientError};
 
 /// A build that runs. Dropping it ends the build.
@@ -34,13 +38,21 @@ impl RunningBuild {
     }
 }
 
+/// An HTTP/2 connection with the builder of the admins. Dropping it ends its builds.
+pub struct BuilderConnection {
+    /// The bytes from the builder.
+    pub reader: Box<dyn AsyncRead + Send + Unpin>,
+    /// The bytes to the builder.
+    pub writer: DuplexStream,
+}
+
 impl Client {
-    /// Sends the context of a build, a tar that may be compressed, and starts the build. Only admins may build.
+    /// Sends the contexts of a build, as [`v1::BuildRequest`] orders them, and starts the build.
     ///
     /// # Errors
     ///
     /// [`ClientError::Archive`] if `context` fails. [`ClientError::Refused`] if an option is invalid, the
-    /// Dockerfile is missing, or the node has no builder.
+    /// Dockerfile is missing, or the caller may not build.
     pub async fn build_image(
         &self,
         options: v1::BuildOptions,
@@ -56,42 +68,67 @@ impl Client {
         Ok(RunningBuild { answers: answer.into_inner(), target: self.target.clone() })
     }
 
-    /// Bytes of the layers in the node's build cache.
+    /// Connects to the builder, once it runs. With `session_headers`, each as `NAME:VALUE`, the builder is the
+    /// client of the connection. The node may have to pull its image first, so the call has no deadline.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the caller is no admin, or the builder does not start.
+    pub fn connect_builder(
+        &self,
+        session_headers: Vec<String>,
+    ) -> BoxFuture<'_, Result<BuilderConnection, ClientError>> {
+        let (writer, written) = tokio::io::duplex(CHUNK);
+        let first = v1::BuilderBytes { session_headers, ..v1::BuilderBytes::default() };
+        let rest = ReaderStream::with_capacity(written, CHUNK).map(|it| v1::BuilderBytes {
+            data: it.unwrap_or_default(),
+            session_headers: Vec::new(),
+        });
+        let parts = futures::stream::iter([first]).chain(rest);
+        Box::pin(async move {
+            let answer = self.direct_image_store().connect_builder(parts).await;
+            let answer = answer.map_err(|status| ClientError::of(&self.target, status))?;
+            let bytes = answer.into_inner().map_ok(|it| it.data).map_err(std::io::Error::other);
+            Ok(BuilderConnection { reader: Box::new(StreamReader::new(bytes)), writer })
+        })
+    }
+
+    /// The platform of the node, and whether the caller may build there.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] for a viewer.
+    pub fn build_info(&self) -> BoxFuture<'_, Result<v1::BuildInfoResponse, ClientError>> {
+        Box::pin(async move {
+            let mut store = self.image_store();
+            self.call_once(store.build_info(v1::BuildInfoRequest {}), crate::CALL_DEADLINE).await
+        })
+    }
+
+    /// Bytes of the node's build caches, by stack. The cache of the admins has the empty name.
     ///
     /// # Errors
     ///
     /// [`ClientError::Refused`] unless the caller is an admin.
-    pub fn build_cache_size(&self) -> BoxFuture<'_, Result<u64, ClientError>> {
+    pub fn build_caches(&self) -> BoxFuture<'_, Result<BTreeMap<String, u64>, ClientError>> {
         Box::pin(async move {
             let (mut store, request) = (self.image_store(), v1::BuildCacheRequest { prune: false });
-            Ok(self.call_once(store.build_cache(request), crate::CALL_DEADLINE).await?.size_bytes)
+            Ok(self.call_once(store.build_cache(request), CACHE_DEADLINE).await?.size_bytes)
         })
     }
 
-    /// The platform for which the node builds, such as `linux/amd64`.
+    /// Removes from the build caches all that no build uses. Returns the freed bytes, as [`Self::build_caches`].
     ///
     /// # Errors
     ///
-    /// As [`Self::build_cache_size`].
-    pub fn build_platform(&self) -> BoxFuture<'_, Result<String, ClientError>> {
-        Box::pin(async move {
-            let (mut store, request) = (self.image_store(), v1::BuildCacheRequest { prune: false });
-            Ok(self.call_once(store.build_cache(request), crate::CALL_DEADLINE).await?.platform)
-        })
-    }
-
-    /// Removes the node's build cache, unless a build runs. Returns the freed bytes.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::build_cache_size`].
-    pub fn prune_builds(&self) -> BoxFuture<'_, Result<u64, ClientError>> {
+    /// As [`Self::build_caches`].
+    pub fn prune_builds(&self) -> BoxFuture<'_, Result<BTreeMap<String, u64>, ClientError>> {
         Box::pin(async move {
             let (mut store, request) = (self.image_store(), v1::BuildCacheRequest { prune: true });
-            Ok(self.call_once(store.build_cache(request), PRUNE_DEADLINE).await?.freed_bytes)
+            Ok(self.call_once(store.build_cache(request), CACHE_DEADLINE).await?.freed_bytes)
         })
     }
 }
 
 /// A cache may have millions of files.
-const PRUNE_DEADLINE: std::time::Duration = std::time::Duration::from_secs(600);
+const CACHE_DEADLINE: std::time::Duration = std::time::Duration::from_secs(600);

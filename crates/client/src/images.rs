@@ -101,7 +101,7 @@ impl Client {
         ImagesClient::new(self.channel.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 
-    fn direct_image_store(&self) -> ImagesClient<Transport> {
+    pub(crate) fn direct_image_store(&self) -> ImagesClient<Transport> {
         ImagesClient::new(self.direct.clone()).max_decoding_message_size(crate::MAX_ANSWER)
     }
 

@@ -67,7 +67,7 @@ use crate::transport::Transport;
 
 pub use attachments::{AttachedLink, Attachment, NewAttachment};
 pub use backup::{Backup, Restoring};
-pub use builds::{BuildStep, RunningBuild};
+pub use builds::{BuildStep, BuilderConnection, RunningBuild};
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
 pub use cluster_volumes::{ClusterVolume, Writers, copy_role, is_stale_copy, volume_state};

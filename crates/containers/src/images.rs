@@ -18,6 +18,7 @@ use tokio_stream::StreamExt;
 use tokio_util::io::ReaderStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::builds::service as builds;
 use crate::{LocalNode, cluster_images};
 use load::{header, load};
 
@@ -60,6 +61,8 @@ impl Images for Store {
         };
         let counted = |image: Image| {
             let made = containers.iter().filter(|it| it.image_id == image.digest).count();
+            // A stopped builder has no container. A prune must keep its image, which a node may be unable to pull.
+            let made = made.max(self.0.builders.uses_image(&image.name).into());
             v1::Image { containers: u32::try_from(made).unwrap_or(u32::MAX), ..to_proto(image) }
         };
         let images = images.into_iter().map(counted).collect();
@@ -217,20 +220,38 @@ impl Images for Store {
         Ok(Response::new(v1::LoginResponse {}))
     }
 
-    type BuildStream = crate::builds::Answers;
+    type BuildStream = builds::Answers<v1::BuildResponse>;
 
     async fn build(
         &self,
         request: Request<Streaming<v1::BuildRequest>>,
     ) -> Result<Response<Self::BuildStream>, Status> {
-        crate::builds::build(&self.0, request.into_inner()).await
+        builds::build(&self.0.builders, request).await
+    }
+
+    async fn build_info(
+        &self,
+        _: Request<v1::BuildInfoRequest>,
+    ) -> Result<Response<v1::BuildInfoResponse>, Status> {
+        // The gate fills in the refusal.
+        let platform = Platform::here().to_string();
+        Ok(Response::new(v1::BuildInfoResponse { platform, refusal: String::new() }))
+    }
+
+    type ConnectBuilderStream = builds::Answers<v1::BuilderBytes>;
+
+    async fn connect_builder(
+        &self,
+        request: Request<Streaming<v1::BuilderBytes>>,
+    ) -> Result<Response<Self::ConnectBuilderStream>, Status> {
+        builds::connect(&self.0.builders, request.into_inner()).await
     }
 
     async fn build_cache(
         &self,
         request: Request<v1::BuildCacheRequest>,
     ) -> Result<Response<v1::BuildCacheResponse>, Status> {
-        crate::builds::cache(&self.0, request.into_inner()).await
+        builds::cache(&self.0.builders, request.into_inner()).await
     }
 
     async fn remove(

@@ -1,4 +1,4 @@
-//! The services for users of the containers on this host: images, volumes, files, logs, commands in
+//! The services for users of the containers on this host: images, builds, volumes, files, logs, commands in
 //! containers, stats, events, and attachments of other programs.
 //!
 //! They run as long as the daemon, in a cluster or not. All of them use the [`LocalNode`]. Its part in
@@ -19,6 +19,7 @@ mod peers;
 mod tasks;
 mod volumes;
 
+use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::Stream;
@@ -31,6 +32,7 @@ use swarm_proto::v1::images_server::ImagesServer;
 use swarm_proto::v1::tasks_server::TasksServer;
 use swarm_proto::v1::volumes_server::VolumesServer;
 use swarm_runtime::Runtime;
+use swarm_types::spec::node::NodeRole;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -38,6 +40,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::attachments::ContainerAttachments;
+pub use crate::builds::{BuildHost, BuildSettings, Builders};
 use crate::events::Events;
 use crate::files::Files;
 pub use crate::host_check::HostCheck;
@@ -58,6 +61,8 @@ pub struct LocalNode {
     pub runtime: Runtime,
     /// The containers that belong to no task.
     pub containers: Containers,
+    /// Builds images.
+    pub builders: Builders,
     /// The node's part in a cluster, and every change of it.
     pub membership: watch::Receiver<Membership>,
     /// Looks for faults of the host.
@@ -79,17 +84,25 @@ impl LocalNode {
         });
     }
 
-    /// Removes what the builds of a killed daemon left behind.
-    pub fn tidy_builds(&self) {
-        let (runtime, stopping) = (self.runtime.clone(), self.stopping.clone());
-        let networks = self.containers.networks().clone();
+    /// Stops idle builders and limits their caches, until the daemon stops.
+    pub fn maintain_builders(&self) {
+        let node = self.clone();
         self.tracker.spawn(async move {
-            // A node that has never built need not open its network.
-            if runtime.has_built() {
-                stopping.run_until_cancelled(networks.tidy_builds()).await;
-            }
-            stopping.run_until_cancelled(runtime.tidy_builds()).await;
+            node.stopping.run_until_cancelled(node.builders.maintain(|| node.stacks())).await;
         });
+    }
+
+    /// The stacks for which deployers can build here; `None` while the node cannot tell.
+    fn stacks(&self) -> Option<BTreeSet<String>> {
+        let state = match &*self.membership.borrow() {
+            Membership::Member(it) if it.role == NodeRole::Manager => {
+                it.manager.as_ref()?.raft().snapshot()
+            }
+            Membership::Member(_) | Membership::None => return Some(BTreeSet::new()),
+            Membership::Changing | Membership::Stopped => return None,
+        };
+        let stacks = state.services().map(|it| it.spec.annotations.stack().to_owned());
+        state.cluster().map(|_| stacks.collect())
     }
 
     /// Adds the services for users of the node's socket.

@@ -30,9 +30,7 @@ says how to run these.
 - `docker run` works on every node, in a cluster or not. These containers belong to their node: it restarts them by
   their policy, also after a restart of the daemon or the host. `docker compose` 2.26 works with them.
   [Networks](../guides/networks.md#networks-of-one-node) says what their networks do.
-- `docker buildx create --use` runs BuildKit as a container, and `docker buildx build --load` builds with it. Real
-  builds have been checked by hand; the automated tests cover only the connection to BuildKit. `docker build`
-  builds with buildah on the node; with the plugin buildx it needs `DOCKER_BUILDKIT=0`.
+- `docker build`, `docker buildx` and `docker compose build` use the [BuildKit of the node](../guides/builds.md).
 - Testcontainers needs `TESTCONTAINERS_RYUK_DISABLED=true` where its helper's image cannot be pulled.
 - Containers of services are tasks.
   `docker stop` and `rm --force` end a container. Its service starts another one, unless its restart condition is

@@ -107,11 +107,12 @@ fn node_routes() -> Vec<Route> {
         refused("POST", "/plugins/create", "Swarm has no plugins"),
         refused("POST", "/plugins/pull", "Swarm has no plugins"),
         post("/build", build::build)
-            .differs("buildah builds; no containers stay, whatever `rm` says"),
+            .differs("BuildKit builds, with its output; limits of CPU and memory are refused"),
         post("/build/prune", build::prune)
             .differs("removes the whole cache; with filters, nothing"),
-        refused("POST", "/session", build::buildkit::SETUP),
-        post("/grpc", build::buildkit::grpc).refuses(build::buildkit::SETUP),
+        post("/session", build::buildkit::session),
+        post("/grpc", build::buildkit::grpc)
+            .differs("an image with several platforms or with attestations needs `--push`"),
     ]
 }
 

@@ -9,6 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use swarm_agent::{ContainerOptions, Containers, NetworkOptions, Networks};
+use swarm_containers::{BuildHost, Builders};
 use swarm_manager::UserConnection;
 use swarm_net::NetOnDemand;
 use swarm_runtime::Runtime;
@@ -21,7 +22,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::node_config::NodeConfig;
 use crate::options::ENGINE_SOCKET;
-use crate::state_dir::{LOGS, SPOOL, StateDir, VOLUMES};
+use crate::state_dir::{BUILD, LOGS, SPOOL, StateDir, VOLUMES};
 use crate::{NodeError, Options};
 
 /// The parts that run in every state.
@@ -95,6 +96,18 @@ impl Daemon {
         })
     }
 
+    pub(crate) fn builders(&self) -> Builders {
+        Builders::new(BuildHost {
+            settings: self.options.builds.clone(),
+            runtime: self.runtime.clone(),
+            net: self.net.clone(),
+            state_dir: self.options.state_dir.join(BUILD),
+            run_dir: self.options.run_dir.join(BUILD),
+            tracker: self.tracker.clone(),
+            stopping: self.stopping.clone(),
+        })
+    }
+
     /// Drops the work, and fails, when the daemon stops.
     pub(crate) async fn unless_stopping<T>(
         &self,
@@ -149,7 +162,6 @@ pub(crate) fn runtime_options(options: &Options) -> Result<swarm_runtime::Option
         max_concurrent_starts: options.max_concurrent_starts,
         cdi_dirs: options.cdi_spec_dirs.clone(),
         spool_dir: options.state_dir.join(SPOOL),
-        build_dir: options.state_dir.join(crate::state_dir::BUILD),
         log_dir: options.state_dir.join(LOGS),
         bind_aliases: engine_volumes.into_iter().collect(),
         api_sources: api_sources(options),
@@ -175,9 +187,9 @@ fn api_sources(options: &Options) -> BTreeMap<PathBuf, Protocol> {
 
 /// Sockets, keys and records through which a container would control this host. Volumes and logs are not among them.
 fn control_sockets(options: &Options) -> Vec<PathBuf> {
-    let held = [sockets::DIR, sockets::HOLDER].map(|name| options.run_dir.join(name));
+    let held = [sockets::DIR, sockets::HOLDER, BUILD].map(|name| options.run_dir.join(name));
     let own = [options.socket(), options.containerd.clone(), ENGINE_SOCKET.into()];
-    let state = crate::state_dir::OF_CLUSTER.into_iter().chain(["containers"]);
+    let state = crate::state_dir::OF_CLUSTER.into_iter().chain(["containers", BUILD]);
     let state = state.map(|name| options.state_dir.join(name));
     own.into_iter().chain(held).chain(state).chain(options.docker_socket.clone()).collect()
 }

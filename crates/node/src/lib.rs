@@ -51,6 +51,7 @@ use command::Handle;
 use daemon::Daemon;
 use host::instance_lock::InstanceLock;
 use lifecycle::Lifecycle;
+pub use swarm_containers::BuildSettings;
 pub use swarm_types::StopNotice;
 
 /// How long a change of the state, and then agent, manager and store, may take to stop. Each of them has

@@ -60,6 +60,7 @@ impl Lifecycle {
         let containers = LocalNode {
             runtime: daemon.runtime.clone(),
             containers: daemon.containers.clone(),
+            builders: daemon.builders(),
             membership: present,
             host_check: node_check::of(&daemon),
             tracker: daemon.tracker.clone(),

@@ -6,6 +6,7 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use ipnetwork::Ipv4Network;
+use swarm_containers::BuildSettings;
 use swarm_net::Balancer;
 
 /// Default port for other nodes.
@@ -57,6 +58,8 @@ pub struct Options {
     pub docker_socket: Option<PathBuf>,
     /// Permissions of containers without a service, as `docker run` starts them.
     pub containers: ContainerPolicy,
+    /// The image, cache and idle time of builders.
+    pub builds: BuildSettings,
     /// Labels of the host, which the node reports to its cluster.
     pub labels: BTreeMap<String, String>,
     /// Version of the program, which the node reports to its clients and its cluster.
@@ -79,6 +82,7 @@ impl Default for Options {
             mesh: None,
             docker_socket: Some(DOCKER_SOCKET.into()),
             containers: ContainerPolicy::default(),
+            builds: BuildSettings::default(),
             labels: BTreeMap::new(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }

@@ -61,6 +61,12 @@ pub(crate) async fn load_if_missing() {
     }
 }
 
+/// The name of the profile; `None` if the kernel cannot get it.
+pub async fn default_profile() -> Option<&'static str> {
+    load_if_missing().await;
+    loaded_profiles().filter(|it| is_listed(it, DEFAULT)).map(|_| DEFAULT)
+}
+
 fn parser() -> Option<&'static str> {
     PARSERS.into_iter().find(|it| Path::new(it).exists())
 }

@@ -10,6 +10,7 @@
 //! containerd removes what it wrote.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use crate::error::DiskFull;
 use crate::free_space::FreeSpace;
 use crate::rpc::Link;
-use crate::{Error, Options};
+use crate::{Error, Options, Runtime};
 
 /// Interval between two checks of the disk. Containerd writes up to 100 MiB in this time.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -46,6 +47,19 @@ struct Refused {
     /// Bytes that were free before it was fetched.
     free: u64,
     why: DiskFull,
+}
+
+impl Runtime {
+    /// Returns the bytes that `what` may still write to `dir`.
+    ///
+    /// # Errors
+    ///
+    /// If less than the reserve is left there, or on the disk of the images.
+    pub fn free_bytes(&self, dir: &Path, what: &str) -> Result<u64, DiskFull> {
+        let own = FreeSpace::of(dir, self.options.disk_reserve);
+        self.images.disk.layers.iter().chain([&own]).try_for_each(|it| it.check(what))?;
+        Ok(own.space().map_or(u64::MAX, |it| it.free.saturating_sub(own.reserve)))
+    }
 }
 
 impl DiskSpace {

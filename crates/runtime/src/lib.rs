@@ -10,7 +10,6 @@
 //! - `archive`: checks the index of an image archive before containerd imports it.
 //! - `registry`: downloads and uploads manifests and blobs.
 //! - `image`, `content` and `lease`: store images in containerd, completely or not at all.
-//! - `build`: builds images with `buildah`.
 //! - `container`: creates, starts, stops and removes containers.
 //! - `cgroup_lock`: shortens the wait of runc for the kernel's cgroup lock.
 //! - `cdi`: finds GPUs and other devices, and adds them to containers.
@@ -31,7 +30,6 @@ pub mod apparmor;
 mod archive;
 mod attach;
 mod blocking;
-mod build;
 mod cdi;
 mod cgroup_lock;
 mod clients;
@@ -66,7 +64,6 @@ mod volumes;
 pub use archive::fuzz_archive;
 pub use archive::{ArchiveLimits, BadArchive, Platform};
 pub use attach::{Attached, ContainerInput};
-pub use build::{Build, BuildError, BuildOptions};
 pub use cdi::CdiDevices;
 pub use container::{
     BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
@@ -81,8 +78,9 @@ pub use exec::{
     TerminalSize,
 };
 pub use image::{
-    BlobSource, BlobStream, Commit, Healthcheck, HeldImage, Image, ImageArchive, ImageConfig,
-    Import, OmittedMember, Origin, Phase, Progress, Pushed, Removed, Resolved, Spare, UnusedImage,
+    BaseBlob, BaseContent, BaseImage, BlobSource, BlobStream, BuildLease, BuiltImage, Commit,
+    Healthcheck, HeldImage, Image, ImageArchive, ImageConfig, Import, OmittedMember, Origin, Phase,
+    Progress, Pushed, Removed, Resolved, Spare, UnusedImage,
 };
 pub use logs::{
     Follow, JOURNAL, LogLine, LogPosition, LogQuery, LogReader, LogStream, Streams, write_logs,
@@ -91,8 +89,9 @@ pub use options::Options;
 pub use pool::{Permit, Pool};
 pub use purge::{Purged, containerd_version};
 pub use reference::full_name;
-pub use registry::{Auth, RegistryError};
+pub use registry::{Auth, BuilderRegistries, RegistryError};
 pub use runtime::Runtime;
 pub use signal::{Signal, UnknownSignal};
 pub use stats::{BlockCounter, Counters, HostLoad, InterfaceCounters, Stats, Traffic};
+pub use volumes::clear::remove as remove_tree;
 pub use volumes::{NewVolume, StagingDir, Volume, VolumeSize};

@@ -48,8 +48,6 @@ pub struct Options {
     /// Existing directory for image archives while they are checked. Needs as much room as an
     /// unpacked archive.
     pub spool_dir: PathBuf,
-    /// Directory of the build cache; made on first use.
-    pub build_dir: PathBuf,
     /// Settings of registries: a directory per `HOST[:PORT]` with `hosts.toml` and `ca.crt`.
     /// Neither it nor any of them needs to exist.
     pub registries_dir: PathBuf,
@@ -82,7 +80,6 @@ impl Default for Options {
             control_sockets: Vec::new(),
             init: "/usr/bin/tini-static".into(),
             spool_dir: std::env::temp_dir(),
-            build_dir: "/var/lib/swarm/build".into(),
             registries_dir: "/etc/swarm/registries.d".into(),
             docker_certs_dir: "/etc/docker/certs.d".into(),
             cdi_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),

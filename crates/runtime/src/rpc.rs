@@ -115,6 +115,11 @@ impl Link {
         Self { channel: self.channel.clone(), headers }
     }
 
+    /// The connection for calls that are encoded already.
+    pub(crate) fn wire(&self) -> Wire {
+        InterceptedService::new(self.channel.clone(), self.headers.clone())
+    }
+
     /// The folder of one of containerd's plugins; `None` if the plugin has none.
     pub(crate) async fn plugin_root(&self, kind: &str, id: &str) -> Result<Option<PathBuf>, Error> {
         let request = PluginsRequest { filters: vec![format!(r#"type=="{kind}",id=="{id}""#)] };

@@ -33,9 +33,6 @@ pub struct Runtime {
     /// Containers that are started or removed, by id.
     pub(crate) lives: Arc<Locks<()>>,
     pub(crate) images: Shared,
-    /// Builds share it; the removal of their cache holds it alone.
-    pub(crate) builds: Arc<tokio::sync::RwLock<()>>,
-    pub(crate) build_probes: crate::build::Probes,
     pub(crate) clients: Clients,
     /// Volumes that change, or that a container is made with, by name.
     pub(crate) volumes: Arc<Locks<()>>,
@@ -87,8 +84,6 @@ impl Runtime {
                 started: broadcast::Sender::new(STARTS_BACKLOG),
                 lives: Arc::default(),
                 images,
-                builds: Arc::default(),
-                build_probes: crate::build::Probes::default(),
                 clients: Clients::default(),
                 volumes: Arc::default(),
                 volume_changes: watch::Sender::default(),

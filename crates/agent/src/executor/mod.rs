@@ -21,7 +21,7 @@ use std::future::Future;
 use std::time::Duration;
 
 pub(crate) use config::grace;
-pub use resolv::host_servers;
+pub use resolv::{bridge_resolv_conf, host_servers};
 use swarm_net::port_probe::PortState;
 use swarm_types::drill::Breach;
 use swarm_types::spec::service::PortConfig;

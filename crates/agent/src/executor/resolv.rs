@@ -79,6 +79,12 @@ pub fn host_servers() -> Vec<IpAddr> {
     HostResolv::read().servers()
 }
 
+/// The `resolv.conf` of a container on the default bridge.
+#[must_use]
+pub fn bridge_resolv_conf() -> String {
+    resolv(&HostResolv::read().upstream, &DnsConfig::default(), Loopback::Own)
+}
+
 /// The name servers of a task and of the host, for the resolver.
 pub(super) fn resolver(task: &Task) -> TaskResolver {
     let named = task.spec().container().map(|spec| spec.dns.nameservers.as_slice());

@@ -10,7 +10,6 @@
 
 mod addresses;
 mod attach;
-mod builds;
 pub(crate) mod held_ports;
 mod join;
 mod local;
@@ -38,7 +37,6 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-pub use self::builds::BuildNetwork;
 use self::held_ports::HeldPorts;
 pub(crate) use self::join::{Member, mac_of};
 pub use self::local::LocalNetworkError;

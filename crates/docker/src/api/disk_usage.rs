@@ -97,11 +97,13 @@ async fn containers(api: &Api) -> Result<Usage, ApiError> {
 
 async fn build_cache(api: &Api) -> Result<Usage, ApiError> {
     let mut usage = Usage::default();
-    let size = if api.is_admin() { api.client.build_cache_size().await? } else { 0 };
-    if size > 0 {
+    if !api.is_admin() {
+        return Ok(usage);
+    }
+    for (stack, size) in api.client.build_caches().await? {
         let item = serde_json::json!({
-            "ID": super::build::CACHE_ID, "Type": "regular", "Size": size,
-            "Description": "layers of all builds", "CreatedAt": swarm_docker_json::view::moment::nine_digits(api.started),
+            "ID": super::build::cache_id(&stack), "Type": "regular", "Size": size,
+            "Description": "cache of one builder", "CreatedAt": swarm_docker_json::view::moment::nine_digits(api.started),
         });
         add(&mut usage, &item, size, false);
     }

@@ -33,7 +33,7 @@ pub(crate) async fn ping(Extension(api): Shared, method: Method) -> Response {
     let mut response = Response::new(body.into());
     let headers = response.headers_mut();
     for (name, value) in [
-        ("builder-version", "1"),
+        ("builder-version", "2"),
         ("cache-control", "no-cache, no-store, must-revalidate"),
         ("pragma", "no-cache"),
         ("swarm", swarm),

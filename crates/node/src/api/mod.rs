@@ -39,7 +39,7 @@ pub(crate) async fn serve(
     let node = NodeLocalServer::new(node).max_decoding_message_size(MAX_REQUEST);
     let control = ControlGate(lifecycle.view.clone());
     containers.record_usage();
-    containers.tidy_builds();
+    containers.maintain_builders();
     let plain = ContainersServer::new(daemon.containers.clone());
     let services =
         containers.add_services(Routes::new(node)).add_service(plain).add_service(control);

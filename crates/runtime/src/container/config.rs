@@ -63,6 +63,8 @@ pub struct ContainerConfig {
     pub selinux: Option<SeLinuxContext>,
     /// Gives it all capabilities and devices of the host, and switches off what confines it.
     pub privileged: bool,
+    /// With `privileged`: it gets only the devices of an ordinary container.
+    pub without_host_devices: bool,
     /// Devices of the host that it may use.
     pub devices: Vec<Device>,
     /// GPUs and other CDI devices that it gets.

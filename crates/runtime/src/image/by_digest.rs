@@ -44,13 +44,18 @@ fn name_by_digest(bundles: &mut [Bundle]) -> Result<(), BadArchive> {
         let repositories: BTreeSet<&str> = names.iter().map(|it| repository(it)).collect();
         *names = repositories.iter().map(|it| format!("{it}@{manifest_digest}")).collect();
         count += names.len().max(1) as u64;
-        if count > MAX_NAMES {
-            return Err(BadArchive::TooLarge { what: "names of images", limit: MAX_NAMES });
-        }
-        if config.size > MAX_CONFIG_BYTES {
-            let what = "bytes in the configuration of an image";
-            return Err(BadArchive::TooLarge { what, limit: MAX_CONFIG_BYTES });
-        }
+        check_limits(count, config.size)?;
+    }
+    Ok(())
+}
+
+pub(super) fn check_limits(names: u64, config_bytes: u64) -> Result<(), BadArchive> {
+    if names > MAX_NAMES {
+        return Err(BadArchive::TooLarge { what: "names of images", limit: MAX_NAMES });
+    }
+    if config_bytes > MAX_CONFIG_BYTES {
+        let what = "bytes in the configuration of an image";
+        return Err(BadArchive::TooLarge { what, limit: MAX_CONFIG_BYTES });
     }
     Ok(())
 }

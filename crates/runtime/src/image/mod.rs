@@ -13,7 +13,7 @@
 //! - `held`: finds images for other nodes and reads their blobs. `pull::peer` copies an image from a node.
 //! - `omitted`: completes an archive with layers that the node has.
 //! - `push`: uploads an image to a registry. `compress` compresses its plain layers first.
-//! - `built`: stores the result of a build.
+//! - `bases`: lists the images for a builder. `pull::built` stores the result of a build.
 //! - `commit`: makes an image of a container.
 //! - `digest`: looks up a tag in its registry.
 //! - `unused`: finds unused images.
@@ -21,7 +21,7 @@
 //! - `save`: writes archives and adds names.
 //! - `shared`: the locks that these functions share.
 
-mod built;
+mod bases;
 mod by_digest;
 mod commit;
 mod compress;
@@ -56,13 +56,13 @@ use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Options, Runtime, full_name, lease};
 
 pub use crate::archive::import::Import;
-pub(crate) use built::NewLayer;
+pub use bases::{BaseBlob, BaseContent, BaseImage};
 pub use commit::Commit;
 pub use config::{Healthcheck, ImageConfig};
 pub use digest::{Origin, Resolved};
 pub use held::{BlobStream, HeldImage};
 pub use omitted::OmittedMember;
-pub use pull::{BlobSource, Phase, Progress};
+pub use pull::{BlobSource, BuildLease, BuiltImage, Phase, Progress};
 pub use push::Pushed;
 pub(crate) use remove::Dropped;
 pub use remove::{Removed, Spare};

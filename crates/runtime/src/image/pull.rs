@@ -4,6 +4,7 @@
 //! lease protects the downloaded parts. After a cancelled or failed pull the lease remains, and the
 //! next pull continues with these parts.
 
+mod built;
 mod fetch;
 mod layers;
 mod peer;
@@ -20,6 +21,7 @@ use crate::archive::{Compression, check_config};
 use crate::reference;
 use crate::registry::Remote;
 use crate::{Auth, Error, Platform, RegistryError, Runtime, lease};
+pub use built::{BuildLease, BuiltImage};
 pub(super) use fetch::Report;
 pub use peer::BlobSource;
 use resolve::Found;

@@ -189,29 +189,6 @@ impl ImageArchive {
         to.shutdown().await.map_err(broken)
     }
 
-    /// Writes the layers of the only image with another configuration, as `docker load` takes it.
-    pub(crate) async fn write_with_config(
-        self,
-        config: &[u8],
-        mut to: impl AsyncWrite + Send + Unpin,
-    ) -> Result<(), Error> {
-        let (mut layers, mut written) = (Vec::new(), BTreeSet::new());
-        for layer in self.images.iter().flat_map(|image| &image.manifest.layers) {
-            layers.push(path(&layer.digest)?);
-            if written.insert(layer.digest.clone()) {
-                self.blob(layer, &mut to).await?;
-            }
-        }
-        let size = config.len() as u64;
-        to.write_all(&header("config.json", size)?).await.map_err(broken)?;
-        to.write_all(config).await.map_err(broken)?;
-        pad(size, &mut to).await?;
-        let manifest = json!([{ "Config": "config.json", "RepoTags": [], "Layers": layers }]);
-        document("manifest.json", &manifest, &mut to).await?;
-        to.write_all(&[0; 2 * BLOCK]).await.map_err(broken)?;
-        to.shutdown().await.map_err(broken)
-    }
-
     async fn blob(
         &self,
         blob: &Descriptor,

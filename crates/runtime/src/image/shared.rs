@@ -4,12 +4,12 @@
 //! and finds it done. [`Shared::records`] keeps an image's record from changing while a container
 //! is made of it. Work on other images waits for neither.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::time::Instant;
 
-use super::Image;
+use super::{BaseContent, Image};
 use crate::archive::ImageDocument;
 use crate::disk_space::DiskSpace;
 use crate::locks::Locks;
@@ -30,6 +30,8 @@ pub(crate) struct Shared {
     pub(super) layers: Arc<Locks<()>>,
     /// Cached facts about images.
     pub(super) facts: Arc<Known>,
+    /// The images that a builder last got, by digest.
+    pub(super) bases: Arc<tokio::sync::Mutex<BTreeMap<String, Arc<BaseContent>>>>,
     /// Records, by name: shared while a container is made of one, locked while it changes or goes.
     pub(super) records: Arc<Locks<()>>,
     /// A permit per load by digest.
@@ -44,6 +46,7 @@ impl Shared {
             blobs: Arc::default(),
             layers: Arc::default(),
             facts: Arc::default(),
+            bases: Arc::default(),
             records: Arc::default(),
             loads_by_digest: Arc::new(Pool::new(MAX_LOADS_BY_DIGEST, MAX_LOADS_BY_DIGEST / 4)),
             disk: Arc::new(DiskSpace::find(link, options).await?),

@@ -97,6 +97,18 @@ impl Auth {
         Ok(Self::password(user, password.trim_end_matches('\0')))
     }
 
+    /// User and secret as BuildKit takes them. A refresh token has no user. `None` for a token of the registry
+    /// itself, which has no such form.
+    #[must_use]
+    pub fn expose(&self) -> Option<(&str, &str)> {
+        match &self.0 {
+            Kind::Anonymous => Some(("", "")),
+            Kind::Password { user, password } => Some((user, password)),
+            Kind::Identity(token) => Some(("", token)),
+            Kind::Token(_) => None,
+        }
+    }
+
     /// The inverse of [`Self::basic`].
     pub(super) fn from_basic(header: &str) -> Option<Self> {
         let (_, pair) = header.split_once(' ').filter(|it| it.0.eq_ignore_ascii_case("basic"))?;

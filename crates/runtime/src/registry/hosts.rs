@@ -16,7 +16,7 @@ use super::RegistryError;
 use super::address::{ApiPath, Headers, endpoint, without_login};
 
 const FILE: &str = "hosts.toml";
-const DEFAULT_DIR: &str = "_default";
+pub(super) const DEFAULT_DIR: &str = "_default";
 
 /// One host to ask.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -192,7 +192,7 @@ fn of_docker(dir: &Path, tls: &mut Tls) -> Result<(), RegistryError> {
 }
 
 /// Where a registry without settings is.
-fn servers(domain: &str) -> Vec<String> {
+pub(super) fn servers(domain: &str) -> Vec<String> {
     if domain == "docker.io" {
         return vec!["https://registry-1.docker.io".into()];
     }

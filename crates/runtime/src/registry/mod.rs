@@ -14,6 +14,7 @@
 
 mod address;
 mod auth;
+mod buildkit;
 pub(crate) mod error;
 mod host;
 mod hosts;
@@ -28,6 +29,7 @@ use reqwest::{Method, Response, StatusCode};
 use swarm_types::image::ImageRef;
 
 pub use auth::Auth;
+pub use buildkit::BuilderRegistries;
 pub use error::RegistryError;
 use host::RegistryHost;
 pub(crate) use host::broken;

@@ -13,7 +13,11 @@ use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, openat, renameat, unlinkat};
 use rustix::io::Errno;
 
 /// Removes a directory and its content. An interrupted removal can be repeated.
-pub(crate) fn remove(top: &Path) -> io::Result<()> {
+///
+/// # Errors
+///
+/// An error of the kernel. A part of the files stays then.
+pub fn remove(top: &Path) -> io::Result<()> {
     let at = openat(CWD, top, DIRECTORY, Mode::empty())?;
     loop {
         let mut is_empty = true;

@@ -19,7 +19,8 @@ use clap::ValueEnum;
 use ipnetwork::Ipv4Network;
 use serde::Deserialize;
 use swarm_net::Balancer;
-use swarm_node::{ContainerPolicy, Node, Options, PageAddr, StopNotice};
+use swarm_node::{BuildSettings, ContainerPolicy, Node, Options, PageAddr, StopNotice};
+use swarm_types::image::ImageRef;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -98,6 +99,15 @@ struct Settings {
     /// What containers without a service may do, such as those of `docker run` [default: full]
     #[arg(long, value_enum)]
     containers: Option<Containers>,
+    /// Image of BuildKit, which builds images on this node [default: moby/buildkit:v0.32.2]
+    #[arg(long, value_name = "IMAGE")]
+    builder_image: Option<String>,
+    /// Stop a builder after this time without a build [default: 10m]
+    #[arg(long, value_name = "DURATION")]
+    builder_idle_timeout: Option<String>,
+    /// Size of all build caches of this node together [default: 10g]
+    #[arg(long, value_name = "BYTES")]
+    build_cache_limit: Option<String>,
     /// Label of this host, for `node ls --filter label=` and constraints on `engine.labels`; may be
     /// repeated. In the configuration file: a list named `labels`
     #[arg(long = "label", value_name = "KEY[=VALUE]")]
@@ -269,6 +279,9 @@ impl Settings {
             mesh: self.mesh.or(other.mesh),
             docker_socket: self.docker_socket.or(other.docker_socket),
             containers: self.containers.or(other.containers),
+            builder_image: self.builder_image.or(other.builder_image),
+            builder_idle_timeout: self.builder_idle_timeout.or(other.builder_idle_timeout),
+            build_cache_limit: self.build_cache_limit.or(other.build_cache_limit),
             labels: self.labels.or(other.labels),
             metrics_addr: self.metrics_addr.or(other.metrics_addr),
             log_format: self.log_format.or(other.log_format),
@@ -278,6 +291,21 @@ impl Settings {
     /// Parses the configuration file.
     fn parse(text: &str) -> anyhow::Result<Self> {
         Ok(toml::from_str(text)?)
+    }
+
+    fn builds(&self) -> anyhow::Result<BuildSettings> {
+        let mut builds = BuildSettings::default();
+        if let Some(image) = &self.builder_image {
+            image.parse::<ImageRef>().with_context(|| format!("--builder-image {image}"))?;
+            builds.image.clone_from(image);
+        }
+        if let Some(text) = &self.builder_idle_timeout {
+            builds.idle_timeout = grammar::duration(text).context("--builder-idle-timeout")?;
+        }
+        if let Some(text) = &self.build_cache_limit {
+            builds.cache_limit = grammar::bytes(text).context("--build-cache-limit")?.try_into()?;
+        }
+        Ok(builds)
     }
 
     /// Converts the settings, and refuses invalid ones.
@@ -291,12 +319,13 @@ impl Settings {
                 SUBNET_BITS.end()
             );
         }
-        let default = Options::default();
+        let (default, builds) = (Options::default(), self.builds()?);
         let run_dir = self.run_dir.unwrap_or(default.run_dir);
         let docker_socket = self.docker_socket.unwrap_or_else(|| run_dir.join("docker.sock"));
         Ok(Options {
             docker_socket: Some(docker_socket).filter(|path| path != Path::new("none")),
             containers: self.containers.map(Into::into).unwrap_or_default(),
+            builds,
             labels: labels(self.labels.as_deref().unwrap_or_default())?,
             state_dir: self.state_dir.unwrap_or(default.state_dir),
             run_dir,

@@ -1,47 +1,79 @@
-//! `/session` and `/grpc`: the node has no BuildKit. These calls say how to build without it.
+//! `/grpc` and `/session`: the connections of buildx and Compose to BuildKit.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Extension;
+use axum::http::HeaderMap;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use swarm_client::BuilderConnection;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::api::Shared;
 use crate::api::containers::exec::spawn;
+use crate::api::{Api, Shared};
 use crate::http::ApiError;
 use crate::http::hijack::{self, Connection, Hijack};
 use crate::http::reply::Outcome;
 
-/// With the plugin buildx, the `docker` command only sends `POST /build` if this variable is set. It reads the
-/// header `Builder-Version` only from daemons on Windows.
-pub(crate) const SETUP: &str =
-    "the node builds without BuildKit: run `export DOCKER_BUILDKIT=0`, and build again";
-/// For all calls of a client together: each of them is refused.
-const DEADLINE: Duration = Duration::from_secs(30);
+const UPGRADED: &str =
+    "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n";
+/// For all refused calls of a client together.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// `docker build` looks for BuildKit here. It does not show why the request failed, only why a gRPC call on the
-/// connection did.
+/// The upgrade succeeds also without a builder. Otherwise buildx would build in a container of its own, and exit
+/// with 0 without an image. It shows the error of its first call instead.
 pub(crate) async fn grpc(Extension(api): Shared, hijack: Hijack) -> Outcome {
-    if !hijack.is_upgrade {
-        return Err(ApiError::not_supported(format!("not supported yet: POST /grpc ({SETUP})")));
+    require_upgrade(&hijack)?;
+    let builder = api.client.connect_builder(Vec::new()).await;
+    relay(&api, hijack, builder.map_err(ApiError::from)).await
+}
+
+pub(crate) async fn session(Extension(api): Shared, headers: HeaderMap, hijack: Hijack) -> Outcome {
+    require_upgrade(&hijack)?;
+    let own = headers.iter().filter(|it| it.0.as_str().starts_with("x-docker-expose-session-"));
+    let own =
+        Vec::from_iter(own.filter_map(|(name, it)| Some(format!("{name}:{}", it.to_str().ok()?))));
+    if own.is_empty() {
+        return Err(ApiError::invalid("the session has no header X-Docker-Expose-Session-Uuid"));
     }
-    let connection = hijack.take("application/grpc");
-    spawn(&api, async move {
-        let Ok(Connection { reader, writer }) = connection.await else { return };
-        let stream = TokioIo::new(tokio::io::join(reader, writer));
-        let refuse = |_: hyper::Request<Incoming>| async {
-            Ok::<_, Infallible>(Status::unimplemented(SETUP).into_http::<Body>())
-        };
-        let server = http2::Builder::new(TokioExecutor::new());
-        let served = server.serve_connection(stream, service_fn(refuse));
-        // The client leaves after the first refusal.
-        let _ = timeout(DEADLINE, served).await;
+    relay(&api, hijack, Ok(api.client.connect_builder(own).await?)).await
+}
+
+fn require_upgrade(hijack: &Hijack) -> Result<(), ApiError> {
+    hijack.is_upgrade.then_some(()).ok_or_else(|| ApiError::invalid("no upgrade proto in request"))
+}
+
+async fn relay(
+    api: &Arc<Api>,
+    hijack: Hijack,
+    builder: Result<BuilderConnection, ApiError>,
+) -> Outcome {
+    let client = hijack.take_with(UPGRADED.to_owned());
+    spawn(api, async move {
+        let Ok(mut client) = client.await else { return };
+        match builder {
+            // Each side learns of a failure from the end of its connection.
+            Ok(mut builder) => tokio::select! {
+                _ = tokio::io::copy(&mut builder.reader, &mut client.writer) => {}
+                _ = tokio::io::copy(&mut client.reader, &mut builder.writer) => {}
+            },
+            Err(error) => refuse(client, Status::failed_precondition(error.message)).await,
+        }
     });
     hijack::no_answer().await
+}
+
+async fn refuse(client: Connection, refusal: Status) {
+    let stream = TokioIo::new(tokio::io::join(client.reader, client.writer));
+    let answer = move |_: hyper::Request<Incoming>| {
+        std::future::ready(Ok::<_, Infallible>(refusal.clone().into_http::<Body>()))
+    };
+    let server = http2::Builder::new(TokioExecutor::new());
+    let _ = timeout(REFUSAL_TIMEOUT, server.serve_connection(stream, service_fn(answer))).await;
 }

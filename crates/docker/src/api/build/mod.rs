@@ -85,7 +85,7 @@ async fn print(sender: &Sender, text: &str) {
     sender.send_json(&json!({ "stream": text })).await;
 }
 
-/// The cache has no parts that could be chosen. It stays if the caller wants to keep some of it, because
+/// This call cannot choose parts of a cache. All of it stays if the caller wants to keep some of it, because
 /// `docker system prune --filter` also calls this.
 pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
     let mut kept = 0;
@@ -96,16 +96,19 @@ pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
         return Err(ApiError::not_supported("not supported yet: min-free-space"));
     }
     let mut pruned = PrunedBuilds::default();
-    // Only admins build, so other callers have nothing to remove.
+    // `docker system prune` of other callers must not fail here.
     if api.is_admin()
         && query.filter_pairs()?.is_empty()
-        && (kept == 0 || api.client.build_cache_size().await? > kept)
+        && (kept == 0 || api.client.build_caches().await?.values().sum::<u64>() > kept)
     {
-        pruned.space_reclaimed = api.client.prune_builds().await?;
-        pruned.caches_deleted.extend((pruned.space_reclaimed > 0).then(|| CACHE_ID.to_owned()));
+        let freed = api.client.prune_builds().await?;
+        pruned.space_reclaimed = freed.values().sum();
+        pruned.caches_deleted.extend(freed.keys().map(|stack| cache_id(stack).to_owned()));
     }
     reply::json(&pruned)
 }
 
-/// The whole cache is shown as one record.
-pub(crate) const CACHE_ID: &str = "buildah";
+/// The cache of each builder is shown as one record.
+pub(crate) fn cache_id(stack: &str) -> &str {
+    if stack.is_empty() { "(admins)" } else { stack }
+}

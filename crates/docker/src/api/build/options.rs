@@ -12,32 +12,27 @@ use swarm_proto::v1;
 use swarm_types::Sensitive;
 
 use super::super::registry::host;
-use super::buildkit::SETUP;
 use crate::http::ApiError;
 use crate::http::query::Query;
 
 /// Parameters that are refused unless they are empty, and what to do instead.
-const REFUSED: [(&str, &str); 8] = [
-    ("remote", "download the context and send it"),
-    ("cachefrom", "the node has a layer cache of its own"),
+const REFUSED: [(&str, &str); 13] = [
     ("squash", "copy the files to a last stage instead"),
-    ("cgroupparent", "each build has a cgroup of its own"),
+    ("cgroupparent", NO_LIMITS),
+    ("memory", NO_LIMITS),
+    ("memswap", NO_LIMITS),
+    ("cpushares", NO_LIMITS),
+    ("cpusetcpus", NO_LIMITS),
+    ("cpusetmems", NO_LIMITS),
+    ("cpuperiod", NO_LIMITS),
+    ("cpuquota", NO_LIMITS),
     ("securityopt", "builds have the default profiles"),
     ("isolation", "it is for Windows"),
-    ("outputs", "the image stays on the node"),
-    ("session", SETUP),
+    ("outputs", USE_BUILDX),
+    ("session", USE_BUILDX),
 ];
-/// Parameters that limit `RUN`, and their options in `docker build`.
-const LIMITS: [(&str, &str); 8] = [
-    ("memory", "memory"),
-    ("memswap", "memory-swap"),
-    ("cpushares", "cpu-shares"),
-    ("cpusetcpus", "cpuset-cpus"),
-    ("cpusetmems", "cpuset-mems"),
-    ("cpuperiod", "cpu-period"),
-    ("cpuquota", "cpu-quota"),
-    ("shmsize", "shm-size"),
-];
+const NO_LIMITS: &str = "all steps run in the cgroup of the builder";
+const USE_BUILDX: &str = "use `docker buildx build`";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -51,10 +46,11 @@ pub(super) fn read(query: &Query, headers: &HeaderMap) -> Result<v1::BuildOption
     refuse_unsupported(query)?;
     let all = |name| query.all(name).filter(|it| !it.is_empty()).map(str::to_owned).collect();
     let args: BTreeMap<String, Option<String>> = json(query, "buildargs")?;
+    let ulimits: Vec<Ulimit> = json(query, "ulimits")?;
     Ok(v1::BuildOptions {
         tags: all("t"),
         dockerfile: query.text("dockerfile").to_owned(),
-        dockerfile_text: None,
+        context_url: query.text("remote").to_owned(),
         // An argument without a value keeps its default.
         args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
         labels: json(query, "labels")?,
@@ -64,32 +60,29 @@ pub(super) fn read(query: &Query, headers: &HeaderMap) -> Result<v1::BuildOption
         network: query.text("networkmode").to_owned(),
         extra_hosts: all("extrahosts"),
         platform: query.text("platform").to_owned(),
-        limits: limits(query)?,
+        shm_size_bytes: query.number("shmsize")?.unwrap_or_default(),
+        ulimits: ulimits.iter().map(|it| format!("{}={}:{}", it.name, it.soft, it.hard)).collect(),
+        cache_from: json(query, "cachefrom")?,
         logins: logins(headers),
+        ..v1::BuildOptions::default()
     })
 }
 
 fn refuse_unsupported(query: &Query) -> Result<(), ApiError> {
-    let is_set = |name| query.flag(name) && !matches!(query.text(name), "[]" | "null" | "default");
-    let refused = REFUSED.into_iter().find(|(name, _)| is_set(*name));
-    let buildkit = (!matches!(query.text("version"), "" | "1")).then_some(("version", SETUP));
+    let is_set = |name: &str| match query.text(name) {
+        "[]" | "null" | "default" => false,
+        // The processor 0 is a set of processors; any other 0 means no limit.
+        "0" => name.starts_with("cpuset"),
+        _ => query.flag(name),
+    };
+    let refused = REFUSED.into_iter().find(|(name, _)| is_set(name));
+    let buildkit = (!matches!(query.text("version"), "" | "1")).then_some(("version", USE_BUILDX));
     match refused.or(buildkit) {
         Some((name, advice)) => {
             Err(ApiError::not_supported(format!("not supported yet: {name} in a build ({advice})")))
         }
         None => Ok(()),
     }
-}
-
-fn limits(query: &Query) -> Result<Vec<String>, ApiError> {
-    let given = LIMITS.into_iter().map(|(name, option)| (option, query.text(name)));
-    // The processor 0 is a set of processors; any other 0 means no limit.
-    let given = given.filter(|(option, value)| {
-        !value.is_empty() && (*value != "0" || option.starts_with("cpuset"))
-    });
-    let ulimits = json::<Vec<Ulimit>>(query, "ulimits")?.into_iter();
-    let ulimits = ulimits.map(|it| format!("ulimit={}={}:{}", it.name, it.soft, it.hard));
-    Ok(given.map(|(option, value)| format!("{option}={value}")).chain(ulimits).collect())
 }
 
 /// The error does not quote the value, because build arguments may be secret.

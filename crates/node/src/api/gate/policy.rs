@@ -20,7 +20,9 @@ impl ContainerPolicy {
         };
         match request.uri().path() {
             _ if self == Self::Full => Ok(request),
-            "/swarm.v1.Containers/Create" | "/swarm.v1.Images/Build" => refusal(NO_CONTAINERS),
+            "/swarm.v1.Containers/Create"
+            | "/swarm.v1.Images/Build"
+            | "/swarm.v1.Images/ConnectBuilder" => refusal(NO_CONTAINERS),
             "/swarm.v1.Containers/Change" => {
                 let call = Opened::read(request, MAX_REQUEST).await?;
                 match call.decode::<v1::ChangeContainerRequest>()?.change {

@@ -7,6 +7,7 @@
 //! Paths have the same meaning as in `docker cp`.
 
 mod changes;
+mod context;
 mod layer;
 mod pack;
 mod root;

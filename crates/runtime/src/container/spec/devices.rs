@@ -30,7 +30,7 @@ pub(super) struct Devices {
 /// Reads the devices from the host. A privileged container gets all of them.
 pub(super) fn devices(config: &ContainerConfig) -> Result<Devices, Error> {
     let mut devices = Devices::default();
-    if config.privileged {
+    if config.privileged && !config.without_host_devices {
         find(Path::new(DEV), Path::new(DEV), &mut devices.nodes)?;
         for device in config.devices.iter().filter(|it| it.source != it.target) {
             let mut renamed = Vec::new();

@@ -131,7 +131,7 @@ fn open(source: BlobSource<'_>, digest: &str, limit: u64) -> Box<dyn AsyncRead +
     Box::new(StreamReader::new(source(digest).map_ok(Cursor::new)).take(limit))
 }
 
-async fn resolve(
+pub(super) async fn resolve(
     source: BlobSource<'_>,
     origin: &str,
     platform: &Platform,

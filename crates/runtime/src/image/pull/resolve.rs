@@ -131,6 +131,7 @@ struct Shape {
     media_type: String,
     manifests: Option<serde::de::IgnoredAny>,
     layers: Option<serde::de::IgnoredAny>,
+    config: Option<serde::de::IgnoredAny>,
 }
 
 /// Determines the kind of a document. Refuses a document that can be read as two kinds: otherwise
@@ -149,7 +150,8 @@ pub(super) fn sorted(mut document: Document) -> Result<Document, RegistryError> 
         }
         document.media_type = shape.media_type;
     }
-    match (shape.manifests, shape.layers) {
+    // BuildKit writes `"layers": null` for an image without files.
+    match (shape.manifests, shape.layers.or(shape.config)) {
         (Some(_), None) if INDEXES.contains(&document.media_type.as_str()) => Ok(document),
         (None, Some(_)) if MANIFESTS.contains(&document.media_type.as_str()) => Ok(document),
         _ => Err(bad(&what, &format!("{:?} is no container image", document.media_type))),

@@ -1,0 +1,162 @@
+//! Checks the options of a build, and makes the command line of `buildctl` for them.
+//!
+//! `buildctl` runs as root in the builder. So no value of the caller may name a path there.
+
+use std::net::Ipv4Addr;
+
+use swarm_proto::v1::BuildOptions;
+use swarm_runtime::Platform;
+use swarm_types::image::ImageRef;
+
+/// Folders within that of a build. A further context has its position as its name.
+pub(super) const CONTEXT: &str = "context";
+pub(super) const DOCKERFILE: &str = "dockerfile";
+const MAX_CONTEXTS: usize = 64;
+const MAX_STACK_BYTES: usize = 255;
+const URL_PREFIXES: [&str; 3] = ["http://", "https://", "git://"];
+
+/// Returns the reason for a refusal.
+pub(super) fn check(options: &BuildOptions) -> Result<(), String> {
+    let unsupported = |what: String| Err(format!("not supported yet: {what}"));
+    for tag in &options.tags {
+        let name = tag.parse::<ImageRef>().map_err(|why| format!("invalid tag {tag:?}: {why}"))?;
+        if name.digest().is_some() {
+            return Err(format!("build tag cannot contain a digest: {tag}"));
+        }
+    }
+    if !matches!(options.network.as_str(), "" | "default" | "bridge" | "host" | "none") {
+        return unsupported(format!(
+            "network {} in a build; use bridge, host or none",
+            options.network
+        ));
+    }
+    if options.stack.len() > MAX_STACK_BYTES {
+        return Err(format!("the name of the stack has more than {MAX_STACK_BYTES} bytes"));
+    }
+    if options.local_contexts.len() + options.pinned_images.len() > MAX_CONTEXTS {
+        return Err(format!("too many contexts: a build can have {MAX_CONTEXTS}"));
+    }
+    let is_url = |text: &str| URL_PREFIXES.iter().any(|it| text.starts_with(it));
+    if !options.context_url.is_empty() && !is_url(&options.context_url) {
+        return unsupported("this URL as the context of a build; use http, https or git".into());
+    }
+    for name in options.local_contexts.keys().chain(options.remote_contexts.keys()) {
+        let source = options.remote_contexts.get(name);
+        if name.contains('=')
+            || source.is_some_and(|it| !is_url(it) && !it.starts_with("docker-image://"))
+        {
+            return unsupported(format!(
+                "the context {name}; use a folder, docker-image:// or https://"
+            ));
+        }
+    }
+    if !options.cache_from.iter().chain(&options.cache_to).all(|it| is_registry_cache(&cache(it))) {
+        return unsupported("this type of cache_from or cache_to; use registry or inline".into());
+    }
+    options.platform.parse::<Platform>().map(drop)
+}
+
+/// A cache without a type is an image.
+fn cache(text: &str) -> String {
+    if text.contains('=') { text.to_owned() } else { format!("type=registry,ref={text}") }
+}
+
+/// `buildctl` reads the text as CSV, with keys in any case.
+fn is_registry_cache(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let mut types = text.split(',').filter_map(|it| it.strip_prefix("type="));
+    text.bytes().all(|it| it.is_ascii_graphic() && it != b'"')
+        && types.all(|it| matches!(it, "registry" | "inline"))
+}
+
+/// The command for checked options. It runs in the folder of the build.
+pub(super) fn command(options: &BuildOptions, socket: &str, gateway: Ipv4Addr) -> Vec<String> {
+    let dockerfile = if options.dockerfile_text.is_some() { DOCKERFILE } else { CONTEXT };
+    let mut all = vec![
+        "buildctl".into(),
+        format!("--addr=unix://{socket}"),
+        "build".into(),
+        "--frontend=dockerfile.v0".into(),
+        "--progress=plain".into(),
+        format!("--local=context={CONTEXT}"),
+        format!("--local=dockerfile={dockerfile}"),
+        format!("--output=type=moby,\"name={}\"", options.tags.join(",")),
+    ];
+    all.extend((0..options.local_contexts.len()).map(|at| format!("--local={at}={at}")));
+    all.extend(options.cache_from.iter().map(|it| format!("--import-cache={}", cache(it))));
+    all.extend(options.cache_to.iter().map(|it| format!("--export-cache={}", cache(it))));
+    all.extend((options.network == "host").then(|| "--allow=network.host".into()));
+    all.extend(frontend_options(options, gateway).into_iter().map(|it| format!("--opt={it}")));
+    all
+}
+
+/// Source: `frontend/dockerui/config.go` of BuildKit.
+fn frontend_options(options: &BuildOptions, gateway: Ipv4Addr) -> Vec<String> {
+    let host = |text: &String| match text.split_once(['=', ':']) {
+        Some((name, "host-gateway")) => format!("{name}={gateway}"),
+        Some((name, address)) => format!("{name}={}", address.trim_matches(['[', ']'])),
+        None => text.clone(),
+    };
+    let when =
+        |condition: bool, value: &str| if condition { value.to_owned() } else { String::new() };
+    let has_text = options.dockerfile_text.is_some();
+    let single = [
+        ("filename", when(!has_text, options.dockerfile.trim_start_matches('/'))),
+        ("dockerfilekey", when(has_text, DOCKERFILE)),
+        ("context", options.context_url.clone()),
+        ("target", options.target.clone()),
+        ("platform", options.platform.clone()),
+        ("image-resolve-mode", when(options.pull, "pull")),
+        (
+            "force-network-mode",
+            when(matches!(&*options.network, "host" | "none"), &options.network),
+        ),
+        ("add-hosts", Vec::from_iter(options.extra_hosts.iter().map(host)).join(",")),
+        ("ulimit", options.ulimits.join(",")),
+        ("shm-size", when(options.shm_size_bytes > 0, &options.shm_size_bytes.to_string())),
+        ("no-cache", when(!options.no_cache, &options.no_cache_stages.join(","))),
+    ];
+    let single = single.into_iter().filter(|it| !it.1.is_empty());
+    let mut all = Vec::from_iter(single.map(|(key, value)| format!("{key}={value}")));
+    all.extend(options.no_cache.then(|| "no-cache=".into()));
+    for (prefix, values) in [
+        ("build-arg", &options.args),
+        ("label", &options.labels),
+        ("context", &options.remote_contexts),
+    ] {
+        all.extend(values.iter().map(|(name, value)| format!("{prefix}:{name}={value}")));
+    }
+    let local = options.local_contexts.keys().enumerate();
+    all.extend(local.map(|(at, name)| format!("context:{name}=local:{at}")));
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_that_could_name_a_path_of_the_builder_are_refused() {
+        let none = BuildOptions::default;
+        let cache = |text: &str| BuildOptions { cache_to: vec![text.into()], ..none() };
+        let context = |name: &str, source: &str| BuildOptions {
+            remote_contexts: [(name.into(), source.into())].into(),
+            ..none()
+        };
+        for (options, name) in [
+            (cache("type=local,dest=/"), "cache_to"),
+            (cache("type=registry,TYPE=local,dest=/"), "cache_to"),
+            (cache("type=registry,\"type=local\",dest=/"), "cache_to"),
+            (context("a", "oci-layout://node@sha256:1"), "context a"),
+            (context("a=local:", "https://x"), "context a"),
+            (BuildOptions { context_url: "file:///".into(), ..none() }, "URL"),
+            (BuildOptions { tags: vec!["a\",type=local,\"dest=/".into()], ..none() }, "tag"),
+            (BuildOptions { network: "backend".into(), ..none() }, "network backend"),
+        ] {
+            let refusal = check(&options).unwrap_err();
+
+            assert!(refusal.contains(name), "{refusal}");
+        }
+        assert_eq!(check(&cache("r.io/cache:1")), Ok(()));
+    }
+}

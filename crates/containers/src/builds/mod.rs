@@ -1,0 +1,86 @@
+//! Builds images with BuildKit.
+//!
+//! A builder is an unchanged `buildkitd` in a container. All admins share one, and each stack of a deployer
+//! has its own. The node stands between the builder and its clients, and lends it the node's image store.
+//! `docs/decisions/0038-builds.md` has the reasons.
+//!
+//! - `service`: the calls of the node's API. `buildctl` makes the command line for a context that comes as a tar.
+//! - `pool`: starts builders on demand, stops idle ones, and limits their caches (`cache`).
+//! - `builder`: one container, with its `config` and the `network` of its steps.
+//! - `proxy`: the calls of a client to the builder. `solve` edits the request for a build, and `bases` adds the
+//!   node's images to it, which `registry` serves.
+//! - `session`: the calls of the builder to a client.
+//! - `grpc`, `messages`: the transport, and the parts of BuildKit's protocol that the node reads.
+
+mod bases;
+mod buildctl;
+mod builder;
+mod cache;
+mod config;
+mod grpc;
+mod messages;
+mod network;
+mod pool;
+mod proxy;
+mod registry;
+pub(crate) mod service;
+mod session;
+mod solve;
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use swarm_net::NetOnDemand;
+use swarm_runtime::Runtime;
+use swarm_types::text::with_causes;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::Status;
+
+pub use pool::Builders;
+
+/// The settings of the daemon for builds.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BuildSettings {
+    /// Image of the builders, with `buildkitd`, `buildctl`, runc and `sh`.
+    pub image: String,
+    /// Bytes of the caches of all builders together.
+    pub cache_limit: u64,
+    /// Time without a client after which a builder stops.
+    pub idle_timeout: Duration,
+}
+
+impl Default for BuildSettings {
+    fn default() -> Self {
+        Self {
+            image: "moby/buildkit:v0.32.2".to_owned(),
+            cache_limit: 10 << 30,
+            idle_timeout: Duration::from_secs(600),
+        }
+    }
+}
+
+/// The parts of the daemon that builders use.
+#[derive(Debug)]
+pub struct BuildHost {
+    /// The daemon's settings.
+    pub settings: BuildSettings,
+    /// Runs the builders, and has the images.
+    pub runtime: Runtime,
+    /// Connects the steps of builds.
+    pub net: NetOnDemand,
+    /// Folder for caches and contexts; made on first use.
+    pub state_dir: PathBuf,
+    /// Folder for the sockets of builders; made on first use.
+    pub run_dir: PathBuf,
+    /// Owns the tasks of builds.
+    pub tracker: TaskTracker,
+    /// Ends all builds.
+    pub stopping: CancellationToken,
+}
+
+/// Converts an error of this host. `doing` follows "cannot".
+fn failed<E: Error>(doing: &'static str) -> impl Fn(E) -> Status {
+    move |error| Status::failed_precondition(format!("cannot {doing}: {}", with_causes(&error)))
+}

@@ -1,0 +1,153 @@
+//! Passes the calls of a client on to its builder. Only `Solve`, `Session` and `Prune` change on the way.
+
+use std::sync::{Arc, OnceLock};
+
+use futures::{FutureExt, StreamExt};
+use http_body_util::{BodyStream, StreamBody};
+use prost::Message;
+use swarm_manager::Audit;
+use swarm_runtime::BuiltImage;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::builder::InUse;
+use super::grpc::{self, Connection, Peer, Request, Response, Scope};
+use super::messages::{Policy, PruneRequest, SolveResponse, UsageRecord};
+use super::session::{self, Inputs};
+use super::solve::Solve;
+use super::{Builders, bases};
+use crate::images::refused;
+
+const DIGEST: &str = "containerimage.digest";
+
+/// One client of a builder.
+pub(super) struct Proxy {
+    pub(super) builders: Builders,
+    pub(super) builder: InUse,
+    /// The caller of the node's API, for the audit log.
+    caller: Arc<str>,
+    /// `None` for a client of Docker's API.
+    pub(super) inputs: Option<Inputs>,
+    /// Digest of the first image that the node has stored for this client.
+    pub(super) image: OnceLock<String>,
+}
+
+impl Proxy {
+    pub(super) fn new(
+        builders: Builders,
+        builder: InUse,
+        caller: Arc<str>,
+        inputs: Option<Inputs>,
+    ) -> Arc<Self> {
+        Arc::new(Self { builders, builder, caller, inputs, image: OnceLock::new() })
+    }
+
+    /// Serves a connection of the client. Its end cancels its builds.
+    pub(super) async fn serve(self: Arc<Self>, client: Connection) -> Result<(), Status> {
+        let (scope, _tasks) = Scope::new(&self.builder.host);
+        // Reads new images now. If a `Solve` is 3 s late, the calls beside it fail with "no such job".
+        self.builder.host.runtime.base_images().await.map_err(|it| refused(&it))?;
+        let (peer, tasks) = (self.builder.connect(&scope).await?, scope.clone());
+        let handler =
+            move |request| self.clone().call(request, peer.clone(), tasks.clone()).boxed();
+        scope.serve(client, Arc::new(handler)).await;
+        Ok(())
+    }
+
+    async fn call(
+        self: Arc<Self>,
+        request: Request,
+        peer: Peer,
+        scope: Scope,
+    ) -> Result<Response, Status> {
+        match request.uri().path().strip_prefix("/moby.buildkit.v1.Control/") {
+            Some("Solve") => self.solve(request, &peer).await,
+            Some("Prune") => self.prune(request, &peer).await,
+            Some("Session") => Ok(session::accept(self, request, &scope)),
+            _ => self.forward(request, &peer).await,
+        }
+    }
+
+    async fn forward(&self, request: Request, peer: &Peer) -> Result<Response, Status> {
+        match peer.forward(request).await {
+            Err(broken) => Err(self.builder.explain(broken).await),
+            answer => answer,
+        }
+    }
+
+    async fn solve(&self, request: Request, peer: &Peer) -> Result<Response, Status> {
+        let (head, body) = request.into_parts();
+        let mut solve = Solve::decode(&grpc::message(body).await?)?;
+        let (builder, runtime) = (&self.builder, &self.builder.host.runtime);
+        let policy = self.offer_images(&solve).await?;
+        let output = solve.redirect()?;
+        let output = output.map(|it| (it, builder.exports.open(solve.session(), &builder.host)));
+        let request = Request::from_parts(head, grpc::body(vec![solve.encode(&policy)]));
+        let response = self.forward(request, peer).await?;
+        let Some((output, export)) = output else { return Ok(response) };
+
+        let mut answer: SolveResponse = grpc::answers(response).await?.pop().unwrap_or_default();
+        let missing = || Status::aborted("the builder has exported no image");
+        let image = BuiltImage {
+            digest: answer.attrs.get(DIGEST).ok_or_else(missing)?,
+            tags: &output.tags,
+            platform: &output.platform,
+            is_pushed: output.is_pushed,
+            by_digest: builder.cache.is_of_stack(),
+        };
+        let store = async {
+            runtime.store_built(export.lease().await?, image).await.map_err(|it| refused(&it))
+        };
+        let audited =
+            async { Audit::local("StoreImage", &output.tags.join(", ")).end(store).await };
+        let digest = swarm_manager::for_user(self.caller.clone(), audited).await?.into_inner();
+        builder.cache.note_image(&digest);
+        // Clients take this field for the id of the image, which on a node is the digest of its manifest.
+        answer.attrs.remove("containerimage.config.digest");
+        if !output.is_pushed {
+            answer.attrs.insert(DIGEST.into(), digest.clone());
+        }
+        self.image.get_or_init(|| digest);
+        Ok(grpc::reply(&answer))
+    }
+
+    async fn offer_images(&self, solve: &Solve) -> Result<Policy, Status> {
+        let builder = &self.builder;
+        let mut images = builder.host.runtime.base_images().await.map_err(|it| refused(&it))?;
+        let pin = |(name, digest): (&String, &String)| {
+            let image = bases::pin(&images, name, digest).filter(|_| builder.cache.may_pin(digest));
+            image
+                .ok_or_else(|| Status::aborted(format!("the build of {name} is gone: build again")))
+        };
+        let pinned = self.inputs.iter().flat_map(|it| &it.pinned_images).map(pin);
+        let pinned = pinned.collect::<Result<Vec<_>, _>>()?;
+        images.retain(|it| !builder.cache.is_of_stack() || bases::is_shared(it));
+        builder.registry.offer(&pinned);
+        builder.registry.offer(&images);
+        Ok(bases::policy(&pinned, &images, &solve.platforms(), solve.pulls()))
+    }
+
+    /// `docker builder prune` knows only the builder of the admins. Without conditions, it prunes those of stacks too.
+    async fn prune(&self, request: Request, peer: &Peer) -> Result<Response, Status> {
+        let (head, body) = request.into_parts();
+        let message = grpc::message(body).await?;
+        let mut records = Vec::new();
+        if grpc::decode::<PruneRequest>(&message)?.is_unconditional() && self.inputs.is_none() {
+            for (stack, bytes) in self.builders.prune(|stack| !stack.is_empty()).await? {
+                let record = UsageRecord { id: stack, size_bytes: bytes.cast_signed() };
+                records.push(record.encode_to_vec());
+            }
+        }
+        let request = Request::from_parts(head, grpc::body(vec![message.into()]));
+        let response = self.forward(request, peer).await?;
+        // An answer without messages has its status in the headers.
+        Ok(match Status::from_header_map(response.headers()) {
+            Some(status) if status.code() == tonic::Code::Ok => grpc::response(grpc::body(records)),
+            Some(_) => response,
+            None => response.map(|own| {
+                let frames = BodyStream::new(grpc::body(records)).chain(BodyStream::new(own));
+                Body::new(StreamBody::new(frames))
+            }),
+        })
+    }
+}
