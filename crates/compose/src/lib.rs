@@ -40,6 +40,8 @@ pub use swarm_types::spec::NAMESPACE_LABEL;
 pub use swarm_types::spec::stack::IMAGE_LABEL;
 pub use write::{CONFIGS, Objects, file_name};
 
+use swarm_types::Sensitive;
+
 use decode::Context;
 use error::Fault;
 use fields::Item;
@@ -78,6 +80,8 @@ pub struct Project {
     refused: Vec<Fault>,
     /// Whether what is not supported is left out.
     leaves_out: bool,
+    /// Keys of the secrets that builds use.
+    build_secrets: BTreeSet<String>,
     /// Warnings for the user.
     pub warnings: Vec<String>,
     sources: Vec<Source>,
@@ -102,6 +106,11 @@ impl Build {
     pub fn local_context(&self) -> Option<&Path> {
         self.definition.get("context")?.as_str().map(Path::new).filter(|it| it.is_absolute())
     }
+}
+
+fn build_secrets(config: &Config) -> BTreeSet<String> {
+    let lists = config.services.values().filter_map(|it| it.build.as_ref()?["secrets"].as_array());
+    lists.flatten().filter_map(|it| Some(it["source"].as_str()?.to_owned())).collect()
 }
 
 /// Reads compose files. Later ones go on top of earlier ones.
@@ -153,7 +162,8 @@ pub fn load(
     let Context { warnings, refused, included, .. } = context;
     let sources = included.into_iter().chain(sources).collect();
     let (disabled, leaves_out) = (BTreeSet::new(), false);
-    Ok(Project { config, dialect, disabled, refused, leaves_out, warnings, sources })
+    let build_secrets = build_secrets(&config);
+    Ok(Project { config, dialect, disabled, refused, leaves_out, build_secrets, warnings, sources })
 }
 
 /// The `name` at the top of the last file that has one; may be empty.
@@ -260,6 +270,27 @@ impl Project {
         built.collect()
     }
 
+    /// Reads a secret that the files declare, for a build.
+    ///
+    /// # Errors
+    ///
+    /// If the secret is not declared, is external, or cannot be read.
+    pub fn build_secret(
+        &self,
+        key: &str,
+        host: &dyn ClientHost,
+    ) -> Result<Sensitive, ComposeError> {
+        let path = error::Path::of(&["secrets", key]);
+        let data = match self.config.secrets.get(key) {
+            None => Err(path.fault("a build uses this secret, but it is not declared")),
+            Some(secret) if secret.external => {
+                Err(path.fault("a build cannot read an external secret; use file or environment"))
+            }
+            Some(secret) => convert::objects::data(secret, &path, host),
+        };
+        data.map(Sensitive::new).map_err(|fault| self.fault(fault))
+    }
+
     /// Leaves out what is not supported, with a warning for each part.
     pub fn ignore_unsupported(&mut self) {
         self.leaves_out = true;
@@ -293,6 +324,11 @@ impl Project {
             return Err(self.fault(refused.clone()));
         }
         let mut config = self.config.clone();
+        // In the cluster, every deployer of the stack could read the secret of a build.
+        let mounted = || config.services.values().flat_map(|it| &it.secrets);
+        config.secrets.retain(|key, _| {
+            !self.build_secrets.contains(key) || mounted().any(|it| it.source == *key)
+        });
         let warnings =
             sharing::resolve(&mut config, name, self.dialect).map_err(|fault| self.fault(fault))?;
         let stack = match self.dialect {

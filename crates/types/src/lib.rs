@@ -16,7 +16,6 @@ pub mod constraint;
 pub mod container_api;
 pub mod convergence;
 pub mod defaults;
-pub mod dockerfile;
 pub mod drill;
 pub mod health;
 mod history;

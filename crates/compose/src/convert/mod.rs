@@ -3,7 +3,7 @@
 mod gpus;
 pub(crate) mod host;
 mod mounts;
-mod objects;
+pub(crate) mod objects;
 mod rollout;
 mod service;
 mod unsupported;

@@ -142,7 +142,7 @@ fn templating(object: &FileObject) -> Option<Driver> {
 }
 
 /// Reads the data from `content`, from a variable of the client, or from the file.
-fn data(object: &FileObject, path: &Path, host: &dyn ClientHost) -> Read<Vec<u8>> {
+pub(crate) fn data(object: &FileObject, path: &Path, host: &dyn ClientHost) -> Read<Vec<u8>> {
     if let Some(content) = &object.content {
         return Ok(content.clone().into_bytes());
     }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Context, process};
+use super::{Context, mounts, process};
 use crate::Dialect;
 use crate::fields::{Item, Read};
 
@@ -23,12 +23,26 @@ pub(super) fn build(item: Item, context: &Context<'_>) -> Read<Value> {
     for (key, item) in item.entries()?.into_iter().filter(|(_, item)| !item.value.is_null()) {
         let value = match key.as_str() {
             "context" => json!(folder(item.text()?, context)),
-            "dockerfile" | "dockerfile_inline" | "target" | "network" => json!(item.text()?),
+            "dockerfile" | "dockerfile_inline" | "target" | "network" | "shm_size" => {
+                json!(item.text()?)
+            }
             "args" => json!(item.pairs()?),
             "labels" => json!(item.labels()?),
             "extra_hosts" => json!(process::extra_hosts(item)?),
-            "tags" => json!(item.texts()?),
-            "no_cache" | "pull" => json!(item.truth()?),
+            "tags" | "platforms" | "entitlements" | "cache_from" | "cache_to" => {
+                json!(item.texts()?)
+            }
+            "no_cache_filter" => json!(item.one_or_many()?),
+            "additional_contexts" => {
+                let all = item.labels()?.into_iter();
+                all.map(|(name, source)| (name, folder(source, context))).collect()
+            }
+            "secrets" => {
+                let all = item.items()?.into_iter().map(mounts::reference);
+                json!(all.collect::<Read<Vec<_>>>()?)
+            }
+            "ulimits" => json!(process::ulimits(item)?),
+            "no_cache" | "pull" | "privileged" => json!(item.truth()?),
             _ => item.value,
         };
         keys.insert(key, value);
@@ -36,7 +50,9 @@ pub(super) fn build(item: Item, context: &Context<'_>) -> Read<Value> {
     Ok(Value::Object(keys))
 }
 
-/// An absolute path; the address of a Git repository stays.
+/// An absolute path; a URL and `service:NAME` stay.
 fn folder(text: String, context: &Context<'_>) -> String {
-    if text.contains("://") || text.starts_with("git@") { text } else { context.absolute(&text) }
+    let is_remote =
+        text.contains("://") || text.starts_with("git@") || text.starts_with("service:");
+    if is_remote { text } else { context.absolute(&text) }
 }

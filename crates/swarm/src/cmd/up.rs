@@ -3,13 +3,17 @@
 //! Deploys the compose file of a folder, after it built its images if asked to. Waits until all services run or, for jobs, have completed.
 //! Then prints their addresses. Creates a swarm if the node belongs to none.
 
+mod bake;
 mod build;
 mod compose_flags;
 mod context;
+mod definition;
+mod dockerfile;
 mod images;
 mod on_node;
 mod plan;
 mod select;
+mod targets;
 mod travel;
 
 use std::net::{IpAddr, SocketAddr};
@@ -88,6 +92,7 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     let implied = project.profiles_of(&args.selection.services);
     project.choose_profiles(&[files::profiles(&args.profile, &environment), implied].concat());
     let mut builds = project.name_builds(&name);
+    let declared = builds.clone();
     let mut stack = project.stack(&name, &environment)?;
     for service in &mut stack.services {
         service.spec.annotations.labels.insert(RULES_LABEL.to_owned(), COMPOSE_RULES.to_owned());
@@ -124,7 +129,10 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     let provenance = args.message.provenance(&environment.folder, out).await;
     if !builds.is_empty() {
         plan::check_before_build(&stack, &options, &args, client).await?;
-        build::all(&mut stack, &builds, &environment, client, out).await?;
+        let (no_cache, pull) = (args.builds.no_cache, args.compose.pull.is_some());
+        let inputs =
+            build::Inputs { project: &project, host: &environment, declared, no_cache, pull };
+        build::all(&mut stack, &builds, &inputs, client, out).await?;
     }
     let stack = stack::prepare(stack, &args.images, client, out).await?;
     let stack = args.complete(StackSpec { provenance, ..stack })?;

@@ -4,31 +4,37 @@
 //! build, so a later build of the same name cannot change what they run.
 
 use std::collections::BTreeMap;
-use std::process::Stdio;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use swarm_client::Client;
-use swarm_compose::{Build, Stack};
-use tokio::process::Command;
+use swarm_compose::{Build, Project, Stack};
 
-use super::images::{BUILDER_LABEL, pin_build};
-use crate::cmd::image::load;
+use super::images::pin_build;
+use super::targets::{self, Target};
+use super::{bake, on_node};
 use crate::cmd::stack::files::Environment;
 use crate::cmd::stack::provenance;
 use crate::output::Printer;
 
-/// Makes a builder for `docker buildx`; once is enough.
-const SETUP: &str = "docker buildx create --use";
-
 /// Digests of builds, by the name of the image in the compose file.
 pub(super) type Digests = BTreeMap<String, String>;
 
-/// Builds each image on the node if that is possible, and otherwise on this machine. Gives the results to
+/// What all builds of one command have in common.
+pub(super) struct Inputs<'a> {
+    pub(super) project: &'a Project,
+    pub(super) host: &'a Environment,
+    /// All builds of the files, also those that the command has not chosen.
+    pub(super) declared: Vec<Build>,
+    pub(super) no_cache: bool,
+    pub(super) pull: bool,
+}
+
+/// Builds the images on the node if that is possible, and otherwise on this machine. Gives the results to
 /// the services of `stack`.
 pub(super) async fn all(
     stack: &mut Stack,
     builds: &[Build],
-    host: &Environment,
+    inputs: &Inputs<'_>,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
@@ -38,70 +44,39 @@ pub(super) async fn all(
         let Some(context) = build.local_context() else { continue };
         commits.insert(&build.image, provenance::commit(context).await);
     }
-    let (mut digests, others) =
-        super::on_node::build(&host.folder, builds, host, client, out).await?;
-    if !others.is_empty() {
-        digests.extend(build(host, &others, client, out).await?);
+    let node = client.build_info().await?;
+    let targets = targets::resolve(builds, &node.platform, inputs)?;
+    let mut obstacle = Some(node.refusal).filter(|it| !it.is_empty());
+    for Target { service, definition, .. } in &targets {
+        let platform = &node.platform;
+        ensure!(
+            definition.allows(platform),
+            "build.platforms of {service} lacks {platform}, the platform of the node: add it"
+        );
+        if definition.platforms.len() > 1 {
+            out.warn(format_args!(
+                "{service} is built only for {platform}, the platform of the node"
+            ));
+        }
+        if let Some(key) = definition.unsupported() {
+            obstacle.get_or_insert(format!("the node does not support build.{key} of {service}"));
+        }
     }
+    let digests = match obstacle {
+        None => on_node::build(&stack.name, &targets, inputs, client, out).await?,
+        Some(obstacle) => {
+            let driver =
+                bake::driver().await.with_context(|| format!("cannot build: {obstacle}"))?;
+            out.note(format_args!("Building with docker buildx on this machine ({obstacle})."));
+            bake::build(driver, &targets, &node.platform, inputs, client, out).await?
+        }
+    };
     for service in &mut stack.services {
         let image = service.spec.image().to_owned();
-        let Some(digest) = digests.get(&image) else { continue };
+        let is_chosen = builds.iter().any(|it| it.image == image);
+        let Some(digest) = digests.get(&image).filter(|_| is_chosen) else { continue };
         pin_build(&mut service.spec, digest);
         service.spec.set_build_commit(commits.get(&image).cloned().flatten());
     }
     Ok(())
-}
-
-/// Without the plugin, `docker buildx bake` only prints the usage of `docker`.
-async fn check_plugin() -> anyhow::Result<()> {
-    let mut version = Command::new("docker");
-    version.args(["buildx", "version"]).stdin(Stdio::null()).kill_on_drop(true);
-    if !version.output().await.is_ok_and(|it| it.status.success()) {
-        bail!(
-            "this machine has no docker buildx: install the packages docker-cli and docker-buildx, \
-             or remove the key of `build` that the node cannot serve, if one is named above"
-        );
-    }
-    Ok(())
-}
-
-/// Builds the images and loads them on the node.
-async fn build(
-    host: &Environment,
-    builds: &[Build],
-    client: &Client,
-    out: &mut Printer,
-) -> anyhow::Result<Digests> {
-    check_plugin().await?;
-    let dir = tempfile::tempdir().context("make a directory for the images")?;
-    let archive = |build: &Build| dir.path().join(format!("{}.tar", build.service));
-    let mut bake = Command::new("docker");
-    bake.args(["buildx", "bake"]);
-    for file in &host.files {
-        bake.arg("--file").arg(std::path::absolute(file).context("find the compose file")?);
-    }
-    for build in builds {
-        let Build { service, image, .. } = build;
-        let output = format!("type=docker,dest={}", archive(build).display());
-        bake.arg("--set").arg(format!("{service}.tags={image}"));
-        bake.arg("--set").arg(format!("{service}.labels.{}={}", BUILDER_LABEL.0, BUILDER_LABEL.1));
-        bake.arg("--set").arg(format!("{service}.output={output}"));
-    }
-    bake.args(builds.iter().map(|build| &build.service)).stdin(Stdio::null());
-    // Paths in the files start from the folder of the project.
-    bake.current_dir(&host.folder).envs(host.exported());
-    // The build prints its progress to stderr.
-    let built = bake.kill_on_drop(true).stdout(Stdio::null()).status().await;
-    let built = built.context("run docker: install the packages docker-cli and docker-buildx")?;
-    if !built.success() {
-        bail!("docker buildx built nothing ({built}): if it has no builder yet, run `{SETUP}`");
-    }
-    let mut digests = Digests::new();
-    for build in builds {
-        let loaded = load::file(&archive(build), None, client, out).await?.into_iter().next();
-        let image =
-            loaded.with_context(|| format!("the build of {} has no image", build.service))?;
-        digests.insert(build.image.clone(), image.digest);
-    }
-    Ok(digests)
 }

@@ -13,9 +13,10 @@ pub(super) struct ComposeFlags {
     /// The same as --timeout, in seconds; 0 means no limit
     #[arg(long, value_name = "SECONDS", conflicts_with = "timeout")]
     wait_timeout: Option<u32>,
-    /// With `always`, the same as --resolve-image always
+    /// Ask the registries for newer images, also for the base images of builds. The only policy is `always`
     #[arg(long, value_name = "POLICY", conflicts_with = "resolve_image", value_parser = pull_policy)]
-    pull: Option<()>,
+    #[arg(num_args = 0..=1, default_missing_value = "always")]
+    pub(super) pull: Option<()>,
 }
 
 impl ComposeFlags {
@@ -34,7 +35,8 @@ fn pull_policy(text: &str) -> Result<(), &'static str> {
     match text {
         "always" => Ok(()),
         _ => Err("only `always` is supported, because nodes pull each image that they lack; \
-                  --resolve-image changed keeps the digests of unchanged images"),
+                  --resolve-image changed keeps the digests of unchanged images; before the name of a \
+                  service, write --pull=always"),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
@@ -19,11 +19,10 @@ struct Pattern {
 
 impl Ignore {
     /// Reads `DOCKERFILE.dockerignore`, or else the `.dockerignore` of the folder.
-    pub(super) fn of(folder: &Path, dockerfile: &Path) -> anyhow::Result<Self> {
-        let mut own = dockerfile.as_os_str().to_owned();
-        own.push(".dockerignore");
-        let paths = [own.into(), folder.join(".dockerignore")];
-        let Some(path) = paths.iter().find(|path| path.exists()) else {
+    pub(super) fn of(folder: &Path, dockerfile: Option<&Path>) -> anyhow::Result<Self> {
+        let own = dockerfile.map(|it| [it.as_os_str(), "dockerignore".as_ref()].join(".".as_ref()));
+        let mut paths = own.map(PathBuf::from).into_iter().chain([folder.join(".dockerignore")]);
+        let Some(path) = &paths.find(|path| path.exists()) else {
             return Ok(Self::default());
         };
         Ok(Self::parse(&read(path).with_context(|| format!("read {}", path.display()))?))
@@ -97,7 +96,7 @@ fn is_in_class(class: &[char], letter: char) -> bool {
 }
 
 /// Reads a text that need not be UTF-8.
-pub(super) fn read(path: &Path) -> io::Result<String> {
+fn read(path: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())
 }
 

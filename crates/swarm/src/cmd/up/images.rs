@@ -28,6 +28,9 @@ pub(super) struct BuildArgs {
     /// Build all images that have `build` [default: only those that the stack does not have yet]
     #[arg(long)]
     build: bool,
+    /// With --build, run every step again
+    #[arg(long, requires = "build")]
+    pub(super) no_cache: bool,
     /// Fail instead of building an image that the stack does not have yet
     #[arg(long, conflicts_with = "build")]
     no_build: bool,

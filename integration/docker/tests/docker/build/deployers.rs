@@ -9,6 +9,7 @@ use docker_test::{Docker, Dockerd, Release, Storage};
 use mkimage::Format;
 use node_test::{Node, Ran, program, until};
 use tempfile::TempDir;
+use testbed::{Front, Registry};
 
 use super::builder::processes;
 use super::{Rig, SLEEPER, assert_fails_with, run, words, write};
@@ -16,6 +17,7 @@ use super::{Rig, SLEEPER, assert_fails_with, run, words, write};
 const MANAGER: &str = "10.77.0.1";
 /// What no attack may get to see.
 const PRIVATE: &str = "hunter2";
+const SESSION: &str = "-H Connection:Upgrade -H Upgrade:h2c -H X-Docker-Expose-Session-Uuid:1";
 const CACHE: &str = "RUN --mount=type=cache,id=shared,target=/cache";
 
 fn manager() -> Rig {
@@ -113,6 +115,37 @@ fn deployer_without_the_grant_builds_with_her_own_docker() {
 }
 
 #[test]
+fn service_starts_from_the_present_files_of_its_base_service() {
+    let rig = manager();
+    let [granted, local] =
+        [("shop", &["--build"][..]), ("blog", &[])].map(|it| Deployer::new(&rig, it.0, it.1));
+    let dockerd = Dockerd::start(Release::Stable, Storage::Memory);
+    let base = rig.node.archive(Format::DockerArchive);
+    let _ = Docker::at(&dockerd.socket()).run(&["load", "-i", &base]).ok();
+    symlink(dockerd.socket(), local.home.path().join("docker.sock")).unwrap();
+    let compose = format!(
+        "services: {{app: {{build: app, {SLEEPER}}}, lib: {{build: lib, image: lib, {SLEEPER}}}}}"
+    );
+
+    // A context with the name `lib` would replace the stage `lib`.
+    for (it, stage) in [(granted, "lib"), (local, "app")] {
+        write(&it.path("compose.yaml"), &compose);
+        write(&it.path("app/Dockerfile"), &format!("FROM lib AS {stage}\nRUN cp /lib-word /out"));
+        for word in ["first", "second"] {
+            write(
+                &it.path("lib/Dockerfile"),
+                &format!("FROM busybox:test\nRUN echo {word} >/lib-word"),
+            );
+
+            let ran = it
+                .shell(&format!("swarm up --build app >&2; swarm exec {}_app cat /out", it.stack));
+
+            assert_eq!(ran.ok(), word);
+        }
+    }
+}
+
+#[test]
 fn grant_gives_no_tag_no_other_stack_and_no_route_of_docker() {
     let rig = manager();
     let shop = Deployer::new(&rig, "shop", &["--build"]);
@@ -125,8 +158,10 @@ fn grant_gives_no_tag_no_other_stack_and_no_route_of_docker() {
 
     assert_eq!(base(), before);
     assert_fails_with(&shop.shell("swarm up --build -p blog"), "permission denied");
-    for path in ["build", "grpc", "session"] {
-        let upgrade = if path == "build" { "" } else { "-H Connection:Upgrade -H Upgrade:h2c" };
+    let ran = shop.shell("eval \"$(swarm context export --docker prod)\"; docker build .");
+    assert_fails_with(&ran, "deployers build with `swarm up --build`");
+    for path in ["build", "session"] {
+        let upgrade = if path == "build" { "" } else { SESSION };
         let ran = shop.shell(&format!(
             "eval \"$(swarm context export --docker prod)\"; keys=$DOCKER_CERT_PATH
             tar -c . | curl -si --http1.1 --max-time 60 {upgrade} --data-binary @- \
@@ -151,12 +186,20 @@ fn build_of_a_deployer_has_no_host_access() {
         ("network: host", "RUN true", "host"),
         ("privileged: true", "RUN true", "privileged"),
         ("entitlements: [security.insecure]", "RUN true", "entitlements"),
-        ("entitlements: [network.host]", "RUN --network=host true", "host"),
+        ("entitlements: [network.host]", "RUN --network=host true", "entitlements"),
         ("", "RUN --network=host true", "network.host is not allowed"),
         ("", "RUN --security=insecure true", "security"),
     ] {
         shop.is_refused(keys, step, why);
     }
+    // `buildkitd` itself downloads for ADD, and opens the files of a build.
+    let registry = rig.node.netns().run(|| Registry::start(rig.node.dir(), &Front::default()));
+    let download = format!("ADD http://{}/v2/ /out", registry.host());
+    shop.is_refused("", &download, "connection refused");
+    let builder = processes(&rig.node, "buildkitd")[0].0;
+    assert!(!fs::exists(format!("/proc/{builder}/root/dev/kmsg")).unwrap());
+    rig.project(&download);
+    rig.ok("docker build .");
 }
 
 #[test]
@@ -175,8 +218,12 @@ fn context_of_a_deployer_reaches_no_file_of_the_node_or_the_builder() {
     assert_eq!(shop.result("", "COPY . /src\nRUN readlink /src/absolute >/out"), bait);
 
     for source in ["absolute", "relative", "folder/file", "builder/buildkitd", &climb] {
-        shop.is_refused("", &format!("COPY {source} /out"), "not found");
-        shop.is_refused("", &format!("RUN --mount=source={source},target=/x true"), "not found");
+        shop.is_refused("", &format!("COPY {source} /out"), "failed to calculate checksum");
+        shop.is_refused(
+            "",
+            &format!("RUN --mount=source={source},target=/x true"),
+            "failed to calculate checksum",
+        );
     }
     for name in ["absolute", "relative", "folder/file", &bait, &climb] {
         let last = name.rsplit('/').next().unwrap();
@@ -194,6 +241,7 @@ fn stacks_share_no_cache_no_secret_and_no_image() {
     // A secret is no part of the key of the cache, so a shared cache would return the first result.
     let copy_secret = "RUN --mount=type=secret,id=key,required cp /run/secrets/key /out";
     assert_eq!(blog.result("secrets: [key]", copy_secret), "blog");
+    assert_eq!(rig.ok("swarm secret ls --quiet"), "");
     assert_eq!(blog.result("", &fill), PRIVATE);
     rig.project(&fill);
     rig.ok("swarm up --build");
@@ -205,7 +253,9 @@ fn stacks_share_no_cache_no_secret_and_no_image() {
         let field = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
         let pinned = rig.ok(&format!("swarm service inspect --format {field} {stack}_app"));
         let (name, digest) = pinned.split_once('@').unwrap();
-        for image in [name, &pinned, &format!("busybox:test@{digest}")] {
+        for image in
+            [name, &pinned, &format!("busybox:test@{digest}"), &format!("node.internal/a@{digest}")]
+        {
             evil.is_refused("", &format!("FROM {image}\nRUN cat /out"), "failed");
         }
         for source in [format!("docker-image://{pinned}"), format!("oci-layout://node@{digest}")] {
@@ -236,4 +286,20 @@ fn builder_and_cache_go_only_with_their_stack() {
         "eval \"$(swarm context export --docker prod)\"; DOCKER_BUILDKIT=0 docker builder prune -af",
     );
     assert_eq!(blog.result("", &format!("{CACHE} ls /cache >/out")), "of-blog");
+}
+
+#[test]
+fn build_that_fills_the_disk_fails_and_loses_only_its_own_cache() {
+    let rig = manager();
+    let disk = rig.node.dir().join("state/build");
+    let mount = "mkdir $0; truncate -s 900M $0.img; mkfs.ext4 -q $0.img; mount -o loop $0.img $0";
+    let _ = run(Command::new("sh").args(["-ec", mount]).arg(disk)).ok();
+    let [blog, evil] = ["blog", "evil"].map(|stack| Deployer::new(&rig, stack, &["--build"]));
+    let _ = blog.up("", &format!("{CACHE} touch /cache/of-blog")).ok();
+
+    let fill = "dd if=/dev/zero of=/cache/filler bs=1M count=400; sleep 100000";
+    evil.is_refused("", &format!("{CACHE} {fill}"), "512 MiB");
+
+    assert_eq!(blog.result("", &format!("{CACHE} ls /cache >/out")), "of-blog");
+    assert_eq!(rig.find("filler"), "");
 }

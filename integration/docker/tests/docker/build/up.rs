@@ -173,3 +173,26 @@ fn all_nodes_get_the_images_that_up_builds() {
         }
     }
 }
+
+#[test]
+fn edit_that_keeps_size_and_time_is_built() {
+    let rig = Rig::start(&[]);
+    rig.project("COPY input /out");
+
+    for (line, word) in [(BUILDS[1], "a"), (BUILDS[1], "b"), (BUILDS[2], "c"), (BUILDS[2], "d")] {
+        rig.write("input", word);
+        let _ = run(Command::new("touch").args(["-d@1000", "input"]).current_dir(&rig.dir)).ok();
+        rig.ok(line);
+
+        assert_eq!(rig.result("shop-app"), word);
+    }
+}
+
+#[test]
+fn builder_pulls_through_the_proxy_of_the_daemon() {
+    let rig = Rig::start(&[]);
+    rig.node.restart_daemon_with(&[("HTTPS_PROXY", "http://127.0.0.1:9")]);
+    rig.project("FROM registry.invalid/base");
+
+    assert_fails_with(&rig.run(BUILDS[0]), "proxyconnect tcp: dial tcp 127.0.0.1:9");
+}

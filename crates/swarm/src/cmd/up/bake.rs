@@ -1,0 +1,137 @@
+//! Builds images with `docker buildx bake` on this machine, and loads them on the node.
+
+use std::process::Stdio;
+
+use anyhow::{Context, ensure};
+use swarm_client::Client;
+use tokio::process::Command;
+
+use super::build::{Digests, Inputs};
+use super::dockerfile;
+use super::images::BUILDER_LABEL;
+use super::targets::Target;
+use crate::cmd::image::load;
+use crate::output::Printer;
+
+/// Where the builder of `docker buildx` runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Driver {
+    /// In a Docker Engine. With the classic image store, it cannot export an archive.
+    Engine,
+    Other,
+}
+
+pub(super) async fn driver() -> anyhow::Result<Driver> {
+    let missing = "this machine cannot build either, because `docker buildx inspect` fails";
+    let text = docker(&["buildx", "inspect"]).await.context(missing)?;
+    // The exit code is 0 also without a Docker Engine.
+    if let Some(error) = text.lines().find_map(|it| it.strip_prefix("Error:")) {
+        anyhow::bail!("{missing}: {}", error.trim());
+    }
+    let is_engine = text.lines().any(|it| it.split_whitespace().eq(["Driver:", "docker"]));
+    Ok(if is_engine { Driver::Engine } else { Driver::Other })
+}
+
+/// Builds for the node's `platform`.
+pub(super) async fn build(
+    driver: Driver,
+    targets: &[Target],
+    platform: &str,
+    inputs: &Inputs<'_>,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<Digests> {
+    let dir = tempfile::tempdir().context("make a directory for the images")?;
+    let archive = |at: usize| format!("{}/{at}.tar", dir.path().display());
+    // Another command on the same Engine could move the image's own tag before it is saved.
+    let random = dir.path().file_name().unwrap_or_default().to_string_lossy();
+    let tags = Vec::from_iter((0..targets.len()).map(|at| format!("swarm-build:{at}{random}")));
+    let mut bake = command(inputs)?;
+    for (at, target) in targets.iter().enumerate() {
+        let name = name(target);
+        let file =
+            if driver == Driver::Engine { String::new() } else { format!(",dest={}", archive(at)) };
+        let settings = [
+            format!("tags={}", tags[at]),
+            format!("labels.{}={}", BUILDER_LABEL.0, BUILDER_LABEL.1),
+            format!("platform={platform}"),
+            format!("output=type=docker{file}"),
+        ];
+        let settings = settings.into_iter().chain(contexts(target, &targets[..at])?);
+        bake.args(settings.map(|it| format!("--set={name}.{it}"))).arg(&name);
+    }
+    let built = async {
+        let status = bake.status().await.context("run docker")?;
+        ensure!(status.success(), "docker buildx built nothing ({status})");
+        for (at, tag) in tags.iter().enumerate().filter(|_| driver == Driver::Engine) {
+            docker(&["save", "--output", &archive(at), tag]).await?;
+        }
+        Ok(())
+    };
+    let built = built.await;
+    for tag in tags.iter().filter(|_| driver == Driver::Engine) {
+        // After a failure, some of the tags do not exist.
+        let _ = docker(&["rmi", tag]).await;
+    }
+    built?;
+    let mut digests = Digests::new();
+    for (at, target) in targets.iter().enumerate() {
+        // From the second name on, the node has all layers, and only the documents are sent.
+        for image in target.tags() {
+            let loaded = load::file(archive(at).as_ref(), Some(image), client, out).await?.pop();
+            let loaded =
+                loaded.with_context(|| format!("the build of {} has no image", target.service))?;
+            digests.extend(target.images.contains(image).then(|| (image.clone(), loaded.digest)));
+        }
+    }
+    Ok(digests)
+}
+
+/// bake replaces the dots in the name of a service.
+fn name(target: &Target) -> String {
+    target.service.replace('.', "_")
+}
+
+/// bake builds all targets at once, so `FROM` would find an old image of another service, or that of a registry.
+fn contexts(target: &Target, earlier: &[Target]) -> anyhow::Result<Vec<String>> {
+    let mut settings = Vec::new();
+    for (key, base) in &target.bases {
+        let Some(other) = earlier.iter().find(|it| it.yields(base)) else { continue };
+        // A context replaces the stage of its name with all of its steps.
+        ensure!(
+            target.contexts.contains_key(key) || !dockerfile::has_stage(&target.text(), key),
+            "the Dockerfile of {} has a stage with the name of the image {key}: rename the stage",
+            target.service
+        );
+        settings.push(format!("contexts.{key}=target:{}", name(other)));
+    }
+    Ok(settings)
+}
+
+fn command(inputs: &Inputs<'_>) -> anyhow::Result<Command> {
+    let mut bake = Command::new("docker");
+    bake.args(["buildx", "bake"]);
+    bake.args(inputs.no_cache.then_some("--no-cache")).args(inputs.pull.then_some("--pull"));
+    for file in &inputs.host.files {
+        bake.arg("--file").arg(std::path::absolute(file).context("find the compose file")?);
+    }
+    // Paths in the files start from the folder of the project.
+    bake.current_dir(&inputs.host.folder).envs(inputs.host.exported());
+    // The build prints its progress to stderr.
+    bake.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
+    Ok(bake)
+}
+
+async fn docker(args: &[&str]) -> anyhow::Result<String> {
+    let mut docker = Command::new("docker");
+    let output = docker.args(args).stdin(Stdio::null()).kill_on_drop(true).output().await;
+    let output = output.context("run docker")?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "docker {}: {}",
+        args[0],
+        error.lines().next().unwrap_or_default()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
