@@ -22,6 +22,7 @@
 mod admission;
 mod allocate;
 mod comparison;
+mod crash;
 mod deployment;
 mod dirty;
 mod drill;

@@ -10,10 +10,8 @@ use swarm_types::{ClusterTime, Service, Task, TaskState};
 
 use super::health::Health;
 use super::jobs;
+use crate::crash::{LOOP_LENGTH, has_run, start_of};
 use crate::orchestrate::unmet_dependency;
-
-/// Number of crashes in all slots together after which an updated service has failed.
-const MAX_CRASHES: u64 = 3;
 
 /// What the crashes of a service mean for its verdict.
 pub(super) enum Crashes<'v> {
@@ -34,7 +32,7 @@ pub(super) fn judge<'v>(
     (since, now): (ClusterTime, ClusterTime),
 ) -> Crashes<'v> {
     let ends = service.spec.mode.is_job() || jobs::must_complete(view, service);
-    if health.failures.crashes < MAX_CRASHES
+    if health.failures.crashes < LOOP_LENGTH
         || ends
         || is_within_ratio(service, &health.failures, health.desired)
     {
@@ -44,16 +42,8 @@ pub(super) fn judge<'v>(
     let ready_at = needed.try_fold(since, |at, it| Some(at.max(started_at(view, it, now)?)));
     let Some(ready_at) = ready_at else { return Crashes::Excused };
     let crashed =
-        health.failed_tasks().filter(|it| is_crash(it, service, since) && start_of(it) >= ready_at);
+        health.failed_tasks().filter(|it| health.is_crash(it, since) && start_of(it) >= ready_at);
     crashed.max_by_key(|task| task.status.applied_at).map_or(Crashes::Excused, Crashes::Fatal)
-}
-
-/// Whether a failed task counts as a crash of the change that was written at `since`. Some workers exit with 0
-/// after a time limit, to be restarted.
-pub(super) fn is_crash(task: &Task, service: &Service, since: ClusterTime) -> bool {
-    let is_recycled = task.status.state == TaskState::Complete
-        && task.status.applied_at.since(start_of(task)) > jobs::monitor_of(service);
-    task.meta.created_at >= since && task.status.state != TaskState::Rejected && !is_recycled
 }
 
 /// Whether `max_failure_ratio` allows failures in that many of the `desired` slots.
@@ -94,14 +84,4 @@ fn started_at(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<Cl
         is_stable.then_some(stable_at).or((state == TaskState::Complete).then_some(reported_at))
     });
     started.min()
-}
-
-/// When the task began to run. Without that report, when it could start at the earliest.
-fn start_of(task: &Task) -> ClusterTime {
-    if has_run(task) { task.ran_at } else { task.meta.created_at.max(task.start_after) }
-}
-
-/// Whether the task has been RUNNING.
-pub(super) fn has_run(task: &Task) -> bool {
-    task.ran_at != ClusterTime::default()
 }

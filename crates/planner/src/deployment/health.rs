@@ -16,13 +16,13 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
-use swarm_types::spec::task::RestartCondition;
 use swarm_types::text::format_duration;
 use swarm_types::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
 
-use super::crashes::{Crashes, has_run, is_crash};
+use super::crashes::Crashes;
 use super::jobs;
 use super::rollback_rules::progress_deadline;
+use crate::crash::{CrashRule, Purpose, run_time};
 use crate::orchestrate::{awaited_order, global_slots, is_over, replaced_tasks, unmet_dependency};
 
 /// Number of failed tasks in one slot after which a service has failed. With the default restart
@@ -172,17 +172,22 @@ impl<'v> Health<'v> {
             let count = failures.by_slot.entry(slot_key(task)).or_default();
             *count = count.saturating_add(1);
             *counted_until = task.status.applied_at.max(*counted_until);
-            if is_crash(task, self.service, since) {
+            if self.is_crash(task, since) {
                 failures.crashes = failures.crashes.saturating_add(1);
-                let run = has_run(task).then(|| task.status.applied_at.since(task.ran_at));
-                failures.longest_run = failures.longest_run.max(run.unwrap_or_default());
+                let run = run_time(task, task.status.applied_at);
+                failures.longest_run = failures.longest_run.max(run);
             }
         }
         Self { failures: failures.clone(), ..self }
     }
 
     fn is_failure(&self, task: &Task) -> bool {
-        task.has_failed() || task.status.state == TaskState::Complete && !self.may_complete()
+        self.rule().is_failure(task)
+    }
+
+    /// Whether the task counts as a crash of the change that was written at `since`.
+    pub(super) fn is_crash(&self, task: &Task, since: ClusterTime) -> bool {
+        task.meta.created_at >= since && self.rule().is_crash(task)
     }
 
     /// The last task of a slot in which the restart policy allows no further one.
@@ -333,7 +338,7 @@ impl<'v> Health<'v> {
     /// When the slot's task has run for [`Self::watch`]; `None` if the slot is not ready.
     fn stable_at(&self, slot: &Slot<'_>) -> Option<ClusterTime> {
         let has_completed = slot.fresh.iter().any(|it| it.status.state == TaskState::Complete);
-        if has_completed && self.may_complete() {
+        if has_completed && self.rule().may_complete {
             return Some(ClusterTime::default());
         }
         let outdated = slot.outdated.iter().filter(|_| self.stays_paused);
@@ -344,14 +349,13 @@ impl<'v> Health<'v> {
         stable_at.or(is_broken.then(ClusterTime::default))
     }
 
-    /// Whether exit code 0 is a success. With a long restart delay, a service runs periodically.
-    fn may_complete(&self) -> bool {
-        let restart = &self.service.spec.task.restart;
-        let is_server = match restart.condition {
-            RestartCondition::Any => restart.delay <= self.monitor(),
-            RestartCondition::OnFailure | RestartCondition::None => self.was_serving,
+    fn rule(&self) -> CrashRule {
+        let purpose = match self.must_complete || self.service.spec.mode.is_job() {
+            true => Purpose::Completes,
+            false if self.was_serving => Purpose::Serves,
+            false => Purpose::Unknown,
         };
-        self.must_complete || self.service.spec.mode.is_job() || !is_server
+        CrashRule::of(self.service, purpose)
     }
 
     /// Whether a task has an order to stop or is about to get one, on a node that can report its end.

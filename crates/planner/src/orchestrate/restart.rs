@@ -10,6 +10,7 @@ use swarm_types::spec::task::{RestartCondition, RestartPolicy};
 use swarm_types::{ClusterTime, Reason, Task, TaskState, Template};
 
 use super::restart_delay::MAX_CLOCK_SKEW;
+use crate::crash::start_of;
 
 /// Maximum number of start times in a task. A higher limit within a window can never be reached.
 const MAX_STARTS: usize = 1_000;
@@ -65,7 +66,7 @@ impl Attempts {
             let has_tried = task.ran_at != ClusterTime::default() || task.ended_by_itself();
             if has_tried && !is_restarted(task) {
                 all.count += 1;
-                all.starts.push(started_at(task));
+                all.starts.push(start_of(task));
             }
         }
         all
@@ -158,14 +159,5 @@ pub(super) fn is_unconditional(task: &Task, reason: Option<Reason>) -> bool {
         // Only its restart policy says whether a job may run twice.
         Some(Reason::PrimaryEnded) => task.job_iteration.is_none(),
         _ => false,
-    }
-}
-
-/// When a task started, or could have started. The window does not include the restart delay and
-/// the time to pull the image.
-fn started_at(task: &Task) -> ClusterTime {
-    match task.ran_at {
-        at if at != ClusterTime::default() => at,
-        _ => task.meta.created_at.max(task.start_after),
     }
 }

@@ -12,12 +12,12 @@ use swarm_types::object::deployment::{DeploymentState, Workload};
 use swarm_types::object::task::UNHEALTHY;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::service::{DependencyCondition, ServiceMode};
-use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Deployment, NodeId, Service, Task, TaskState};
 
 use super::slot::{Gap, Slot};
 use super::{Observations, fault, nodes, service_fault, service_key, volumes};
-use crate::deployment::jobs::{cancellation, monitor_of};
+use crate::crash::{CrashRule, Purpose};
+use crate::deployment::jobs::cancellation;
 use crate::deployment::no_suitable_node;
 use crate::orchestrate::{awaited_order, global_slots, unmet_dependency};
 use crate::volumes::{folders, node_name};
@@ -131,22 +131,18 @@ impl<'v> Review<'v> {
                 slots.entry((task.slot, node)).or_default().push(task);
             }
         }
-        let may_complete = self.may_complete(service);
-        slots.into_values().filter_map(|tasks| Slot::new(tasks, may_complete)).collect()
+        let rule = CrashRule::of(service, self.purpose(service));
+        slots.into_values().filter_map(|tasks| Slot::new(tasks, rule)).collect()
     }
 
-    /// Whether exit code 0 is a success. With a long restart delay, a service runs periodically. In compose
-    /// files, servers often have no restart policy.
-    fn may_complete(&self, service: &Service) -> bool {
+    fn purpose(&self, service: &Service) -> Purpose {
         let (spec, name) = (&service.spec, &service.spec.annotations.name);
-        let is_server = match spec.task.restart.condition {
-            RestartCondition::Any => spec.task.restart.delay <= monitor_of(service),
-            RestartCondition::OnFailure | RestartCondition::None => {
-                let has_clients = !spec.endpoint.ports.is_empty() || spec.is_routed();
-                has_clients || self.servers.contains(name.as_str())
-            }
-        };
-        !is_server || self.migrations.contains(&name.to_ascii_lowercase())
+        let has_clients = !spec.endpoint.ports.is_empty() || spec.is_routed();
+        match self.migrations.contains(&name.to_ascii_lowercase()) {
+            true => Purpose::Completes,
+            false if has_clients || self.servers.contains(name.as_str()) => Purpose::Serves,
+            false => Purpose::Unknown,
+        }
     }
 
     /// A global service for which no node is suitable, ready and active.

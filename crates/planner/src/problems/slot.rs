@@ -6,8 +6,8 @@ use swarm_state::Snapshot;
 use swarm_types::convergence::{LAST_TRY, ending};
 use swarm_types::{ClusterTime, NodeId, Reason, Task, TaskState};
 
-/// Number of crashes in a row that are a loop. The default task history keeps four ended tasks.
-const MIN_CRASHES: usize = 3;
+use crate::crash::{CrashRule, LOOP_LENGTH, has_run, run_time};
+
 /// A task that ran longer is no part of a loop. Kubernetes resets its back-off after the same time.
 const MAX_CRASH_RUN: Duration = Duration::from_secs(600);
 /// A loop is over when a task has run this long, and twice as long as each task that crashed.
@@ -18,8 +18,7 @@ pub(super) struct Slot<'v> {
     tasks: Vec<&'v Task>,
     /// The newest task that should run; without one, the newest task.
     current: &'v Task,
-    /// Whether exit code 0 is a success.
-    may_complete: bool,
+    rule: CrashRule,
 }
 
 /// Why a slot has no running task.
@@ -34,9 +33,9 @@ pub(super) struct Gap {
 
 impl<'v> Slot<'v> {
     /// `None` without tasks.
-    pub(super) fn new(tasks: Vec<&'v Task>, may_complete: bool) -> Option<Self> {
+    pub(super) fn new(tasks: Vec<&'v Task>, rule: CrashRule) -> Option<Self> {
         let current = *tasks.iter().rfind(|task| task.wanted()).or(tasks.last())?;
-        Some(Self { tasks, current, may_complete })
+        Some(Self { tasks, current, rule })
     }
 
     /// The node of the newest task that had one.
@@ -63,20 +62,14 @@ impl<'v> Slot<'v> {
         })
     }
 
-    fn is_failure(&self, task: &Task) -> bool {
-        task.has_failed() || task.status.state == TaskState::Complete && !self.may_complete
-    }
-
     /// The crashes of a loop, newest first; `None` without a loop. The loop lasts while its next task runs.
     pub(super) fn crashes(&self, now: ClusterTime) -> Option<Vec<&'v Task>> {
-        let is_crash = |task: &&Task| {
-            let has_started = task.status.state != TaskState::Rejected;
-            has_started && self.is_failure(task) && run_time(task, now) < MAX_CRASH_RUN
-        };
+        let is_crash = |it: &&Task| self.rule.is_crash(it) && run_time(it, now) < MAX_CRASH_RUN;
         let crashes: Vec<&Task> = self.attempts().take_while(is_crash).collect();
         let longest = crashes.iter().map(|task| run_time(task, now)).max()?;
         let is_over = run_time(self.current, now) >= MIN_STABLE_RUN.max(2 * longest);
-        (crashes.len() >= MIN_CRASHES && self.current.wanted() && !is_over).then_some(crashes)
+        (crashes.len() as u64 >= LOOP_LENGTH && self.current.wanted() && !is_over)
+            .then_some(crashes)
     }
 
     /// `None` if a task runs and is healthy, or has completed its work.
@@ -96,7 +89,7 @@ impl<'v> Slot<'v> {
         let last = self.attempts().next();
         // If the current task has run, an earlier failure is over.
         if let Some(last) =
-            last.filter(|it| self.is_failure(it) && (it.id == task.id || !has_run(task)))
+            last.filter(|it| self.rule.is_failure(it) && (it.id == task.id || !has_run(task)))
         {
             let why = match task.wanted() {
                 true => format!("{LAST_TRY}{}", ending(last)),
@@ -104,7 +97,7 @@ impl<'v> Slot<'v> {
             };
             return blocked(last.status.applied_at, why);
         }
-        if self.may_complete && last.is_some_and(|it| it.status.state == TaskState::Complete) {
+        if self.rule.may_complete && last.is_some_and(|it| it.status.state == TaskState::Complete) {
             return None;
         }
         if view.is_lost(task) && task.may_run() {
@@ -125,14 +118,4 @@ impl<'v> Slot<'v> {
         }
         Some(Gap { since, why, is_starting: true })
     }
-}
-
-fn has_run(task: &Task) -> bool {
-    task.ran_at != ClusterTime::default()
-}
-
-/// How long the task was in the state RUNNING.
-fn run_time(task: &Task, now: ClusterTime) -> Duration {
-    let until = if task.status.state.is_terminal() { task.status.applied_at } else { now };
-    if has_run(task) { until.since(task.ran_at) } else { Duration::ZERO }
 }
