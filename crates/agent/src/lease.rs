@@ -42,6 +42,11 @@ impl Lease {
         Self { initial_age: age().unwrap_or(Duration::MAX), file: Some(file), ..Self::default() }
     }
 
+    /// Whether no earlier agent has had contact since the host has started.
+    pub(crate) fn is_after_reboot(&self) -> bool {
+        self.initial_age == Duration::MAX
+    }
+
     /// Records that the managers have confirmed a request which was sent at `sent_at`.
     pub(crate) fn renew(&self, sent_at: Instant) {
         self.renewed_at.send_replace(Some(sent_at));

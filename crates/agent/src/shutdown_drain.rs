@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::iter;
-use swarm_runtime::{Error, Runtime, Status};
+use swarm_runtime::{ContainerState, Error, Runtime, Status};
 use swarm_types::TaskId;
 use swarm_types::spec::node::Availability;
 use tokio::sync::watch;
@@ -74,7 +74,7 @@ async fn abandoned(mut state: watch::Receiver<AgentState>) {
 /// Stops all running and paused containers with their stop signals and grace periods, and returns
 /// their number.
 ///
-/// No agent may run: it would report the tasks as failed. The next agent reports how they ended.
+/// No agent may run. The next agent reports the tasks as interrupted.
 ///
 /// # Errors
 ///
@@ -84,19 +84,28 @@ pub async fn stop_containers(runtime: &Runtime) -> Result<usize, Error> {
     let containers = runtime.containers().await?;
     let is_live = |status| matches!(status, Status::Running { .. } | Status::Paused { .. });
     let count = containers.iter().filter(|container| is_live(container.status)).count();
-    let stop = async |id: String, status: Status, grace: Duration| {
+    // All marks come before the first signal: a container may exit because another one has stopped.
+    let mark = async |it: ContainerState| {
+        let marked = if is_live(it.status) { runtime.mark_shutdown(&it.id).await } else { Ok(()) };
+        (it, marked)
+    };
+    let containers: Vec<_> = iter(containers).map(mark).buffer_unordered(AT_ONCE).collect().await;
+    let stop = async |(container, marked): (ContainerState, Result<(), Error>)| {
+        let ContainerState { id, status, labels, .. } = container;
         if matches!(status, Status::Paused { .. }) {
             // A frozen process handles no signal.
             runtime.resume(&id).await?;
         }
         if is_live(status) {
-            runtime.stop(&id, None, grace).await?;
+            runtime.stop(&id, None, grace(&labels)).await?;
         }
+        // Without the mark, a stored exit code would count as the program's own.
+        marked?;
         // Reap exited containers too: their containerd shims still run, and would delay systemd's
         // shutdown.
         runtime.reap(&id).await
     };
-    let stops = containers.into_iter().map(|it| stop(it.id, it.status, grace(&it.labels)));
+    let stops = containers.into_iter().map(stop);
     let stopped: Vec<Result<(), Error>> = iter(stops).buffer_unordered(AT_ONCE).collect().await;
     stopped.into_iter().collect::<Result<(), Error>>().map(|()| count)
 }

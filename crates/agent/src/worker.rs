@@ -107,12 +107,17 @@ impl<E: Executor> Worker<E> {
         let StoredState { targets, mut statuses, .. } = retained;
         for (task, stored) in targets {
             let seen = statuses.remove(&task);
-            let status = match &stored {
+            let mut status = match &stored {
                 StoredTarget::Pursue(stored) => seen.unwrap_or_else(|| stored.status.clone()),
                 StoredTarget::Retire { .. } | StoredTarget::Remove { .. } => {
                     seen.unwrap_or_default()
                 }
             };
+            // A reboot takes the network and the secrets of a prepared task. Its start would fail.
+            let is_prepared = matches!(status.state, TaskState::Ready | TaskState::Starting);
+            if is_prepared && !status.has_process() && worker.lease.is_after_reboot() {
+                status.state = TaskState::Preparing;
+            }
             worker.spawn(task, status, Target::from(stored));
         }
         worker

@@ -27,6 +27,8 @@ pub enum Reason {
     SlotEmpty,
     /// The task ended and is replaced.
     TaskEnded,
+    /// The task ended while a service that it depends on was away. The attempts of its slot start anew.
+    DependencyAway,
     /// The task is replaced because its node is down, drained or removed.
     NodeInvalid,
     /// The task's node no longer satisfies the requirements of the service.
@@ -88,6 +90,7 @@ impl fmt::Display for Reason {
             Self::SlotUnused => "slot not needed",
             Self::SlotEmpty => "slot empty",
             Self::TaskEnded => "task ended",
+            Self::DependencyAway => "task ended while a dependency was away",
             Self::NodeInvalid => "node down, drained or gone",
             Self::NodeUnfit => "node does not suit the service any more",
             Self::Updated => "service updated",

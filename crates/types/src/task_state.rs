@@ -26,7 +26,7 @@ pub enum TaskState {
     Running = 512,
     /// Ended by itself with exit code 0.
     Complete = 576,
-    /// Ended on order.
+    /// Ended on order, or was interrupted by its node.
     Shutdown = 640,
     /// Ended by itself with an error.
     Failed = 704,

@@ -234,9 +234,12 @@ fn fits_where_it_is_put(step: &Step<'_>, task: &Task) {
 fn restarts_as_often_as_it_may(view: &Snapshot, task: &Task) {
     let policy = &task.spec().restart;
     let alike = same_place(view, task).filter(|it| it.spec_version() == task.spec_version());
-    // One that was told to end before it ran was no attempt.
+    // A stopped task uses no attempt. But without restarts, no task follows one that has run.
+    let is_single = policy.condition == RestartCondition::None;
     let tried = |it: &&Arc<Task>| {
-        it.wanted() || it.ended_by_itself() || it.ran_at != ClusterTime::default()
+        it.id == task.id
+            || it.ended_by_itself()
+            || is_single && (it.wanted() || it.ran_at != ClusterTime::default())
     };
     let restarts = alike.filter(tried).count().saturating_sub(1) as u64;
     let most = match policy.condition {

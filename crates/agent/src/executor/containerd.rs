@@ -310,6 +310,11 @@ impl Executor for Containerd {
         // A restarted daemon replaces a kill switch that was killed. The managers handle an ended primary.
         let _ = self.watch_primary(task).await;
         let ended = self.runtime.wait(task.id.as_str()).await;
+        let was_shut_down = self.runtime.was_shut_down(task.id.as_str()).await;
+        if was_shut_down.map_err(|error| read("wait for", error))? {
+            self.report_primary_first(task).await;
+            return Err(ExecError::HostShutdown);
+        }
         if !ended.as_ref().is_ok_and(|exit| exit.code == 0) {
             self.report_primary_first(task).await;
         }

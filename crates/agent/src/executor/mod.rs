@@ -192,6 +192,9 @@ pub(crate) enum ExecError {
     /// The container of a started task no longer exists, so its exit code is unknown.
     #[error("the container is gone")]
     Gone,
+    /// A shutdown of the host has stopped the process, so its exit code says nothing about the task.
+    #[error("the host has shut down")]
+    HostShutdown,
     /// The task needs a client, and has none.
     #[error("the client of this task is gone")]
     Unattended,

@@ -7,24 +7,26 @@
 //! The result of a step is stored before it is reported. A failed task is reported only after its
 //! container has stopped, because the container holds ports and addresses until then.
 
+mod retry;
+
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_types::object::task::ContainerStatus;
+use swarm_types::object::task::{ContainerStatus, Interruption};
 use swarm_types::{ClusterTime, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
+use self::retry::Retry;
 use super::adoption::Adoption;
 use super::health::HealthState;
 use super::step::{self, Call, CallOutcome, Step};
 use super::target::{FailureReason, Target, TaskAction, Work, grace, memory_limit, wanted};
 use super::watch::{Age, Seen, until_changed};
 use super::{client, ending, port};
-use crate::backoff::Backoff;
 use crate::executor::{ExecError, Executor, Exit, Pid};
 use crate::lease::Lease;
 use crate::reporter::Reporter;
@@ -32,10 +34,6 @@ use crate::store::{Change, Store, StoreError};
 
 /// Longest pause before a failed step is retried.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// How long a step is retried before the task shows its error. Short waits are part of a normal start.
-const REPORT_DELAY: Duration = Duration::from_secs(2);
-/// Maximum number of reported errors of one step. Each report restarts the managers' timeouts.
-const MAX_REPORTS: u32 = 5;
 
 /// How a piece of work ended.
 enum Done {
@@ -78,15 +76,6 @@ pub(crate) struct Life {
     /// `stop_after_disconnect` of the task; zero without it, and once it has run out.
     disconnect_limit: Duration,
     retry: Retry,
-}
-
-/// Pauses between retries, and the last logged reason.
-#[derive(Default)]
-struct Retry {
-    backoff: Backoff,
-    logged: String,
-    first_failure: Option<Instant>,
-    reports: u32,
 }
 
 impl<E: Executor> Runner<E> {
@@ -175,14 +164,12 @@ impl<E: Executor> Runner<E> {
         self.life.kill_at = Some(self.life.kill_at.map_or(deadline, |at| at.min(deadline)));
     }
 
-    /// Fails the task, because the managers may soon start its replacement.
+    /// Interrupts the task, because the managers may soon start its replacement.
     fn disconnect(&mut self, kill_at: Instant) {
         let limit = std::mem::take(&mut self.life.disconnect_limit);
         warn!(task = %self.task, ?limit, "stops a task, because no manager answers");
         self.kill_by(kill_at);
-        self.life.failure = Some(FailureReason::Refused(format!(
-            "stopped after a disconnect: no manager answered, and stop-after-disconnect is {limit:?}"
-        )));
+        self.life.failure.get_or_insert(FailureReason::Interrupted(Interruption::Lease));
     }
 
     /// Reports the last status again. Managers that were restored from an older state may not know
@@ -244,9 +231,10 @@ impl<E: Executor> Runner<E> {
             _ if self.status.state.is_terminal() => TaskAction::Kill,
             Some(failure) => TaskAction::Fail(failure.clone()),
             // An earlier agent has started to stop the task.
-            None if self.status.unready => {
-                TaskAction::Fail(FailureReason::Unhealthy { why: String::new() })
-            }
+            None if self.status.unready => TaskAction::Fail(match self.status.interruption {
+                Some(interruption) => FailureReason::Interrupted(interruption),
+                None => FailureReason::Unhealthy { why: String::new() },
+            }),
             None => match step::next(self.status.state, wanted(task)) {
                 Step::Call(Call::Stop) if self.is_serving() => TaskAction::Deregister,
                 // The task waits for its first passed health check, or for its port.
@@ -290,7 +278,7 @@ impl<E: Executor> Runner<E> {
     /// Resolves when the process has ended by itself. An error of containerd is no proof of that.
     async fn gone(&self, task: &Task) {
         while let Err(error) = self.executor.wait(task).await
-            && !matches!(error, ExecError::Gone)
+            && !matches!(error, ExecError::Gone | ExecError::HostShutdown)
         {
             debug!(task = %self.task, error = error.in_full(), "cannot watch a task that is drained");
             sleep(MAX_RETRY_DELAY).await;
@@ -337,9 +325,9 @@ impl<E: Executor> Runner<E> {
                 }
                 Ok(Seen::Unhealthy { why }) => Done::Failing(FailureReason::Unhealthy { why }),
                 Ok(Seen::PortClosed(err)) => self.revised(|status| status.err = err),
-                Err(error @ (ExecError::Gone | ExecError::Unattended)) => {
-                    self.refused("wait for", error)
-                }
+                Err(
+                    error @ (ExecError::Gone | ExecError::Unattended | ExecError::HostShutdown),
+                ) => self.refused("wait for", error),
                 // The wait failed, but the container may still run.
                 Err(error) => Done::Again("wait for", error),
             },
@@ -393,7 +381,7 @@ impl<E: Executor> Runner<E> {
         })
     }
 
-    /// Stops a failed task, with retries, and then reports why it failed.
+    /// Stops a failed or interrupted task, with retries, and then reports why it ended.
     async fn fail(&self, failure: &FailureReason) -> Done {
         let exit = match self.executor.stop(self.task, self.grace_left()).await {
             Ok(exit) => exit,
@@ -401,6 +389,13 @@ impl<E: Executor> Runner<E> {
         };
         let err = match failure {
             FailureReason::Refused(why) => why.clone(),
+            FailureReason::Interrupted(interruption) => {
+                return self.apply_outcome(CallOutcome::Stopped, |status| {
+                    self.exited(status, exit);
+                    status.interruption = Some(*interruption);
+                    interruption.as_str().clone_into(&mut status.err);
+                });
+            }
             FailureReason::Unhealthy { why } => {
                 ending::describe_unhealthy(exit.map_or(0, |exit| exit.code), why)
             }
@@ -452,55 +447,11 @@ impl<E: Executor> Runner<E> {
             return Done::Again(verb, error);
         }
         warn!(task = %self.task, verb, error = error.in_full(), "task cannot go on");
-        Done::Failing(FailureReason::Refused(error.in_full()))
-    }
-
-    /// Shows a retried error in the task's status, until the step succeeds.
-    async fn report_retry(&mut self, work: &Work, error: &ExecError) -> Result<(), StoreError> {
-        // A wait that works again has no result that could clear the error.
-        let is_shown = matches!(
-            work,
-            Work::Pursue(
-                _,
-                TaskAction::Fail(_)
-                    | TaskAction::Step(Step::Call(Call::Prepare | Call::Start | Call::Stop))
-            )
-        );
-        let (retry, err) = (&mut self.life.retry, error.in_full());
-        let is_due = retry.first_failure.get_or_insert_with(Instant::now).elapsed() >= REPORT_DELAY;
-        if !is_shown || !is_due || retry.reports >= MAX_REPORTS || err == self.status.err {
-            return Ok(());
-        }
-        retry.reports += 1;
-        let revision = self.status.revision.saturating_add(1);
-        // Later reports of a starting task count on from this revision, so it must survive a crash.
-        let passing = self.status.state != TaskState::Starting;
-        self.enter(TaskStatus { err, revision, ..self.status.clone() }, passing).await
-    }
-
-    /// Waits before the next try, or for a new target. Logs each reason once, not at each try.
-    async fn again(
-        &mut self,
-        verb: &'static str,
-        error: &ExecError,
-        targets: &mut watch::Receiver<Target>,
-    ) {
-        let why = format!("{verb}: {}", error.in_full());
-        if why == self.life.retry.logged {
-            debug!(task = %self.task, why, "tried again");
-        } else if let ExecError::Waits(_) = error {
-            info!(task = %self.task, why, "waits");
-            self.life.retry.logged = why;
-        } else {
-            warn!(task = %self.task, why, "tried again until it works");
-            self.life.retry.logged = why;
-        }
-        let pause = self.life.retry.backoff.next().min(MAX_RETRY_DELAY);
-        tokio::select! {
-            () = sleep(pause) => {}
-            // If the sender is gone, the next attempt detects it at once.
-            _ = targets.changed() => {}
-        }
+        Done::Failing(match error {
+            ExecError::HostShutdown => FailureReason::Interrupted(Interruption::Shutdown),
+            ExecError::Gone => FailureReason::Interrupted(Interruption::Lost),
+            error => FailureReason::Refused(error.in_full()),
+        })
     }
 
     fn entered(&self, state: TaskState, note: impl FnOnce(&mut TaskStatus)) -> Done {
@@ -547,6 +498,9 @@ impl<E: Executor> Runner<E> {
             return Ok(());
         }
         self.status.unready = true;
+        if let Some(FailureReason::Interrupted(interruption)) = self.life.failure {
+            self.status.interruption = Some(interruption);
+        }
         self.reporter.observe(self.task, self.status.clone());
         self.store.note(vec![Change::Status(self.task, self.status.clone())]).await
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_types::object::task::Interruption;
 use swarm_types::{Task, TaskState, Timestamp};
 
 use super::step::{Call, Step};
@@ -87,7 +88,7 @@ pub(super) enum TaskAction {
     Fail(FailureReason),
 }
 
-/// Why a task fails whose container may still run.
+/// Why the node ends a task without an order. Its container may still run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum FailureReason {
     Unhealthy {
@@ -95,6 +96,8 @@ pub(super) enum FailureReason {
         why: String,
     },
     Refused(String),
+    /// The managers do not count this as a failure of the task.
+    Interrupted(Interruption),
 }
 
 impl Work {

@@ -247,8 +247,11 @@ impl<'a> Candidate<'a> {
         let has_new_data =
             is_same_release(present, &self.spec) && !present.runs_alike(&present.spec, &self.spec);
         health.has_timed_out()
+            || health.was_interrupted()
             || self.action != DeployAction::Update && has_stopped_slot(view, present, now)
-            || health.exhausted().any(|it| options.run_ended || has_new_data || it.has_failed())
+            || health.exhausted().any(|it| {
+                options.run_ended || has_new_data || it.has_failed() || it.was_interrupted()
+            })
     }
 
     /// Writes the spec, and resumes a paused update.

@@ -27,7 +27,7 @@ use swarm_types::{
 use super::crashes::{self, Crashes};
 use super::health::{Health, Verdict};
 use super::{is_same_release, rollback, service_of};
-use crate::orchestrate::unmet_dependency;
+use crate::orchestrate::{stays_interrupted, unmet_dependency};
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::sidecars::has_yet_to_follow;
 
@@ -258,7 +258,8 @@ impl<'v> Step<'v> {
         let service = service_of(self.view, self.deployment.stack(), name);
         let tasks = service.into_iter().flat_map(|it| self.view.tasks_of_service(&it.id));
         let ended = tasks.filter(|it| {
-            it.ended_by_itself() && it.status.applied_at >= self.deployment.meta.created_at
+            (it.ended_by_itself() || stays_interrupted(it))
+                && it.status.applied_at >= self.deployment.meta.created_at
         });
         let task =
             ended.max_by_key(|it| (it.status.state != TaskState::Complete, it.status.applied_at));

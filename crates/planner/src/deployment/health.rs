@@ -23,7 +23,9 @@ use super::crashes::Crashes;
 use super::jobs;
 use super::rollback_rules::progress_deadline;
 use crate::crash::{CrashRule, Purpose, run_time};
-use crate::orchestrate::{awaited_order, global_slots, is_over, replaced_tasks, unmet_dependency};
+use crate::orchestrate::{
+    awaited_order, global_slots, is_over, replaced_tasks, stays_interrupted, unmet_dependency,
+};
 
 /// Number of failed tasks in one slot after which a service has failed. With the default restart
 /// delay this takes a minute. A service often fails a few times until its database has started.
@@ -192,7 +194,9 @@ impl<'v> Health<'v> {
 
     /// The last task of a slot in which the restart policy allows no further one.
     pub(super) fn exhausted(&self) -> impl Iterator<Item = &'v Task> {
-        let is_final = |task: &&Task| task.desired >= TaskState::Complete && task.ended_by_itself();
+        let is_final = |task: &&Task| {
+            task.desired >= TaskState::Complete && task.ended_by_itself() || stays_interrupted(task)
+        };
         let last = self.slots.iter().filter(|slot| slot.outdated.is_empty()).filter_map(|slot| {
             let has_successor = slot.fresh.iter().any(|it| !it.status.state.is_terminal());
             slot.fresh.last().copied().filter(|_| !has_successor)
@@ -203,6 +207,11 @@ impl<'v> Health<'v> {
     /// Whether the present run of a job was stopped at its time limit.
     pub(super) fn has_timed_out(&self) -> bool {
         self.service.job.and_then(|job| job.outcome()) == Some(RunOutcome::TimedOut)
+    }
+
+    /// Whether a drain or an outage has ended the present run of a job.
+    pub(super) fn was_interrupted(&self) -> bool {
+        self.service.job.and_then(|job| job.outcome()) == Some(RunOutcome::Interrupted)
     }
 
     /// Judges the change that was written at `since`.
@@ -218,6 +227,10 @@ impl<'v> Health<'v> {
         if self.has_timed_out() {
             let message =
                 "the run timed out; fix the job, or raise its --job-timeout (swarm.job.timeout)";
+            return Verdict::Failed(FailureReason::TasksFailed, message.to_owned());
+        }
+        if self.was_interrupted() {
+            let message = "the run was interrupted by a drain or an outage of its node";
             return Verdict::Failed(FailureReason::TasksFailed, message.to_owned());
         }
         if let Some(message) = awaited_order(self.view, self.service) {
@@ -257,7 +270,8 @@ impl<'v> Health<'v> {
         let ended = late.filter_map(|it| it.fresh.iter().copied().rfind(|it| self.is_failure(it)));
         let is_excused = matches!(crashes, Crashes::Excused);
         let looping = ended.filter(|task| count(task) >= MAX_FAILURES && !is_excused);
-        let exhausted = self.exhausted().filter(|task| self.is_failure(task));
+        let exhausted =
+            self.exhausted().filter(|task| self.is_failure(task) || task.was_interrupted());
         let task = exhausted.chain(looping).find(is_judged);
         if let Some(task) = task.filter(|_| stable_at.is_none() && !self.stays_paused) {
             return Verdict::Failed(FailureReason::TasksFailed, failed(task, count(task)));
@@ -429,6 +443,9 @@ fn runs(task: &Task) -> bool {
 }
 
 fn failed(last: &Task, count: u64) -> String {
+    if last.was_interrupted() {
+        return format!("its restart policy does not repeat a task: {}", ending(last));
+    }
     let verb = if last.has_failed() { "failed" } else { "ended" };
     let times = if count <= 1 { "once".to_owned() } else { format!("{count} times") };
     format!("a task {verb} {times}: {}", ending(last))

@@ -83,7 +83,9 @@ fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool
 /// present run. For a global service, nodes that are down are ignored.
 fn has_completed(view: &Snapshot, service: &Service) -> bool {
     let iteration = service.job.map(|job| job.iteration);
-    let counts = |task: &Task| !view.is_lost(task) && (task.wanted() || task.ended_by_itself());
+    let counts = |task: &Task| {
+        !view.is_lost(task) && (task.wanted() || task.ended_by_itself() || task.was_interrupted())
+    };
     let mut slots = BTreeMap::new();
     for task in view.tasks_of_service(&service.id) {
         let slot_key = (task.slot, task.node.filter(|_| task.template.global));

@@ -67,7 +67,7 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
     }
 }
 
-/// The result to record now. A result can only get worse, when a global job runs on a node that came later.
+/// The result to record now. A result changes when a global job runs on a node that came later, or has returned.
 fn outcome(
     builder: &mut PlanBuilder<'_>,
     service: &Service,
@@ -77,7 +77,14 @@ fn outcome(
     let started = match (job.outcome(), run.outcome) {
         (Some(RunOutcome::TimedOut), _) => return None,
         (None, Some(outcome))
-        | (Some(RunOutcome::Succeeded), Some(outcome @ RunOutcome::Failed)) => {
+        | (
+            Some(RunOutcome::Succeeded),
+            Some(outcome @ (RunOutcome::Failed | RunOutcome::Interrupted)),
+        )
+        | (
+            Some(RunOutcome::Interrupted),
+            Some(outcome @ (RunOutcome::Succeeded | RunOutcome::Failed)),
+        ) => {
             return Some(outcome);
         }
         (Some(_), Some(_)) => return None,

@@ -63,10 +63,16 @@ pub(super) fn global(
         begun.is_some_and(|job| created > Some(job.last_execution))
     };
     let (mut stay, mut fill, mut leave, mut gone) = (vec![], vec![], vec![], vec![]);
-    let mut is_over = true;
+    let (mut is_over, mut is_interrupted) = (true, false);
     for (node, slot) in slots {
         is_over &= !runs(builder, desired, &slot);
-        match standing(desired, view.node(&node).map(|it| &**it)) {
+        let standing = standing(desired, view.node(&node).map(|it| &**it));
+        // No other node can do the work of this one.
+        let stopped = cut_off(desired, &slot);
+        is_interrupted |= stopped.is_some() && standing != Eligibility::Unfit;
+        let may_retry = |it: &Task| restart::allowed(it, &slot.tasks, builder.now, false);
+        match standing {
+            Eligibility::Serves if stopped.is_some_and(may_retry) => fill.push(slot),
             Eligibility::Serves if is_tried(desired, &slot) => stay.push(slot),
             Eligibility::Serves if came_later(&node) => {}
             Eligibility::Serves => fill.push(slot),
@@ -75,7 +81,11 @@ pub(super) fn global(
             Eligibility::Gone => gone.push(slot),
         }
     }
-    if !goes_on(builder, desired, run(desired, &stay, is_over && fill.is_empty()), tasks) {
+    let mut run = run(desired, &stay, is_over && fill.is_empty());
+    if is_interrupted && run.is_idle && run.outcome != Some(RunOutcome::Failed) {
+        run.outcome = Some(RunOutcome::Interrupted);
+    }
+    if !goes_on(builder, desired, run, tasks) {
         return;
     }
     for (node, slot) in leave {
@@ -98,7 +108,13 @@ fn run(desired: &DesiredService<'_>, slots: &[Slot<'_>], is_idle: bool) -> Run {
         slots.iter().filter(|it| !it.tasks.iter().any(|it| is_complete(it))).collect();
     let running = open.iter().filter(|slot| slot.wanted().any(is_of_run));
     let running = running.flat_map(|slot| &slot.tasks).filter(|task| is_of_run(task));
-    let outcome = if open.is_empty() { RunOutcome::Succeeded } else { RunOutcome::Failed };
+    let outcome = match open.is_empty() {
+        true => RunOutcome::Succeeded,
+        false if open.iter().all(|slot| cut_off(desired, slot).is_some()) => {
+            RunOutcome::Interrupted
+        }
+        false => RunOutcome::Failed,
+    };
     Run {
         is_idle,
         outcome: (is_idle && !slots.is_empty()).then_some(outcome),
@@ -135,6 +151,13 @@ fn goes_on(
 fn is_tried(desired: &DesiredService<'_>, slot: &Slot<'_>) -> bool {
     let mut of_run = slot.tasks.iter().filter(|task| task.job_iteration == desired.iteration());
     of_run.any(|task| !restart::was_cancelled(task))
+}
+
+/// The last task of the present run, if it was stopped or interrupted and the slot's work is not done.
+fn cut_off<'t>(desired: &DesiredService<'_>, slot: &Slot<'t>) -> Option<&'t Task> {
+    let of_run = || slot.tasks.iter().copied().filter(|it| it.job_iteration == desired.iteration());
+    let is_open = of_run().all(|it| !it.wanted() && it.status.state != TaskState::Complete);
+    of_run().rfind(|it| !restart::was_cancelled(it)).filter(|it| is_open && !it.ended_by_itself())
 }
 
 /// True if a task of the present run has not ended, and its node is up.

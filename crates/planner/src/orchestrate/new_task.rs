@@ -45,7 +45,10 @@ impl NewTask<'_> {
         let start_time = restart_delay::start_time(builder, before.iter().copied(), start_after);
         let template = &self.template();
         let run = restart::run(template.spec_version, self.desired.iteration());
-        let earlier = Attempts::to_remember(&self.slot.tasks, run, template, now);
+        let earlier = match reason {
+            Reason::DependencyAway => Attempts::default(),
+            _ => Attempts::to_remember(&self.slot.tasks, run, template, now),
+        };
         let id = builder.task_id();
         expect.extend(decided_service(service));
         expect.extend(restart_delay::not_waited_for(builder, &before));

@@ -13,9 +13,9 @@ use swarm_types::{ClusterTime, Service, Task, TaskId, TaskState};
 
 use super::desired::DesiredService;
 use super::occupants::{Occupants, Outgoing, Tenure};
-use super::restart;
 use super::slot::Slot;
 use super::succession::{deadline, good_at, is_over};
+use super::{outage, restart};
 use crate::plan_builder::PlanBuilder;
 use crate::sidecars;
 
@@ -84,7 +84,7 @@ pub(super) fn progress(
         let fails_probe = task.fails_probe();
         let in_vain = missed.is_some() && (fails_probe || took_over(builder, desired, slot));
         if ends && let Some(last) = slot.newest() {
-            return Some(run(builder, slot, last));
+            return Some(run(builder, desired.service, slot, last));
         }
         let failed = in_vain || has_failed(desired, slot, task, config.monitor);
         let arrived = arrived(task).or(missed);
@@ -125,15 +125,17 @@ pub(super) fn progress(
 
 /// Progress of a task that must complete. It is repeated as often as its restart policy allows. It
 /// has arrived when it has succeeded, or when no attempt is left.
-fn run(builder: &PlanBuilder<'_>, slot: &Slot<'_>, last: &Task) -> First {
+fn run(builder: &PlanBuilder<'_>, service: &Service, slot: &Slot<'_>, last: &Task) -> First {
     // The newest task may wait for its next run.
     let completed = |it: &&&Task| {
         it.status.state == TaskState::Complete && it.spec_version() == last.spec_version()
     };
     let done = slot.tasks.iter().find(completed).copied();
     let has_succeeded = done.is_some();
-    let is_over = has_succeeded
-        || last.ended_by_itself() && !restart::allowed(last, &slot.tasks, builder.now, false);
+    let has_ended = last.was_interrupted()
+        || last.ended_by_itself() && !outage::may_excuse(builder.view, service, last);
+    let is_over =
+        has_succeeded || has_ended && !restart::allowed(last, &slot.tasks, builder.now, false);
     let arrived = is_over.then_some(done.unwrap_or(last).status.applied_at);
     First {
         task: last.id,

@@ -12,7 +12,7 @@ use super::new_task::NewTask;
 use super::occupants::{Occupants, Outgoing, Tenure};
 use super::slot::Slot;
 use super::succession::{self, New, Step};
-use super::{restart, restart_delay, stop};
+use super::{outage, restart, restart_delay, stop};
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
 use crate::volumes::placement::writes_same_copy;
 use crate::{schedule, sidecars};
@@ -239,7 +239,7 @@ fn replace_ended(
         return shut_down(builder, desired, newest, None);
     }
     let cause = Tenure::of(builder, desired, newest).reason();
-    let lost = cause.is_some();
+    let lost = cause.is_some() || newest.was_interrupted();
     let delay_ends = restart_delay::delay_ends(newest, &slot.tasks, builder.now);
     if !lost && delay_ends > builder.now {
         // The task ended before its start time. Without this wait, a task that can never be
@@ -247,14 +247,30 @@ fn replace_ended(
         builder.wake(desired.service.id, delay_ends);
         return;
     }
-    let replace = restart::is_unconditional(newest, cause)
-        || restart::allowed(newest, &slot.tasks, builder.now, lost);
+    let (view, service) = (builder.view, desired.service);
+    let may_excuse = outage::may_excuse(view, service, newest);
+    let is_excused = may_excuse && outage::excuses(view, service, newest, &slot.tasks);
+    // A migration may have done half of its work. Only a policy that allows a retry repeats it.
+    let is_half_done = newest.was_interrupted() && is_meant_to_end(view, service);
+    let replace = is_excused
+        || restart::is_unconditional(newest, cause)
+        || restart::allowed(newest, &slot.tasks, builder.now, lost && !is_half_done);
+    let notice = outage::notice_delay(view);
+    let given_up_at = newest.status.applied_at.after(notice);
+    if !replace && may_excuse && !succession::is_over(given_up_at, notice, builder.now) {
+        return builder.wake(service.id, given_up_at);
+    }
     // If a task is lost because of its node, its replacement does not get a new restart delay, only
     // the remaining part of the old one.
     let delay = newest.spec().restart.delay;
     let start_after = if lost { delay_ends } else { builder.now.after(delay) };
     let again = Some(*newest).filter(|task| desired.keeps_spec(builder, task));
     let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
+    if is_excused {
+        let reason = Reason::DependencyAway;
+        let group = (vec![decided_task(newest)], vec![end(newest, reason)]);
+        return new_task.plan(builder, reason, start_after, group);
+    }
     shut_down(builder, desired, newest, replace.then_some((new_task, start_after)));
 }
 

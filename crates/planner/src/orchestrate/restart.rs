@@ -1,5 +1,7 @@
 //! Restart policy: whether a task is replaced that has ended or lost its node.
 //!
+//! Only a task that ended by itself uses an attempt. Drains, shutdowns and lost nodes use none.
+//!
 //! The attempts in a slot are computed from its tasks. Each task also stores the attempts before
 //! it, because [`reap`](crate::reap) may have deleted their tasks.
 
@@ -56,15 +58,16 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// The attempts with that version of the spec, in that run of a job. `slot` has all tasks of
-    /// the slot, oldest first. A task that ended before it ran only counts if it ended by itself.
-    /// A task that a user restarted does not count: its successor continues the attempt.
+    /// the slot, oldest first. The successor of a stopped or interrupted task continues its attempt.
     fn of(slot: &[&Task], run: Run) -> Self {
         let mut all = Self::default();
         for task in slot.iter().filter(|task| run_of(task) == run) {
             let (count, starts) = (task.earlier_attempts, task.earlier_starts.clone());
             all = all.max(Self { count, starts });
-            let has_tried = task.ran_at != ClusterTime::default() || task.ended_by_itself();
-            if has_tried && !is_restarted(task) {
+            if is_excused(task) {
+                // The outage may also have caused the failures before the managers noticed it.
+                all = Self::default();
+            } else if task.ended_by_itself() && !is_restarted(task) {
                 all.count += 1;
                 all.starts.push(start_of(task));
             }
@@ -102,7 +105,7 @@ impl Attempts {
 }
 
 /// Whether `task` may be replaced by a new task in its slot. `is_lost` is true if its node is down,
-/// drained or unsuitable. A task that a user restarted is replaced under every policy.
+/// drained or unsuitable, or has interrupted it. A task that a user restarted is replaced under every policy.
 ///
 /// `slot` has all tasks of the slot, oldest first. Every attempt except the first, with the same
 /// spec or in the same run of a job, is a restart. With a window, a restart only counts if it
@@ -118,12 +121,14 @@ pub(super) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
     let policy = policy(&task.template);
     let after_this_end = match policy.condition {
         RestartCondition::None => {
-            return policy.replace_lost && is_lost && !task.status.state.is_terminal();
+            let is_cut_off = !task.status.state.is_terminal() || task.was_interrupted();
+            let repeats_run = task.job_iteration.is_some() && task.may_have_started();
+            return policy.replace_lost && is_lost && is_cut_off && !repeats_run;
         }
         RestartCondition::OnFailure => task.status.state != TaskState::Complete,
         RestartCondition::Any => true,
     };
-    if policy.max_attempts == 0 || !after_this_end {
+    if policy.max_attempts == 0 || !after_this_end || task.was_interrupted() {
         return after_this_end;
     }
     let attempts = Attempts::of(slot, run_of(task));
@@ -145,7 +150,19 @@ pub(super) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
 /// True for a task that the planner stopped before it ran.
 pub(super) fn was_cancelled(task: &Task) -> bool {
     let is_unused = !task.ended_by_itself() && task.ran_at == ClusterTime::default();
-    !task.wanted() && is_unused && !is_restarted(task)
+    !task.wanted() && is_unused && !is_restarted(task) && !task.was_interrupted()
+}
+
+/// True for an interrupted task that the planner has not replaced, as its policy demands.
+pub(crate) fn stays_interrupted(task: &Task) -> bool {
+    // A global service gets a new task on a node that returns after a drain.
+    let is_settled = !task.template.global || task.desired_reason == Some(Reason::TaskEnded);
+    let is_final = task.spec().restart.condition == RestartCondition::None && !is_restarted(task);
+    task.was_interrupted() && !task.wanted() && is_settled && is_final
+}
+
+fn is_excused(task: &Task) -> bool {
+    task.desired_reason == Some(Reason::DependencyAway)
 }
 
 fn is_restarted(task: &Task) -> bool {

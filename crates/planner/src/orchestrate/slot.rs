@@ -53,7 +53,9 @@ impl<'t> Slot<'t> {
         tried.is_some_and(|newest| {
             // For a global service, ignore a task that was stopped by the managers, because its
             // node was drained, down or unsuitable at that time.
-            let counts = self.node.is_none() || newest.ended_by_itself();
+            let counts = self.node.is_none()
+                || newest.ended_by_itself()
+                || restart::stays_interrupted(newest);
             let is_retained = newest.desired < TaskState::Remove;
             is_retained && counts && !restart::allowed(newest, &self.tasks, now, false)
         })

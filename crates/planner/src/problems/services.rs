@@ -218,7 +218,12 @@ impl<'v> Review<'v> {
             let text = format!("service {name} runs {running} of {desired} tasks: {why}");
             Problem {
                 since: Some(self.observed.wall(gap.since)),
-                advice: format!("see `swarm service ps {name}`"),
+                advice: match slot.has_given_up() {
+                    true => format!(
+                        "see `swarm service ps {name}`; `swarm service update --force {name}` starts it again"
+                    ),
+                    false => format!("see `swarm service ps {name}`"),
+                },
                 cause,
                 ..service_fault(service, ProblemKind::ShortOfTasks, &text)
             }

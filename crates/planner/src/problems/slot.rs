@@ -43,6 +43,13 @@ impl<'v> Slot<'v> {
         self.tasks.iter().rev().find_map(|task| task.node)
     }
 
+    /// Whether the last task has ended, and the restart policy starts no other.
+    pub(super) fn has_given_up(&self) -> bool {
+        let task = self.current;
+        let is_final = !task.wanted() && task.desired_reason != Some(Reason::VolumeOperation);
+        is_final && task.status.state.is_terminal()
+    }
+
     /// The task that keeps running while its health check fails.
     pub(super) fn unhealthy(&self, view: &Snapshot) -> Option<&'v Task> {
         let task = self.current;
@@ -103,8 +110,7 @@ impl<'v> Slot<'v> {
         if view.is_lost(task) && task.may_run() {
             return blocked(task.meta.updated_at, "the node of a task is down".to_owned());
         }
-        let is_final = !task.wanted() && task.desired_reason != Some(Reason::VolumeOperation);
-        if is_final && status.state.is_terminal() {
+        if self.has_given_up() {
             let why = "a task was stopped, and its restart policy starts no other";
             return blocked(status.applied_at, why.to_owned());
         }

@@ -21,7 +21,7 @@ words! {
     Protocol { Tcp, Udp, Sctp }
     PublishMode { Ingress, Host }
     DependencyCondition { Started, Healthy, Completed }
-    RunOutcome { Succeeded, Failed, TimedOut, Replaced }
+    RunOutcome { Succeeded, Failed, TimedOut, Replaced, Interrupted }
     UpdateState {
         Updating, Paused, Completed, RollbackStarted, RollbackPaused, RollbackCompleted
     }

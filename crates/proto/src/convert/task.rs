@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use swarm_types::object::task::{ContainerStatus, NetworkAttachment};
+use swarm_types::object::task::{ContainerStatus, Interruption, NetworkAttachment};
 use swarm_types::{Reason, Task, TaskState, TaskStatus, Template};
 
 use crate::codec::{id, list, maybe_id, maybe_word, mirror, need, same, time, times, word, words};
@@ -23,8 +23,9 @@ words! {
         ScaledDown, SlotUnused, SlotEmpty, TaskEnded, NodeInvalid, NodeUnfit, Updated, RunDue,
         RunAgain, ClientGone, Superseded, Paused, Update, NotReplaced, MayStart, Placed,
         VolumeMounted, NoNode, Uneven, Restarted, AttachTimeout, VolumeOperation,
-        RunEnded, RunTimedOut, PrimaryEnded, Proxy
+        RunEnded, RunTimedOut, PrimaryEnded, Proxy, DependencyAway
     }
+    Interruption { Shutdown, Lease, Lost }
 }
 
 mirror!(Template {
@@ -45,6 +46,7 @@ mirror!(TaskStatus {
     unhealthy: same,
     revision: same,
     warning: same,
+    interruption: maybe_word,
 } as { at_ns = at: time, applied_at_ns = applied_at: time });
 mirror!(ContainerStatus {
     id: same,

@@ -4,6 +4,7 @@
 //! - [`run`]: starts the process, sends signals, waits for its end and cleans up.
 //! - [`again`]: lets a container start once more, and pauses it.
 //! - [`shared_namespaces`]: lets it share the process ids or shared memory of another container.
+//! - [`shutdown`]: records that a shutdown of the host ends it.
 //! - [`update`]: changes its limits.
 //! - [`remove`]: removes the container.
 //! - [`shim`]: ends shims without a container.
@@ -35,6 +36,7 @@ mod restart;
 mod run;
 mod shared_namespaces;
 mod shim;
+mod shutdown;
 mod size;
 mod spec;
 mod top_layer;
@@ -149,6 +151,8 @@ pub(crate) const IMAGE: &str = "containerd.io/gc.ref.content.image";
 const STARTED: &str = "io.swarm.started";
 /// Label with how the process ended, set before containerd forgets it.
 const ENDED: &str = "io.swarm.ended";
+/// Label set before a shutdown of the host stops the process.
+const SHUTDOWN: &str = "io.swarm.shutdown";
 
 /// Converts a time of containerd. A missing time becomes the epoch.
 pub(crate) fn time(stamp: Option<prost_types::Timestamp>) -> SystemTime {

@@ -5,7 +5,7 @@ use containerd_client::services::v1::{
 };
 use futures::future::BoxFuture;
 
-use super::{ENDED, STARTED, Status, list};
+use super::{ENDED, SHUTDOWN, STARTED, Status, list};
 use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime};
 
@@ -32,7 +32,7 @@ impl Runtime {
             }
             self.delete_task(id).await?;
             // containerd removes labels that are empty.
-            let labels = [STARTED, ENDED].map(|label| (label.to_owned(), String::new()));
+            let labels = [STARTED, ENDED, SHUTDOWN].map(|label| (label.to_owned(), String::new()));
             let paths = labels.iter().map(|(label, _)| format!("labels.{label}")).collect();
             let container =
                 Container { id: id.into(), labels: labels.into(), ..Container::default() };

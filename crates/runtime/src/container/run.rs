@@ -328,7 +328,7 @@ impl Runtime {
     }
 
     /// Sets a label on the record of a container.
-    async fn mark(&self, id: &str, label: &str, value: String) -> Result<(), Error> {
+    pub(super) async fn mark(&self, id: &str, label: &str, value: String) -> Result<(), Error> {
         let container = Container {
             id: id.into(),
             labels: [(label.to_owned(), value)].into(),

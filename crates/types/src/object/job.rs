@@ -58,6 +58,8 @@ pub enum RunOutcome {
     TimedOut,
     /// The next run of the schedule stopped the run.
     Replaced,
+    /// A drain or an outage of a node ended a task, and no other task has repeated it.
+    Interrupted,
 }
 
 impl RunOutcome {
@@ -69,6 +71,7 @@ impl RunOutcome {
             Self::Failed => "failed",
             Self::TimedOut => "timed out",
             Self::Replaced => "was replaced",
+            Self::Interrupted => "was interrupted",
         }
     }
 }

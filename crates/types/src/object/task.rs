@@ -218,6 +218,12 @@ impl Task {
         matches!(self.status.state, Complete | Failed | Rejected)
     }
 
+    /// True when the task has ended because of its node, without an order of the managers.
+    #[must_use]
+    pub fn was_interrupted(&self) -> bool {
+        self.status.interruption.is_some() && self.status.state.is_terminal()
+    }
+
     /// True when the task ended by itself, and its command did not succeed.
     #[must_use]
     pub fn has_failed(&self) -> bool {
@@ -246,6 +252,7 @@ impl Task {
             Starting | Running | Complete | Failed => true,
             Rejected => false,
             _ if self.may_run() => self.wanted() && self.desired > Ready,
+            _ if self.status.interruption == Some(Interruption::Lost) => true,
             _ => had_process || self.ran_at != ClusterTime::default(),
         }
     }
@@ -337,6 +344,33 @@ pub struct TaskStatus {
     pub revision: u64,
     /// A problem that did not stop the task, for people; empty without one.
     pub warning: String,
+    /// Why its node ends it without an order. Such a task ends in the state SHUTDOWN.
+    pub interruption: Option<Interruption>,
+}
+
+/// A reason for the end of a task that neither its program nor the managers have caused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Interruption {
+    /// The host shut down.
+    Shutdown,
+    /// No manager answered within the task's `stop_after_disconnect`.
+    Lease,
+    /// The process is gone without an exit code, as after a power cut.
+    Lost,
+}
+
+impl Interruption {
+    /// The sentence for [`TaskStatus::err`].
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Shutdown => "interrupted: the host shut down",
+            Self::Lease => {
+                "stopped after a disconnect: no manager answered within stop-after-disconnect"
+            }
+            Self::Lost => "interrupted: the process is gone, as after a power cut",
+        }
+    }
 }
 
 impl TaskStatus {

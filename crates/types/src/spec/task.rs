@@ -185,12 +185,12 @@ pub struct RestartPolicy {
     pub condition: RestartCondition,
     /// Pause before the replacement starts.
     pub delay: Duration,
-    /// Replacements per slot within `window`; 0 means unlimited.
+    /// Replacements of tasks that ended by themselves, per slot and within `window`; 0 means unlimited.
     pub max_attempts: u64,
     /// Window in which attempts count; zero means all of them.
     pub window: Duration,
-    /// With the condition `None`: replaces a task whose node is down or drained. It did not end by
-    /// itself.
+    /// With the condition `None`: replaces a task whose node is down or drained, or has interrupted it.
+    /// This repeats no job and no interrupted migration.
     pub replace_lost: bool,
 }
 

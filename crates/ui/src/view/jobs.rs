@@ -63,7 +63,7 @@ pub(super) fn state(service: &Service) -> Markup {
 fn outcome(outcome: RunOutcome) -> Markup {
     let tone = match outcome {
         RunOutcome::Succeeded => Tone::Good,
-        RunOutcome::Failed | RunOutcome::TimedOut => Tone::Bad,
+        RunOutcome::Failed | RunOutcome::TimedOut | RunOutcome::Interrupted => Tone::Bad,
         RunOutcome::Replaced => Tone::Neutral,
     };
     badge(tone, outcome.as_str())

@@ -228,7 +228,7 @@ async fn an_ended_task_keeps_its_exit_code_and_no_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_lost_in_a_reboot_has_failed() {
+async fn a_task_lost_in_a_reboot_is_interrupted() {
     let (mut world, web) = (World::new().await, shell(1, PATIENT));
     let (mut worker, reporter) = world.worker();
     assign(&mut worker, &[&web]).await;
@@ -239,9 +239,9 @@ async fn a_task_lost_in_a_reboot_has_failed() {
     let (mut worker, reporter) = world.worker();
     assign(&mut worker, &[&observed(&web, TaskState::Running)]).await;
 
-    let failed = reporter.reached(web.id, TaskState::Complete).await;
-    assert_eq!((failed.state, code(&failed)), (TaskState::Failed, None));
-    assert!(failed.err.contains("gone"), "{}", failed.err);
+    let lost = reporter.reached(web.id, TaskState::Complete).await;
+    assert_eq!((lost.state, code(&lost)), (TaskState::Shutdown, None));
+    assert!(lost.interruption.is_some() && lost.err.contains("gone"), "{lost:?}");
     assert_eq!(world.status(&web).await, Some(Status::Lost));
     worker.stop().await;
 }

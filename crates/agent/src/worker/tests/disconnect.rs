@@ -1,5 +1,7 @@
 //! A task with `stop_after_disconnect` ends in time when no manager answers.
 
+use swarm_types::object::task::Interruption;
+
 use super::*;
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -39,7 +41,11 @@ async fn task_is_killed_within_the_limit_also_during_a_long_grace_period() {
         assert_ne!(bench.fake.get(&task), Some(Container::Running), "{extent:?}");
         assert_eq!(bench.fake.get(&other), Some(Container::Running));
         if extent.is_none() {
-            let status = bench.reached(&task, TaskState::Failed).await;
+            let status = bench.reached(&task, TaskState::Shutdown).await;
+            assert_eq!(
+                (status.state, status.interruption),
+                (TaskState::Shutdown, Some(Interruption::Lease))
+            );
             assert!(status.err.starts_with("stopped after a disconnect"), "{}", status.err);
         }
     }

@@ -103,7 +103,10 @@ fields! {
         primary, needs_folders
     }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
-    TaskStatus { state, at, message, err, container, ports, applied_at, unready, unhealthy, revision, warning }
+    TaskStatus {
+        state, at, message, err, container, ports, applied_at, unready, unhealthy, revision, warning,
+        interruption
+    }
     ContainerStatus {
         id, pid, exit_code, out_of_memory, image_id, exposed_ports, has_image_volumes, has_health_check
     }
@@ -171,12 +174,13 @@ cases! {
         |_| Reason::Paused, |_| Reason::Update, |_| Reason::NotReplaced, |_| Reason::MayStart,
         |_| Reason::Placed, |_| Reason::VolumeMounted, |_| Reason::NoNode, |_| Reason::Uneven,
         |_| Reason::Restarted, |_| Reason::AttachTimeout, |_| Reason::VolumeOperation,
-        |_| Reason::PrimaryEnded, |_| Reason::Proxy,
+        |_| Reason::PrimaryEnded, |_| Reason::Proxy, |_| Reason::DependencyAway,
         |_| Reason::RunEnded, |_| Reason::RunTimedOut,
     ]
+    Interruption [|_| Interruption::Shutdown, |_| Interruption::Lease, |_| Interruption::Lost]
     RunOutcome [
         |_| RunOutcome::Succeeded, |_| RunOutcome::Failed, |_| RunOutcome::TimedOut,
-        |_| RunOutcome::Replaced,
+        |_| RunOutcome::Replaced, |_| RunOutcome::Interrupted,
     ]
     Gaps [|_| Gaps::default(), |from| Gaps::before(from.draw()).with(from.draw())]
     RepositoryState [

@@ -1,0 +1,69 @@
+//! Excuses the failures of a task while a service in its `depends_on` is away.
+//!
+//! The replacement does not wait for that service. The excuse only keeps `max_attempts` from running out.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::spec::service::DependencyCondition;
+use swarm_types::spec::task::RestartCondition;
+use swarm_types::{Reason, Service, Task, TaskState, defaults};
+
+use crate::crash::start_of;
+
+/// Time that a service may need after its return until it answers.
+const RECOVERY: Duration = Duration::from_secs(30);
+/// Number of heartbeat periods in which the leader notices the loss of a node, with a margin.
+const NOTICE_PERIODS: u32 = 5;
+
+/// How long a slot waits before it gives up. A task can fail before the managers know of the outage.
+pub(super) fn notice_delay(view: &Snapshot) -> Duration {
+    let period = view.cluster().map_or(defaults::HEARTBEAT_PERIOD, |it| it.spec.heartbeat_period);
+    period.saturating_mul(NOTICE_PERIODS)
+}
+
+/// Whether the end of the task uses an attempt unless an outage excuses it. A scheduled run has no
+/// excuse, because endless attempts would block all later runs.
+pub(super) fn may_excuse(view: &Snapshot, service: &Service, task: &Task) -> bool {
+    let policy = &task.spec().restart;
+    let is_restarted = match policy.condition {
+        RestartCondition::None => false,
+        RestartCondition::OnFailure => task.status.state == TaskState::Failed,
+        RestartCondition::Any => {
+            matches!(task.status.state, TaskState::Failed | TaskState::Complete)
+        }
+    };
+    let is_limited = policy.max_attempts > 0 && !service.spec.is_scheduled();
+    task.wanted() && is_restarted && is_limited && servers(view, service).next().is_some()
+}
+
+/// Whether a dependency is away, or had just returned when `task` ended. `slot` has all tasks of its slot.
+pub(super) fn excuses(view: &Snapshot, service: &Service, task: &Task, slot: &[&Task]) -> bool {
+    let follows_outage = slot.iter().any(|it| {
+        let reason = it.desired_reason;
+        it.was_interrupted() || matches!(reason, Some(Reason::DependencyAway | Reason::NodeInvalid))
+    });
+    let has_served = |it: &Task| {
+        let since = it.status.applied_at;
+        let has_returned = follows_outage || since > start_of(task);
+        let recovers = has_returned && task.status.applied_at < since.after(RECOVERY);
+        it.wanted() && it.status.is_healthy() && !view.is_lost(it) && !recovers
+    };
+    servers(view, service).any(|it| !view.tasks_of_service(&it.id).any(|it| has_served(it)))
+}
+
+/// The dependencies that should keep running.
+fn servers<'v>(view: &'v Snapshot, service: &'v Service) -> impl Iterator<Item = &'v Service> {
+    let is_done = |it: &Task| {
+        it.status.state == TaskState::Complete
+            && it.spec().restart.condition != RestartCondition::Any
+    };
+    let named = service.spec.depends_on.iter();
+    let named = named.filter(|it| it.condition != DependencyCondition::Completed);
+    named.filter_map(|it| view.service_by_name(&it.service).map(AsRef::as_ref)).filter(
+        move |it: &&Service| {
+            let newest = view.tasks_of_service(&it.id).max_by_key(|it| it.meta.spec_version);
+            !it.spec.mode.is_job() && !newest.is_some_and(|it| is_done(it))
+        },
+    )
+}
