@@ -14,7 +14,7 @@ use tracing::debug;
 pub const LEASE_FILE: &str = "last-contact";
 /// Time to reach a manager if the limit ran out while no daemon ran. The limit is then missed in any
 /// case, and after an orderly stop of the daemon the managers have not replaced the task.
-const STARTUP_ALLOWANCE: Duration = Duration::from_secs(5);
+pub(crate) const STARTUP_ALLOWANCE: Duration = Duration::from_secs(5);
 
 /// The last contact with the managers. Clones share it.
 #[derive(Clone, Debug)]

@@ -35,6 +35,7 @@ pub(crate) struct Reporter(Arc<Shared>);
 struct Shared {
     latest: Mutex<BTreeMap<TaskId, Latest>>,
     changed: Notify,
+    acknowledged: Notify,
 }
 
 #[derive(Debug)]
@@ -127,6 +128,21 @@ impl Reporter {
             {
                 retained.is_sent = true;
             }
+        }
+        self.0.acknowledged.notify_waiters();
+    }
+
+    /// Reports a status without delay, and resolves when the managers have committed it.
+    pub(crate) async fn commit(&self, task: TaskId, status: TaskStatus) {
+        self.observe(task, status);
+        self.latest().entry(task).and_modify(|it| it.due = Instant::now());
+        self.0.changed.notify_one();
+        loop {
+            let acknowledged = self.0.acknowledged.notified();
+            if self.latest().get(&task).is_none_or(|it| it.is_sent) {
+                return;
+            }
+            acknowledged.await;
         }
     }
 

@@ -320,11 +320,29 @@ impl Executor for Containerd {
         }
         let ended = ended.map_err(|error| read("wait for", error))?;
         let out_of_memory = self.runtime.ran_out_of_memory(task.id.as_str()).await;
+        Ok(exit(ended, out_of_memory))
+    }
+
+    async fn release(&self, task: &Task, exit: Exit) -> Result<(), ExecError> {
         self.free(task.id).await?;
-        if let Some(volumes) = self.volumes.as_ref().filter(|_| ended.code != 0) {
+        if let Some(volumes) = self.volumes.as_ref().filter(|_| exit.code != 0) {
             volumes.after_failure(task).await;
         }
-        Ok(exit(ended, out_of_memory))
+        Ok(())
+    }
+
+    async fn can_restart(&self, task: &Task) -> bool {
+        let is_of_cluster = self.volumes.is_some();
+        // The end of a primary closes the network of its sidecars, and ends their other namespaces.
+        is_of_cluster
+            && self.sidecars(task.id).is_empty()
+            && self.runtime.knows_process(task.id.as_str()).await.unwrap_or(false)
+    }
+
+    async fn restart(&self, task: &Task, grace: Duration) -> Result<Pid, ExecError> {
+        self.stop_process(task.id, None, grace).await?;
+        self.allow_start(task.id).await?;
+        self.start(task).await
     }
 
     async fn deregistered(&self, task: &Task) {

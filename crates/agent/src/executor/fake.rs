@@ -33,6 +33,8 @@ pub(crate) struct World {
     pub(crate) no_stop: bool,
     /// True while no container can be started, with a permanent error.
     pub(crate) no_start: bool,
+    /// True if containers can start again.
+    pub(crate) restartable: bool,
     /// The result of its probes; `None` without a health check.
     pub(crate) probe: Option<Probed>,
     /// The addresses on which each container listens.
@@ -150,6 +152,19 @@ impl Executor for Fake {
             self.set(task, Container::Running);
         }
         Ok(PID)
+    }
+
+    async fn release(&self, _: &Task, _: Exit) -> Result<(), ExecError> {
+        Ok(())
+    }
+
+    async fn can_restart(&self, _: &Task) -> bool {
+        self.0.borrow().restartable
+    }
+
+    async fn restart(&self, task: &Task, _: Duration) -> Result<Pid, ExecError> {
+        self.set(task, Container::Made);
+        self.start(task).await
     }
 
     async fn deregistered(&self, task: &Task) {

@@ -47,7 +47,7 @@ pub(crate) trait Executor: Send + Sync + 'static {
     /// Pulls the image if the node lacks it, then creates network and container without starting
     /// it.
     fn prepare(&self, task: &Task) -> impl Future<Output = Result<Prepared, ExecError>> + Send;
-    /// Starts the prepared container and returns its process id. The container of a task never starts
+    /// Starts the prepared container and returns its process id. Only [`Self::restart`] starts it
     /// twice.
     fn start(&self, task: &Task) -> impl Future<Output = Result<Pid, ExecError>> + Send;
     /// Resolves when a client is attached to the task's container.
@@ -56,6 +56,21 @@ pub(crate) trait Executor: Send + Sync + 'static {
     fn clients_left(&self, task: TaskId) -> impl Future<Output = ()> + Send;
     /// Resolves when the process has ended. The future may be dropped and the call repeated.
     fn wait(&self, task: &Task) -> impl Future<Output = Result<Exit, ExecError>> + Send;
+    /// Releases the network and the secrets of a task whose process has ended with `exit`.
+    fn release(
+        &self,
+        task: &Task,
+        exit: Exit,
+    ) -> impl Future<Output = Result<(), ExecError>> + Send;
+    /// Whether the container ran in this boot, and has all it needs to start again.
+    fn can_restart(&self, task: &Task) -> impl Future<Output = bool> + Send;
+    /// Starts the container again, with its files, addresses and secrets. A process that still runs gets
+    /// `grace` to stop.
+    fn restart(
+        &self,
+        task: &Task,
+        grace: Duration,
+    ) -> impl Future<Output = Result<Pid, ExecError>> + Send;
     /// The health check of the task's container; `None` without a check.
     fn check(&self, task: &Task) -> impl Future<Output = Result<Option<Check>, ExecError>> + Send;
     /// Runs a command in the container. A command that takes longer than `limit` is killed and

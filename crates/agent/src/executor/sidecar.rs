@@ -129,7 +129,7 @@ impl Containerd {
     }
 
     /// The tasks that have joined a task, also those that have ended.
-    fn sidecars(&self, primary: TaskId) -> Vec<TaskId> {
+    pub(super) fn sidecars(&self, primary: TaskId) -> Vec<TaskId> {
         let entries = fs::read_dir(self.sidecar_list(primary)).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
     }

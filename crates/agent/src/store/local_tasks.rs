@@ -51,7 +51,7 @@ impl LocalTask {
         let counts =
             if may_complete { self.task.has_failed() } else { self.task.ended_by_itself() };
         Attempts {
-            ended: ended + u64::from(counts),
+            ended: ended + u64::from(counts) + u64::from(self.task.status.restarts),
             out_of_memory: out_of_memory + u64::from(ran_out),
         }
     }
@@ -153,6 +153,11 @@ impl LocalTasks {
                 let before = tasks.get(id).map(|local| local.task.clone());
                 is_changed |= apply(tasks, change);
                 match (tasks.get(id), before) {
+                    (Some(now), Some(before))
+                        if now.task.status.restarts > before.status.restarts =>
+                    {
+                        self.publish(["start", "restart"].map(|it| events::state(&now.task, it)));
+                    }
                     (Some(now), before) => {
                         self.advanced(before.as_ref().map_or(Stage::Absent, Stage::of), &now.task);
                     }

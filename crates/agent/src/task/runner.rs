@@ -7,6 +7,7 @@
 //! The result of a step is stored before it is reported. A failed task is reported only after its
 //! container has stopped, because the container holds ports and addresses until then.
 
+mod in_place;
 mod retry;
 
 use std::convert::Infallible;
@@ -312,7 +313,10 @@ impl<E: Executor> Runner<E> {
                 self.start(task).await.unwrap_or_else(|error| self.refused("start", error))
             }
             Call::Wait => match self.watch(task).await {
-                Ok(Seen::Exited(exit)) => self.ended(task, exit),
+                Ok(Seen::Exited(exit)) => match self.restart_in_place(task, Some(exit)).await {
+                    Some(restarted) => restarted,
+                    None => self.release(task, exit).await,
+                },
                 Ok(Seen::Healthy) if self.status.state == TaskState::Running => {
                     self.revised(|status| (status.unhealthy, status.err) = (false, String::new()))
                 }
@@ -323,7 +327,10 @@ impl<E: Executor> Runner<E> {
                         status.err = ending::describe_unhealthy(0, &why);
                     })
                 }
-                Ok(Seen::Unhealthy { why }) => Done::Failing(FailureReason::Unhealthy { why }),
+                Ok(Seen::Unhealthy { why }) => {
+                    let restarted = self.restart_in_place(task, None).await;
+                    restarted.unwrap_or(Done::Failing(FailureReason::Unhealthy { why }))
+                }
                 Ok(Seen::PortClosed(err)) => self.revised(|status| status.err = err),
                 Err(
                     error @ (ExecError::Gone | ExecError::Unattended | ExecError::HostShutdown),
@@ -353,6 +360,14 @@ impl<E: Executor> Runner<E> {
             _ => HealthState::Starting,
         };
         let tasks = &self.store.tasks;
+        if known == HealthState::Healthy && self.status.restarts > 0 {
+            // The task has stayed RUNNING, but its new process needs the start period again.
+            let starting = (HealthState::Starting, self.age());
+            match until_changed(&*self.executor, tasks, task, check.clone(), starting).await? {
+                Seen::Healthy => {}
+                seen => return Ok(seen),
+            }
+        }
         let changed = until_changed(&*self.executor, tasks, task, check, (known, self.age()));
         client::while_attached(&*self.executor, task, changed).await
     }
@@ -368,10 +383,17 @@ impl<E: Executor> Runner<E> {
         let has_check = self.executor.check(task).await?.is_some();
         Ok(match has_check || port::awaited(task, &self.status).is_some() {
             // An earlier call has started the process, and the process has ended since.
-            true if pid == 0 => self.ended(task, self.executor.wait(task).await?),
+            true if pid == 0 => self.release(task, self.executor.wait(task).await?).await,
             true => self.revised(note),
             false => self.apply_outcome(CallOutcome::Started, note),
         })
+    }
+
+    async fn release(&self, task: &Task, exit: Exit) -> Done {
+        match self.executor.release(task, exit).await {
+            Ok(()) => self.ended(task, exit),
+            Err(error) => Done::Again("release", error),
+        }
     }
 
     fn ended(&self, task: &Task, exit: Exit) -> Done {

@@ -1,5 +1,6 @@
 mod disconnect;
 mod health;
+mod in_place;
 mod law;
 mod port;
 mod restarts;

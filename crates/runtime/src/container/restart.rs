@@ -1,4 +1,4 @@
-//! What only containers of no task need: to start again, and to pause.
+//! Starts a container again, and pauses it.
 
 use containerd_client::services::v1::{
     Container, PauseTaskRequest, ResumeTaskRequest, UpdateContainerRequest,
@@ -10,6 +10,15 @@ use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime};
 
 impl Runtime {
+    /// Whether containerd has a process of the container, running or ended. It has none after a reboot.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] and the like.
+    pub fn knows_process<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { Ok(self.process(id).await?.is_some()) })
+    }
+
     /// Lets a container that has ended, or was lost, start once more, with the files it wrote. Its log goes
     /// on. One that never ran, or runs, is left alone.
     ///

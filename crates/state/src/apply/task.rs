@@ -164,7 +164,8 @@ impl Txn {
         if !status.supersedes(&task.status) {
             return Ok(());
         }
-        if found < TaskState::Running && status.state == TaskState::Running {
+        let is_new_process = found < TaskState::Running || status.restarts > task.status.restarts;
+        if is_new_process && status.state == TaskState::Running {
             task.ran_at = self.at;
             if task.needs_folders {
                 self.confirm_folders(&task, *node)?;

@@ -104,6 +104,7 @@ pub(crate) fn list(mut tasks: Vec<Task>, nodes: &[Node], width: Width, now: Time
 fn error(task: &Task) -> String {
     match task.desired_reason {
         Some(reason @ Reason::RunTimedOut) if task.status.err.is_empty() => reason.to_string(),
+        _ if task.status.is_healthy() && task.status.restarts > 0 => task.status.message.clone(),
         _ if task.status.err.is_empty() && task.wanted() => task.status.warning.clone(),
         _ => task.status.err.clone(),
     }

@@ -45,7 +45,7 @@ pub struct Task {
     pub replaces: Option<TaskId>,
     /// When the planner may raise desired READY to RUNNING at the earliest; 0 means at once.
     pub start_after: ClusterTime,
-    /// When it was first reported RUNNING, on the proposer's clock; 0 while it never was. How
+    /// When its present process was first reported RUNNING, on the proposer's clock; 0 while it never was. How
     /// long it ran tells an update whether its end speaks against the new spec.
     pub ran_at: ClusterTime,
     /// Attempts at the same spec in the slot before this task, also those whose tasks are gone; 0 if
@@ -346,6 +346,8 @@ pub struct TaskStatus {
     pub warning: String,
     /// Why its node ends it without an order. Such a task ends in the state SHUTDOWN.
     pub interruption: Option<Interruption>,
+    /// How often its node has restarted the process while no manager answered. `message` says why.
+    pub restarts: u32,
 }
 
 /// A reason for the end of a task that neither its program nor the managers have caused.

@@ -31,7 +31,7 @@ pub fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
         hostname_path: file("hostname"),
         hosts_path: file("hosts"),
         name: format!("/{}", task.docker_name()),
-        restart_count: own.map_or(0, |own| own.restarts),
+        restart_count: own.map_or(task.status.restarts, |own| own.restarts),
         driver: STORAGE_DRIVER,
         platform: "linux",
         host_config: it.host_config(around.cgroupns_mode),

@@ -215,7 +215,9 @@ async fn has_ended(api: &Api, task: &Task, limit: Duration) -> bool {
         // An error may pass; a container that is gone has ended.
         let found = find(api, task.id.as_str()).await;
         let is_gone = |error: &ApiError| error.status == axum::http::StatusCode::NOT_FOUND;
-        if found.as_ref().map_or_else(is_gone, |task| task.status.state.is_terminal()) {
+        let is_over =
+            |it: &Task| it.status.state.is_terminal() || it.status.restarts > task.status.restarts;
+        if found.as_ref().map_or_else(is_gone, is_over) {
             return true;
         }
         if Instant::now() >= deadline {
