@@ -159,6 +159,7 @@ pub(crate) fn cluster(cluster: &mut v1::ClusterView) {
         node_stop_grace_ns: _,
         network_key_period_ns: _,
         rebalance: _,
+        no_rebalance_on_return: _,
         stack_quota: _,
     } = spec;
     *backup = None;

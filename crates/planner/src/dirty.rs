@@ -16,7 +16,7 @@ use swarm_types::{
 use crate::comparison::Comparison;
 use crate::orchestrate::scale_up_cursor::ScaleUpCursor;
 use crate::plan_builder::task_of;
-use crate::schedule::{Failures, NodeSet, SchedulerContext};
+use crate::schedule::{Failures, Goal, NodeSet, SchedulerContext};
 use crate::volumes::mounts::Mounter;
 
 /// Part of the cluster to plan.
@@ -74,6 +74,8 @@ pub struct Dirty {
     deployment_wake: Option<ClusterTime>,
     // Stacks with a new deployment, which may release their cancelled jobs.
     stacks: BTreeSet<String>,
+    // A node has returned, which may switch the comparisons on.
+    has_return: bool,
     pub(crate) comparison: Comparison,
     node_set: Option<NodeSet>,
     failures: Failures,
@@ -174,6 +176,7 @@ impl Dirty {
                 Event::Updated { old: Object::Cluster(old), new: Object::Cluster(new) } => {
                     self.all |= old.spec.task_history_limit != new.spec.task_history_limit;
                     self.all |= old.spec.rebalance != new.spec.rebalance;
+                    self.all |= old.spec.no_rebalance_on_return != new.spec.no_rebalance_on_return;
                     self.all |= old.spec.https != new.spec.https;
                     self.all |= old.repository.state != new.repository.state;
                 }
@@ -284,6 +287,7 @@ impl Dirty {
             || !self.unaddressed.is_empty()
             || self.wakes.values().any(|at| *at <= now)
             || self.all_volumes
+            || self.has_return
             || self.deployments
             || self.deployment_wake.is_some_and(|at| at <= now)
             || !self.volumes.is_empty()
@@ -363,6 +367,7 @@ impl Dirty {
     }
 
     fn node_changed(&mut self, old: &Node, new: &Node) {
+        self.has_return |= old.status.returned_at != new.status.returned_at;
         if fitness(old) != fitness(new) {
             self.mark(Scope::Node(new.id));
         }
@@ -414,9 +419,8 @@ impl Dirty {
             work.volumes.extend((*at <= now).then_some(*volume));
             !work.volumes.contains(volume)
         });
-        if self.all {
-            let is_on = view.cluster().is_some_and(|cluster| cluster.spec.rebalance > 0);
-            self.comparison.set(is_on, now);
+        if std::mem::take(&mut self.has_return) || self.all {
+            self.comparison.set(Goal::of(view, now).is_some(), now);
         }
         work.balance = self.comparison.begin(now);
         let due = self.wakes.iter().filter(|(_, at)| **at <= now).map(|(service, _)| *service);
@@ -530,6 +534,7 @@ fn fitness(node: &Node) -> (NodeState, &str, [bool; 2], NodeRole, &NodeSpec, &No
         message: _,
         stopped_at: _,
         down_at: _,
+        returned_at: _,
     } = &node.status;
     (*state, addr, [*hostname_taken, *host_stops], node.role, &node.spec, &node.description)
 }

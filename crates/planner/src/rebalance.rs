@@ -1,9 +1,12 @@
-//! Moves tasks to nodes with fewer tasks, if the cluster asks for it: [`balance`](crate::schedule) finds the
+//! Moves tasks to nodes with fewer tasks: [`balance`](crate::schedule) finds the
 //! moves, and this module decides when to look for them, and how many to start.
 
 use crate::plan_builder::PlanBuilder;
-use crate::schedule::Balance;
+use crate::schedule::{Balance, Goal};
 use crate::{Dirty, orchestrate};
+
+/// Number of moves at the same time after the return of a node.
+const MOVES_ON_RETURN: u32 = 2;
 
 /// Starts as many moves as the cluster allows at the same time. If the round already has other decisions,
 /// which can change the numbers, the next round tries again.
@@ -11,9 +14,15 @@ pub(crate) fn rebalance(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
     if !builder.is_empty() {
         return dirty.comparison.request();
     }
-    let budget = builder.view.cluster().map_or(0, |cluster| cluster.spec.rebalance);
+    let Some(goal) = Goal::of(builder.view, builder.now) else {
+        return dirty.comparison.set(false, builder.now);
+    };
+    let budget = match goal {
+        Goal::Even => builder.view.cluster().map_or(0, |cluster| cluster.spec.rebalance),
+        Goal::Refill(_) => MOVES_ON_RETURN,
+    };
     let (context, counted) = dirty.scheduler_context(builder.view);
-    let mut balance = Balance::of(builder.view, context.node_set.clone(), Some(builder.now));
+    let mut balance = Balance::of(builder.view, context.node_set.clone(), goal, Some(builder.now));
     builder.examined += counted + builder.view.tasks_oldest_first().count();
     let free = usize::try_from(budget).unwrap_or(usize::MAX).saturating_sub(balance.moving());
     for _ in 0..free {

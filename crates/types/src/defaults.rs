@@ -203,6 +203,7 @@ impl Default for ClusterSpec {
             node_stop_grace: Duration::ZERO,
             network_key_period: Duration::ZERO,
             rebalance: 0,
+            no_rebalance_on_return: false,
             stack_quota: Default::default(),
             ca: CaConfig::default(),
             default_log_driver: None,

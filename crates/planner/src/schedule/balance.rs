@@ -1,4 +1,4 @@
-//! Finds tasks to move, so that the nodes have equal numbers of tasks. Clusters have to ask for it.
+//! Finds tasks to move, so that the nodes have equal numbers of tasks.
 //!
 //! A task may move if it has served for [`MIN_UPTIME`], keeps nothing on its node, and no change of
 //! its service is in progress. Each move makes the cluster more even, in the order in which the
@@ -24,6 +24,7 @@ use super::decision_tree::Level;
 use super::filter::first_refusal;
 use super::node_info::used;
 use super::requirements::Requirements;
+use crate::orchestrate::dependencies::is_meant_to_end;
 use crate::sidecars::is_primary;
 
 /// How long a task must run before it may move. So a service that fails again and again stays.
@@ -31,6 +32,52 @@ const MIN_UPTIME: Duration = Duration::from_secs(60);
 
 /// If a task fails within this time after a move, its service stays where it is until its next update.
 const MOVE_MONITOR: Duration = Duration::from_secs(300);
+
+/// How long a node must be back before tasks move to it. So a node that flaps gets none.
+const RETURN_DELAY: Duration = Duration::from_secs(30);
+
+/// Time after the return of a node in which tasks move to it.
+const RETURN_WINDOW: Duration = Duration::from_secs(900);
+
+/// What the moves are for.
+pub(crate) enum Goal {
+    /// All nodes have equal numbers of tasks. Clusters have to ask for it.
+    Even,
+    /// The nodes that returned at these times get replicas that share a node. Only tasks from before the
+    /// return move, so each slot moves once.
+    Refill(BTreeMap<NodeId, ClusterTime>),
+}
+
+impl Goal {
+    /// `None` while no task may move.
+    pub(crate) fn of(view: &Snapshot, now: ClusterTime) -> Option<Self> {
+        let spec = &view.cluster()?.spec;
+        if spec.rebalance > 0 {
+            return Some(Self::Even);
+        }
+        let returns = view.nodes().filter_map(|node| Some((node.id, node.status.returned_at?)));
+        let recent: BTreeMap<_, _> =
+            returns.filter(|(_, at)| now.since(*at) < RETURN_WINDOW).collect();
+        (!spec.no_rebalance_on_return && !recent.is_empty()).then_some(Self::Refill(recent))
+    }
+
+    fn last_return(&self) -> Option<ClusterTime> {
+        match self {
+            Self::Even => None,
+            Self::Refill(returns) => returns.values().max().copied(),
+        }
+    }
+
+    /// Whether a task of the service may move between these nodes.
+    fn allows(&self, placed: &Placed<'_>, from: NodeId, to: NodeId) -> bool {
+        match self {
+            Self::Even => true,
+            Self::Refill(returns) => {
+                returns.contains_key(&to) && placed.on(from) > placed.on(to) + 1
+            }
+        }
+    }
+}
 
 /// A task that another node should run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,7 +114,7 @@ pub enum Evens<'v> {
 /// The moves that would make the cluster even, in their order, but at most `most`.
 #[must_use]
 pub fn moves(view: &Snapshot, most: usize) -> Vec<Move<'_>> {
-    let mut balance = Balance::of(view, NodeSet::of(view), None);
+    let mut balance = Balance::of(view, NodeSet::of(view), Goal::Even, None);
     let next = || {
         let found = balance.next_move()?;
         balance.apply(&found);
@@ -80,6 +127,7 @@ pub fn moves(view: &Snapshot, most: usize) -> Vec<Move<'_>> {
 pub(crate) struct Balance<'v> {
     view: &'v Snapshot,
     node_set: NodeSet,
+    goal: Goal,
     /// The time; `None` for a forecast, in which all running tasks may move.
     now: Option<ClusterTime>,
     /// Services with tasks that may move.
@@ -101,10 +149,15 @@ struct Placed<'v> {
 
 impl<'v> Balance<'v> {
     /// Counts the tasks of the snapshot, to which the node set belongs.
-    pub(crate) fn of(view: &'v Snapshot, node_set: NodeSet, now: Option<ClusterTime>) -> Self {
+    pub(crate) fn of(
+        view: &'v Snapshot,
+        node_set: NodeSet,
+        goal: Goal,
+        now: Option<ClusterTime>,
+    ) -> Self {
         let (services, totals) = (BTreeMap::new(), BTreeMap::new());
         let mut balance =
-            Self { view, node_set, now, services, totals, moving: 0, steady_at: None };
+            Self { view, node_set, goal, now, services, totals, moving: 0, steady_at: None };
         for service in view.services().filter(|service| !service.spec.mode.is_job()) {
             if let Some(placed) = balance.count(service) {
                 balance.services.insert(service.id, placed);
@@ -119,8 +172,9 @@ impl<'v> Balance<'v> {
             self.view.tasks_of_service(&service.id).map(|task| &**task).collect();
         let mut counts: BTreeMap<NodeId, u64> = BTreeMap::new();
         let mut movable: BTreeMap<NodeId, Vec<&'v Task>> = BTreeMap::new();
-        let is_settled =
-            is_settled(service) && !tasks.iter().any(|task| failed_after_move(service, task));
+        let is_settled = is_settled(service)
+            && !is_meant_to_end(self.view, service)
+            && !tasks.iter().any(|task| failed_after_move(service, task));
         let before = self.moving;
         for slot in tasks.chunk_by(|a, b| !a.template.global && a.slot == b.slot) {
             let is_live = |task: &&&Task| task.wanted() && !task.status.state.is_terminal();
@@ -153,9 +207,8 @@ impl<'v> Balance<'v> {
         let takes = self.view.node(&node).is_some_and(|node| node.takes_tasks());
         let mounts = spec.container().map_or(&[][..], |container| &container.mounts);
         let mut ports = task.template.endpoint.ports.iter().chain(&task.status.ports);
-        // A limited number of restarts also limits the replacements.
         let restarts =
-            spec.restart.condition == RestartCondition::Any && spec.restart.max_attempts == 0;
+            spec.restart.condition != RestartCondition::None || spec.restart.replace_lost;
         let is_alone =
             task.primary.is_none() && !is_primary(self.view, &task.template.service_annotations);
         serves
@@ -163,6 +216,7 @@ impl<'v> Balance<'v> {
             && !spec.has_fixed_address()
             && takes
             && restarts
+            && self.goal.last_return().is_none_or(|at| task.meta.created_at <= at)
             && mounts.iter().all(|mount| mount.kind == MountKind::Tmpfs)
             && task.volumes.is_empty()
             && task.status.container.as_ref().is_none_or(|it| !it.has_image_volumes)
@@ -173,6 +227,7 @@ impl<'v> Balance<'v> {
     /// Whether the task has run for long enough. Otherwise remembers when that will be so.
     fn is_steady(&mut self, task: &Task) -> bool {
         let at = task.ran_at.after(MIN_UPTIME);
+        let at = self.goal.last_return().map_or(at, |it| at.max(it.after(RETURN_DELAY)));
         let is_steady = self.now.is_none_or(|now| at <= now);
         if !is_steady {
             self.steady_at = Some(self.steady_at.map_or(at, |other| other.min(at)));
@@ -223,7 +278,7 @@ impl<'v> Balance<'v> {
             |node: &Node| first_refusal(&requirements, node, self.node_set.info(node.id)).is_none();
         sources.into_iter().find_map(|from| {
             let task = placed.movable.get(&from.id)?.last()?.id;
-            targets.iter().find_map(|to| {
+            targets.iter().filter(|to| self.goal.allows(placed, from.id, to.id)).find_map(|to| {
                 let (evens, tasks) = self.gain(placed, &spread, [from, to])?;
                 fits(to).then_some(Move { task, from: from.id, to: to.id, evens, tasks })
             })

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{Node, NodeId, ServiceId, Task, TaskId, TaskState, Template};
 
-pub(crate) use balance::Balance;
+pub(crate) use balance::{Balance, Goal};
 pub use balance::{Evens, Move, moves};
 pub use explain::{NodeVerdict, Verdict, explain};
 pub(crate) use failures::Failures;

@@ -9,8 +9,9 @@ use swarm_types::object::task::ContainerStatus;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::Mount;
+use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{ServiceSpec, UpdateConfig};
-use swarm_types::spec::task::{PlacementPreference, TaskRuntime};
+use swarm_types::spec::task::{PlacementPreference, RestartCondition, TaskRuntime};
 use swarm_types::{NodeId, ServiceId, TaskState};
 
 use crate::world::{World, host_port};
@@ -262,5 +263,39 @@ proptest! {
         let moved = moved(&world, &services);
         prop_assert!(moved <= 2 * tasks, "{moved} moves of {tasks} tasks");
         prop_assert!(world.plan(Scope::All).groups.is_empty());
+    }
+}
+
+#[test]
+fn returning_node_gets_crowded_replicas_without_data_once() {
+    for no_rebalance_on_return in [false, true] {
+        let mut world = World::new(1);
+        world.found_as(ClusterSpec { no_rebalance_on_return, ..ClusterSpec::default() });
+        let late = world.node();
+        world.down(late);
+        let web = world.service(8);
+        let of_compose = world.service_of(2, |spec| {
+            spec.task.restart.condition = RestartCondition::None;
+            spec.task.restart.replace_lost = true;
+        });
+        let with_data = world.service_of(2, |spec| {
+            crate::deployments::container(spec).mounts = vec![Mount::default()];
+        });
+        let services = [web, of_compose, with_data, world.service(1), world.service(1)];
+        wait(&mut world);
+
+        world.up(late);
+        let joined = world.node();
+        wait(&mut world);
+
+        let expected = if no_rebalance_on_return { [0; 5] } else { [4, 1, 0, 0, 0] };
+        assert_eq!(services.map(|it| world.count_on(it, late)), expected);
+        assert_eq!(world.count_on(web, joined), 0);
+
+        world.set_availability(late, Availability::Drain);
+        (0..3).for_each(|_| wait(&mut world));
+        world.set_availability(late, Availability::Active);
+        wait(&mut world);
+        assert_eq!(world.count_on(web, late), 0, "the return is over");
     }
 }

@@ -40,6 +40,7 @@ mirror!(ClusterSpec {
     annotations: need,
     task_history_limit: same,
     rebalance: same,
+    no_rebalance_on_return: same,
     raft: need,
     ca: need,
     default_log_driver: maybe,

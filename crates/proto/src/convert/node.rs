@@ -71,7 +71,11 @@ mirror!(NodeStatus {
     addr: same,
     hostname_taken: same,
     host_stops: same,
-} as { stopped_at_ns = stopped_at: maybe_time, down_at_ns = down_at: maybe_time });
+} as {
+    stopped_at_ns = stopped_at: maybe_time,
+    down_at_ns = down_at: maybe_time,
+    returned_at_ns = returned_at: maybe_time,
+});
 mirror!(NodeSession { id: id, manager: id, boot_id: same }
     as { opened_at_ns = opened_at: time });
 mirror!(NodeAttachment { network: id, address: addr });

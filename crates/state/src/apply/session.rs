@@ -29,7 +29,12 @@ impl Txn {
             NodeState::Ready | NodeState::Disconnected if is_present => node.status.clone(),
             _ => NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         };
+        let was_away =
+            node.status.state == NodeState::Down || node.status.host_stops && !is_present;
+        let has_rebooted = node.session.as_ref().is_some_and(|it| it.boot_id != open.boot_id);
+        let returns = (was_away || has_rebooted) && self.level > 1;
         let status = NodeStatus {
+            returned_at: returns.then_some(self.at).or(node.status.returned_at),
             addr: open.addr.clone(),
             hostname_taken: self.is_hostname_taken(&node, open)?,
             ..before

@@ -104,7 +104,7 @@ fn rows(info: &NodeInfo, days_left: Option<i64>) -> Vec<(&'static str, String)> 
 }
 
 /// Returns the cluster's settings under Docker's labels. An empty value marks a heading.
-fn settings(spec: &ClusterSpec) -> [(&'static str, String); 16] {
+fn settings(spec: &ClusterSpec) -> [(&'static str, String); 17] {
     let human = text::human_duration;
     let timeout = spec.raft.election_timeout;
     let chosen = "chosen by each manager".to_owned();
@@ -112,6 +112,7 @@ fn settings(spec: &ClusterSpec) -> [(&'static str, String); 16] {
         (" Orchestration", String::new()),
         ("  Task History Retention Limit", spec.task_history_limit.to_string()),
         ("  Tasks Moved at Once", spec.rebalance.to_string()),
+        ("  Rebalance on Return", (!spec.no_rebalance_on_return).to_string()),
         ("  Stack Quota", spec.stack_quota.to_string()),
         (" Raft", String::new()),
         ("  Snapshot Interval", spec.raft.snapshot_interval.to_string()),

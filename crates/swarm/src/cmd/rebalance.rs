@@ -16,7 +16,7 @@ static KIND: ListKind = ListKind {
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Managers move tasks only if `swarm update --rebalance N` allows it. Tasks with a volume, a \
+    after_help = "Managers make all these moves only if `swarm update --rebalance N` allows it. Tasks with a volume, a \
                   bind mount or a port of their host stay."
 )]
 pub(crate) struct Rebalance {

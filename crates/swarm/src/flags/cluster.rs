@@ -26,9 +26,12 @@ pub(crate) struct ClusterFlags {
     /// Interval at which encrypted networks get new keys; 0s means 12h
     #[arg(long, value_name = "DURATION", value_parser = grammar::duration)]
     network_key_period: Option<Duration>,
-    /// Number of tasks that may move at the same time to nodes with fewer tasks; 0 moves none
+    /// Number of tasks that may move at the same time to nodes with fewer tasks; 0 turns that off
     #[arg(long, value_name = "N", value_parser = grammar::count::<u32>)]
     rebalance: Option<u32>,
+    /// Spread replicas without data once when a node returns; on by default
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    rebalance_on_return: Option<bool>,
     /// Limit of each stack for deployers, such as tasks=5000; `swarm info` lists the limits
     #[arg(long, value_name = "RESOURCE=N", value_delimiter = ',')]
     stack_quota: Vec<String>,
@@ -99,6 +102,9 @@ impl ClusterFlags {
         if let Some(tasks) = self.rebalance {
             spec.rebalance = tasks;
         }
+        if let Some(is_on) = self.rebalance_on_return {
+            spec.no_rebalance_on_return = !is_on;
+        }
         if let Some(expiry) = self.cert_expiry {
             spec.ca.node_cert_expiry = expiry;
         }
@@ -157,6 +163,7 @@ mod tests {
                 set(|it| it.network_key_period = Duration::from_secs(3600)),
             ),
             (["--stack-quota", "tasks=7"], set(|it| it.stack_quota.tasks = 7)),
+            (["--rebalance-on-return", "false"], set(|it| it.no_rebalance_on_return = true)),
             (["--rebalance", "2"], set(|it| it.rebalance = 2)),
             (["--cert-expiry", "2h"], set(|it| it.ca.node_cert_expiry = Duration::from_secs(7200))),
             (["--max-snapshots", "3"], set(|it| it.raft.keep_old_snapshots = 3)),

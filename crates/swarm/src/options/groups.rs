@@ -158,6 +158,7 @@ fn heading(id: &str) -> Option<&'static str> {
         | "run_dir" => "Host",
         "task_history_limit"
         | "rebalance"
+        | "rebalance_on_return"
         | "stack_quota"
         | "dispatcher_heartbeat"
         | "cert_expiry"

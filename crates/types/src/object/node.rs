@@ -222,6 +222,8 @@ pub struct NodeStatus {
     pub host_stops: bool,
     /// When the leader declared the node down; `None` in every other state.
     pub down_at: Option<ClusterTime>,
+    /// When the node last returned after it was down or rebooted.
+    pub returned_at: Option<ClusterTime>,
 }
 
 /// Announcement of a node before it stops. Managers never infer a planned stop from silence.

@@ -24,8 +24,10 @@ pub struct ClusterSpec {
     /// [`crate::defaults::NETWORK_KEY_PERIOD`]. Use [`Self::network_key_period`] to read it.
     pub network_key_period: Duration,
     /// Number of running tasks that may move at the same time, so that nodes have equal numbers of
-    /// tasks; 0 moves none.
+    /// tasks; 0 turns that off.
     pub rebalance: u32,
+    /// Keeps replicas from moving to a node that returns, while `rebalance` is 0.
+    pub no_rebalance_on_return: bool,
     /// Settings of the certificate authority.
     pub ca: CaConfig,
     /// Log driver of tasks that name none.

@@ -80,7 +80,7 @@ fields! {
     CdiDevice { kind, name, units }
     Plugin { kind, name }
     TlsInfo { trust_root, issuer_subject, issuer_public_key }
-    NodeStatus { state, message, addr, hostname_taken, stopped_at, host_stops, down_at }
+    NodeStatus { state, message, addr, hostname_taken, stopped_at, host_stops, down_at, returned_at }
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
     Service { id, meta, spec, previous, ordered_images, endpoint, update_status, job, deployer, removal }
