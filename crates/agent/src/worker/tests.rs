@@ -255,14 +255,14 @@ async fn containers_of_an_earlier_agent_are_adopted() {
 }
 
 #[tokio::test]
-async fn a_running_task_without_container_has_failed() {
+async fn a_running_task_without_container_is_interrupted() {
     let (mut bench, task) = (Bench::new(World::default()), plain(1));
 
     bench.assign(&[&observed(&task, TaskState::Running)]).await;
 
-    let failed = bench.reached(&task, TaskState::Failed).await;
-    assert_eq!((failed.state, failed.container), (TaskState::Failed, None));
-    assert!(failed.err.contains("gone"), "{}", failed.err);
+    let lost = bench.reached(&task, TaskState::Shutdown).await;
+    assert_eq!((lost.state, lost.container), (TaskState::Shutdown, None));
+    assert!(lost.interruption.is_some() && lost.err.contains("gone"), "{}", lost.err);
 }
 
 #[tokio::test]

@@ -67,7 +67,7 @@ fn drained_task_serves_on_when_the_attempts_are_used_up_until_a_forced_update() 
 
     DRAIN(&mut world, node);
 
-    assert_eq!(fail_pulls(&mut world, web, TaskState::Rejected), 2);
+    assert_eq!(fail_pulls(&mut world, web, TaskState::Rejected), 3, "the drain is no attempt");
     assert_eq!(world.wanted_in(web, 1).id, old);
 
     world.update(web, |spec| spec.task.force_update += 1);

@@ -38,6 +38,7 @@ mod schedule;
 mod scheduled_runs;
 mod sidecars;
 mod stopped_nodes;
+mod stops;
 mod update;
 mod volumes;
 mod world;

@@ -125,13 +125,13 @@ fn tasks_that_keep_something_on_their_node_stay() {
     let volume = container(|it| it.mounts = vec![Mount::default()]);
     let db = world.service_of(4, volume);
     let proxy = world.service_of(2, |spec| spec.endpoint = host_port(80));
-    let limited = world.service_of(4, |spec| spec.task.restart.max_attempts = 3);
+    let once = world.service_of(4, |spec| spec.task.restart.condition = RestartCondition::None);
     world.run();
 
     let new = world.node();
     wait(&mut world);
 
-    assert_eq!([db, proxy, limited].map(|service| world.count_on(service, new)), [0, 0, 0]);
+    assert_eq!([db, proxy, once].map(|service| world.count_on(service, new)), [0, 0, 0]);
 }
 
 #[test]

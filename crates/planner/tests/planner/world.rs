@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_planner::{Dirty, Observations, Plan, Scope, plan, problems, round};
 use swarm_state::{Applied, Snapshot, State};
 use swarm_types::object::node::{NodeDescription, NodeState};
-use swarm_types::object::task::ContainerStatus;
+use swarm_types::object::task::{ContainerStatus, Interruption};
 use swarm_types::problem::Problem;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::ContainerSpec;
@@ -435,6 +435,19 @@ impl World {
     /// Reports a state of the task, as its node would.
     pub(crate) fn report(&mut self, task: TaskId, state: TaskState) {
         self.try_report(task, state).expect("the report is taken");
+    }
+
+    /// Reports that a shutdown of their hosts has ended the running tasks of the service, with exit code 0.
+    pub(crate) fn interrupt(&mut self, service: ServiceId) {
+        let status = TaskStatus {
+            state: TaskState::Shutdown,
+            container: Some(ContainerStatus { exit_code: Some(0), ..ContainerStatus::default() }),
+            interruption: Some(Interruption::Shutdown),
+            ..TaskStatus::default()
+        };
+        for task in self.tasks(service).iter().filter(|it| it.status.has_process()) {
+            self.observe(task.id, status.clone()).expect("the report is taken");
+        }
     }
 
     /// Reports that the process of the task runs in that state, and whether its health check fails.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_agent::pure::{AppliedIndex, Assignment, AssignmentStream, Extent, RejectedAssignment};
 use swarm_proto::v1::AssignmentsMessage;
 use swarm_proto::v1::assignments_message::Kind;
+use swarm_types::object::task::Interruption;
 use swarm_types::{CopyId, IdSource, NodeId, SessionId, Task, TaskId, TaskState};
 
 use super::volumes::{Disk, Jobs, Provided};
@@ -43,6 +44,8 @@ pub(crate) struct Container {
     pub(crate) task: Task,
     /// How far it is.
     pub(crate) state: TaskState,
+    /// Why it has ended without an order.
+    pub(crate) interruption: Option<Interruption>,
     /// True once a manager acknowledged that.
     pub(crate) is_reported: bool,
     /// The copies on which it has started.
@@ -123,7 +126,10 @@ impl Agent {
     pub(crate) fn power_off(&mut self) {
         (self.up, self.session, self.jobs) = (false, None, Jobs::default());
         let running = self.containers.values_mut().filter(|it| it.runs());
-        running.for_each(|it| it.reach(TaskState::Failed));
+        for container in running {
+            container.interruption = Some(Interruption::Lost);
+            container.reach(TaskState::Shutdown);
+        }
     }
 
     /// The managers removed the node: everything ends here.
@@ -177,6 +183,7 @@ impl Agent {
                 copies: Vec::new(),
                 removed: false,
                 age: 0,
+                interruption: None,
             };
             let container = self.containers.entry(id).or_insert_with(fresh);
             (container.task, container.removed) = (task, false);

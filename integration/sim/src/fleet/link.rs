@@ -140,7 +140,13 @@ impl Fleet {
         task: TaskId,
         state: TaskState,
     ) -> Group {
-        let status = TaskStatus { state, at: self.wall.latest_wall(), ..TaskStatus::default() };
+        let interruption = self.agents[agent].containers.get(&task).and_then(|it| it.interruption);
+        let status = TaskStatus {
+            state,
+            interruption,
+            at: self.wall.latest_wall(),
+            ..TaskStatus::default()
+        };
         let node = self.agents[agent].node;
         let observe = ObserveTask { task, node, session, status };
         self.cluster.group(Change::ObserveTask(Box::new(observe)))

@@ -175,3 +175,16 @@ fn third_crash_fails_the_wait_for_an_update_of_one_service() {
 
     assert_eq!((verdict, crashes), (Some(ConvergenceState::Failed), 3));
 }
+
+#[test]
+fn reboot_of_a_node_with_three_updated_tasks_is_no_crash() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&release(("app:1", 6), "worker:1"));
+    rig.submit(&release(("app:2", 6), "worker:1"), DeployOptions::default());
+    rig.pass(25);
+    assert!(rig.started("app:2").len() >= 3 && rig.newest().state == Running);
+
+    rig.world.interrupt(rig.service("app").id);
+
+    assert_eq!(rig.finish(), Completed);
+}

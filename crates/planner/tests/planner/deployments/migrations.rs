@@ -281,3 +281,27 @@ fn deploy_waits_for_a_migration_that_was_stopped_before_it_reported_the_start() 
         }
     }
 }
+
+#[test]
+fn interrupted_migration_fails_its_deployment_and_runs_again_with_the_next() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        rig.deploy(&with_migration(mode, "m:1-ends", "app:1"));
+        let mut release = with_migration(mode, "m:2", "app:2");
+        release.services.iter_mut().for_each(|it| it.spec.task.restart.replace_lost = true);
+        for runs in [1, 2] {
+            rig.submit(&release, DeployOptions::default());
+            rig.pass(10);
+
+            rig.world.interrupt(rig.service("migrate").id);
+            rig.pass(30);
+
+            assert_eq!(rig.newest().state, RolledBack, "{mode:?}");
+            assert_eq!(
+                (rig.started("m:2").len(), rig.started("app:2").len()),
+                (runs, 0),
+                "{mode:?}"
+            );
+        }
+    }
+}
