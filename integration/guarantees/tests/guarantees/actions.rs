@@ -106,6 +106,7 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; ALL: set {service} image={image}; ALL: {deploy} --detach; {kill-daemon|power-off} {node}; heal",
     "WORK; shutdown {each-node}; heal",
     "WORK; power-off {each-node}; heal",
+    "swarm update --rebalance-on-return={true|false}; WORK; shutdown {spare-node}; WORK ONCE; heal",
     "WORK; swarm {image|network|volume} prune --force",
     "WORK; swarm node lead {node}",
     "WORK; ALL: swarm volume backup --detach {volume}; swarm update --take-over",

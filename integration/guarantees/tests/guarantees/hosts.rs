@@ -42,6 +42,8 @@ pub(crate) struct Hosts {
     pub(crate) addresses: BTreeMap<String, IpAddr>,
     /// The nodes with a fault that `heal` has not ended yet.
     pub(crate) faulty: BTreeSet<String>,
+    /// The addresses of the nodes whose faults have ended. Replicas may move to them.
+    pub(crate) returned: BTreeSet<IpAddr>,
     pub(crate) images: Vec<String>,
     /// Commands are interrupted at this time.
     deadline: Option<Instant>,
@@ -69,9 +71,9 @@ impl Hosts {
         let address = |node: String| (node.clone(), cluster.address(&node).into());
         let addresses = shape.nodes().into_iter().map(address).collect();
         let witnesses = Witnesses::listen(gateway(&cluster));
-        let (faulty, images) = Default::default();
+        let (faulty, returned, images) = Default::default();
         let mut hosts =
-            Self { witnesses, cluster, shape, addresses, faulty, images, deadline, dir };
+            Self { witnesses, cluster, shape, addresses, faulty, returned, images, deadline, dir };
         for node in shape.nodes() {
             // `up` has started the node without its `/srv`.
             let _ = hosts.dev(&format!("kill {node}")).ok();

@@ -239,7 +239,19 @@ impl Claim<'_> {
             let name = &it.release.service;
             previous.services.contains_key(name) && previous.release(name) == it.release
         };
-        others.find(|it| has_ended(it) && is_settled(it)).map_or(Ok(()), |it| {
+        // A replica without data that shared its node may move to a node that has returned.
+        let has_moved = |old: &Witness| {
+            let is_sibling = |it: &&Witness| it.release == old.release && it.id != old.id;
+            let is_successor = |it: &Witness| {
+                it.started > old.started
+                    && it.host != old.host
+                    && self.hosts.returned.contains(&it.host)
+            };
+            old.release.store.is_empty()
+                && self.event.before.iter().filter(is_sibling).any(|it| it.host == old.host)
+                && serving.iter().filter(is_sibling).any(is_successor)
+        };
+        others.find(|it| has_ended(it) && is_settled(it) && !has_moved(it)).map_or(Ok(()), |it| {
             Err(self.violation("G4/unnamed-service-changed", &format!("{it:?}")))
         })
     }

@@ -12,6 +12,7 @@ mod forced;
 mod images;
 mod life;
 mod members;
+mod outages;
 mod partitions;
 mod reach;
 mod roles;
