@@ -109,6 +109,10 @@ kinds! {
     Host "host" Node,
     /// A disk of a node is full, or nearly full.
     Disk "disk" Node,
+    /// A node stays short of memory, or the kernel has killed a process of a plain container.
+    Memory "memory" Node,
+    /// A published port passes the closed firewall of a node.
+    ExposedPort "exposed_port" Node,
     /// A node has not renewed its certificate.
     NodeCertificate "node_certificate" Node,
     /// The root certificate of the nodes expires.
@@ -143,6 +147,8 @@ kinds! {
     CrashLoop "crash_loop" Service,
     /// Tasks keep running while their health check fails.
     Unhealthy "unhealthy" Service,
+    /// The kernel has killed a process of a task that still runs.
+    OomKill "oom_kill" Service,
     /// Failures have paused an update or a rollback.
     UpdatePaused "update_paused" Service,
     /// The newest deployment of a stack has failed.

@@ -8,6 +8,7 @@ mod cluster;
 mod drill;
 mod folders;
 mod jobs;
+mod memory;
 mod nodes;
 mod services;
 mod slot;
@@ -74,6 +75,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(volume_users::second_writers(view, &statuses));
     all.extend(statuses.iter().filter_map(volume_users::unused));
     all.extend(volume_users::unrecorded(view));
+    all.extend(memory::problems(view));
     all.extend(jobs::problems(view, observed));
     all.extend(folders::problems(view));
     services::add_problems(view, observed, &statuses, &mut all);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use swarm_state::Snapshot;
 use swarm_types::constraint::WAIVER_LABEL;
-use swarm_types::object::host_facts::FULL_DISK;
+use swarm_types::object::host_facts::{ExposedPort, FULL_DISK};
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Node, NodeId};
@@ -54,13 +54,20 @@ pub(super) fn problems(
         all.extend(obstacles(node, observed));
         all.extend(waiver(view, node));
         all.extend(disk(node));
+        all.extend(node.description.host.exposed_ports.iter().map(|it| exposed(node, *it)));
         all.extend(certificate(node, observed));
     }
     all
 }
 
 /// `text` follows the words `node NAME`.
-fn of_node(node: &Node, suffix: &str, kind: ProblemKind, text: &str, advice: &str) -> Problem {
+pub(super) fn of_node(
+    node: &Node,
+    suffix: &str,
+    kind: ProblemKind,
+    text: &str,
+    advice: &str,
+) -> Problem {
     let name = match node.description.hostname.as_str() {
         "" => node.id.as_str(),
         hostname => hostname,
@@ -159,6 +166,23 @@ fn obstacles(node: &Node, observed: &Observations) -> Vec<Problem> {
         all.push(Problem { severity: Severity::Warning, ..taken });
     }
     all
+}
+
+fn exposed(node: &Node, ExposedPort { port, protocol, is_ipv6 }: ExposedPort) -> Problem {
+    let protocol = protocol.as_str();
+    let (version, program) = if is_ipv6 { ("IPv6", "ip6tables") } else { ("IPv4", "iptables") };
+    let text = format!(
+        ": the published port {port}/{protocol} passes the host's firewall, and is open to all \
+         {version} clients"
+    );
+    let advice = format!(
+        "close it with `{program} -I DOCKER-USER -p {protocol} -m conntrack --ctstate DNAT \
+         --ctorigdstport {port} -j DROP` and save that rule; if the port is public, allow it in the \
+         firewall, as with `ufw allow {port}/{protocol}`"
+    );
+    let suffix = format!("/port/{port}/{protocol}/{version}");
+    let problem = of_node(node, &suffix, ProblemKind::ExposedPort, &text, &advice);
+    Problem { severity: Severity::Warning, ..problem }
 }
 
 /// A disk that fills up keeps its key, and becomes a fault.

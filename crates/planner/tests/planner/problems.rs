@@ -271,7 +271,7 @@ fn nodes_and_the_cluster_have_problems() {
     fn fill(it: &mut NodeDescription) {
         it.host.nearly_full_disks = vec![DiskUse { dir: "/var".to_owned(), percent_used: 93 }];
     }
-    let cases: [(Event, (ProblemKind, Severity, &str)); 11] = [
+    let cases: [(Event, (ProblemKind, Severity, &str)); 12] = [
         (|world, node, _| world.down(node), (NodeDown, Fault, "node n1 is down (silent)")),
         (
             |world, node, _| world.stop(node, StopNotice::Daemon),
@@ -294,6 +294,10 @@ fn nodes_and_the_cluster_have_problems() {
         (
             |world, node, _| describe(world, node, |it| it.warnings = vec!["closed; open".into()]),
             (Host, Fault, "node n1: closed"),
+        ),
+        (
+            |world, node, _| describe(world, node, |it| it.host.has_memory_pressure = true),
+            (Memory, Warning, "node n1 is short of memory"),
         ),
         (|world, node, _| describe(world, node, fill), (Disk, Warning, "/var is 93 % full")),
         (

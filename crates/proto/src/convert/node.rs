@@ -2,7 +2,7 @@
 
 use swarm_types::Node;
 use swarm_types::cdi::CdiDevice;
-use swarm_types::object::host_facts::{DiskUse, HostFacts};
+use swarm_types::object::host_facts::{DiskUse, ExposedPort, HostFacts, OomCause, OomKill};
 use swarm_types::object::node::{
     NodeAttachment, NodeDescription, NodeSession, NodeState, NodeStatus, Plugin, StopNotice,
     TlsInfo,
@@ -13,6 +13,7 @@ use crate::codec::{mirror, words};
 
 words! {
     NodeRole { Worker, Manager }
+    OomCause { Limit, Host }
     Membership { Pending, Accepted }
     Availability { Active, Pause, Drain }
     NodeState { Unknown, Down, Ready, Disconnected }
@@ -61,7 +62,12 @@ mirror!(HostFacts {
     encrypts: same,
     worn_key: same,
     nearly_full_disks: list,
+    has_memory_pressure: same,
+    oom_kills: list,
+    exposed_ports: list,
 } as { unrenewed_certificate_ns = unrenewed_certificate: maybe_time });
+mirror!(OomKill { container: id, cause: word });
+mirror!(ExposedPort { port: small, protocol: word, is_ipv6: same });
 mirror!(DiskUse { dir: same, percent_used: same });
 mirror!(Plugin { kind: same, name: same });
 mirror!(TlsInfo { trust_root: same, issuer_subject: same, issuer_public_key: same });

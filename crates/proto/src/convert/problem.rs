@@ -19,7 +19,7 @@ mirror!(Problem {
 words! {
     Severity { Fault, Warning }
     ProblemKind {
-        Drill, SkippedInDrill,
+        Drill, SkippedInDrill, Memory, ExposedPort, OomKill,
         NoQuorum, QuorumAtRisk, NodeDown, ManagerUnreachable, Host, Disk, NodeCertificate,
         RootCertificate, Clock, ClusterBackup, VolumeUnavailable, Backup, Standby, NoBackup,
         StaleCopy, ShortOfTasks, CrashLoop, Unhealthy, UpdatePaused, DeploymentFailed, JobFailed,

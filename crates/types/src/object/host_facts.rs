@@ -1,12 +1,12 @@
-//! Facts about a host that its node reports to the managers: ports, subnets, the firewall and disks.
+//! Facts about a host that its node reports to the managers: ports, subnets, the firewall, disks and memory.
 //!
 //! A node may lie, so its word has limits: how many ports and subnets it can name, and how much of
 //! an address pool its subnets can take from new networks.
 
 use ipnetwork::Ipv4Network;
 
-use crate::Timestamp;
 use crate::spec::service::Protocol;
+use crate::{TaskId, Timestamp};
 
 /// Maximum number of listening ports of one protocol that a node can name.
 pub const MAX_PORTS: usize = 256;
@@ -14,6 +14,8 @@ pub const MAX_PORTS: usize = 256;
 pub const MAX_SUBNETS: usize = 64;
 /// Maximum number of disks that a node can name.
 pub const MAX_DISKS: usize = 4;
+/// Maximum number of [`OomKill`] and of [`ExposedPort`] that a node can name.
+pub const MAX_FINDINGS: usize = 16;
 /// A disk is nearly full from this use on.
 pub const NEARLY_FULL_PERCENT: u32 = 90;
 /// Begins the warning of a node about a disk on which only its reserve is free.
@@ -47,6 +49,41 @@ pub struct HostFacts {
     pub nearly_full_disks: Vec<DiskUse>,
     /// When the node's certificate expires, if its renewal is overdue.
     pub unrenewed_certificate: Option<Timestamp>,
+    /// Whether the host has been short of memory for a minute.
+    pub has_memory_pressure: bool,
+    /// Running containers that have lost a process to the OOM killer within the last hour.
+    pub oom_kills: Vec<OomKill>,
+    /// Published ports that pass the host's firewall, although it closes them for the host's processes.
+    pub exposed_ports: Vec<ExposedPort>,
+}
+
+/// Whose memory had run out when the kernel killed a process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OomCause {
+    /// The container had reached its own limit.
+    Limit,
+    /// The host had no memory left for containers.
+    Host,
+}
+
+/// A container that runs on after the kernel has killed one of its processes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OomKill {
+    /// The task, or the plain container.
+    pub container: TaskId,
+    /// Whose memory had run out.
+    pub cause: OomCause,
+}
+
+/// A published port that any client reaches.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ExposedPort {
+    /// Its number on the host.
+    pub port: u16,
+    /// Its protocol.
+    pub protocol: Protocol,
+    /// Firewalls have separate rules for each IP version.
+    pub is_ipv6: bool,
 }
 
 /// How full a disk is.
@@ -86,6 +123,8 @@ impl HostFacts {
             ports.truncate(MAX_PORTS);
         }
         self.nearly_full_disks.truncate(MAX_DISKS);
+        self.oom_kills.truncate(MAX_FINDINGS);
+        self.exposed_ports.truncate(MAX_FINDINGS);
         self.subnets.retain(|subnet| subnet.prefix() > 0);
         self.subnets.truncate(MAX_SUBNETS);
         for subnet in &mut self.subnets {

@@ -7,7 +7,7 @@ use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
 use swarm_types::object::deployment::*;
 use swarm_types::object::folder::{FolderTie, HostFolder};
-use swarm_types::object::host_facts::{DiskUse, HostFacts};
+use swarm_types::object::host_facts::{DiskUse, ExposedPort, HostFacts, OomKill};
 use swarm_types::object::job::*;
 use swarm_types::object::node::*;
 use swarm_types::object::old_copy::OldCopy;
@@ -74,8 +74,10 @@ fields! {
     }
     HostFacts {
         tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key, nearly_full_disks,
-        unrenewed_certificate
+        unrenewed_certificate, has_memory_pressure, oom_kills, exposed_ports
     }
+    OomKill { container, cause }
+    ExposedPort { port, protocol, is_ipv6 }
     DiskUse { dir, percent_used }
     CdiDevice { kind, name, units }
     Plugin { kind, name }

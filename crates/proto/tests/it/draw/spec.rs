@@ -2,6 +2,7 @@
 
 use swarm_types::cdi::DeviceRequest;
 use swarm_types::labels::LabelFields;
+use swarm_types::object::host_facts::OomCause;
 use swarm_types::route::{HostName, OwnCertificate, Route};
 use swarm_types::schedule::{Overlap, ScheduleSpec};
 use swarm_types::spec::cluster::*;
@@ -171,6 +172,7 @@ cases! {
         |_| Propagation::RPrivate, |_| Propagation::Private, |_| Propagation::RShared,
         |_| Propagation::Shared, |_| Propagation::RSlave, |_| Propagation::Slave,
     ]
+    OomCause [|_| OomCause::Limit, |_| OomCause::Host]
     NodeRole [|_| NodeRole::Worker, |_| NodeRole::Manager]
     Membership [|_| Membership::Pending, |_| Membership::Accepted]
     Availability [
