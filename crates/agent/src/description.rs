@@ -99,7 +99,10 @@ fn host_facts(identity: &Identity) -> HostFacts {
     let unrenewed = certificate.filter(|it| {
         it.not_after.since(Timestamp::now()) < it.not_after.since(it.signed_at()) / 10
     });
+    let memory = identity.runtime.as_ref().map(Runtime::memory_report).unwrap_or_default();
     HostFacts {
+        has_memory_pressure: memory.has_pressure,
+        oom_kills: memory.oom_kills,
         nearly_full_disks: disks.filter(|it| it.percent_used >= NEARLY_FULL_PERCENT).collect(),
         unrenewed_certificate: unrenewed.map(|it| it.not_after),
         ..identity.held_ports.add_to(identity.net.as_ref().map(Net::facts).unwrap_or_default())
@@ -138,12 +141,13 @@ fn underlay_mtu(identity: &Identity, manager: Option<&str>) -> Option<u32> {
     swarm_net::underlay_mtu(identity.data_path_addr.or_else(towards)?).ok().flatten()
 }
 
-/// Properties that templates may use.
+/// Properties that the configuration of a container depends on.
 pub(crate) fn facts(description: &NodeDescription) -> NodeFacts {
     NodeFacts {
         hostname: description.hostname.clone(),
         architecture: description.platform.architecture.clone(),
         os: description.platform.os.clone(),
+        memory_bytes: description.memory_bytes,
     }
 }
 
@@ -159,7 +163,7 @@ fn nano_cpus() -> i64 {
     i64::try_from(cpus).unwrap_or(1).saturating_mul(1_000_000_000)
 }
 
-fn memory_bytes() -> i64 {
+pub(crate) fn memory_bytes() -> i64 {
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     i64::try_from(total_memory(&meminfo)).unwrap_or(i64::MAX)
 }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::node_config::NodeConfig;
-use crate::options::ENGINE_SOCKET;
+use crate::options::{ENGINE_SOCKET, MEMORY_LIMIT};
 use crate::state_dir::{BUILD, LOGS, SPOOL, StateDir, VOLUMES};
 use crate::{NodeError, Options};
 
@@ -80,6 +80,10 @@ impl Daemon {
             agent_dir: dir.worker(),
         });
         let containers = containers.map_err(unread())?;
+        let (tracker, stopping) = (TaskTracker::new(), CancellationToken::new());
+        let memory =
+            runtime.watch_memory(options.memory_reserve, options.run_dir.join(MEMORY_LIMIT));
+        tracker.spawn(stopping.clone().run_until_cancelled_owned(memory));
         Ok(Self {
             dir,
             networks,
@@ -91,8 +95,8 @@ impl Daemon {
             peer_port_error: watch::Sender::new(None),
             page_port_error: watch::Sender::new(None),
             users,
-            tracker: TaskTracker::new(),
-            stopping: CancellationToken::new(),
+            tracker,
+            stopping,
         })
     }
 

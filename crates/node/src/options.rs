@@ -15,6 +15,8 @@ pub(crate) const PORT: u16 = 2377;
 pub(crate) const PAGE_PORT: u16 = 2378;
 /// Name of the node's own socket in the run directory.
 pub(crate) const SOCKET: &str = "swarm.sock";
+/// File in the run directory with the memory limit that the daemon has set.
+pub(crate) const MEMORY_LIMIT: &str = "memory-limit";
 /// Where clients and most stack files look for a Docker Engine.
 pub(crate) const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 /// Default path of the socket of Docker's API.
@@ -45,6 +47,8 @@ pub struct Options {
     pub page_addr: PageAddr,
     /// Parent of the containers' cgroups.
     pub cgroup_parent: String,
+    /// Bytes of memory that all containers together leave to the host; `None` chooses them by its size.
+    pub memory_reserve: Option<u64>,
     /// Number of containers that start at the same time; `None` chooses it by the number of CPUs.
     pub max_concurrent_starts: Option<NonZeroU16>,
     /// Folders with the CDI files that describe GPUs and other devices.
@@ -76,6 +80,7 @@ impl Default for Options {
             listen_addr: SocketAddr::from(([0, 0, 0, 0], PORT)),
             page_addr: PageAddr::Default,
             cgroup_parent: "/swarm".into(),
+            memory_reserve: None,
             max_concurrent_starts: None,
             cdi_spec_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),
             gateway_subnet: GATEWAY_SUBNET,

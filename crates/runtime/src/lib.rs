@@ -22,6 +22,7 @@
 //! - [`sockets`]: the sockets of the node's APIs that containers mount.
 //! - `volumes`: directories that outlive containers.
 //! - `stats`: CPU, memory and I/O of a container.
+//! - `memory`: the memory that containers leave to the host, and shortages of it.
 //! - `disk_space`: the free space that all writers leave on the disk.
 //! - `events`: the stream of the node's events.
 //! - `purge`: removes everything.
@@ -46,6 +47,7 @@ mod input;
 mod lease;
 mod locks;
 mod logs;
+mod memory;
 mod options;
 mod pool;
 mod purge;
@@ -85,6 +87,7 @@ pub use image::{
 pub use logs::{
     Follow, JOURNAL, LogLine, LogPosition, LogQuery, LogReader, LogStream, Streams, write_logs,
 };
+pub use memory::{MIN_CONTAINER_MEMORY, MemoryReport};
 pub use options::Options;
 pub use pool::{Permit, Pool};
 pub use purge::{Purged, containerd_version};

@@ -39,6 +39,7 @@ pub struct Runtime {
     pub(crate) volume_changes: watch::Sender<()>,
     pub(crate) activity: Arc<Mutex<Activity>>,
     pub(crate) events: Events,
+    pub(crate) memory: watch::Sender<crate::MemoryReport>,
     version: Arc<str>,
 }
 
@@ -89,6 +90,7 @@ impl Runtime {
                 volume_changes: watch::Sender::default(),
                 activity: Arc::default(),
                 events: Events::default(),
+                memory: watch::Sender::default(),
                 version: version.into(),
             })
         })

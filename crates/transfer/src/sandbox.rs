@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use swarm_types::oom_score;
 use tokio::process::Command;
 
 use crate::Error;
@@ -86,7 +87,10 @@ impl Sandbox {
     /// The command for a program, with an empty environment and no input. Start it with
     /// [`Process::spawn`](crate::process::Process::spawn).
     pub(crate) fn command(self, program: &'static str) -> Result<Command, Error> {
-        let mut command = Command::new(find("bwrap")?);
+        let bwrap = find("bwrap")?;
+        // The program would inherit the daemon's OOM score. `choom` replaces itself by `bwrap`.
+        let mut command = Command::new(find("choom")?);
+        command.args(["-n", &oom_score::UNRESERVED.to_string(), "--"]).arg(bwrap);
         command.args(["--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc"]);
         command.args((!self.has_network).then_some("--unshare-net"));
         if let Some(name) = &self.hostname {
@@ -118,13 +122,26 @@ impl Sandbox {
 
 pub(crate) fn find(program: &'static str) -> Result<PathBuf, Error> {
     let mut paths = PATH.split(':').map(|folder| Path::new(folder).join(program));
-    let package = if program == "bwrap" { "bubblewrap" } else { program };
+    let package = match program {
+        "bwrap" => "bubblewrap",
+        "choom" => "util-linux",
+        _ => program,
+    };
     paths.find(|path| path.is_file()).ok_or(Error::NotInstalled { program, package })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn program_does_not_inherit_the_oom_score() {
+        let mut command = Sandbox::default().command("cat").unwrap();
+
+        let output = command.arg("/proc/self/oom_score_adj").output().await.unwrap();
+
+        assert_eq!(output.stdout, b"900\n", "{output:?}");
+    }
 
     #[tokio::test]
     async fn sandbox_has_no_writable_path_by_default() {

@@ -28,6 +28,7 @@ pub mod log;
 pub mod lookup;
 pub mod names;
 pub mod object;
+pub mod oom_score;
 mod principal;
 pub mod problem;
 pub mod provenance;

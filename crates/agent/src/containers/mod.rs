@@ -244,7 +244,10 @@ impl Containers {
             records: None,
             volumes: None,
             peer_images: None,
-            node: NodeFacts::default(),
+            node: NodeFacts {
+                memory_bytes: crate::description::memory_bytes(),
+                ..NodeFacts::default()
+            },
             files: state_dir.join("container-files"),
             payloads: Payloads::new(&run_dir.join("containers")),
         };

@@ -247,7 +247,7 @@ impl Owner {
         let at = exit.and_then(|exit| exit.at).unwrap_or_else(Timestamp::now);
         self.record.finished_at_ns = at.0;
         self.record.exit_code = exit.map_or(LOST, |exit| exit.code);
-        self.record.out_of_memory = exit.is_some_and(|exit| exit.out_of_memory);
+        self.record.out_of_memory = exit.is_some_and(|exit| exit.out_of_memory.is_some());
         self.note_end(self.record.exit_code, self.record.out_of_memory);
         self.live.exits += 1;
         self.live.pid = 0;

@@ -30,13 +30,10 @@ impl Owner {
         let task = records::task(&record)?;
         validate::limits(&task.spec().resources, &request, &host)
             .map_err(ContainerError::Invalid)?;
-        if let Some(container) = task.spec().container() {
-            let (limits, cgroup) =
-                (resources(task.spec(), container), cgroup(task.spec(), &request));
-            let updated =
-                self.parts.executor.runtime.update(self.task.id.as_str(), limits, &cgroup).await;
-            updated.map_err(|error| refusal("update", error))?;
-        }
+        let (limits, cgroup) = (resources(task.spec()), cgroup(task.spec(), &request));
+        let updated =
+            self.parts.executor.runtime.update(self.task.id.as_str(), limits, &cgroup).await;
+        updated.map_err(|error| refusal("update", error))?;
         self.record = record;
         self.read_record()?;
         self.keep()

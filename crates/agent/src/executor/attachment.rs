@@ -36,6 +36,6 @@ impl Containerd {
             records.ended(task).await;
         }
         self.free(task).await?;
-        Ok(Exit { code: 0, at: None, out_of_memory: false })
+        Ok(Exit { code: 0, at: None, out_of_memory: None })
     }
 }

@@ -14,7 +14,7 @@ use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
 use swarm_types::spec::sidecar::SHAREABLE;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
 use swarm_types::unsupported::UNSUPPORTED;
-use swarm_types::{Role, Task, log};
+use swarm_types::{Role, Task, log, oom_score};
 
 use super::template::{NodeFacts, Placeholders};
 use super::{ExecError, mounts};
@@ -89,7 +89,10 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
         hostname,
         labels: labels(task, spec),
         stop_signal,
-        resources: resources(task.spec(), spec),
+        resources: Resources {
+            oom_score_adj: oom_score::of(task, node.memory_bytes),
+            ..resources(task.spec())
+        },
         privileges: match spec.privileges.no_new_privileges {
             true => Privileges::NoNew,
             false => Privileges::MayGrow,
@@ -287,7 +290,7 @@ fn labels(task: &Task, spec: &ContainerSpec) -> BTreeMap<String, String> {
 }
 
 /// The limits of a task, as the runtime wants them.
-pub(crate) fn resources(task: &TaskSpec, spec: &ContainerSpec) -> Resources {
+pub(crate) fn resources(task: &TaskSpec) -> Resources {
     let limits = &task.resources.limits;
     let bound = |limit: i64| u64::try_from(limit).unwrap_or(0);
     Resources {
@@ -300,7 +303,7 @@ pub(crate) fn resources(task: &TaskSpec, spec: &ContainerSpec) -> Resources {
         // -1 means the kernel's default, which `None` gives too.
         swappiness: task.resources.memory_swappiness.and_then(|value| u64::try_from(value).ok()),
         pids: bound(limits.pids),
-        oom_score_adj: spec.oom_score_adj,
+        ..Resources::default()
     }
 }
 

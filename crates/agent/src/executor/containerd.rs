@@ -11,6 +11,7 @@ use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
 use swarm_net::port_probe::PortState;
 use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime, Signal};
+use swarm_types::object::host_facts::OomCause;
 use swarm_types::route::{self, exposed_tcp_ports};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::task::TaskRuntime;
@@ -114,7 +115,7 @@ impl Containerd {
         match self.runtime.stop(task.as_str(), signal, grace).await {
             Err(Error::NotFound { .. }) => Ok(None),
             // A process that is stopped on request does not count as killed for lack of memory.
-            ended => Ok(ended.map_err(|error| read("stop", error))?.map(|it| exit(it, false))),
+            ended => Ok(ended.map_err(|error| read("stop", error))?.map(|it| exit(it, None))),
         }
     }
 
@@ -446,7 +447,7 @@ impl Executor for Containerd {
     }
 }
 
-pub(super) fn exit(exit: swarm_runtime::Exit, out_of_memory: bool) -> Exit {
+pub(super) fn exit(exit: swarm_runtime::Exit, out_of_memory: Option<OomCause>) -> Exit {
     let since = exit.at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let at = i64::try_from(since.as_nanos()).ok().filter(|nanos| *nanos > 0).map(Timestamp);
     Exit { code: i32::try_from(exit.code).unwrap_or(i32::MAX), at, out_of_memory }

@@ -69,7 +69,7 @@ const EVERY: Duration = Duration::from_secs(1);
 pub(crate) const ENDED: Timestamp = Timestamp(7_000_000_000);
 
 const fn exit(code: i32) -> Exit {
-    Exit { code, at: Some(ENDED), out_of_memory: false }
+    Exit { code, at: Some(ENDED), out_of_memory: None }
 }
 
 fn cmd(test: &[&str]) -> HealthConfig {

@@ -24,6 +24,7 @@ pub(crate) use config::grace;
 pub use resolv::{bridge_resolv_conf, host_servers};
 use swarm_net::port_probe::PortState;
 use swarm_types::drill::Breach;
+use swarm_types::object::host_facts::OomCause;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::text::with_causes;
 use swarm_types::{Task, TaskId, Timestamp};
@@ -131,8 +132,8 @@ pub(crate) struct Exit {
     pub(crate) code: i32,
     /// When the process ended, on this node's clock; `None` if the time is unknown.
     pub(crate) at: Option<Timestamp>,
-    /// True when the kernel killed a process of the container for lack of memory.
-    pub(crate) out_of_memory: bool,
+    /// Set if the kernel killed a process of the container for lack of memory.
+    pub(crate) out_of_memory: Option<OomCause>,
 }
 
 /// Process id of a container's first process; 0 if it is unknown.

@@ -18,6 +18,7 @@ pub(crate) struct NodeFacts {
     /// In the form of `uname -m`.
     pub(crate) architecture: String,
     pub(crate) os: String,
+    pub(crate) memory_bytes: i64,
 }
 
 /// Fills in the secrets and configs of one task that are templates.
@@ -137,6 +138,7 @@ mod tests {
             hostname: "n1".to_owned(),
             architecture: "x86_64".to_owned(),
             os: "linux".to_owned(),
+            memory_bytes: 0,
         };
         Placeholders::of(&task(7, |_| {}), &node).fill_value("Env", text)
     }

@@ -1,5 +1,6 @@
 //! Describes how a task ended. Users read the text in `service ps`.
 
+use swarm_types::object::host_facts::OomCause;
 use swarm_types::object::task::UNHEALTHY;
 use swarm_types::text::{binary_size, ellipsis};
 
@@ -37,10 +38,10 @@ pub(super) fn describe_unhealthy(code: i32, why: &str) -> String {
 }
 
 fn cause(exit: Exit, memory_limit: u64) -> Option<String> {
-    if exit.out_of_memory {
-        return Some(match memory_limit {
-            0 => "out of memory: the task has no limit, the host had none left".to_owned(),
-            limit => format!("out of memory: limit {}", binary_size(limit)),
+    if let Some(cause) = exit.out_of_memory {
+        return Some(match cause {
+            OomCause::Host => "out of memory: the host had none left".to_owned(),
+            OomCause::Limit => format!("out of memory: limit {}", binary_size(memory_limit)),
         });
     }
     let signal = nix::sys::signal::Signal::try_from(exit.code.checked_sub(SIGNALED)?).ok()?;
@@ -55,16 +56,20 @@ mod tests {
     fn an_exit_names_its_cause() {
         let exit = |code, out_of_memory| Exit { code, at: None, out_of_memory };
         for (exit, limit, expected) in [
-            (exit(0, false), 0, ""),
-            (exit(0, true), 20 << 20, ""),
-            (exit(3, false), 0, "task: non-zero exit (3)"),
-            (exit(139, false), 0, "task: non-zero exit (139): SIGSEGV"),
-            (exit(255, false), 0, "task: non-zero exit (255)"),
-            (exit(137, true), 20 << 20, "task: non-zero exit (137): out of memory: limit 20MiB"),
+            (exit(0, None), 0, ""),
+            (exit(0, Some(OomCause::Limit)), 20 << 20, ""),
+            (exit(3, None), 0, "task: non-zero exit (3)"),
+            (exit(139, None), 0, "task: non-zero exit (139): SIGSEGV"),
+            (exit(255, None), 0, "task: non-zero exit (255)"),
             (
-                exit(137, true),
-                0,
-                "task: non-zero exit (137): out of memory: the task has no limit, the host had none left",
+                exit(137, Some(OomCause::Limit)),
+                20 << 20,
+                "task: non-zero exit (137): out of memory: limit 20MiB",
+            ),
+            (
+                exit(137, Some(OomCause::Host)),
+                20 << 20,
+                "task: non-zero exit (137): out of memory: the host had none left",
             ),
         ] {
             assert_eq!(describe(exit, limit), expected);

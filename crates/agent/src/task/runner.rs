@@ -543,7 +543,7 @@ impl<E: Executor> Runner<E> {
         if let Some(exit) = exit {
             status.container = Some(ContainerStatus {
                 exit_code: Some(exit.code),
-                out_of_memory: exit.out_of_memory,
+                out_of_memory: exit.out_of_memory.is_some(),
                 ..self.container(pid)
             });
             status.at = exit.at.unwrap_or(status.at);

@@ -81,7 +81,13 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
     let payloads = options.run_dir.join("payloads");
     release_payloads(&options.run_dir).map_err(NodeError::io("unmount", &payloads))?;
     let mut run = RUN.to_vec();
-    run.extend([SOCKET, sockets::DIR, sockets::HOLDER, swarm_agent::LEASE_FILE]);
+    run.extend([
+        SOCKET,
+        crate::options::MEMORY_LIMIT,
+        sockets::DIR,
+        sockets::HOLDER,
+        swarm_agent::LEASE_FILE,
+    ]);
     clear(&options.run_dir, &run, &mut report)?;
     cgroups(&options.cgroup_parent, &mut report);
     Ok(())

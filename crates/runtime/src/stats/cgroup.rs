@@ -15,7 +15,7 @@ use super::counters::{Controller, Counters};
 
 /// Where the hierarchies are mounted.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Hierarchies {
+pub(crate) struct Hierarchies {
     /// Of version 1, by controller.
     legacy: HashMap<String, PathBuf>,
     unified: Option<PathBuf>,
@@ -42,7 +42,7 @@ pub(super) struct Block {
 impl Hierarchies {
     /// Returns the cgroup hierarchies of this host. The result is cached, because they do not move and
     /// `mountinfo` grows with each container.
-    pub(super) fn of_host() -> io::Result<&'static Self> {
+    pub(crate) fn of_host() -> io::Result<&'static Self> {
         static HOST: OnceLock<Hierarchies> = OnceLock::new();
         if let Some(known) = HOST.get() {
             return Ok(known);
@@ -121,6 +121,12 @@ impl Hierarchies {
         })
     }
 
+    /// The mount point of the memory controller, and whether it has version 2.
+    pub(crate) fn memory(&self) -> Option<(&Path, bool)> {
+        let legacy = self.legacy.get("memory").map(|root| (root.as_path(), false));
+        legacy.or(self.unified.as_deref().map(|root| (root, true)))
+    }
+
     /// The number of processes of `cgroup` that the kernel killed for lack of memory.
     ///
     /// # Errors
@@ -152,12 +158,12 @@ pub(super) fn text(dir: &Path, file: &str) -> io::Result<String> {
     }
 }
 
-pub(super) fn number(text: &str) -> u64 {
+pub(crate) fn number(text: &str) -> u64 {
     text.trim().parse().unwrap_or(0)
 }
 
 /// A field of lines `NAME VALUE`.
-pub(super) fn field(text: &str, name: &str) -> u64 {
+pub(crate) fn field(text: &str, name: &str) -> u64 {
     let value = |line: &str| line.split_once(' ').filter(|(key, _)| *key == name)?.1.parse().ok();
     text.lines().find_map(value).unwrap_or(0)
 }
@@ -169,7 +175,7 @@ fn resident(used: &str, inactive_file: u64) -> u64 {
 }
 
 /// `max`, or a number so large that it means the same.
-pub(super) fn limit(text: &str) -> Option<u64> {
+pub(crate) fn limit(text: &str) -> Option<u64> {
     let limit: u64 = text.trim().parse().ok()?;
     (limit < 1 << 62).then_some(limit)
 }

@@ -3,7 +3,7 @@
 //! [`cgroup`] finds and reads the container's cgroup, for both versions of cgroups. [`host`] reads
 //! the totals of the host. The files are parsed by pure functions.
 
-mod cgroup;
+pub(crate) mod cgroup;
 mod counters;
 mod host;
 
@@ -124,16 +124,6 @@ impl Runtime {
             read.map_err(std::io::Error::other)
                 .and_then(|read| read)
                 .map_err(Error::io("read statistics"))
-        })
-    }
-
-    /// True when the kernel killed a process of the container for lack of memory. It is known until the
-    /// container is [reaped](Self::reap); false afterwards.
-    pub fn ran_out_of_memory<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool> {
-        Box::pin(async move {
-            let cgroup = self.cgroup(id);
-            let killed = move || Hierarchies::of_host()?.killed_for_memory(&cgroup);
-            matches!(tokio::task::spawn_blocking(killed).await, Ok(Ok(1..)))
         })
     }
 }

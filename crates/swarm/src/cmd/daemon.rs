@@ -20,7 +20,9 @@ use ipnetwork::Ipv4Network;
 use serde::Deserialize;
 use swarm_net::Balancer;
 use swarm_node::{BuildSettings, ContainerPolicy, Node, Options, PageAddr, StopNotice};
+use swarm_types::host::total_memory;
 use swarm_types::image::ImageRef;
+use swarm_types::text::binary_size;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -77,6 +79,10 @@ struct Settings {
     /// Parent cgroup of the containers [default: /swarm]
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
+    /// Memory that all containers together leave to the host, such as 512M; 0 for none [default: a
+    /// tenth of the memory, 256M to 2G]
+    #[arg(long, value_name = "SIZE")]
+    memory_reserve: Option<String>,
     /// Number of containers that start at the same time [default: two for each CPU, at least 8]
     #[arg(long, value_name = "NUMBER")]
     max_concurrent_starts: Option<NonZeroU16>,
@@ -273,6 +279,7 @@ impl Settings {
             listen_addr: self.listen_addr.or(other.listen_addr),
             page_addr: self.page_addr.or(other.page_addr),
             cgroup_parent: self.cgroup_parent.or(other.cgroup_parent),
+            memory_reserve: self.memory_reserve.or(other.memory_reserve),
             max_concurrent_starts: self.max_concurrent_starts.or(other.max_concurrent_starts),
             cdi_spec_dirs: self.cdi_spec_dirs.or(other.cdi_spec_dirs),
             gateway_subnet: self.gateway_subnet.or(other.gateway_subnet),
@@ -334,6 +341,7 @@ impl Settings {
             listen_addr: self.listen_addr.unwrap_or(default.listen_addr),
             page_addr: page_addr(self.page_addr.as_deref())?,
             cgroup_parent: self.cgroup_parent.unwrap_or(default.cgroup_parent),
+            memory_reserve: self.memory_reserve.as_deref().map(memory_reserve).transpose()?,
             max_concurrent_starts: self.max_concurrent_starts,
             cdi_spec_dirs: self.cdi_spec_dirs.unwrap_or(default.cdi_spec_dirs),
             gateway_subnet: self.gateway_subnet.unwrap_or(default.gateway_subnet),
@@ -341,6 +349,18 @@ impl Settings {
             version: crate::VERSION.to_owned(),
         })
     }
+}
+
+fn memory_reserve(text: &str) -> anyhow::Result<u64> {
+    let bytes = grammar::bytes(text).with_context(|| format!("--memory-reserve {text}"))?;
+    let total = total_memory(&std::fs::read_to_string("/proc/meminfo")?);
+    let max = total.saturating_sub(swarm_runtime::MIN_CONTAINER_MEMORY);
+    u64::try_from(bytes).ok().filter(|it| *it <= max).with_context(|| {
+        format!(
+            "--memory-reserve {text} leaves no memory for containers: this host has {}",
+            binary_size(total)
+        )
+    })
 }
 
 fn page_addr(text: Option<&str>) -> anyhow::Result<PageAddr> {

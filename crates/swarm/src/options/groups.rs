@@ -152,6 +152,7 @@ fn heading(id: &str) -> Option<&'static str> {
         "containerd"
         | "containerd_namespace"
         | "cgroup_parent"
+        | "memory_reserve"
         | "max_concurrent_starts"
         | "cdi_spec_dirs"
         | "state_dir"

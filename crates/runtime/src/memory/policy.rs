@@ -1,0 +1,94 @@
+//! Decides the limit of all containers, and when a shortage counts as pressure. Pure; sizes are bytes.
+
+use super::{MIB, MIN_CONTAINER_MEMORY};
+
+/// Number of samples after which pressure begins or ends.
+const LASTING_SAMPLES: u8 = 12;
+/// Share of the time in which all runnable processes wait for memory, from which the host is short of it.
+const STALL_PERCENT: f64 = 10.0;
+
+/// The reserve of a host that has not set one.
+pub(super) fn default_reserve(total: u64) -> u64 {
+    (total / 10).clamp(256 * MIB, 2048 * MIB).min(total / 3)
+}
+
+/// The next limit of all containers, in whole MiB; `None` without a reserve.
+///
+/// A limit below `used` would kill at once, so it approaches its target as the use falls. It never
+/// rises with the use, because it would follow a leak.
+pub(super) fn limit(total: u64, reserve: u64, used: u64, present: Option<u64>) -> Option<u64> {
+    let target = total.saturating_sub(reserve).max(MIN_CONTAINER_MEMORY);
+    let harmless = used.saturating_add(used / 8).min(present.unwrap_or(u64::MAX));
+    (reserve > 0).then_some(target.max(harmless) / MIB * MIB)
+}
+
+/// Whether containers are within 5 % of their limit, or the host thrashes. `stalls` is the text of
+/// `/proc/pressure/memory`.
+pub(super) fn is_short(unreclaimable: u64, limit: u64, stalls: &str) -> bool {
+    let full = stalls.lines().find_map(|line| line.strip_prefix("full avg10="));
+    let percent = full.and_then(|rest| rest.split(' ').next()?.parse::<f64>().ok());
+    unreclaimable > limit - limit / 20 || percent.is_some_and(|it| it >= STALL_PERCENT)
+}
+
+/// Debounces shortages, because each change is a write to the replicated state.
+#[derive(Debug, Default)]
+pub(super) struct Pressure {
+    level: u8,
+    is_on: bool,
+}
+
+impl Pressure {
+    /// Adds a sample, and returns whether there is pressure.
+    pub(super) fn sample(&mut self, is_short: bool) -> bool {
+        let step = if is_short { 1 } else { -1 };
+        self.level = self.level.saturating_add_signed(step).min(LASTING_SAMPLES);
+        self.is_on = self.level == LASTING_SAMPLES || self.is_on && self.level > 0;
+        self.is_on
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_reserve_grows_with_the_host() {
+        let reserves = [480, 1024, 8000, 65_536].map(|total| default_reserve(total * MIB) / MIB);
+
+        assert_eq!(reserves, [160, 256, 800, 2048]);
+    }
+
+    #[test]
+    fn limit_stays_above_the_use_and_does_not_follow_a_leak() {
+        for (case, reserve, used, present, expected) in [
+            ("idle host", 250, 0, None, Some(750)),
+            ("leak", 250, 749, Some(750), Some(750)),
+            ("full host", 250, 800, None, Some(900)),
+            ("leak on the full host", 250, 899, Some(900), Some(900)),
+            ("use falls", 250, 100, Some(900), Some(750)),
+            ("smaller reserve", 100, 100, Some(750), Some(900)),
+            ("no reserve", 0, 100, Some(750), None),
+        ] {
+            let found = limit(1000 * MIB, reserve * MIB, used * MIB, present.map(|it| it * MIB));
+
+            assert_eq!(found, expected.map(|it| it * MIB), "{case}");
+        }
+    }
+
+    #[test]
+    fn shortage_is_a_nearly_reached_limit_or_stalls() {
+        let stalls = |full| format!("some avg10=50.00 avg60=0.00\nfull avg10={full} avg60=0.00\n");
+
+        assert!(is_short(96, 100, "") && is_short(0, 100, &stalls("12.50")));
+        assert!(!is_short(90, 100, &stalls("2.00")));
+    }
+
+    #[test]
+    fn pressure_ignores_brief_changes() {
+        let mut pressure = Pressure::default();
+        for is_short in [true, false] {
+            assert!((1..LASTING_SAMPLES).all(|_| pressure.sample(is_short) != is_short));
+            assert_eq!(pressure.sample(is_short), is_short);
+        }
+    }
+}
