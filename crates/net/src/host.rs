@@ -56,6 +56,8 @@ pub(crate) struct HostNetwork {
     pub(crate) listening: Mutex<ListeningPorts>,
     /// MTU between this host and other nodes; 0 if it is unknown.
     pub(crate) underlay_mtu: AtomicU32,
+    /// The last [`crate::small_uplink_mtu`]; 0 for none.
+    pub(crate) uplink_mtu: AtomicU32,
     /// Threads may go on after their [`crate::Net`] was dropped. A purge waits for this lock, because
     /// they would restore what it removes.
     _in_use: File,
@@ -105,9 +107,11 @@ impl HostNetwork {
             kernels,
             listening: Mutex::default(),
             underlay_mtu: AtomicU32::new(0),
+            uplink_mtu: AtomicU32::new(0),
             _in_use: in_use,
         };
         host.repair()?;
+        host.read_uplinks()?;
         // The settings of conntrack may exist only now: the first rule loads its module.
         host_settings::enlarge_tables(&host.state)?;
         Ok(host)
@@ -242,7 +246,8 @@ impl HostNetwork {
             before.into_iter().filter(|(key, _)| !elements.iter().any(|(k, _)| k == key)).collect();
         let inside = lease.link(networks.len());
         let keys = elements.iter().chain(&dropped).map(|(key, _)| key.clone());
-        let mtu = networks.iter().map(|network| network.mtu).min();
+        let uplink = Some(self.uplink_mtu.load(Ordering::Relaxed)).filter(|mtu| *mtu > 0);
+        let mtu = networks.iter().map(|network| network.mtu).chain(uplink).min();
         let task = DesiredTask { id, lease: &lease, gateway: self.gateway, mtu, dropped: &dropped };
         let way_out = crate::macvlan::way_out(&networks);
         let links: Vec<_> =

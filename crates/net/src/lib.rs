@@ -80,6 +80,7 @@ mod sysctl;
 #[cfg(test)]
 mod tests;
 mod underlay;
+mod uplink;
 mod virtual_ip;
 mod watch;
 
@@ -100,3 +101,4 @@ pub use net::Net;
 pub use on_demand::NetOnDemand;
 pub use paths::NodePath;
 pub use underlay::{source_to, underlay_mtu};
+pub use uplink::small_uplink_mtu;

@@ -87,6 +87,10 @@ pub(crate) fn rules(chain: &str, bridge: &str, subnet: Ipv4Network) -> Vec<Rule>
             Rule(vec![From(bridge), Ipv4, SourceOfSender]),
         ],
         FORWARD => vec![
+            // A VPN may take smaller packets than a container's link, and many paths lose the ICMP
+            // errors that report it.
+            clamp(From(bridge.clone())),
+            clamp(To(bridge.clone())),
             Rule(vec![From(bridge.clone()), To(bridge.clone()), Ipv4, Among(PEERS), Accept]),
             // Also drop packets from the bridge. Otherwise tasks could reach each other through the
             // gateway.
@@ -105,6 +109,11 @@ pub(crate) fn rules(chain: &str, bridge: &str, subnet: Ipv4Network) -> Vec<Rule>
         ],
         _ => Vec::new(),
     }
+}
+
+/// Fits the segments of TCP connections through a link to the host's routes.
+pub(crate) fn clamp(link: Expr) -> Rule {
+    Rule(vec![link, Expr::Tcp, Expr::ClampSegments])
 }
 
 /// Accepts packets of these links in the chain `FORWARD` of `iptables`. The expressions have the form

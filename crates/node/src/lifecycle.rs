@@ -164,7 +164,10 @@ impl Lifecycle {
         let listened = listen.unwrap_or(daemon.options.listen_addr);
         let advertise = advertise::choose(&addresses.advertise, listened, &interfaces)?;
         let data_path = DataPath::choose(&addresses.data_path, &interfaces)?;
-        let NewCluster { node, cluster, certificate, root_pem, unlock_key, content } = new;
+        let NewCluster { node, cluster, certificate, root_pem, unlock_key, mut content } = new;
+        let source = data_path.as_ref().map_or(advertise.ip(), |it| it.present(&interfaces).into());
+        content
+            .set_underlay_mtu(swarm_net::underlay_mtu(source).ok().flatten().unwrap_or_default());
         let part = Part::Manager { advertise, managers: Vec::new() };
         let config = NodeConfig { node, cluster, part, data_path, listen, is_drill };
         dir.clear()?;

@@ -52,6 +52,19 @@ pub(crate) enum Content {
     },
 }
 
+impl Content {
+    /// Records the MTU of the first node. The ingress network gets its MTU before that node's agent
+    /// has described the host.
+    pub(crate) fn set_underlay_mtu(&mut self, mtu: u32) {
+        let Self::New(group) = self else { return };
+        for change in &mut group.changes {
+            if let Change::CreateNode(node) = change {
+                node.description.underlay_mtu = mtu;
+            }
+        }
+    }
+}
+
 /// Settings of the cluster's networks. They never change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NetworkSettings {

@@ -162,13 +162,16 @@ impl LocalNetworks {
         let taken = |vni: &u32| all.values().any(|it| it.network.vnis.contains(vni));
         let vni = (FIRST_LOCAL..).find(|vni| !taken(vni)).unwrap_or(FIRST_LOCAL);
         let now = ClusterTime::from_wall(Timestamp::now());
+        // All links of a network need the same MTU, so the network keeps the one of its creation.
+        let is_default = !spec.is_macvlan() && !spec.driver.options.contains_key(MTU);
+        let mtu = is_default.then(swarm_net::small_uplink_mtu).flatten();
         let network = Network {
             id,
             meta: Meta { created_at: now, updated_at: now, ..Meta::default() },
             spec,
             ipam: [ipam].into_iter().chain(ipv6).collect(),
             vnis: vec![vni],
-            driver_options: BTreeMap::new(),
+            driver_options: mtu.map(|mtu| (MTU.to_owned(), mtu.to_string())).into_iter().collect(),
         };
         let retained = self.records.keep(network.id.as_str(), &(&network).into());
         retained.map_err(LocalNetworkError::Record)?;
@@ -318,7 +321,8 @@ fn for_kernel(local: &LocalNetwork) -> Option<ClusterNetwork> {
         Some(IpAddr::V4(gateway)) => gateway,
         _ => subnet.nth(1)?,
     };
-    let mtu = network.spec.driver.options.get(MTU).and_then(|mtu| mtu.parse().ok());
+    let mtu = network.spec.driver.options.get(MTU).or(network.driver_options.get(MTU));
+    let mtu = mtu.and_then(|mtu| mtu.parse().ok());
     Some(ClusterNetwork {
         id: network.id.to_string(),
         name: name(network).to_owned(),

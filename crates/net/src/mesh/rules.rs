@@ -16,7 +16,7 @@ use crate::netlink::conntrack::UDP;
 use crate::netlink::ipv6::counterpart;
 use crate::netlink::nft::expr::{Expr, Port};
 use crate::netlink::nft::{self, Family, Hook, Rule, RuleChain, Table};
-use crate::ruleset::LOOPBACK;
+use crate::ruleset::{LOOPBACK, clamp};
 use crate::{balance, mac};
 
 const TABLE: &str = "swarm-mesh";
@@ -86,6 +86,8 @@ pub(super) fn host(mesh: &Mesh, (bridge, subnet): (&str, Ipv4Network)) -> Table 
             Hook::Forward,
             0,
             vec![
+                clamp(Expr::From(link())),
+                clamp(Expr::To(link())),
                 Rule(vec![Expr::To(link()), Expr::Unknown, Expr::NotTranslated, Expr::Drop]),
                 Rule(vec![Expr::From(link()), Expr::Unknown, Expr::Drop]),
             ],

@@ -161,9 +161,25 @@ pub(super) fn port_in_register(list: Message) -> Message {
 
 /// Reduces the maximum segment size in the first packets of a TCP connection, if it is larger.
 pub(super) fn limit_segments(list: Message, size: u16) -> Message {
+    lower_segment_size(immediate(list, 0, &size.to_be_bytes()))
+}
+
+/// Writes `tcp flags syn tcp option maxseg size set rt mtu`.
+pub(super) fn clamp_segments(list: Message) -> Message {
+    const SYN: u8 = 2;
+    const ROUTE_SEGMENT_SIZE: u32 = 3;
+    const TO_NETWORK_ORDER: u32 = 1;
+    let list = compare(mask_with(payload(list, 2, 13, 1, 0), &[SYN]), 1, &[0]);
+    let list = one(list, "rt", |data| data.be32(1, REGISTER).be32(2, ROUTE_SEGMENT_SIZE));
+    lower_segment_size(one(list, "byteorder", |data| {
+        data.be32(1, REGISTER).be32(2, REGISTER).be32(3, TO_NETWORK_ORDER).be32(4, 2).be32(5, 2)
+    }))
+}
+
+fn lower_segment_size(list: Message) -> Message {
     const SEGMENT_SIZE: u8 = 2;
     const WRITE_TCP_OPTION: u32 = 1;
-    one(immediate(list, 0, &size.to_be_bytes()), "exthdr", |data| {
+    one(list, "exthdr", |data| {
         let option = data.attr(2, &[SEGMENT_SIZE]).be32(3, 2).be32(4, 2);
         option.be32(6, WRITE_TCP_OPTION).be32(7, REGISTER)
     })
