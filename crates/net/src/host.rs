@@ -21,6 +21,7 @@ use crate::cluster::{ClusterNetwork, FIRST_LOCAL, MeshPort, NetworkAttachment};
 use crate::diff::{self, DesiredHost, DesiredTask, Ending};
 use crate::encryption::Encryption;
 use crate::error::{Lack, NetError};
+use crate::host_port::HostPort;
 use crate::lease::{Ipam, Lease};
 use crate::listening_ports::ListeningPorts;
 use crate::mesh::Balancer;
@@ -238,9 +239,10 @@ impl HostNetwork {
         ipv6::check(&request, &networks)?;
         self.unlink_task(id, &self.left(id, &request.networks), None)?;
         self.trim_retired();
-        let before = self.leases().get(id).map(ruleset::elements).unwrap_or_default();
+        let before = self.leases().get(id).cloned();
         let lease = self.lease(id, &request, ipv6::lead_out(&networks))?;
-        self.sync_ipv6_if_used()?;
+        self.sync_ipv6_if_used(before.iter().chain([&lease]))?;
+        let before = before.as_ref().map(ruleset::elements).unwrap_or_default();
         let elements = ruleset::elements(&lease);
         let dropped: Vec<_> =
             before.into_iter().filter(|(key, _)| !elements.iter().any(|(k, _)| k == key)).collect();
@@ -263,6 +265,10 @@ impl HostNetwork {
                 self.link_task(kernel, id, &lease, &links)?;
             }
             apply(kernel, scope, &diff::task(&task, &seen))?;
+            if links.is_empty() {
+                let failed = |source| NetError::kernel(format!("set up IPv6 of {id}"), source);
+                ipv6::sync_task(&kernel.route, (id, &lease), &[], self.gateway).map_err(failed)?;
+            }
             crate::macvlan::route_task(kernel, &lease, way_out)?;
             datagrams::redirect(kernel, &datagrams::receivers([&lease]))
         })?;
@@ -276,14 +282,15 @@ impl HostNetwork {
         Ok(self.attached(netns, first, lease))
     }
 
-    /// Leases the address and the ports of a request. Only with `has_ipv6` do they displace listeners of IPv6.
+    /// Leases the address and the ports of a request. `has_ipv6` is true on a network with IPv6.
     fn lease(&self, id: &str, request: &AttachRequest, has_ipv6: bool) -> Result<Lease, NetError> {
         let mesh = if request.avoids_mesh { self.networks.published() } else { BTreeSet::new() };
         let is_in_mesh = |protocol: &str, port| {
             mesh.iter().any(|it| (it.protocol.as_str(), it.published) == (protocol, port))
         };
         let leased = self.leases().lease(id, request, |protocol, at| {
-            let is_unused = at.is_ipv6() && !has_ipv6;
+            let is_unused =
+                at.is_ipv6() && !has_ipv6 && request.ports.iter().all(HostPort::takes_ipv4);
             !is_in_mesh(protocol.as_str(), at.port()) && (is_unused || ports::is_free(protocol, at))
         });
         leased.map_err(|error| match error {
@@ -305,7 +312,8 @@ impl HostNetwork {
     fn attached(&self, netns: PathBuf, first: Option<IpAddr>, lease: Lease) -> Attached {
         let gateway = lease.address.map(|_| IpAddr::V4(self.gateway.ip()));
         let address = first.or(lease.address.map(IpAddr::V4));
-        let has_ipv6 = self.routes_ipv6(&lease);
+        let networks = self.networks.resolve(&lease.networks).unwrap_or_default();
+        let has_ipv6 = gateway.is_some() && ipv6::lead_out(&networks);
         Attached { netns, address, gateway, has_ipv6, ports: lease.ports }
     }
 
@@ -355,7 +363,7 @@ impl HostNetwork {
             self.retired.push(id, netns);
             self.trim_retired();
         }
-        self.sync_ipv6_if_used()?;
+        self.sync_ipv6_if_used(&lease)?;
         if networks.is_empty() { Ok(()) } else { self.remove_unnamed() }
     }
 

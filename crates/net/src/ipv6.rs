@@ -5,7 +5,8 @@
 //! every other one, and no task can take over the address of another.
 //!
 //! A task on such a network that is not internal also has IPv6 on the gateway bridge, with the default
-//! route. Its address there is the [`counterpart`] of its IPv4 address. `gateway` has the host's side
+//! route. So has a task with a port at an IPv6 address.
+//! Its address there is the [`counterpart`] of its IPv4 address. `gateway` has the host's side
 //! of that, and `rules` its table.
 
 mod gateway;
@@ -75,9 +76,10 @@ pub(crate) fn check(
     if let Some(network) = networks.iter().find(|it| it.ipv6_gateway.is_some()) {
         check_ipv6(&network.name, networks.iter().map(|it| it.mtu).min().unwrap_or_default())?;
     }
-    if request.ports.iter().any(|port| !port.takes_ipv4()) && !lead_out(networks) {
+    let is_off = || sysctl::read(FORWARD).is_none() || is_switched_off();
+    if request.ports.iter().any(|port| !port.takes_ipv4()) && is_off() {
         return Err(NetError::Unsupported(
-            "a port on an IPv6 address for a container without IPv6: use a network with IPv6",
+            "a port on an IPv6 address of a host without IPv6: leave out the address",
         ));
     }
     Ok(())
@@ -90,7 +92,7 @@ pub(crate) fn lead_out(networks: &[Arc<ClusterNetwork>]) -> bool {
 
 /// Whether a task on these networks has IPv6 on the gateway bridge.
 pub(crate) fn is_routed(lease: &Lease, networks: &[Arc<ClusterNetwork>]) -> bool {
-    lease.address.is_some() && lead_out(networks)
+    lease.address.is_some() && (lead_out(networks) || lease.has_ipv6_port())
 }
 
 /// The IPv6 address of a link on the gateway bridge, whose subnet is that of `gateway`.
@@ -141,7 +143,8 @@ pub(crate) fn sync_task(
     networks: &[Arc<ClusterNetwork>],
     gateway: Ipv4Network,
 ) -> io::Result<()> {
-    if networks.iter().all(|network| network.ipv6_gateway.is_none()) || is_switched_off() {
+    let has_ipv6 = lease.has_ipv6_port() || networks.iter().any(|it| it.ipv6_gateway.is_some());
+    if !has_ipv6 || is_switched_off() {
         return Ok(());
     }
     let route = &mut host.again()?;
@@ -154,7 +157,7 @@ pub(crate) fn sync_task(
         let address = Ipv6Network::new(address, subnet.prefix()).map_err(io::Error::other)?;
         sync_link(route, &lease.link(place), address, &neighbours(network, own.address))?;
     }
-    let Some(own) = lease.address.filter(|_| lead_out(networks)) else { return Ok(()) };
+    let Some(own) = lease.address.filter(|_| is_routed(lease, networks)) else { return Ok(()) };
     let (name, router) = (lease.link(networks.len()), gateway.ip());
     let bridge = Neighbours::from([(counterpart(router), mac::of(router))]);
     let Some(link) = route::link(route, &name)?.map(|link| link.index) else { return Ok(()) };

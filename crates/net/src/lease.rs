@@ -45,6 +45,12 @@ pub(crate) struct External {
 }
 
 impl Lease {
+    /// Whether a port is published at an IPv6 address. The task then has IPv6 on the gateway bridge,
+    /// whatever its networks are.
+    pub(crate) fn has_ipv6_port(&self) -> bool {
+        self.ports.iter().any(|port| !port.takes_ipv4())
+    }
+
     /// Its address and hardware address on the gateway bridge.
     pub(crate) fn on_bridge(&self) -> Option<(Ipv4Addr, Mac)> {
         self.address.map(|address| (address, self.mac.unwrap_or(MacAddress::of(address)).0))

@@ -111,7 +111,12 @@ impl HostNetwork {
     /// Compares all networks with those of the last call, and repairs differences.
     pub(crate) fn repair_networks(&self) -> Result<(), NetError> {
         let named = self.networks.named().clone();
-        named.map_or(Ok(()), |named| self.sync_networks(&Scope::same(named)))
+        match named {
+            Some(named) => self.sync_networks(&Scope::same(named)),
+            // A container on the gateway bridge alone may have a port at an IPv6 address.
+            None if self.connected().is_empty() => self.sync_ipv6_if_used(&self.leases_now()),
+            None => Ok(()),
+        }
     }
 
     fn sync_networks(&self, scope: &Scope) -> Result<(), NetError> {
@@ -144,6 +149,11 @@ impl HostNetwork {
         outcome.note(self.remove_unnamed());
         self.networks.whole.store(outcome.0.is_ok(), Ordering::Relaxed);
         outcome.0
+    }
+
+    /// A copy of all leases.
+    pub(crate) fn leases_now(&self) -> Vec<Lease> {
+        self.leases().all().values().cloned().collect()
     }
 
     /// The tasks with links to cluster networks.

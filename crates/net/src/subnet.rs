@@ -34,7 +34,8 @@ pub(crate) fn settle(
 /// 10.0.0.0/8 is reserved for overlays.
 fn choose(preferred: Ipv4Network, routes: &[Route], own: u32) -> Option<Ipv4Network> {
     let first = std::iter::once(preferred);
-    let large = (16..=31).rev().map(|b| (Ipv4Addr::new(172, b, 0, 0), 16));
+    // 172.31.0.0/16 is the default VPC of AWS, where a host has a route only to its own part.
+    let large = (16..=29).rev().chain(30..=31).map(|b| (Ipv4Addr::new(172, b, 0, 0), 16));
     let small = (0..16).map(|c| (Ipv4Addr::new(192, 168, c * 16, 0), 20));
     let others = large.chain(small).filter_map(|(ip, prefix)| Ipv4Network::new(ip, prefix).ok());
     first.chain(others).find(|subnet| clash(*subnet, routes, own).is_none())
@@ -42,8 +43,9 @@ fn choose(preferred: Ipv4Network, routes: &[Route], own: u32) -> Option<Ipv4Netw
 
 /// A route of the host that overlaps `subnet`, except routes of the link `own`.
 pub(crate) fn clash(subnet: Ipv4Network, routes: &[Route], own: u32) -> Option<Ipv4Network> {
+    // VPNs write the default route as two halves.
     let into =
-        |route: &&Route| route.to.prefix() > 0 && route.link != own && subnet.overlaps(route.to);
+        |route: &&Route| route.to.prefix() > 1 && route.link != own && subnet.overlaps(route.to);
     routes.iter().find(into).map(|route| route.to)
 }
 
@@ -66,7 +68,7 @@ mod tests {
     #[test]
     fn a_subnet_with_a_route_is_passed_over() {
         let preferred = "172.29.0.0/16".parse().unwrap();
-        let routes = [to("0.0.0.0/0"), to("172.29.4.0/24"), to("172.30.0.0/15")];
+        let routes = [to("128.0.0.0/1"), to("172.29.4.0/24"), to("172.30.0.0/15")];
 
         assert_eq!(choose(preferred, &routes[..1], NONE), Some(preferred));
         assert_eq!(choose(preferred, &routes, NONE), "172.28.0.0/16".parse().ok());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ipnetwork::Ipv4Network;
 use swarm_containers::BuildSettings;
@@ -21,12 +21,9 @@ pub(crate) const MEMORY_LIMIT: &str = "memory-limit";
 pub(crate) const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 /// Default path of the socket of Docker's API.
 pub const DOCKER_SOCKET: &str = "/run/swarm/docker.sock";
-/// Subnet of the gateway bridge, unless a route of the host is in the way.
-const GATEWAY_SUBNET: Ipv4Network = match Ipv4Network::new_checked(Ipv4Addr::new(172, 29, 0, 0), 16)
-{
-    Some(subnet) => subnet,
-    None => unreachable!(),
-};
+/// Where packages install a Docker Engine.
+const ENGINE_PROGRAMS: [&str; 4] =
+    ["/usr/bin/dockerd", "/usr/sbin/dockerd", "/usr/local/bin/dockerd", "/snap/docker/current"];
 /// Bridge that connects tasks to networks outside of the cluster.
 const BRIDGE: &str = "swarm0";
 
@@ -83,7 +80,7 @@ impl Default for Options {
             memory_reserve: None,
             max_concurrent_starts: None,
             cdi_spec_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),
-            gateway_subnet: GATEWAY_SUBNET,
+            gateway_subnet: default_gateway_subnet(),
             mesh: None,
             docker_socket: Some(DOCKER_SOCKET.into()),
             containers: ContainerPolicy::default(),
@@ -92,6 +89,14 @@ impl Default for Options {
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }
     }
+}
+
+/// Many files name 172.17.0.1 as the host. An installed Docker Engine keeps that subnet, also while it
+/// is stopped.
+fn default_gateway_subnet() -> Ipv4Network {
+    let has_engine = ENGINE_PROGRAMS.iter().any(|path| Path::new(path).exists());
+    let address = Ipv4Addr::new(172, if has_engine { 29 } else { 17 }, 0, 0);
+    Ipv4Network::new(address, 16).unwrap_or(address.into())
 }
 
 impl Options {

@@ -140,7 +140,14 @@ pub(super) fn ports(item: Item, context: &mut Context<'_>) -> Read<Vec<Port>> {
     let ip = match bare.parse::<IpAddr>() {
         _ if address.is_empty() => return Ok(ports),
         Ok(ip) if ip.is_unspecified() => {
-            if context.dialect == Dialect::Compose {
+            let is_in_mesh = ports.iter().any(|port| port.mode != "host");
+            if ip.is_ipv6() && is_in_mesh {
+                context.warn(format!(
+                    "{path}: the routing mesh ignores the address ::, and takes IPv6 only if the \
+                     network ingress has it; `mode: host` keeps the address"
+                ));
+            }
+            if context.dialect == Dialect::Compose || ip.is_ipv6() && !is_in_mesh {
                 // The address wins over `host_binding_ipv4` of a network.
                 ports.iter_mut().for_each(|port| port.host_ip = ip.to_string());
             }
@@ -149,19 +156,12 @@ pub(super) fn ports(item: Item, context: &mut Context<'_>) -> Read<Vec<Port>> {
         Ok(ip) => ip,
         Err(_) => return Err(path.fault(format!("{address:?} is not an IP address"))),
     };
-    match context.dialect {
-        Dialect::Stack => context.warn(format!(
-            "{path}: the address {address} is ignored, the port is published on all addresses"
-        )),
-        Dialect::Compose if ip.is_ipv6() && ip.is_loopback() => {
-            return Err(path.fault(format!("{ip} is not supported yet: use 127.0.0.1")));
-        }
-        Dialect::Compose => {
-            for port in &mut ports {
-                // An address belongs to one node, so the mesh of all nodes cannot have it.
-                (port.mode, port.host_ip) = ("host".to_owned(), ip.to_string());
-            }
-        }
+    if ip.is_ipv6() && ip.is_loopback() {
+        return Err(path.fault(format!("{ip} is not supported yet: use 127.0.0.1")));
+    }
+    for port in &mut ports {
+        // An address belongs to one node, so the mesh of all nodes cannot have it.
+        (port.mode, port.host_ip) = ("host".to_owned(), ip.to_string());
     }
     Ok(ports)
 }

@@ -74,11 +74,10 @@ pub(super) fn translate(config: &mut Config) -> Read<Vec<String>> {
     Ok(warnings)
 }
 
-/// Whether the network does what an option of a bridge asks for. No container sees the name of the link,
-/// and the key `enable_ipv6` has replaced the option.
+/// Whether the network does what an option of a bridge asks for. The key `enable_ipv6` has
+/// replaced the option.
 fn is_covered(name: &str) -> bool {
-    [HOST_BINDING, "com.docker.network.bridge.name", "com.docker.network.enable_ipv6"]
-        .contains(&name)
+    [HOST_BINDING, "com.docker.network.enable_ipv6"].contains(&name)
         || FIXED_BRIDGE_OPTIONS.iter().any(|(fixed, _)| *fixed == name)
 }
 

@@ -66,7 +66,17 @@ networks: {back: {driver: bridge, driver_opts: {com.docker.network.bridge.name: 
         _ => None,
     });
     assert_eq!(back, Some(&Default::default()), "bridge is the network that swarm makes");
-    assert!(stack.warnings.is_empty(), "{:?}", stack.warnings);
+    let [warning] = &stack.warnings[..] else { panic!("{:?}", stack.warnings) };
+    assert!(warning.contains("bridge.name is ignored"), "{warning}");
+}
+
+#[test]
+fn ipv6_address_in_the_mesh_gets_a_warning() {
+    let text = "services: {a: {image: a, ports: ['[::]:80:80']}}";
+
+    let warnings = read_as(text, Dialect::Compose).unwrap().warnings.join("\n");
+
+    assert!(warnings.contains("ports.0: the routing mesh ignores the address ::"), "{warnings}");
 }
 
 #[test]
@@ -122,7 +132,7 @@ fn a_port_with_an_address_is_open_only_there() {
         ("'5432:5432'", &open),
     ] {
         assert_eq!(ports(Dialect::Compose, text).unwrap(), expected, "{text}");
-        assert_eq!(ports(Dialect::Stack, text).unwrap(), open, "{text}");
+        assert_eq!(ports(Dialect::Stack, text).unwrap(), expected, "{text}");
     }
     let only_ipv4 = ports(Dialect::Compose, "{target: 80, mode: host, host_ip: 0.0.0.0}").unwrap();
     assert!(format!("{only_ipv4:?}").contains("0.0.0.0"), "{only_ipv4:?}");

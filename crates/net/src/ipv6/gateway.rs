@@ -5,7 +5,7 @@ use std::io;
 use std::sync::PoisonError;
 
 use super::rules::{self, Published};
-use super::{Neighbours, is_routed, on_bridge, sync_link};
+use super::{Neighbours, is_routed, lead_out, on_bridge, sync_link};
 use crate::error::NetError;
 use crate::host::HostNetwork;
 use crate::lease::Lease;
@@ -23,9 +23,15 @@ fn failed(source: io::Error) -> NetError {
 }
 
 impl HostNetwork {
-    /// Whether a task has IPv6 on the gateway bridge.
-    pub(crate) fn routes_ipv6(&self, lease: &Lease) -> bool {
-        self.networks.resolve(&lease.networks).is_ok_and(|networks| is_routed(lease, &networks))
+    /// The tasks with IPv6 on the gateway bridge, each with the ports that may take such clients.
+    fn routed_tasks(&self) -> Vec<Lease> {
+        let routed = |mut lease: Lease| {
+            let networks = self.networks.resolve(&lease.networks).ok()?;
+            // One port at `::` must not open the other ports of its container.
+            lease.ports.retain(|port| lead_out(&networks) || !port.takes_ipv4());
+            (is_routed(&lease, &networks) && !is_switched_off()).then_some(lease)
+        };
+        self.leases_now().into_iter().filter_map(routed).collect()
     }
 
     /// Whether the gateway bridge has its IPv6 address.
@@ -34,17 +40,20 @@ impl HostNetwork {
         Ok(all.contains(&counterpart(self.gateway.ip()).into()))
     }
 
-    /// [`HostNetwork::sync_ipv6`] after a change of a lease. Costs nothing without a network with IPv6.
-    pub(crate) fn sync_ipv6_if_used(&self) -> Result<(), NetError> {
-        if self.networks.have_ipv6() { self.sync_ipv6() } else { Ok(()) }
+    /// [`HostNetwork::sync_ipv6`] after a change of these leases. Costs nothing without IPv6.
+    pub(crate) fn sync_ipv6_if_used<'a>(
+        &self,
+        changed: impl IntoIterator<Item = &'a Lease>,
+    ) -> Result<(), NetError> {
+        let is_used = self.networks.have_ipv6() || changed.into_iter().any(Lease::has_ipv6_port);
+        if is_used { self.sync_ipv6() } else { Ok(()) }
     }
 
     /// Corrects the bridge, its rules and `ip6tables` for the present leases. The calling thread is in
     /// the host's namespace.
     pub(crate) fn sync_ipv6(&self) -> Result<(), NetError> {
         let _turn = self.networks.ipv6_turn.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut tasks: Vec<Lease> = self.connected().into_iter().map(|(_, lease)| lease).collect();
-        tasks.retain(|lease| self.routes_ipv6(lease) && !is_switched_off());
+        let tasks = self.routed_tasks();
         self.with(|kernel| self.sync_bridge(kernel, &tasks).map_err(failed))?;
         if tasks.is_empty() { Ok(()) } else { host_settings::forward_ipv6(&self.state) }
     }

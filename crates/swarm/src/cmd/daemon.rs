@@ -90,8 +90,8 @@ struct Settings {
     /// configuration file: a list named `cdi_spec_dirs` [default: /etc/cdi and /var/run/cdi]
     #[arg(long = "cdi-spec-dir", value_name = "DIR")]
     cdi_spec_dirs: Option<Vec<PathBuf>>,
-    /// Subnet of the bridge through which containers reach other networks [default: 172.29.0.0/16,
-    /// or the next one that no route of this host uses]. The node keeps its first choice
+    /// Subnet of the bridge through which containers reach other networks [default: 172.17.0.0/16,
+    /// or a free one if this host has a route there or a Docker Engine]. The node keeps its first choice
     #[arg(long, value_name = "IP/BITS")]
     gateway_subnet: Option<Ipv4Network>,
     /// Load balancer for published ports [default: keep the current one. After a boot: ipvs, or

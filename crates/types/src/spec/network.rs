@@ -12,6 +12,8 @@ use crate::NetworkId;
 pub const MTU: &str = "com.docker.network.driver.mtu";
 /// Option of the driver `bridge`: the host's address for published ports that name none.
 pub const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
+/// Option of the driver `bridge` that Swarm ignores with a warning: the name of the host's link.
+pub const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 /// Options of the driver `bridge` that change the reachability of containers, with the only value that is
 /// supported.
 pub const FIXED_BRIDGE_OPTIONS: [(&str, &str); 4] = [

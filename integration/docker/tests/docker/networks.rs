@@ -137,3 +137,9 @@ fn set_resolv(text: &str) {
     let _ = nix::mount::umount2(TARGET, nix::mount::MntFlags::MNT_DETACH);
     mount(Some(file.path()), TARGET, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
 }
+
+/// `172.17.`, or `172.29.` on a machine with a Docker Engine.
+fn bridge_prefix(host: &Host) -> String {
+    let subnet = std::fs::read_to_string(host.node.dir().join("state/net/subnet")).unwrap();
+    subnet.replace("0.0/16", "")
+}

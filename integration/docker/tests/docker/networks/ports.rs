@@ -33,7 +33,9 @@ pub(super) fn a_port_has_one_owner(host: &Host) {
 pub(super) fn udp_clients_reach_the_next_container(host: &Host) {
     let client = host.node.netns().run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
     let send = |to: &str| drop(client.send_to(b"ping", to));
-    let ports = ["127.0.0.1:5301", "172.29.0.1:5302", "127.0.0.1:5303", "172.29.0.1:5304"];
+    let [second, fourth] =
+        [5302, 5304].map(|port| format!("{}0.1:{port}", super::bridge_prefix(host)));
+    let ports = ["127.0.0.1:5301", &second, "127.0.0.1:5303", &fourth];
     let are_answered = || {
         let receivers =
             ["udp".to_owned(), "udp".to_owned(), host.task("direct"), host.task("mesh")];

@@ -27,7 +27,8 @@ pub(super) fn only_containers_of_one_network_reach_each_other(host: &Host) {
     let task = host.task("task");
     let [one, web, db, of_task] = ["one", "web", "db", &task].map(|name| host.netns(name));
     let at = |name: &str| format!("{}:80", host.address(name));
-    let on_bridge = |name: &str| format!("{}:80", address_in(host, name, "172.29."));
+    let on_bridge =
+        |name: &str| format!("{}:80", address_in(host, name, &super::bridge_prefix(host)));
     // A container with NET_ADMIN could do the same.
     db.ip("route add default via 10.78.0.1");
     let node = host.node.netns();
