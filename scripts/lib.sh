@@ -77,7 +77,7 @@ need_build_tools() { need_rust; need_packages gcc libc6-dev protobuf-compiler; }
 # issue certificates.
 need_runtime() {
     need_root
-    need_packages containerd runc docker-registry apache2-utils busybox-static iproute2 nftables \
+    need_packages containerd runc docker-registry apache2-utils busybox-static iproute2 nftables iptables \
         rsync restic bubblewrap xfsprogs sqlite3 openssl openssh-server openssh-client pebble
 }
 

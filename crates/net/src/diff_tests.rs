@@ -159,7 +159,7 @@ fn the_rules_among_those_of_iptables_are_written_once_and_stay_last() {
     let own: Vec<String> = own.iter().map(Rule::comment).collect();
     let operator = || vec!["operator".to_owned()];
     let with = |comments: Vec<String>| {
-        let rule = |(handle, comment)| FoundRule { handle, comment, drops_all: false };
+        let rule = |(handle, comment)| FoundRule { handle, comment, drops_all: false, jump: None };
         let rules = (1..).zip(comments).map(rule).collect();
         changes(&ObservedHost { iptables: Some((chain.clone(), rules)), ..whole_host() })
     };

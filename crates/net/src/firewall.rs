@@ -3,6 +3,12 @@
 //! Swarm adds its own rules to the chain `FORWARD` of `iptables`, see [`crate::diff`]. Other chains
 //! belong to programs or files that would remove such rules again, so the operator has to open
 //! them.
+//!
+//! [`user_chain`] applies the operator's rules to published ports, and [`exposure`] finds ports that
+//! pass a closed firewall.
+
+mod exposure;
+pub(crate) mod user_chain;
 
 use std::{fs, io};
 

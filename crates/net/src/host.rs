@@ -45,6 +45,8 @@ pub(crate) struct HostNetwork {
     pub(crate) manager_port: AtomicU16,
     /// As [`Options::is_isolated`].
     pub(crate) is_isolated: AtomicBool,
+    /// Whether the chain `DOCKER-USER` has rules.
+    pub(crate) has_user_rules: AtomicBool,
     pub(crate) balancer: Balancer,
     leases: Mutex<Ipam>,
     pub(crate) networks: Networks,
@@ -99,6 +101,7 @@ impl HostNetwork {
             gateway,
             manager_port,
             is_isolated: AtomicBool::new(options.is_isolated),
+            has_user_rules: AtomicBool::new(false),
             balancer,
             leases,
             networks,
@@ -111,6 +114,7 @@ impl HostNetwork {
             uplink_mtu: AtomicU32::new(0),
             _in_use: in_use,
         };
+        host.call_user_chain()?;
         host.repair()?;
         host.read_uplinks()?;
         // The settings of conntrack may exist only now: the first rule loads its module.

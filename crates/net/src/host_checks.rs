@@ -77,7 +77,7 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
              not reach those hosts; start the daemon with another --gateway-subnet"
         )
     }));
-    host.read_uplinks()?;
+    facts.exposed_ports = host.exposed_ports(&host.read_uplinks()?)?;
     let closed = host.closed()?;
     facts.drops_forwarded = !closed.is_empty();
     warnings.extend(closed.into_iter().map(|Lack { what, fix }| format!("{what}; open it: {fix}")));

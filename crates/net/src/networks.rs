@@ -93,7 +93,9 @@ impl HostNetwork {
             leases: leases.all(),
             balancer: self.balancer,
             // If Docker runs on the host, rules for routed packets may apply to bridged frames.
-            isolated: sysctl::read(diff::BRIDGE_RULES).as_deref() == Some("1"),
+            // Rules in `DOCKER-USER` must see the published port, on whichever node the task runs.
+            isolated: sysctl::read(diff::BRIDGE_RULES).as_deref() == Some("1")
+                || self.has_user_rules.load(Ordering::Relaxed),
             ipv6: mesh::ipv6::is_on(&network),
         };
         let mesh = Mesh::of(&network, &host)?;

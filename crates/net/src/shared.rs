@@ -78,7 +78,8 @@ impl Shared {
     pub(crate) async fn repair(self: &Arc<Self>) -> Result<Duration, NetError> {
         self.alone(|host| {
             let start = Instant::now();
-            let published = host.repair_published();
+            // The operator's rules must return before the published ports do.
+            let published = host.call_user_chain().and(host.repair_published());
             host.repair().and(host.repair_networks()).and(published).map(|()| start.elapsed())
         })
         .await

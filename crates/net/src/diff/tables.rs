@@ -78,7 +78,7 @@ pub(crate) fn guests(
     let Some((chain, found)) = iptables else { return Vec::new() };
     let last = found.iter().position(|rule| rule.drops_all);
     let wanted = if chain.drops || last.is_some() { rules } else { Vec::new() };
-    let ours = found.iter().filter(|rule| Rule::is_ours(&rule.comment));
+    let ours = found.iter().filter(|rule| Rule::is_ours(&rule.comment) && rule.jump.is_none());
     // Rules after a rule that drops all packets have no effect.
     let reached = &found[..last.unwrap_or(found.len())];
     let end = &reached[reached.len().saturating_sub(wanted.len())..];

@@ -18,8 +18,8 @@ use crate::local::guard::keep_only;
 use crate::netlink::{Socket, route};
 use crate::observe::{self, Kernel};
 use crate::{
-    diff, dns, encryption, host_settings, ipv6, isolation, mesh, names, netns, overlay, peers,
-    ruleset, virtual_ip,
+    diff, dns, encryption, firewall, host_settings, ipv6, isolation, mesh, names, netns, overlay,
+    peers, ruleset, virtual_ip,
 };
 
 /// Removes everything that nodes with these options have created. Leaves all other objects alone.
@@ -40,6 +40,7 @@ pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
     isolation::remove(&mut kernel)?;
     let scope = Scope { bridge: &options.bridge, id: "", netns: &namespaces, inside: "" };
     apply(&mut kernel, scope, &diff::purge(&options.bridge, &seen))?;
+    firewall::user_chain::remove()?;
     host_settings::restore(&state, seen.other_bridges)?;
     netns::unprepare(&namespaces)?;
     match fs::remove_dir_all(&state) {

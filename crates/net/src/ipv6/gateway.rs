@@ -24,7 +24,7 @@ fn failed(source: io::Error) -> NetError {
 
 impl HostNetwork {
     /// The tasks with IPv6 on the gateway bridge, each with the ports that may take such clients.
-    fn routed_tasks(&self) -> Vec<Lease> {
+    pub(crate) fn routed_tasks(&self) -> Vec<Lease> {
         let routed = |mut lease: Lease| {
             let networks = self.networks.resolve(&lease.networks).ok()?;
             // One port at `::` must not open the other ports of its container.

@@ -44,9 +44,10 @@ pub(crate) use task::{concerns_task, sync_routes, table as task_table};
 pub(crate) use task_side::{GatewayLink, TaskSide};
 
 /// The host's address on its link to the ingress namespace.
-const OUTER: Ipv4Addr = Ipv4Addr::new(169, 254, 7, 1);
-/// The address of the ingress namespace on that link.
-const INNER: Ipv4Addr = Ipv4Addr::new(169, 254, 7, 2);
+const OUTER: Ipv4Addr = Ipv4Addr::new(192, 168, 247, 217);
+/// The address of the ingress namespace on that link. It is private (RFC 1918), because common rules
+/// in `DOCKER-USER` recognize containers by these ranges.
+pub(crate) const INNER: Ipv4Addr = Ipv4Addr::new(192, 168, 247, 218);
 /// Prefix length of these two addresses.
 const PREFIX: u8 = 30;
 
@@ -76,8 +77,7 @@ pub(crate) struct HostSide<'a> {
     /// The leases of its tasks.
     pub(crate) leases: &'a BTreeMap<String, Lease>,
     pub(crate) balancer: Balancer,
-    /// Whether its tasks cannot reach each other over the gateway bridge. Then their published ports
-    /// use the ingress network too.
+    /// Whether connections to its own tasks use the ingress network too, instead of the gateway bridge.
     pub(crate) isolated: bool,
     /// See [`ipv6::is_on`].
     pub(crate) ipv6: bool,

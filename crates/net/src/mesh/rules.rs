@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnetwork::Ipv4Network;
 
 use super::task_side::TaskSide;
-use super::{Backend, Balancer, INNER, MARK, Mesh, nodes};
+use super::{Backend, Balancer, INNER, MARK, Mesh, OUTER, nodes};
 use crate::icmp::{ECHO_REPLY, ECHO_REQUEST};
 use crate::names::INGRESS_LINK;
 use crate::netlink::Socket;
@@ -55,11 +55,11 @@ pub(super) fn host(mesh: &Mesh, (bridge, subnet): (&str, Ipv4Network)) -> Table 
     // translated.
     let hidden = |source, link: &str| {
         let link = Expr::To(link.to_owned());
-        let node = Expr::TranslateFrom(mesh.node);
+        let node = Expr::TranslateFrom(if mesh.node.is_loopback() { OUTER } else { mesh.node });
         Rule(vec![Expr::Ipv4, link, Expr::Source(source), Expr::Translated, node])
     };
     // A single node may have the address 127.0.0.1, which containers cannot answer. In that case
-    // the gateway bridge's own table translates it.
+    // the gateway bridge's own table translates it, and the ingress link uses its own address.
     let links = [Some(INGRESS_LINK), (!mesh.node.is_loopback()).then_some(bridge)];
     let leave = links
         .into_iter()

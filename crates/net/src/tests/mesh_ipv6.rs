@@ -112,7 +112,7 @@ fn a_published_port_answers_over_ipv6_and_shows_the_client() {
     }
     // A neighbour of the host cannot use it as a router to the tasks.
     run(client, &format!("ip route add {} via {A} dev lan0 onlink", counterpart(ONE)));
-    run(&a.netns, &format!("ip route add {} via fd53:5761:726d::a9fe:702", counterpart(ONE)));
+    run(&a.netns, &format!("ip route add {} via fd53:5761:726d::c0a8:f7da", counterpart(ONE)));
     assert!(ask_briefly(Some(client), (counterpart(ONE), 8080).into()).is_err());
 
     // The host still listens to its router.

@@ -8,6 +8,7 @@ mod data_port;
 mod dns;
 mod encryption;
 mod external;
+mod firewall;
 mod healing;
 mod host_facts;
 mod ipv6;

@@ -87,7 +87,7 @@ fn iptables_that_drop_let_ours_through_after_their_own_rules() {
         let comments = || -> Vec<String> {
             let mut socket = Socket::open().unwrap();
             let rules = nft::rules(&mut socket, Family::Ip, "filter", "FORWARD").unwrap();
-            rules.into_iter().map(|rule| rule.comment).collect()
+            rules.into_iter().filter(|it| it.jump.is_none()).map(|rule| rule.comment).collect()
         };
         let ours = ruleset::guest_rules(&["swarm0", "sw-ing"]);
         let ours: Vec<String> = ours.iter().map(nft::Rule::comment).collect();

@@ -259,6 +259,11 @@ pub(super) fn verdict(list: Message, code: u32) -> Message {
     })
 }
 
+pub(super) fn jump(list: Message, chain: &str) -> Message {
+    let call = |verdict: Message| verdict.be32(1, libc::NFT_JUMP.cast_unsigned()).text(2, chain);
+    one(list, "immediate", |data| data.be32(1, VERDICT).nest(2, |value| value.nest(2, call)))
+}
+
 /// A link's name in the 16 bytes that the kernel compares.
 pub(super) fn padded(name: &str) -> [u8; 16] {
     let mut bytes = [0; 16];

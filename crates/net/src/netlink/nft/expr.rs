@@ -9,10 +9,10 @@ use super::super::route::Mac;
 use super::encode::{
     ARP, CT_DIRECTION, CT_MARK, CT_ZONE, DESTINATION_NAT, ESTABLISHED, L4PROTO, NEW, REGISTER,
     RELATED, SOURCE_NAT, VERDICT, add_peer, bits, clamp_segments, compare, ct, destination, equal,
-    host_order, ipv6_source, is_in, limit_segments, lookup, meta, nat, nat_ipv6_with_port, nat_to,
-    nat_with_port, not_in, octets, one, padded, payload, port_in_register, port_key, set_source,
-    socket, socket_in_registers, to_this_host, translate, turn, type_of, value_in, verdict,
-    will_be_encrypted, within,
+    host_order, ipv6_source, is_in, jump, limit_segments, lookup, meta, nat, nat_ipv6_with_port,
+    nat_to, nat_with_port, not_in, octets, one, padded, payload, port_in_register, port_key,
+    set_source, socket, socket_in_registers, to_this_host, translate, turn, type_of, value_in,
+    verdict, will_be_encrypted, within,
 };
 use super::inline::{Elements, Inline, Type};
 use super::{Family, NEWRULE};
@@ -141,6 +141,8 @@ pub(crate) enum Expr {
     /// Limits it to the MTU of the routes to both ends. Must follow [`Expr::Tcp`].
     ClampSegments,
     Count,
+    /// Calls a chain of the same table.
+    Jump(&'static str),
     Accept,
     Drop,
 }
@@ -287,6 +289,7 @@ impl Expr {
             Self::LimitSegments(size) => limit_segments(list, *size),
             Self::ClampSegments => clamp_segments(list),
             Self::Count => one(list, "counter", |data| data.attr(1, &[0; 8]).attr(2, &[0; 8])),
+            Self::Jump(chain) => jump(list, chain),
             Self::Accept => verdict(list, 1),
             Self::Drop => verdict(list, 0),
             Self::Arp => equal(meta(list, PROTOCOL, 0), &ARP),

@@ -7,9 +7,11 @@
 mod encode;
 pub(crate) mod expr;
 mod inline;
+pub(crate) mod iptables;
 mod read;
 mod slots;
 mod table;
+pub(crate) mod trace;
 
 use std::io;
 

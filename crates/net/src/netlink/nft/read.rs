@@ -31,6 +31,8 @@ pub(crate) struct FoundRule {
     pub(crate) comment: String,
     /// Whether it drops every packet that reaches it.
     pub(crate) drops_all: bool,
+    /// The chain that it calls for every packet.
+    pub(crate) jump: Option<String>,
 }
 
 /// Every chain of a family.
@@ -104,25 +106,25 @@ fn parse_rule(body: &[u8]) -> FoundRule {
     let userdata = find(body, 7);
     let comment =
         if userdata.first() == Some(&0) { text(&userdata[2.min(userdata.len())..]) } else { "" };
-    FoundRule { handle, comment: comment.to_owned(), drops_all: drops_all(find(body, 4)) }
+    let (name, data) = effects(find(body, 4)).next().unwrap_or_default();
+    let verdict = if name == "immediate" { find(find(data, 2), 2) } else { &[] };
+    let rejects = name == "reject" || name == "target" && text(find(data, 1)) == "REJECT";
+    FoundRule {
+        handle,
+        comment: comment.to_owned(),
+        drops_all: rejects || find(verdict, 1) == libc::NF_DROP.to_be_bytes(),
+        jump: Some(text(find(verdict, 2)).to_owned()).filter(|chain| !chain.is_empty()),
+    }
 }
 
-/// Whether the expressions drop or reject without any test.
-fn drops_all(expressions: &[u8]) -> bool {
-    const DROP: [u8; 4] = [0; 4];
-    for (_, expression) in attributes(expressions) {
-        let (name, data) = (text(find(expression, 1)), find(expression, 2));
-        match name {
-            "counter" | "log" => {}
-            // Extensions of iptables.
-            "match" if text(find(data, 1)) == "comment" => {}
-            "target" => return text(find(data, 1)) == "REJECT",
-            "reject" => return true,
-            "immediate" => return find(find(find(data, 2), 2), 1) == DROP,
-            _ => return false,
-        }
-    }
-    false
+/// Name and attributes of each expression of a rule, except counters, logs and comments.
+pub(super) fn effects(expressions: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
+    let all = attributes(expressions).map(|(_, it)| (text(find(it, 1)), find(it, 2)));
+    all.filter(|(name, data)| match *name {
+        "counter" | "log" => false,
+        "match" => text(find(data, 1)) != "comment",
+        _ => true,
+    })
 }
 
 /// The names of all maps and sets of a table, which must exist.
@@ -198,16 +200,16 @@ pub(crate) fn foreign_change(answer: &Answer, ours: &str) -> bool {
 }
 
 /// The attributes of an answer, after its generic header.
-fn tail(answer: &Answer) -> &[u8] {
+pub(super) fn tail(answer: &Answer) -> &[u8] {
     answer.body.get(4..).unwrap_or_default()
 }
 
-fn big(value: &[u8]) -> u32 {
+pub(super) fn big(value: &[u8]) -> u32 {
     u32::from_be(number(value, 0))
 }
 
 /// Repeats the request a few times if the tables change during the answer.
-fn dump(socket: &mut Socket, question: impl Fn() -> Message) -> io::Result<Vec<Answer>> {
+pub(super) fn dump(socket: &mut Socket, question: impl Fn() -> Message) -> io::Result<Vec<Answer>> {
     let mut tries = 0;
     loop {
         match socket.ask(question()) {
