@@ -10,6 +10,8 @@ use std::thread;
 
 use nix::sched::{CloneFlags, setns, unshare};
 
+use crate::Ran;
+
 /// A network namespace; it lives as long as this or a process in it.
 #[derive(Debug)]
 pub struct Netns {
@@ -59,6 +61,16 @@ impl Netns {
         let output = self.run(|| Command::new("ip").args(line.split(' ')).output());
         let output = output.unwrap_or_else(|why| panic!("run ip: {why}"));
         assert!(output.status.success(), "ip {line}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    /// Runs a shell's script in it.
+    ///
+    /// # Panics
+    ///
+    /// When the shell does not start.
+    pub fn sh(&self, script: &str) -> Ran {
+        let output = self.run(|| Command::new("sh").args(["-ec", script]).output());
+        Ran::new(script.to_owned(), &output.unwrap_or_else(|why| panic!("run sh: {why}")))
     }
 
     /// Moves the calling thread into it; what the thread starts from now on is there too.

@@ -235,6 +235,18 @@ impl Node {
         command
     }
 
+    /// Runs `docker` against this node: the words of `line`, then `command`.
+    ///
+    /// # Panics
+    ///
+    /// When `docker` is not installed.
+    pub fn docker(&self, line: &str, command: &[&str]) -> Ran {
+        let host = format!("unix://{}/run/docker.sock", self.dir().display());
+        let output =
+            Command::new("docker").args(["-H", &host]).args(line.split(' ')).args(command).output();
+        Ran::new(line.to_owned(), &output.unwrap_or_else(|why| panic!("run docker: {why}")))
+    }
+
     /// Gives a command the clock of this node, if it was set.
     ///
     /// # Panics

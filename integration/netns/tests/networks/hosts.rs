@@ -111,3 +111,29 @@ fn a_node_with_a_smaller_mtu_gets_large_answers() {
         if seen.ok().contains("\"1350\"") { Ok(()) } else { Err(seen.to_string()) }
     });
 }
+
+#[test]
+fn megabytes_cross_an_overlay_and_the_mesh() {
+    let cluster = Cluster::of(1, 1);
+    cluster.load_image();
+    let _ = cluster.swarm("m1", &["network", "create", "back"]).ok();
+    for (flags, script) in [
+        (
+            "files --constraint node.hostname==m1 -p 8080:80",
+            "head -c 8000000 /dev/zero >/big; exec httpd -f -h /",
+        ),
+        ("asker --constraint node.hostname==w1", "exec sleep 100000"),
+    ] {
+        let line = format!("service create --network back --name {flags} busybox:test sh -c");
+        let _ = cluster.swarm("m1", &Vec::from_iter(line.split(' ').chain([script]))).ok();
+    }
+
+    let published = ["m1", "w1"].map(|node| format!("{}:8080", cluster.address(node)));
+    for server in ["files", &published[0], &published[1]] {
+        until(&format!("8 MB arrive from {server}"), || {
+            let size =
+                inside(&cluster, "asker.1", &format!("timeout 30 wget -qO- {server}/big | wc -c"));
+            if size.trim() == "8000000" { Ok(()) } else { Err(size) }
+        });
+    }
+}

@@ -1,8 +1,6 @@
 //! Networks whose MTU is below 1280, where the kernel takes IPv6 away from a link.
 
-use std::process::Command;
-
-use node_test::{Node, Ran, until};
+use node_test::{Node, until};
 use testbed::Format;
 
 const SERVER: [&str; 3] = ["sh", "-c", "seq 50000 > /big; exec httpd -f -h /"];
@@ -17,12 +15,7 @@ fn containers_run_on_a_small_mtu_and_others_keep_ipv6() {
         node.netns().ip(line);
     }
     let swarm = |line: &str| node.swarm(&Vec::from_iter(line.split(' ')));
-    let docker = |line: &str, command: &[&str]| {
-        let host = format!("unix://{}/run/docker.sock", node.dir().display());
-        let output =
-            Command::new("docker").args(["-H", &host]).args(line.split(' ')).args(command).output();
-        Ran::new(line.to_owned(), &output.unwrap())
-    };
+    let docker = |line: &str, command: &[&str]| node.docker(line, command);
     let _ = swarm("init --advertise-addr 10.77.0.1").ok();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
     let _ = docker("network create --ipv6 six", &[]).ok();
