@@ -2,6 +2,9 @@
 //!
 //! The container never waits for the server: connections are made in a thread, writes do not block, and
 //! messages wait in a bounded queue. Those that find it full are only in the files.
+//!
+//! No error shows that a server has moved: UDP has no answers, and TCP retransmits for 15 minutes. So the
+//! server's name is looked up again while there are messages.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -33,6 +36,10 @@ const MAX_BUFFER_BYTES: usize = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two attempts to connect.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Age at which the addresses of the server's name are looked up again.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the first messages after a silence wait for that lookup.
+const LOOKUP_WAIT: Duration = Duration::from_secs(1);
 /// Time for messages that wait when the container has ended.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest waits for output while messages wait: for the first attempt to connect, and otherwise.
@@ -116,7 +123,11 @@ pub(super) struct ServerLink {
     connection: Connection,
     /// Whether the last attempt to connect failed. With UDP, only a refused message shows that.
     is_missing: bool,
+    resolve: Resolve,
 }
+
+/// Looks up the addresses of `HOST:PORT`.
+type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 #[derive(Debug)]
 enum Connection {
@@ -128,7 +139,40 @@ enum Connection {
 
 /// A connected socket that does not block.
 #[derive(Debug)]
-struct Socket(File);
+struct Socket {
+    file: File,
+    /// `None` unless the user has given the server by a host name.
+    peer: Option<NamedPeer>,
+}
+
+/// The address of a connection, and the name that had this address.
+#[derive(Debug)]
+struct NamedPeer {
+    name: String,
+    address: SocketAddr,
+    /// The start of the last lookup.
+    asked_at: Instant,
+    lookup: Option<JoinHandle<io::Result<Vec<SocketAddr>>>>,
+    /// Whether messages wait for `lookup`. Steady output does not, because it could fill the queue.
+    is_awaited: bool,
+}
+
+impl NamedPeer {
+    /// Starts a lookup if one is due. True once the name has only other addresses. A failed lookup keeps
+    /// the connection, so an outage of DNS loses no message.
+    fn has_moved(&mut self, resolve: Resolve) -> bool {
+        let found = self.lookup.take_if(|it| it.is_finished()).and_then(|it| it.join().ok()?.ok());
+        let age = self.asked_at.elapsed();
+        if self.lookup.is_none() && age >= LOOKUP_INTERVAL {
+            let name = self.name.clone();
+            self.lookup = thread::Builder::new().spawn(move || resolve(&name)).ok();
+            self.asked_at = Instant::now();
+            self.is_awaited = age >= LOOKUP_INTERVAL + LOOKUP_WAIT;
+        }
+        self.is_awaited &= self.lookup.is_some() && self.asked_at.elapsed() < LOOKUP_WAIT;
+        found.is_some_and(|addresses| !addresses.contains(&self.address))
+    }
+}
 
 impl ServerLink {
     pub(super) fn open(dir: &Path) -> Option<Self> {
@@ -140,6 +184,7 @@ impl ServerLink {
             sent: 0,
             connection: Connection::None(Instant::now()),
             is_missing: false,
+            resolve: |name| Ok(name.to_socket_addrs()?.collect()),
         })
     }
 
@@ -157,26 +202,41 @@ impl ServerLink {
 
     /// When to call [`Self::send`] again, even if the container writes nothing.
     pub(super) fn next(&self) -> Option<Timespec> {
-        let is_begun = matches!(self.connection, Connection::Begun(_));
-        let pause = if is_begun && !self.is_missing { SOON } else { LATER };
+        let pause = match &self.connection {
+            Connection::Begun(_) if !self.is_missing => SOON,
+            Connection::Open(socket) if socket.awaits_lookup() => SOON,
+            _ => LATER,
+        };
         (!self.queue.is_empty()).then_some(pause)
     }
 
     /// The socket, if it had no room for all messages: call [`Self::send`] when it has.
     pub(super) fn full_socket(&self) -> Option<BorrowedFd<'_>> {
         match &self.connection {
-            Connection::Open(socket) if !self.queue.is_empty() => Some(socket.0.as_fd()),
+            Connection::Open(socket) if !self.queue.is_empty() && !socket.awaits_lookup() => {
+                Some(socket.file.as_fd())
+            }
             _ => None,
         }
     }
 
     /// Sends what the server takes at once.
     pub(super) fn send(&mut self) {
+        if !self.queue.is_empty()
+            && let Connection::Open(Socket { peer: Some(peer), .. }) = &mut self.connection
+            && peer.has_moved(self.resolve)
+        {
+            self.sent = 0;
+            self.connection = Connection::None(Instant::now());
+        }
         while !self.queue.is_empty() {
             self.connect();
             let Connection::Open(socket) = &mut self.connection else { return };
+            if socket.awaits_lookup() {
+                return;
+            }
             let rest = &self.queue[0][self.sent..];
-            match socket.0.write(rest) {
+            match socket.file.write(rest) {
                 Ok(count) if count < rest.len() => self.sent += count,
                 // A datagram that is too long is lost, or it would come back for ever.
                 Err(error) if error.raw_os_error() == Some(Errno::EMSGSIZE as i32) => {
@@ -199,9 +259,9 @@ impl ServerLink {
         let later = Instant::now() + PAUSE;
         self.connection = match std::mem::replace(&mut self.connection, Connection::None(later)) {
             Connection::None(from) if from <= Instant::now() => {
-                let server = self.messages.server().clone();
+                let (server, resolve) = (self.messages.server().clone(), self.resolve);
                 // Looking up a name can take many seconds.
-                let begun = thread::Builder::new().spawn(move || connect(&server));
+                let begun = thread::Builder::new().spawn(move || connect(&server, resolve));
                 begun.map_or(Connection::None(later), Connection::Begun)
             }
             Connection::Begun(thread) if thread.is_finished() => {
@@ -233,14 +293,13 @@ impl ServerLink {
     }
 }
 
-fn connect(server: &LogServer) -> io::Result<Socket> {
+fn connect(server: &LogServer, resolve: Resolve) -> io::Result<Socket> {
     let address = match server {
         LogServer::Journald => return datagrams(JOURNAL),
         LogServer::Syslog { address, .. } | LogServer::Gelf { address, .. } => address,
     };
     match address {
-        LogAddress::Udp(name) => {
-            let to = first(name)?;
+        LogAddress::Udp(name) => connect_any(name, resolve, |to| {
             let from: SocketAddr = match to {
                 SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
                 SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -249,12 +308,12 @@ fn connect(server: &LogServer) -> io::Result<Socket> {
             socket.connect(to)?;
             socket.set_nonblocking(true)?;
             Ok(Socket::of(socket))
-        }
-        LogAddress::Tcp(name) => {
-            let socket = TcpStream::connect_timeout(&first(name)?, CONNECT_TIMEOUT)?;
+        }),
+        LogAddress::Tcp(name) => connect_any(name, resolve, |to| {
+            let socket = TcpStream::connect_timeout(&to, CONNECT_TIMEOUT)?;
             socket.set_nonblocking(true)?;
             Ok(Socket::of(socket))
-        }
+        }),
         // Syslog daemons have either kind.
         LogAddress::Unix(path) => datagrams(path).or_else(|_| {
             let socket = UnixStream::connect(path)?;
@@ -271,28 +330,51 @@ fn datagrams(path: &str) -> io::Result<Socket> {
     Ok(Socket::of(socket))
 }
 
-fn first(name: &str) -> io::Result<SocketAddr> {
-    name.to_socket_addrs()?.next().ok_or_else(|| ErrorKind::NotFound.into())
+/// Connects to the first address of `HOST:PORT` for which `open` succeeds.
+fn connect_any(
+    name: &str,
+    resolve: Resolve,
+    open: fn(SocketAddr) -> io::Result<Socket>,
+) -> io::Result<Socket> {
+    let opened = resolve(name)?.into_iter().find_map(|it| Some((it, open(it).ok()?)));
+    let (address, socket) = opened.ok_or(ErrorKind::NotConnected)?;
+    let peer = name.parse::<SocketAddr>().is_err().then(|| NamedPeer {
+        name: name.to_owned(),
+        address,
+        asked_at: Instant::now(),
+        lookup: None,
+        is_awaited: false,
+    });
+    Ok(Socket { peer, ..socket })
 }
 
 impl Socket {
     fn of(socket: impl Into<OwnedFd>) -> Self {
-        Self(File::from(socket.into()))
+        Self { file: File::from(socket.into()), peer: None }
+    }
+
+    fn awaits_lookup(&self) -> bool {
+        self.peer.as_ref().is_some_and(|peer| peer.is_awaited)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::{BufRead, BufReader};
+    use std::io::{BufRead, BufReader, Read};
     use std::net::TcpListener;
+    use std::sync::Mutex;
 
     use super::super::frame::{Kind, Record, encode};
     use super::*;
 
     fn link(dir: &Path, address: &str) -> ServerLink {
+        link_of("syslog", dir, address)
+    }
+
+    fn link_of(driver: &str, dir: &Path, address: &str) -> ServerLink {
         let target = Target {
-            driver: "syslog".to_owned(),
-            options: [("syslog-address".to_owned(), address.to_owned())].into(),
+            driver: driver.to_owned(),
+            options: [(format!("{driver}-address"), address.to_owned())].into(),
             origin: Origin::default(),
         };
         target.write(dir).unwrap();
@@ -330,6 +412,51 @@ mod tests {
 
         let read = reader.join().unwrap();
         assert!(read.iter().zip(&lines).all(|(read, line)| read.ends_with(line.as_str())));
+    }
+
+    /// The address of a server, and a function that counts its messages once the link is closed.
+    fn counting_server(protocol: &str) -> (SocketAddr, Box<dyn Fn() -> usize>) {
+        if protocol == "udp" {
+            let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+            socket.set_nonblocking(true).unwrap();
+            let address = socket.local_addr().unwrap();
+            let count = move || std::iter::from_fn(|| socket.recv(&mut [0; 1]).ok()).count();
+            return (address, Box::new(count));
+        }
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let address = listener.local_addr().unwrap();
+        let count = move || {
+            let mut text = String::new();
+            listener.accept().unwrap().0.read_to_string(&mut text).unwrap();
+            text.matches("hello").count()
+        };
+        (address, Box::new(count))
+    }
+
+    #[test]
+    fn link_moves_only_when_the_name_has_lost_its_address() {
+        static ADDRESSES: Mutex<Option<Vec<SocketAddr>>> = Mutex::new(None);
+        for (driver, protocol) in
+            [("gelf", "udp"), ("gelf", "tcp"), ("syslog", "udp"), ("syslog", "tcp")]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            let [(old, at_old), (new, at_new)] = [protocol; 2].map(counting_server);
+            let mut link = link_of(driver, dir.path(), &format!("{protocol}://logs.test:514"));
+            link.resolve = |_| Ok(ADDRESSES.lock().unwrap().clone().ok_or(ErrorKind::TimedOut)?);
+
+            for answer in [Some(vec![old]), None, Some(vec![new, old]), Some(vec![new])] {
+                *ADDRESSES.lock().unwrap() = answer;
+                if let Connection::Open(socket) = &mut link.connection {
+                    socket.peer.as_mut().unwrap().asked_at -= LOOKUP_INTERVAL * 2;
+                }
+                link.take(&frames(&["hello".to_owned()]));
+                link.finish();
+            }
+            drop(link);
+
+            assert_eq!((at_old(), at_new()), (3, 1), "{driver} over {protocol}");
+        }
     }
 
     #[test]
