@@ -52,7 +52,7 @@ pub struct JoinToken {
 /// Settings for joining a cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joining {
-    /// The token.
+    /// The token. It may be empty for a worker that has lost its managers.
     pub token: Sensitive,
     /// Addresses of managers, `HOST:PORT` each.
     pub managers: Vec<String>,

@@ -66,6 +66,17 @@ pub enum NodeError {
          on a manager `swarm leave --force`; the state of a swarm is lost with its last manager"
     )]
     Member,
+    /// A node outside of a cluster joins without a token.
+    #[error(
+        "a join token is needed: give --token; `swarm join-token worker` on a manager prints it"
+    )]
+    NoToken,
+    /// A member joins again with an availability, which only the managers can change.
+    #[error(
+        "a member keeps its availability: leave out --availability, and change it with \
+         `swarm node update` on a manager"
+    )]
+    KeepsAvailability,
     /// The node is part of no cluster.
     #[error("this node is not part of a swarm")]
     NoMember,

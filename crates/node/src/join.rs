@@ -8,8 +8,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use futures::future::join_all;
 use swarm_crypto::ca::{JoinToken, NodeCertificate, NodeKey};
-use swarm_crypto::tls::{self, Credentials};
+use swarm_crypto::tls::{self, Credentials, ManagerStream};
 use swarm_proto::v1;
 use swarm_proto::v1::ca_client::CaClient;
 use swarm_proto::{DecodeError, field};
@@ -36,7 +37,8 @@ const MAX_MANAGERS: usize = 16;
 /// Parameters of a join.
 #[derive(Debug)]
 pub(crate) struct Joining {
-    pub(crate) token: JoinToken,
+    /// A worker needs none to find a manager of its own cluster.
+    pub(crate) token: Option<JoinToken>,
     /// Managers, `HOST:PORT` each.
     pub(crate) remotes: Vec<String>,
     pub(crate) addresses: Addresses,
@@ -83,9 +85,38 @@ impl Joining {
         Ok(())
     }
 
+    /// Returns a remote that is a manager of the node's own cluster, which `own` trusts.
+    pub(crate) async fn find_manager(&self, own: &Credentials) -> Result<String, NodeError> {
+        let of_token = self.token.as_ref().map(Credentials::joining).transpose();
+        let of_token = &of_token.map_err(NodeError::certificates)?;
+        let handshakes = self.remotes.iter().map(|remote| async move {
+            ManagerStream::connect(remote, own).await?;
+            if let Some(of_token) = of_token {
+                ManagerStream::connect(remote, of_token).await?;
+            }
+            Ok::<_, std::io::Error>(remote.clone())
+        });
+        let mut why = String::new();
+        for handshake in join_all(handshakes).await {
+            match handshake {
+                Ok(remote) => return Ok(remote),
+                // TLS reports a manager of another cluster as malformed data.
+                Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+                    return Err(NodeError::Member);
+                }
+                Err(error) => why = error.to_string(),
+            }
+        }
+        Err(NodeError::Unreached { remotes: self.remotes.join(", "), why })
+    }
+
+    pub(crate) fn token(&self) -> Result<&JoinToken, NodeError> {
+        self.token.as_ref().ok_or(NodeError::NoToken)
+    }
+
     /// Gets a certificate from the cluster. `dir` is the state directory.
     pub(crate) async fn request(&self, dir: &Path) -> Result<Admitted, NodeError> {
-        let key = || NodeConfig::joining_key(dir, &self.token, self.availability);
+        let key = || NodeConfig::joining_key(dir, self.token()?, self.availability);
         match admitted(self, key()?).await {
             // A user removed the node of an earlier attempt, and its key is refused for good.
             Err(NodeError::NotAdmitted { code: Code::Aborted, .. }) => {
@@ -111,9 +142,9 @@ pub(crate) struct Admitted {
 
 /// Asks the managers in turn, until a manager admits the node or refuses it permanently.
 async fn admitted(with: &Joining, key: NodeKey) -> Result<Admitted, NodeError> {
-    let credentials = Credentials::joining(&with.token).map_err(NodeError::certificates)?;
+    let credentials = Credentials::joining(with.token()?).map_err(NodeError::certificates)?;
     let request = v1::IssueNodeCertificateRequest {
-        token: Some((&with.token.text()).into()),
+        token: Some((&with.token()?.text()).into()),
         csr: key.csr().map_err(NodeError::certificates)?,
         availability: field::put_word(with.availability),
     };
@@ -199,7 +230,7 @@ fn read(
     let role: NodeRole = field::word(answer.role, "role").map_err(unreadable)?;
     let matches_response =
         (identity.node, identity.cluster, identity.role) == (node, cluster, role);
-    let named = with.token.names_root(&answer.root).map_err(NodeError::certificates)?;
+    let named = with.token()?.names_root(&answer.root).map_err(NodeError::certificates)?;
     if !matches_response || !named {
         return Err(NodeError::certificates("the manager's answer does not fit together"));
     }

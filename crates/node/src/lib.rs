@@ -29,6 +29,7 @@ mod node_config;
 mod options;
 mod parts;
 mod peer_port;
+mod rejoin;
 mod renewal;
 mod role_change;
 mod shutdown;

@@ -31,7 +31,7 @@ use crate::peer_port::{self, PeerPort};
 use crate::renewal::RootRotation;
 use crate::state::{NodeState, Store};
 use crate::view::View;
-use crate::{NodeError, advertise, drill};
+use crate::{NodeError, advertise, drill, rejoin};
 
 /// The state, and everything that changes with it.
 pub(crate) struct Lifecycle {
@@ -181,9 +181,13 @@ impl Lifecycle {
     }
 
     async fn join(&mut self, joining: &Joining) -> Result<(), NodeError> {
-        if self.parts.is_some() {
-            return Err(NodeError::Member);
+        if let Some(member) = self.parts.as_ref().map(|parts| parts.view.clone()) {
+            let config = rejoin::config(&self.daemon, member, joining);
+            self.daemon.unless_stopping(config).await??.save(self.daemon.dir.path())?;
+            self.restart(Vec::new()).await;
+            return self.ready().await;
         }
+        joining.token()?;
         self.changing();
         let daemon = self.daemon.clone();
         let dir = &daemon.dir;

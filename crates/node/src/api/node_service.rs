@@ -437,9 +437,10 @@ fn check_listened(requested: &str, listened: SocketAddr) -> Result<(), Status> {
 fn joining(request: v1::JoinRequest) -> Result<Joining, Status> {
     let availability = availability(request.availability())?;
     let text = request.token.as_ref().map(|token| token.value.as_slice()).unwrap_or_default();
-    let token = JoinToken::parse(std::str::from_utf8(text).unwrap_or_default());
+    let token =
+        (!text.is_empty()).then(|| JoinToken::parse(std::str::from_utf8(text).unwrap_or_default()));
     Ok(Joining {
-        token: token.map_err(|error| Status::invalid_argument(error.to_string()))?,
+        token: token.transpose().map_err(|error| bad(&error))?,
         remotes: request.remote_addrs,
         addresses: Addresses {
             advertise: request.advertise_addr,
@@ -513,6 +514,8 @@ fn status_of(error: &NodeError) -> Status {
         | NodeError::Elsewhere { .. }
         | NodeError::DataPath { .. }
         | NodeError::Backup(_)
+        | NodeError::NoToken
+        | NodeError::KeepsAvailability
         | NodeError::Remote { .. } => Status::invalid_argument(text),
         NodeError::NotAdmitted { code, .. } => Status::new(*code, text),
         NodeError::Listen { .. }

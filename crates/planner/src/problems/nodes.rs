@@ -95,6 +95,15 @@ fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str])
             "; if the daemon runs, check the network and firewalls between it and the managers",
         );
     }
+    // With several managers, the other managers tell a worker the new address.
+    let mut managers = view.nodes().filter(|it| it.is_manager());
+    if let (Some(only), None) = (managers.next(), managers.next())
+        && let Some(address) = only.peer_addr().filter(|_| only.id != node.id)
+    {
+        revive += &format!(
+            "; if the manager's address has changed, run `swarm join {address}` on the node"
+        );
+    }
     let advice = match recovery_advice(view, node.id) {
         Some(recovery) => format!(
             "{recovery}; otherwise {revive}; remove a lost host last, after the volumes {} have left \

@@ -1,4 +1,4 @@
-//! `swarm join --token TOKEN [--advertise-addr ...] [--availability ...] HOST[:PORT]`
+//! `swarm join [--token TOKEN] [--advertise-addr ...] [--availability ...] HOST[:PORT]`
 //!
 //! Prints whether the node joined as a worker or manager; with `-q` its id.
 
@@ -24,9 +24,9 @@ const NOTICE_DELAY: Duration = Duration::from_secs(2);
 #[derive(clap::Args, Debug)]
 pub(crate) struct Join {
     /// Join token from `swarm join-token`; - reads it from stdin, which hides it from the process
-    /// list
+    /// list. A worker needs none to find its manager at another address
     #[arg(long, value_name = "TOKEN", value_parser = secret)]
-    token: Sensitive,
+    token: Option<Sensitive>,
     /// Address at which the other nodes reach this one [default: the address that the managers see]
     #[arg(long, default_value = "", value_name = "IP|INTERFACE[:PORT]", hide_default_value = true)]
     advertise_addr: String,
@@ -50,9 +50,10 @@ pub(crate) struct Join {
 }
 
 pub(crate) async fn run(args: Join, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let token = match args.token.expose() {
+    let token = args.token.unwrap_or_else(|| Sensitive::new(Vec::new()));
+    let token = match token.expose() {
         b"-" => terminal::secret_line().context("read the join token from stdin")?,
-        _ => args.token,
+        _ => token,
     };
     let joining = Joining {
         token,

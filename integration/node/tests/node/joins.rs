@@ -32,6 +32,7 @@ fn a_node_joins_only_with_the_present_token_of_the_cluster_it_asks() {
 
     join(&old, MANAGER, "valid join token");
     join(&token(&alone), MANAGER, "root with the digest of the join token");
+    refused(&stranger, &["join", MANAGER], "a join token is needed");
     join("SWMTKN-1-abc", MANAGER, "not a join token");
     join(&token(&manager), "10.77.0.2:2377", "own address");
     join(&token(&manager), "10.77.0.1:http", "expected HOST:PORT");

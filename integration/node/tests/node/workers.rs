@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use node_test::{Node, Ran, until, wire};
 use testbed::Format;
 
+use crate::managers::move_host;
+
 const MANAGER: &str = "10.77.0.1";
 
 /// Two nodes that reach each other, of no cluster.
@@ -62,6 +64,50 @@ fn running(nodes: [(&Node, usize); 2]) {
 pub(crate) fn serve(manager: &Node, replicas: &str) {
     let line = ["service", "create", "--name", "web", "--network", "host", "--replicas", replicas];
     let _ = manager.swarm(&[&line[..], &["busybox:test", "sleep", "100000"]].concat()).ok();
+}
+
+#[test]
+fn join_finds_the_moved_manager_and_keeps_node_and_tasks() {
+    let (manager, worker, id) = joined();
+    let _ = manager.swarm(&["node", "update", "--availability", "pause", "self"]).ok();
+    serve(&manager, "1");
+    let (before, foreign) = (worker.processes(), token(&Node::founded()));
+    let advising = |node: &Node, advice: &str| {
+        until(advice, || {
+            let doctor = node.swarm(&["doctor"]);
+            if doctor.stdout.contains(advice) { Ok(doctor) } else { Err(doctor.to_string()) }
+        })
+    };
+
+    move_host(&manager, 1, 11);
+    let _ = advising(&worker, "`swarm join NEW_ADDRESS`");
+    let doctor = advising(&manager, "`swarm join 10.77.0.11:2377`");
+    for (line, why) in [
+        (&["join", "10.77.0.11:1"][..], "Connection refused"),
+        (&["join", "--token", &foreign, "10.77.0.11"], "already part of a swarm"),
+        (&["join", "--availability", "drain", "10.77.0.11"], "keeps its availability"),
+    ] {
+        let refused = worker.swarm(line);
+        assert!(refused.refusal().contains(why), "{refused}");
+    }
+    let _ = doctor.follow("join", |line| worker.swarm(line)).ok();
+    listed(&manager, &id, "Ready");
+    assert_eq!(worker.processes(), before);
+
+    // A host with several addresses does not choose by itself.
+    manager.netns().ip("address add 10.78.0.1/24 dev eth0");
+    manager.netns().ip("address add 10.79.0.1/24 dev eth0");
+    move_host(&manager, 11, 21);
+    let _ = advising(&manager, "--force-new-cluster --advertise-addr NEW_ADDRESS`");
+    let _ = manager.swarm(&["init", "--force-new-cluster", "--advertise-addr", "10.77.0.21"]).ok();
+    assert_eq!(worker.swarm(&["join", "-q", "--token", &token(&manager), "10.77.0.21"]).ok(), id);
+    let _ = worker.stop_daemon();
+    worker.start_daemon();
+    until("doctor finds no fault", || {
+        let doctor = manager.swarm(&["doctor"]);
+        if doctor.code == Some(0) { Ok(()) } else { Err(doctor.to_string()) }
+    });
+    assert_eq!(worker.processes(), before);
 }
 
 #[test]

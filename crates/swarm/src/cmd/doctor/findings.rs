@@ -125,10 +125,19 @@ fn silent_managers(check: &NodeCheck, facts: &Facts, add: Add<'_>) {
     for silent in silent.filter(|silent| !lost.contains(silent.address.as_str())) {
         let problem = format!("no connection to the manager at {}: {}", silent.address, silent.why);
         let port = silent.address.rsplit(':').next().unwrap_or_default();
-        let fix = format!(
+        let mut fix = format!(
             "check that its host and daemon run, and open {port}/tcp there for this node: \
              `ufw allow proto tcp from ADDRESS to any port {port}`"
         );
+        fix.push_str(match facts.managers.addrs.len() {
+            // The list is empty on a worker.
+            0 => "; if the manager's address has changed, run `swarm join NEW_ADDRESS` here",
+            1 => {
+                "; if the manager has lost that address, run `swarm init --force-new-cluster \
+                 --advertise-addr NEW_ADDRESS` on it"
+            }
+            _ => "",
+        });
         add(true, problem, &fix);
     }
 }
