@@ -1,8 +1,9 @@
 #!/bin/sh
-# usage: install.sh [--url ADDRESS] [--tarball | --client [--bin-dir DIR]]
+# usage: install.sh [--url ADDRESS] [--dry-run] [--tarball | --client [--bin-dir DIR]]
 # Installs or upgrades Swarm on this host, and starts the daemon. Containers keep running during an upgrade.
 #
 #   --url ADDRESS   where the files of the release are; also SWARM_INSTALL_URL
+#   --dry-run       only check this host, and print the name of the file that it needs
 #   --tarball       unpack into /usr/local; the default on hosts without apt
 #   --client        only the client; the default on macOS
 #   --bin-dir DIR   the folder for the client, by default /usr/local/bin
@@ -22,13 +23,14 @@ need_root() { is_root || has sudo || die "this needs root, and sudo is missing: 
 as_root() { if is_root; then "$@"; else sudo "$@"; fi; }
 
 read_options() {
-    url=${SWARM_INSTALL_URL:-$RELEASE_URL} kind='' bin_dir=''
+    url=${SWARM_INSTALL_URL:-$RELEASE_URL} kind='' bin_dir='' dry_run=''
     while [ $# -gt 0 ]; do
         case $1 in
             --url) url=${2:?--url needs an address}; shift ;;
             --bin-dir) bin_dir=${2:?--bin-dir needs a folder}; shift ;;
+            --dry-run) dry_run=1 ;;
             --tarball | --client) kind=${1#--} ;;
-            *) die "no option $1; usage: install.sh [--url ADDRESS] [--tarball | --client [--bin-dir DIR]]" ;;
+            *) die "no option $1; usage: install.sh [--url ADDRESS] [--dry-run] [--tarball | --client [--bin-dir DIR]]" ;;
         esac
         shift
     done
@@ -77,11 +79,16 @@ check_glibc() {
 
 # download NAME: into the folder $work. A transfer that stalls for a minute fails.
 download() {
-    if has curl; then
+    if [ "$url" != "${url#file://}" ]; then
+        cp "${url#file://}/$1" "$work/$1"
+    elif has curl; then
         curl --fail --silent --show-error --location --retry 2 --connect-timeout 20 --speed-limit 1 --speed-time 60 \
             --output "$work/$1" "$url/$1"
     elif has wget; then
         wget --no-verbose --tries 3 --timeout 60 --output-document "$work/$1" "$url/$1"
+    elif [ -x /usr/lib/apt/apt-helper ]; then
+        # A minimal Debian has neither.
+        quietly /usr/lib/apt/apt-helper -o Acquire::http::Timeout=60 download-file "$url/$1" "$work/$1"
     else
         die "curl is missing: install curl or wget, then run this again"
     fi || die "cannot download $url/$1: check the address, or give another with --url"
@@ -90,14 +97,18 @@ download() {
 # checksum_line PATTERN: prints the first line of SHA256SUMS whose file name matches, or nothing.
 checksum_line() { grep -E "^[0-9a-f]{64}  $1\$" "$work/SHA256SUMS" | grep -v / | head -n 1; }
 
-# download_release: sets `file` to the path of the download, whose checksum is right.
-download_release() {
+# find_file: sets `name` to the file that this host needs, and `line` to its line in SHA256SUMS.
+find_file() {
     download SHA256SUMS
     line=$(checksum_line "$pattern")
     # A release may have only the files for hosts, whose program is the client too.
     [ -n "$line" ] || [ "$kind" != client ] || line=$(checksum_line "$tarball_pattern")
     [ -n "$line" ] || die "the release at $url has no $kind for $system on $arch: see its SHA256SUMS"
     name=${line#*  }
+}
+
+# download_release: sets `file` to the path of the download, whose checksum is right.
+download_release() {
     file=$work/$name
     say "Downloading $url/$name"
     download "$name"
@@ -112,6 +123,9 @@ quietly() { "$@" >"$work/log" 2>&1 || { cat "$work/log" >&2; return 1; }; }
 install_package() {
     swarm=/usr/bin/swarm
     say "Installing the package and its dependencies"
+    # After a crash of dpkg, apt refuses to work until this has run.
+    [ -z "$(ls /var/lib/dpkg/updates)" ] ||
+        quietly as_root env DEBIAN_FRONTEND=noninteractive dpkg --configure --pending || :
     # One broken source is no reason to stop: the others may have all dependencies.
     quietly as_root apt-get update || :
     # A new cloud host holds the lock for its first upgrades.
@@ -200,6 +214,8 @@ main() {
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT
     trap 'exit 1' HUP INT TERM
+    find_file
+    [ -z "$dry_run" ] || { say "$name"; return; }
     download_release
     "install_$kind"
     [ "$kind" = client ] || print_next_command
