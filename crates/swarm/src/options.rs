@@ -39,7 +39,7 @@ pub(crate) struct Cli {
 const OUTPUT: [&str; 2] = ["format", "quiet"];
 
 /// Shared options that have no effect in these commands.
-const UNUSED: [(&str, &[&str]); 112] = [
+const UNUSED: [(&str, &[&str]); 113] = [
     ("alert create", &["format", "quiet"]),
     ("alert rm", &["format", "quiet"]),
     ("alert test", &["format", "quiet"]),
@@ -97,6 +97,7 @@ const UNUSED: [(&str, &[&str]); 112] = [
     ("network inspect", &["quiet"]),
     ("network prune", &["format"]),
     ("network rm", &["format", "quiet"]),
+    ("node add", &["format"]),
     ("node demote", &["format", "quiet"]),
     ("node inspect", &["quiet"]),
     ("node lead", &["format", "quiet"]),
@@ -221,7 +222,8 @@ impl Cli {
 
     /// Connects to the daemon if the command needs it, and runs the command.
     pub(crate) async fn run(self, out: &mut Printer) -> anyhow::Result<()> {
-        let client = match calls_daemon(&self.path) {
+        // `node add` connects by itself, because its cluster may not exist yet.
+        let client = match calls_daemon(&self.path) && self.path != "node add" {
             true => Target::of(&self.global)?.connect(&self.path).await?,
             false => Client::unix(&self.global.socket()),
         };

@@ -75,12 +75,32 @@ impl fmt::Display for SshHost {
 }
 
 impl SshHost {
-    fn arguments(&self) -> Vec<String> {
+    /// The host's name or address, without user and port.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.host
+    }
+
+    /// The path of the daemon's socket, if the URL has one.
+    #[must_use]
+    pub fn socket(&self) -> Option<&str> {
+        self.socket.as_deref()
+    }
+
+    /// The arguments of `ssh` that precede the remote command.
+    #[must_use]
+    pub fn login_arguments(&self) -> Vec<String> {
         let options = ["-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15"];
         let mut words: Vec<String> = options.map(str::to_owned).into();
         words.extend(self.user.iter().flat_map(|user| ["-l".to_owned(), user.clone()]));
         words.extend(self.port.iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
-        words.extend(["--", &self.host, "swarm", "dial-stdio"].map(str::to_owned));
+        words.extend(["--", &self.host].map(str::to_owned));
+        words
+    }
+
+    fn arguments(&self) -> Vec<String> {
+        let mut words = self.login_arguments();
+        words.extend(["swarm", "dial-stdio"].map(str::to_owned));
         words.extend(self.socket.clone());
         words
     }

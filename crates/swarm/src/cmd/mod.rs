@@ -220,7 +220,7 @@ pub(crate) async fn run(
         #[cfg(feature = "daemon")]
         Command::Restore(command) => restore::run(command, &client, out).await,
         Command::Info(command) => info::run(command, &client, out).await,
-        Command::Node(command) => node::run(command, &client, out).await,
+        Command::Node(command) => node::run(command, global, &client, out).await,
         Command::Image(command) => image::run(command, &client, out).await,
         Command::Login(command) => login::run(command, &client, out).await,
         Command::Logout(command) => login::forget(command, out).await,

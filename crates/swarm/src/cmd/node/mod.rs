@@ -1,5 +1,6 @@
 //! `swarm node`: nodes of the cluster.
 
+mod add;
 mod drain;
 mod inspect;
 mod lead;
@@ -13,10 +14,13 @@ mod update;
 use swarm_client::Client;
 use swarm_types::spec::node::NodeRole;
 
+use crate::global_options::Global;
 use crate::output::Printer;
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
+    /// Install Swarm on hosts by ssh, and create or join a cluster
+    Add(add::Add),
     /// List the nodes
     #[command(visible_alias = "list")]
     Ls(ls::Ls),
@@ -39,10 +43,12 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(
     command: Command,
+    global: &Global,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     match command {
+        Command::Add(args) => add::run(args, global, out).await,
         Command::Ls(args) => ls::run(args, client, out).await,
         Command::Inspect(args) => inspect::run(args, client, out).await,
         Command::Ps(args) => ps::run(args, client, out).await,
