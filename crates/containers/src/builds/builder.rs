@@ -267,7 +267,7 @@ impl Builder {
         loop {
             sleep(DISK_INTERVAL).await;
             if self.idle_since().is_none()
-                && let Err(full) = self.host.runtime.free_bytes(&self.cache.dir, "the build")
+                && let Err(full) = self.host.runtime.free_bytes(&self.host.state_dir, "the build")
             {
                 return Status::failed_precondition(full.to_string());
             }

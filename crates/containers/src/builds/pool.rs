@@ -1,5 +1,6 @@
 //! The builders of a node: started on demand, stopped when idle, and with one limit for all caches.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
@@ -163,6 +164,9 @@ impl Builders {
     pub(super) async fn ensure_space(&self) -> Result<(), Status> {
         let mut caches =
             Vec::from_iter(self.snapshot().await?.values().map(|it| it.cache.record()));
+        if self.free_bytes().is_err() {
+            self.empty_trash().await?;
+        }
         // The newest build has probably filled the disk.
         caches.sort_by_key(|it| it.used_at_ns);
         while let Some(cache) = caches.pop().filter(|_| self.free_bytes().is_err()) {
@@ -219,15 +223,15 @@ impl Builders {
         if let Some(builder) = stopping {
             await_removal(&builder).await?;
         }
-        let bytes = {
-            let mut slots = lock(slots);
-            let Some(slot) = slots.get(stack).filter(|it| it.present().is_none()) else {
-                return Ok(0);
-            };
-            self.discard(&slot.cache.dir)?;
-            slots.remove(stack).map_or(0, |it| it.cache.record().size_bytes)
-        };
-        info!(stack, bytes, reason, "remove a build cache");
+        let mut bytes = 0;
+        if let Entry::Occupied(slot) = lock(slots).entry(stack.to_owned())
+            && slot.get().present().is_none()
+        {
+            self.discard(&slot.get().cache.dir)?;
+            bytes = slot.remove().cache.record().size_bytes;
+            info!(stack, bytes, reason, "remove a build cache");
+        }
+        // Also waits for another caller that removes this cache.
         self.empty_trash().await.map(|()| bytes)
     }
 

@@ -22,6 +22,8 @@ const CACHE: &str = "RUN --mount=type=cache,id=shared,target=/cache";
 
 fn manager() -> Rig {
     let node = Node::start();
+    // A builder then fails at once to reach a registry. It would wait minutes for a name server.
+    node.restart_daemon_with(&[("HTTPS_PROXY", "http://127.0.0.1:9")]);
     node.netns().ip("link add eth0 up type veth peer name eth1");
     node.netns().ip("link set eth1 up");
     node.netns().ip(&format!("address add {MANAGER}/24 dev eth0"));
@@ -293,7 +295,7 @@ fn build_that_fills_the_disk_fails_and_loses_only_its_own_cache() {
     let rig = manager();
     let disk = rig.node.dir().join("state/build");
     let mount = "mkdir $0; truncate -s 900M $0.img; mkfs.ext4 -q $0.img; mount -o loop $0.img $0";
-    let _ = run(Command::new("sh").args(["-ec", mount]).arg(disk)).ok();
+    let _ = run(Command::new("sh").args(["-ec", mount]).arg(&disk)).ok();
     let [blog, evil] = ["blog", "evil"].map(|stack| Deployer::new(&rig, stack, &["--build"]));
     let _ = blog.up("", &format!("{CACHE} touch /cache/of-blog")).ok();
 
@@ -302,4 +304,5 @@ fn build_that_fills_the_disk_fails_and_loses_only_its_own_cache() {
 
     assert_eq!(blog.result("", &format!("{CACHE} ls /cache >/out")), "of-blog");
     assert_eq!(rig.find("filler"), "");
+    let _ = run(Command::new("umount").arg("--lazy").arg(disk)).ok();
 }
