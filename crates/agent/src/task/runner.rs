@@ -15,6 +15,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_types::object::host_facts::OomCause;
 use swarm_types::object::task::{ContainerStatus, Interruption};
 use swarm_types::{ClusterTime, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::watch;
@@ -544,6 +545,7 @@ impl<E: Executor> Runner<E> {
             status.container = Some(ContainerStatus {
                 exit_code: Some(exit.code),
                 out_of_memory: exit.out_of_memory.is_some(),
+                host_out_of_memory: exit.out_of_memory == Some(OomCause::Host),
                 ..self.container(pid)
             });
             status.at = exit.at.unwrap_or(status.at);

@@ -1,6 +1,7 @@
 //! Restart policy: whether a task is replaced that has ended or lost its node.
 //!
-//! Only a task that ended by itself uses an attempt. Drains, shutdowns and lost nodes use none.
+//! Only a task that ended by itself uses an attempt. Drains, shutdowns, lost nodes and a host without
+//! memory use none.
 //!
 //! The attempts in a slot are computed from its tasks. Each task also stores the attempts before
 //! it, because [`reap`](crate::reap) may have deleted their tasks.
@@ -67,7 +68,7 @@ impl Attempts {
             if is_excused(task) {
                 // The outage may also have caused the failures before the managers noticed it.
                 all = Self::default();
-            } else if task.ended_by_itself() && !is_restarted(task) {
+            } else if task.ended_by_itself() && !is_restarted(task) && !is_host_oom(task) {
                 all.count += 1;
                 all.starts.push(start_of(task));
             }
@@ -128,7 +129,7 @@ pub(super) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
         RestartCondition::OnFailure => task.status.state != TaskState::Complete,
         RestartCondition::Any => true,
     };
-    if policy.max_attempts == 0 || !after_this_end || task.was_interrupted() {
+    if policy.max_attempts == 0 || !after_this_end || task.was_interrupted() || is_host_oom(task) {
         return after_this_end;
     }
     let attempts = Attempts::of(slot, run_of(task));
@@ -159,6 +160,13 @@ pub(crate) fn stays_interrupted(task: &Task) -> bool {
     let is_settled = !task.template.global || task.desired_reason == Some(Reason::TaskEnded);
     let is_final = task.spec().restart.condition == RestartCondition::None && !is_restarted(task);
     task.was_interrupted() && !task.wanted() && is_settled && is_final
+}
+
+/// Whether the task uses no attempt because its host ran out of memory. It may be the one that leaks, so it
+/// has failed in every other respect. A scheduled run keeps its limit: see [`policy`].
+fn is_host_oom(task: &Task) -> bool {
+    let is_killed = task.status.container.as_ref().is_some_and(|it| it.host_out_of_memory);
+    is_killed && task.has_failed() && task.template.service_annotations.fields.schedule.is_none()
 }
 
 fn is_excused(task: &Task) -> bool {

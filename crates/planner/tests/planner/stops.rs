@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use swarm_types::object::job::RunOutcome;
+use swarm_types::object::task::ContainerStatus;
+use swarm_types::problem::ProblemKind;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode};
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
-use swarm_types::{ServiceId, TaskState};
+use swarm_types::{ServiceId, TaskState, TaskStatus};
 
 use crate::world::World;
 
@@ -118,4 +120,26 @@ fn failures_use_no_attempts_while_a_dependency_is_away() {
     assert_eq!(end(&mut world, web, TaskState::Failed, 9), 2);
     pass(&mut world, 10);
     assert!(world.wanted(web).is_empty());
+}
+
+#[test]
+fn kill_by_a_host_without_memory_is_a_crash_but_uses_no_attempt() {
+    let mut world = World::new(1);
+    let web = world.service_of(1, |it| [_, it.task.restart] = policies());
+    world.run();
+    let container = Some(ContainerStatus {
+        out_of_memory: true,
+        host_out_of_memory: true,
+        ..ContainerStatus::default()
+    });
+    let killed = TaskStatus { state: TaskState::Failed, container, ..TaskStatus::default() };
+
+    for _ in 0..4 {
+        let task = world.wanted(web)[0].id;
+        world.observe(task, killed.clone()).expect("the report is taken");
+        pass(&mut world, 1);
+    }
+
+    assert!(world.problems().iter().any(|it| it.kind == ProblemKind::CrashLoop));
+    assert_eq!(end(&mut world, web, TaskState::Failed, 9), 2);
 }

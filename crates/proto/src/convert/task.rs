@@ -54,6 +54,7 @@ mirror!(ContainerStatus {
     pid: same,
     exit_code: same,
     out_of_memory: same,
+    host_out_of_memory: same,
     image_id: same,
     exposed_ports: smalls,
     has_image_volumes: same,

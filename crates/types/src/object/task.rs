@@ -413,6 +413,8 @@ pub struct ContainerStatus {
     pub exit_code: Option<i32>,
     /// True when the kernel killed one of its processes for lack of memory.
     pub out_of_memory: bool,
+    /// True when that memory was the host's, and the container had not reached its own limit.
+    pub host_out_of_memory: bool,
     /// Digest of the image that it was made from; empty if unknown.
     pub image_id: String,
     /// The TCP ports that the image exposes, sorted.

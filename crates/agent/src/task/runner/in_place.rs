@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use swarm_types::constraint::{Constraint, Key, Op};
 use swarm_types::object::folder::{FolderUse, HostFolder};
+use swarm_types::object::host_facts::OomCause;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::task::RestartCondition;
@@ -36,7 +37,7 @@ impl<E: Executor> Runner<E> {
             return None;
         }
         let cause = match exit {
-            Some(exit) if exit.out_of_memory => "out of memory".to_owned(),
+            Some(exit) if exit.out_of_memory.is_some() => "out of memory".to_owned(),
             Some(exit) => format!("exit code {}", exit.code),
             None => "unhealthy".to_owned(),
         };
@@ -72,7 +73,8 @@ fn is_allowed(task: &Task, exit: Option<Exit>, restarts: u32, age: Duration) -> 
         window if age > window => 0,
         _ => task.earlier_starts.len() as u64 + u64::from(restarts),
     };
-    let has_attempts = policy.max_attempts == 0 || used < policy.max_attempts;
+    let is_host_oom = exit.is_some_and(|it| it.out_of_memory == Some(OomCause::Host));
+    let has_attempts = policy.max_attempts == 0 || is_host_oom || used < policy.max_attempts;
     // The managers may have started a replacement, unless they wait for the end of a lease.
     let is_only_writer = !container.stop_after_disconnect.is_zero()
         || is_pinned(task)

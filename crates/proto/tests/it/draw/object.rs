@@ -110,7 +110,8 @@ fields! {
         interruption, restarts
     }
     ContainerStatus {
-        id, pid, exit_code, out_of_memory, image_id, exposed_ports, has_image_volumes, has_health_check
+        id, pid, exit_code, out_of_memory, image_id, exposed_ports, has_image_volumes, has_health_check,
+        host_out_of_memory
     }
     NetworkAttachment { network, addresses, aliases }
     Network { id, meta, spec, ipam, vnis, driver_options }
