@@ -27,7 +27,8 @@ use swarm_types::{
 use super::crashes::{self, Crashes};
 use super::health::{Health, Verdict};
 use super::{is_same_release, rollback, service_of};
-use crate::orchestrate::{stays_interrupted, unmet_dependency};
+use crate::orchestrate::dependencies::is_meant_to_end;
+use crate::orchestrate::{stays_interrupted, unmet_dependency, was_cut_off};
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::sidecars::has_yet_to_follow;
 
@@ -177,7 +178,13 @@ impl<'v> Step<'v> {
             }
             false => Crashes::Tolerated,
         };
-        let verdict = health.verdict(&crashes, since, self.now);
+        let verdict = match health.verdict(&crashes, since, self.now) {
+            Verdict::Pending(_) if self.is_half_migrated(service, &health) => {
+                let message = "the migration was interrupted by a drain or an outage of its node";
+                Verdict::Failed(FailureReason::TasksFailed, message.to_owned())
+            }
+            verdict => verdict,
+        };
         // In a rollback, a sidecar may fail until its earlier primary is back.
         let is_early = (verdict == Verdict::Healthy || self.rolls_back())
             && has_yet_to_follow(self.view, service);
@@ -205,6 +212,14 @@ impl<'v> Step<'v> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the service is a migration that was cut off during this deployment, under any restart policy.
+    fn is_half_migrated(&self, service: &Service, health: &Health<'_>) -> bool {
+        let since = self.deployment.meta.created_at;
+        !self.rolls_back()
+            && health.any_fresh(|it| was_cut_off(it) && it.status.applied_at > since)
+            && is_meant_to_end(self.view, service)
     }
 
     /// The services for which the deployment waits or has waited, without those that have failed.

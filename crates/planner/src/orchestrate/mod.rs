@@ -38,7 +38,7 @@ pub(crate) use global::slots as global_slots;
 pub(crate) use newer_image::awaited_order;
 pub(crate) use progress::retained_tasks as retained_by_update;
 pub(crate) use relocate::relocate;
-pub(crate) use restart::stays_interrupted;
+pub(crate) use restart::{stays_interrupted, was_cut_off};
 pub(crate) use restart_delay::{FENCE_MARGIN, fenced_at};
 pub(crate) use scale_up::{Filled, resume};
 pub(crate) use slot::has_stopped_slot;

@@ -154,6 +154,13 @@ pub(super) fn was_cancelled(task: &Task) -> bool {
     !task.wanted() && is_unused && !is_restarted(task) && !task.was_interrupted()
 }
 
+/// True for a task whose process a drain or an outage of its node has ended, with or without an order.
+pub(crate) fn was_cut_off(task: &Task) -> bool {
+    let is_ordered = task.status.state == TaskState::Shutdown
+        && task.desired_reason == Some(Reason::NodeInvalid);
+    (is_ordered || task.was_interrupted()) && task.may_have_started()
+}
+
 /// True for an interrupted task that the planner has not replaced, as its policy demands.
 pub(crate) fn stays_interrupted(task: &Task) -> bool {
     // A global service gets a new task on a node that returns after a drain.

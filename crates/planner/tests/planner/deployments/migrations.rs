@@ -305,3 +305,38 @@ fn interrupted_migration_fails_its_deployment_and_runs_again_with_the_next() {
         }
     }
 }
+
+#[test]
+fn interrupted_migration_fails_its_deployment_also_if_it_may_be_retried() {
+    for mode in MIGRATION_MODES {
+        let mut rig = Rig::new(1);
+        rig.deploy(&with_migration(mode, "m:1-ends", "app:1"));
+        let mut release = with_migration(mode, "m:2", "app:2");
+        release.services[1].spec.task.restart.condition = RestartCondition::OnFailure;
+        rig.submit(&release, DeployOptions::default());
+        rig.pass(10);
+
+        rig.world.interrupt(rig.service("migrate").id);
+        rig.pass(30);
+
+        assert_eq!((rig.newest().state, rig.started("app:2").len()), (RolledBack, 0), "{mode:?}");
+    }
+}
+
+#[test]
+fn migration_is_not_repeated_after_a_drain_and_a_shutdown_of_its_node() {
+    let mut rig = Rig::new(2);
+    let mut files = with_migration(MIGRATION_MODES[0], "m:1", "app:1");
+    files.services[1].spec.task.restart.replace_lost = true;
+    rig.submit(&files, DeployOptions::default());
+    rig.pass(5);
+    let node = rig.world.task(rig.starts[0].0).node.unwrap();
+    rig.world.set_availability(node, Availability::Drain);
+    rig.pass(10);
+
+    rig.world.interrupt(rig.service("migrate").id);
+    rig.pass(30);
+
+    assert_eq!((rig.started("m:").len(), rig.started("app:").len()), (1, 0));
+    assert_ne!(rig.newest().state, Running);
+}
