@@ -186,6 +186,14 @@ impl LocalTasks {
         });
     }
 
+    /// Shows that the process of a task has ended, until its next status. The task may restart in place.
+    pub(crate) fn set_exit_code(&self, id: TaskId, code: i32) {
+        self.all.send_if_modified(|tasks| {
+            let container = tasks.get_mut(&id).and_then(|it| it.task.status.container.as_mut());
+            container.is_some_and(|it| it.exit_code.replace(code).is_none())
+        });
+    }
+
     /// The present tasks and every later change.
     pub(crate) fn subscribe(&self) -> watch::Receiver<BTreeMap<TaskId, LocalTask>> {
         self.all.subscribe()

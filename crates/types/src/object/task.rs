@@ -394,6 +394,12 @@ impl TaskStatus {
         self.state == TaskState::Running && !self.unready && !self.unhealthy
     }
 
+    /// True if the process has ended, and waits for a restart in place. Only its own node shows that.
+    #[must_use]
+    pub fn is_restarting(&self) -> bool {
+        self.has_process() && self.container.as_ref().is_some_and(|it| it.exit_code.is_some())
+    }
+
     /// True if the process of the task runs, healthy or not.
     #[must_use]
     pub fn has_process(&self) -> bool {

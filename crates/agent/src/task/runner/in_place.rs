@@ -4,6 +4,7 @@
 //! If they commit it, the task ends as usual. An order to stop and the end of the lease cancel the
 //! restart, as they cancel every step.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use swarm_types::constraint::{Constraint, Key, Op};
@@ -23,6 +24,8 @@ use crate::task::target::grace;
 
 /// Shortest wait for the managers. It outlasts an election, and a lease that ran out while no daemon ran.
 const MIN_WAIT: Duration = STARTUP_ALLOWANCE;
+/// Wait after which local clients see the container as restarting. Managers normally answer sooner.
+const SHOW_DELAY: Duration = Duration::from_secs(1);
 
 impl<E: Executor> Runner<E> {
     /// Restarts a process that has ended with `exit`, or else is unhealthy. `None` if the task must end.
@@ -33,7 +36,15 @@ impl<E: Executor> Runner<E> {
         }
         let revision = self.status.revision.saturating_add(1);
         let test = self.reporter.commit(self.task, TaskStatus { revision, ..self.status.clone() });
-        if timeout(task.spec().restart.delay.max(MIN_WAIT), test).await.is_ok() {
+        let mut test = pin!(test);
+        if timeout(SHOW_DELAY, &mut test).await.is_ok() {
+            return None;
+        }
+        if let Some(exit) = exit {
+            self.store.tasks.set_exit_code(self.task, exit.code);
+        }
+        let rest = task.spec().restart.delay.max(MIN_WAIT).saturating_sub(SHOW_DELAY);
+        if timeout(rest, test).await.is_ok() {
             return None;
         }
         let cause = match exit {

@@ -96,3 +96,18 @@ async fn unhealthy_process_is_restarted_and_gets_its_start_period_again() {
     let status = bench.reporter.status(task.id).unwrap();
     assert_eq!(status.message, "restart 1 while no manager answered: unhealthy");
 }
+
+#[tokio::test(start_paused = true)]
+async fn local_clients_see_the_exit_before_the_restart() {
+    let task = task(1, |it| it.restart.delay = 60 * SECOND);
+    let bench = running(&task).await;
+    let tasks = bench.worker.store.tasks.subscribe();
+
+    bench.fake.set(&task, Container::Ended(137));
+
+    for (wait, expected) in [(2, (true, 0)), (70, (false, 1))] {
+        sleep(wait * SECOND).await;
+        let status = tasks.borrow()[&task.id].task.status.clone();
+        assert_eq!((status.is_restarting(), status.restarts), expected);
+    }
+}

@@ -148,6 +148,7 @@ pub fn container_state(local: &LocalTask) -> &'static str {
     }
     let task = &local.task;
     match task.status.state {
+        _ if task.status.is_restarting() => "restarting",
         // A task is Starting until the first successful health check of its container.
         _ if task.status.has_process() => "running",
         state if state.is_terminal() => "exited",

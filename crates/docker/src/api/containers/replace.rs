@@ -215,8 +215,11 @@ async fn has_ended(api: &Api, task: &Task, limit: Duration) -> bool {
         // An error may pass; a container that is gone has ended.
         let found = find(api, task.id.as_str()).await;
         let is_gone = |error: &ApiError| error.status == axum::http::StatusCode::NOT_FOUND;
-        let is_over =
-            |it: &Task| it.status.state.is_terminal() || it.status.restarts > task.status.restarts;
+        let is_over = |it: &Task| {
+            it.status.state.is_terminal()
+                || it.status.is_restarting()
+                || it.status.restarts > task.status.restarts
+        };
         if found.as_ref().map_or_else(is_gone, is_over) {
             return true;
         }
