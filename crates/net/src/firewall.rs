@@ -8,9 +8,10 @@
 //! pass a closed firewall.
 
 mod exposure;
+pub(crate) mod legacy;
 pub(crate) mod user_chain;
 
-use std::{fs, io};
+use std::io;
 
 use crate::error::Lack;
 use crate::names::INGRESS_LINK;
@@ -50,8 +51,7 @@ pub(crate) fn doubtful(socket: &mut Socket, bridge: &str) -> io::Result<Vec<Lack
                 .to_owned(),
         });
     }
-    let tables = fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default();
-    if tables.lines().any(|table| table == "filter") {
+    if legacy::is_in_use("ip") {
         let each = [("-i", bridge), ("-o", bridge), ("-i", INGRESS_LINK), ("-o", INGRESS_LINK)];
         let each =
             each.map(|(way, link)| format!("iptables-legacy -I FORWARD {way} {link} -j ACCEPT"));

@@ -12,6 +12,7 @@ use tracing::warn;
 
 use crate::cluster::ClusterNetwork;
 use crate::error::{Lack, NetError};
+use crate::firewall::legacy;
 use crate::host::HostNetwork;
 use crate::netns::on_thread;
 use crate::shared::{Seen, Shared};
@@ -78,6 +79,7 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
         )
     }));
     facts.exposed_ports = host.exposed_ports(&host.read_uplinks()?)?;
+    warnings.extend(legacy::warnings(bridge));
     let closed = host.closed()?;
     facts.drops_forwarded = !closed.is_empty();
     warnings.extend(closed.into_iter().map(|Lack { what, fix }| format!("{what}; open it: {fix}")));

@@ -5,6 +5,7 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
+use super::legacy;
 use crate::error::NetError;
 use crate::host::HostNetwork;
 use crate::netlink::Socket;
@@ -22,7 +23,8 @@ impl HostNetwork {
         self.with(|kernel| {
             families().try_for_each(|family| call(&mut kernel.nft, family)).map_err(failed)?;
             let rules = nft::rules(&mut kernel.nft, Family::Ip, TABLE, CHAIN).map_err(failed)?;
-            self.has_user_rules.store(!rules.is_empty(), Ordering::Relaxed);
+            let has_rules = !rules.is_empty() || legacy::table_with_user_rules("ip").is_some();
+            self.has_user_rules.store(has_rules, Ordering::Relaxed);
             Ok(())
         })
     }
