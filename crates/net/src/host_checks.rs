@@ -14,6 +14,7 @@ use crate::cluster::ClusterNetwork;
 use crate::error::{Lack, NetError};
 use crate::firewall::legacy;
 use crate::host::HostNetwork;
+use crate::mesh;
 use crate::netns::on_thread;
 use crate::shared::{Seen, Shared};
 
@@ -78,7 +79,9 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
              not reach those hosts; start the daemon with another --gateway-subnet"
         )
     }));
-    facts.exposed_ports = host.exposed_ports(&host.read_uplinks()?)?;
+    let uplinks = host.read_uplinks()?;
+    warnings.extend(uplinks.iter().filter_map(|uplink| mesh::address_clash(uplink.address)));
+    facts.exposed_ports = host.exposed_ports(&uplinks)?;
     warnings.extend(legacy::warnings(bridge));
     let closed = host.closed()?;
     facts.drops_forwarded = !closed.is_empty();

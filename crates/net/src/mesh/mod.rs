@@ -51,6 +51,16 @@ pub(crate) const INNER: Ipv4Addr = Ipv4Addr::new(192, 168, 247, 218);
 /// Prefix length of these two addresses.
 const PREFIX: u8 = 30;
 
+/// Warns if an address of the host is in the subnet of that link. Every node routes it to its own link.
+pub(crate) fn address_clash(address: Ipv4Addr) -> Option<String> {
+    let link = Ipv4Network::new(OUTER, PREFIX).ok().filter(|link| link.contains(address))?;
+    Some(format!(
+        "the address {address} of this host is in {}/{PREFIX}, which the routing mesh uses inside \
+         each node; give the host another address",
+        link.network()
+    ))
+}
+
 /// Upper half of all marks and routing tables of Swarm. The lower half is the number of a node.
 const MARK: u32 = 0x5357_0000;
 
@@ -174,6 +184,13 @@ fn nodes(network: &ClusterNetwork) -> Vec<(Mac, u32, Ipv4Addr)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_four_addresses_of_the_link_clash() {
+        let clashes = |last: u8| address_clash(Ipv4Addr::new(192, 168, 247, last)).is_some();
+
+        assert_eq!([215, 216, 219, 220].map(clashes), [false, true, true, false]);
+    }
 
     #[test]
     fn only_a_change_of_a_udp_port_costs_a_walk_of_conntrack() {
