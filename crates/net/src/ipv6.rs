@@ -77,9 +77,17 @@ pub(crate) fn check(
         check_ipv6(&network.name, networks.iter().map(|it| it.mtu).min().unwrap_or_default())?;
     }
     let is_off = || sysctl::read(FORWARD).is_none() || is_switched_off();
-    if request.ports.iter().any(|port| !port.takes_ipv4()) && is_off() {
+    let has_ipv6_port = request.ports.iter().any(|port| !port.takes_ipv4());
+    if has_ipv6_port && is_off() {
         return Err(NetError::Unsupported(
             "a port on an IPv6 address of a host without IPv6: leave out the address",
+        ));
+    }
+    // The link to the gateway bridge takes the smallest MTU of the networks.
+    if has_ipv6_port && networks.iter().any(|it| it.mtu < IPV6_MTU) {
+        return Err(NetError::Unsupported(
+            "a port on an IPv6 address for a container on a network with an MTU below 1280: leave \
+             out the address",
         ));
     }
     Ok(())
