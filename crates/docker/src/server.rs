@@ -34,6 +34,8 @@ pub trait Node: Debug + Send + Sync + 'static {
     fn is_admin(&self, principal: &Principal) -> bool;
     /// Where the daemon keeps its objects.
     fn installation(&self) -> Installation;
+    /// The MTU in bytes of new containers on the default bridge, if it is below 1500. Blocks.
+    fn bridge_mtu(&self) -> Option<u32>;
 }
 
 /// Where a daemon keeps its objects, for `/info`.

@@ -68,7 +68,9 @@ async fn all(api: &Api) -> Result<Vec<wire::Network>, ApiError> {
 /// The networks that every node has. They have no record, and exist from the start of the daemon.
 async fn predefined(api: &Api) -> Result<Vec<wire::Network>, ApiError> {
     let (link, gateway) = api.client.default_bridge().await?;
-    Ok(json::node_networks(api.started, &link, &gateway))
+    let node = api.node.clone();
+    let mtu = tokio::task::spawn_blocking(move || node.bridge_mtu()).await.ok().flatten();
+    Ok(json::node_networks(api.started, &link, &gateway, mtu))
 }
 
 /// The network as Docker answers at that version.
@@ -325,7 +327,7 @@ pub(crate) async fn remove(Extension(api): Shared, Path(name): Path<String>) -> 
         api.client.remove_bridge_network(network.id).await.map_err(in_use)?;
         return reply::no_content();
     }
-    let of_node = json::node_networks(api.started, "", "");
+    let of_node = json::node_networks(api.started, "", "", None);
     let is_of_node = of_node.iter().any(|it| it.name == name || it.id == name);
     let network = match api.client.network(&name, Consistency::Linearizable).await {
         Ok(network) => network.value,

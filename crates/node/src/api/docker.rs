@@ -47,6 +47,10 @@ impl swarm_docker::Node for Api {
         self.gate(principal.clone()).caller().is_ok_and(|caller| caller.is_admin())
     }
 
+    fn bridge_mtu(&self) -> Option<u32> {
+        swarm_net::small_uplink_mtu()
+    }
+
     fn installation(&self) -> Installation {
         let options = &self.daemon.options;
         Installation {

@@ -34,6 +34,8 @@ fn containers_download_megabytes_over_a_small_link() {
             .ok();
         assert_eq!(node.docker("exec", &[network, "cat", "/sys/class/net/eth0/mtu"]).ok(), "1400");
     }
+    let bridge = node.docker("network inspect bridge", &[]);
+    assert!(bridge.ok().contains("\"1400\""), "{bridge}");
     let ingress = node.swarm(&["network", "inspect", "ingress"]);
     assert!(ingress.ok().contains("\"1350\""), "{ingress}");
 

@@ -19,8 +19,14 @@ pub fn node_network_id(name: &str) -> Option<String> {
 }
 
 /// The networks that every node has by itself. `link` is the link of the network `bridge`, and `gateway`
-/// the node's address on it with its prefix length, if it has one yet.
-pub fn node_networks(created: Timestamp, link: &str, gateway: &str) -> Vec<Network> {
+/// the node's address on it with its prefix length, if it has one yet. `mtu` is that of new containers on it,
+/// in bytes; `None` means 1500.
+pub fn node_networks(
+    created: Timestamp,
+    link: &str,
+    gateway: &str,
+    mtu: Option<u32>,
+) -> Vec<Network> {
     let one = |(name, driver): (&str, &str)| {
         let is_bridge = name == "bridge";
         Network {
@@ -37,7 +43,7 @@ pub fn node_networks(created: Timestamp, link: &str, gateway: &str) -> Vec<Netwo
                     .then(|| gateway.parse::<Ipv4Network>().into_iter().map(subnet).collect()),
             }),
             containers: Some(BTreeMap::new()),
-            options: if is_bridge { bridge_options(link) } else { BTreeMap::new() },
+            options: if is_bridge { bridge_options(link, mtu) } else { BTreeMap::new() },
             labels: Some(BTreeMap::new()),
             ..Network::default()
         }
@@ -53,14 +59,15 @@ fn subnet(gateway: Ipv4Network) -> IpamConfig {
     }
 }
 
-fn bridge_options(link: &str) -> BTreeMap<String, String> {
+fn bridge_options(link: &str, mtu: Option<u32>) -> BTreeMap<String, String> {
+    let mtu = mtu.unwrap_or(1500).to_string();
     let options = [
         ("bridge.default_bridge", "true"),
         ("bridge.enable_icc", "true"),
         ("bridge.enable_ip_masquerade", "true"),
         ("bridge.host_binding_ipv4", "0.0.0.0"),
         ("bridge.name", link),
-        ("driver.mtu", "1500"),
+        ("driver.mtu", mtu.as_str()),
     ];
     options.map(|(key, value)| (format!("com.docker.network.{key}"), value.to_owned())).into()
 }
