@@ -77,7 +77,9 @@ impl MemoryCgroup {
     }
 
     pub(super) fn has_processes(&self) -> bool {
-        !self.read("cgroup.procs").is_empty()
+        // On version 2, a container with its own cgroups, as under systemd, has processes only in those.
+        field(&self.read("cgroup.events"), "populated") == 1
+            || !self.read("cgroup.procs").is_empty()
     }
 
     /// The number of processes that the kernel has killed, and why; `None` without a kill.
@@ -100,6 +102,17 @@ impl MemoryCgroup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn version_2_counts_processes_of_child_cgroups() {
+        let dir = tempfile::tempdir().unwrap();
+        let cgroup = MemoryCgroup { dir: dir.path().to_owned(), is_unified: true };
+        for (events, expected) in [("populated 1\n", true), ("populated 0\n", false)] {
+            fs::write(dir.path().join("cgroup.events"), events).unwrap();
+
+            assert_eq!(cgroup.has_processes(), expected, "{events}");
+        }
+    }
 
     #[test]
     fn version_2_blames_the_limit_only_for_its_own_oom_events() {

@@ -114,7 +114,11 @@ impl Monitor {
         if std::mem::replace(&mut self.host_kills, host_kills) != host_kills {
             self.count_kills(parent);
         }
-        self.kills.retain(|id, _| parent.child(id.as_str()).has_processes());
+        self.kills.retain(|id, _| {
+            // A restart keeps the id, but its new cgroup has no kills.
+            let cgroup = parent.child(id.as_str());
+            cgroup.has_processes() && cgroup.oom_kills().is_some()
+        });
         let recent = self.kills.iter().filter(|(_, it)| it.last_at.elapsed() < KILL_RETENTION);
         let recent = recent.map(|(id, it)| OomKill { container: *id, cause: it.cause });
 
