@@ -197,7 +197,7 @@ fn manager_advertises_reachable_address_to_peers() {
     let (first, second) = pair();
     for line in [
         "link add docker0 type bridge",
-        "address add 172.17.0.1/16 dev docker0",
+        "address add 172.18.0.1/16 dev docker0",
         "link set docker0 up",
     ] {
         second.netns().ip(line);
@@ -206,7 +206,7 @@ fn manager_advertises_reachable_address_to_peers() {
     second.netns().ip("address del 10.77.0.2/24 dev eth0");
     second.start_daemon();
     let alone = second.swarm(&["info"]);
-    assert!(!alone.ok().contains("172.17.0.1"), "{alone}");
+    assert!(!alone.ok().contains("172.18.0.1"), "{alone}");
 
     second.netns().ip("address add 10.77.0.2/24 dev eth0");
     statuses(&first, &["Leader", "Reachable"]);
