@@ -116,11 +116,8 @@ impl Session {
             Sudo::WithoutPassword => ("sudo -k -n ", [b"", b""]),
             Sudo::Password(password) => (SUDO_WITH_PASSWORD, [password.expose(), b"\n"]),
         };
-        // The braces make a script that arrives incomplete a syntax error.
-        let script = format!("{{ {PRELUDE}{script}\n}}");
-        let bytes = script.len();
-        let command =
-            self.remote(&format!("{sudo}sh -c 'eval \"$(dd bs=1 count={bytes} 2>/dev/null)\"'"));
+        let (line, script) = framed(script);
+        let command = self.remote(&format!("{sudo}{line}"));
         (command, Zeroizing::new([password[0], password[1], script.as_bytes()].concat()))
     }
 
@@ -162,6 +159,16 @@ impl Session {
     }
 }
 
+/// The command line that runs a script from stdin, and the text for that stdin.
+fn framed(script: &str) -> (String, String) {
+    // The braces make a script that arrives incomplete a syntax error.
+    let script = format!("{{ {PRELUDE}{script}\n}}");
+    // sudo leaves the password unread if PAM accepts another proof, such as a key of ssh-agent.
+    let skip = "until [ \"$line\" = swarm-script ]; do read -r line || exit; done";
+    let run = format!("eval \"$(dd bs=1 count={} 2>/dev/null)\"", script.len());
+    (format!("sh -c '{skip}; {run}'"), format!("swarm-script\n{script}"))
+}
+
 fn ssh(url: &SshHost, control: &TempDir, options: [&str; 2]) -> Command {
     let mut command = Command::new("ssh");
     command.arg("-S").arg(control.path().join("control"));
@@ -200,4 +207,23 @@ async fn text(output: impl AsyncRead + Unpin) -> io::Result<String> {
 /// The text as one word of a script.
 pub(super) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn password_that_sudo_leaves_unread_is_not_run() {
+        for unread in ["", "\n", "echo hunter2\n"] {
+            let (line, script) = framed("cat");
+            let mut shell = Command::new("sh");
+            shell.arg("-c").arg(line).stdin(Stdio::piped()).stdout(Stdio::piped());
+            let stdin = format!("{unread}{script}input");
+
+            let printed = output(shell, stdin.as_bytes(), DEADLINE).await.unwrap();
+
+            assert_eq!(printed, "input");
+        }
+    }
 }
