@@ -30,7 +30,15 @@ impl Release {
     pub(super) fn find(given: Option<&str>) -> anyhow::Result<Self> {
         match given.or(OWN_RELEASE).unwrap_or_default() {
             "" => Ok(Self::Unknown),
-            url if url.contains("://") => Ok(Self::Url(url.to_owned())),
+            url if url.contains("://") => {
+                // The address is an argument of curl, and a part of the errors of install.sh.
+                ensure!(
+                    url.split('/').nth(2).is_none_or(|host| !host.contains('@')),
+                    "invalid --release: the hosts would show its password; download the files, and \
+                     name their folder"
+                );
+                Ok(Self::Url(url.to_owned()))
+            }
             folder => {
                 let path = PathBuf::from(folder);
                 let sums = std::fs::read_to_string(path.join("SHA256SUMS"));
@@ -78,5 +86,16 @@ impl Release {
             .with_context(|| format!("read {}", path.display()))?;
         let script = format!("{prepare}\ncat >\"$upload\"/{}\n{}", quoted(name), install(url));
         host.session.run_with(&script, file, INSTALL_DEADLINE).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_with_a_password_is_refused() {
+        assert!(Release::find(Some("https://ann:hunter2@example.com/v1")).is_err());
+        assert!(Release::find(Some("https://example.com/swarm@1")).is_ok());
     }
 }
