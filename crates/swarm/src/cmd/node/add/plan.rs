@@ -45,12 +45,12 @@ impl Facts {
         facts
     }
 
-    /// The first address on this link, or in this subnet.
+    /// The first address on this link, or in this subnet on a link that leads to other hosts.
     pub(super) fn select(&self, wanted: &str) -> Option<Ipv4Addr> {
-        let subnet = wanted.parse::<Ipv4Network>().ok();
-        let matches =
-            |it: &&Address| it.link == wanted || subnet.is_some_and(|net| net.contains(it.ip));
-        self.addresses.iter().find(matches).map(|it| it.ip)
+        match wanted.parse::<Ipv4Network>() {
+            Ok(subnet) => self.outer().map(|it| it.ip).find(|ip| subnet.contains(*ip)),
+            Err(_) => self.addresses.iter().find(|it| it.link == wanted).map(|it| it.ip),
+        }
     }
 
     /// The address of the same kind as `peer` that shares the longest prefix with it.
@@ -134,6 +134,14 @@ mod tests {
         assert_eq!(["wg0", "172.20.0.0/16", "wg1"].map(|it| facts.select(it)), [vpn, vpn, None]);
         assert_eq!(facts.nearest(Ipv4Addr::new(172, 20, 9, 9)), vpn);
         assert_eq!(facts.nearest(Ipv4Addr::new(192, 0, 2, 1)), Some(Ipv4Addr::new(11, 0, 0, 1)));
+    }
+
+    #[test]
+    fn subnet_does_not_select_a_link_of_swarm() {
+        let facts = host("swarm0 172.17.0.1, sw-ing 192.168.247.217, wg0 172.20.0.1");
+
+        assert_eq!(facts.select("172.16.0.0/12"), Some(Ipv4Addr::new(172, 20, 0, 1)));
+        assert_eq!(facts.select("192.168.0.0/16"), None);
     }
 
     #[test]
