@@ -40,6 +40,12 @@ pub(super) async fn create(first: &Host, hosts: &[Host], out: &mut Printer) -> a
     Ok(())
 }
 
+/// Whether the cluster has one node and no service, as after [`create`].
+pub(super) async fn is_unused(client: &Client) -> anyhow::Result<bool> {
+    Ok(client.nodes(Consistency::Linearizable).await?.value.len() == 1
+        && client.services(Consistency::Linearizable).await?.value.is_empty())
+}
+
 pub(super) async fn set_acme_email(
     email: String,
     client: &Client,

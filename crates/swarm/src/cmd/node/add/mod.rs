@@ -78,6 +78,14 @@ pub(super) async fn run(args: Add, global: &Global, out: &mut Printer) -> anyhow
     let client = chosen.as_ref().unwrap_or(&first.client);
     // Without a context, an interrupted run may have left a cluster on the first host.
     let exists = chosen.is_some() || first.info.as_ref().is_some_and(|it| it.is_manager);
+    if exists && chosen.is_none() && args.new.is_some() {
+        ensure!(
+            cluster::is_unused(client).await?,
+            "{first}: the host is in another cluster: leave it out, or join that cluster with \
+             --host {} instead of --new",
+            first.session.url
+        );
+    }
     confirm(&args, &hosts, exists.then_some(client), out).await?;
 
     release.install(&hosts, out).await?;
