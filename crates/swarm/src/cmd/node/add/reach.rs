@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use swarm_client::{Client, ClientError, Consistency};
@@ -77,6 +77,9 @@ async fn connect(hosts: &[&Host], address: String) -> anyhow::Result<Vec<String>
 
 /// Fails unless TCP and the overlay work both ways between the members and all ready nodes.
 pub(super) async fn verify(members: &[Member<'_>], client: &Client) -> anyhow::Result<()> {
+    // Nodes without tasks can test the overlay only on the ingress network.
+    let networks = client.networks(Consistency::Linearizable).await?.value;
+    let has_ingress = networks.iter().any(|it| it.spec.ingress);
     let deadline = Instant::now() + CONVERGE_DEADLINE;
     let is_member = |node: &Node| members.iter().any(|it| it.node == node.id);
     loop {
@@ -90,12 +93,18 @@ pub(super) async fn verify(members: &[Member<'_>], client: &Client) -> anyhow::R
         });
         let tested: Result<Vec<Paths>, _> =
             stream::iter(tests).buffered(MAX_CONCURRENT_CHECKS).try_collect().await;
-        let is_open = |paths: &Paths| paths.closed.is_empty() && (paths.is_complete || is_last);
+        let is_open =
+            |paths: &Paths| paths.closed.is_empty() && (paths.is_complete || !has_ingress);
         match tested {
             Ok(all) if all.iter().all(is_open) => return Ok(()),
             _ if !is_last => sleep(POLL).await,
             tested => {
                 let closed: Vec<String> = tested?.into_iter().flat_map(|it| it.closed).collect();
+                ensure!(
+                    !closed.is_empty(),
+                    "cannot test the overlay: a node is not on the ingress network yet; see \
+                     `swarm doctor`, and repeat this command"
+                );
                 let peer = |node| peer_of_node(node, members.iter().map(|it| it.host));
                 let peers: Vec<Peer> = nodes.iter().map(peer).collect();
                 return Err(refusal(&closed, &peers, client.cluster().await?.data_path_port));
@@ -120,7 +129,7 @@ async fn test_paths(from: &Node, to: Vec<&Node>, client: &Client) -> Result<Path
         let found = client.check_node(Some(from.id), &targets).await?.found;
         let silent = found.silent_managers.iter();
         paths.closed.extend(silent.map(|it| format!("{name} to {}/tcp: {}", it.address, it.why)));
-        for address in to.iter().filter_map(|it| data_address(it)) {
+        for address in to.iter().filter_map(|it| data_address(it)).filter(IpAddr::is_ipv4) {
             match found.paths.iter().find(|path| path.node == address.to_string()) {
                 Some(path) if path.answers => {}
                 Some(path) => {
