@@ -100,8 +100,11 @@ impl Joining {
         for handshake in join_all(handshakes).await {
             match handshake {
                 Ok(remote) => return Ok(remote),
-                // TLS reports a manager of another cluster as malformed data.
-                Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+                // TLS reports a manager of another cluster as malformed data. Without a token, the
+                // user wants no other cluster, and must not get the advice to leave this one.
+                Err(error)
+                    if error.kind() == std::io::ErrorKind::InvalidData && self.token.is_some() =>
+                {
                     return Err(NodeError::Member);
                 }
                 Err(error) => why = error.to_string(),
