@@ -12,7 +12,7 @@ use swarm_types::image::ImageRef;
 use super::messages::{Policy, Rule, Selector, Update};
 use super::registry::HOST;
 
-/// Whether the builder of a stack gets this image: a public one, or one that an admin has tagged outside of any project.
+/// Whether stacks may build on this image. They get public images, and images that an admin has tagged outside a project.
 pub(super) fn is_shared(image: &BaseImage) -> bool {
     let is_of_admin = !image.name.contains('@') && !image.content.is_of_project;
     image.content.is_public || is_of_admin && !image.needs_login
@@ -24,7 +24,7 @@ pub(super) fn pin(all: &[BaseImage], name: &str, digest: &str) -> Option<BaseIma
     Some(BaseImage { name: full_name(name).ok()?, origin: None, ..image.clone() })
 }
 
-/// With `pulls`, the registry resolves each tag but those of `pinned`. Digests still find the images of the node.
+/// With `pulls`, `images` match only by digest. `pinned` always match by tag.
 pub(super) fn policy(
     pinned: &[BaseImage],
     images: &[BaseImage],

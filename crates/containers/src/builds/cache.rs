@@ -37,7 +37,7 @@ pub(super) struct Cache {
     images: Mutex<VecDeque<String>>,
 }
 
-/// What the node knows of a cache without its builder.
+/// The metadata of a cache. The node can read it while the builder is stopped.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) stack: String,

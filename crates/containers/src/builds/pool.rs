@@ -29,7 +29,7 @@ const TICK: Duration = Duration::from_secs(1);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(30);
 /// An idle builder takes about 60 MB of memory.
 const MAX_IDLE_BUILDERS: usize = 4;
-/// Builds of all deployers that run at the same time, and those of one deployer.
+/// Maximum concurrent builds of deployers: in total, and for each deployer.
 const MAX_BUILDS: (usize, usize) = (8, 2);
 /// `docker build` connects several times, and each attempt to pull takes seconds.
 const PULL_BACKOFF: Duration = Duration::from_secs(15);
@@ -342,7 +342,7 @@ impl Builders {
         self.0.slots.get_or_try_init(|| Box::pin(self.recover())).await
     }
 
-    /// Removes what the builds of a killed daemon have left, and finds the caches.
+    /// Removes the builders, leases and contexts of a killed daemon, and loads the caches.
     async fn recover(&self) -> Result<Mutex<Slots>, Status> {
         let BuildHost { runtime, net, state_dir, run_dir, .. } = &*self.0.host;
         let mut slots = Slots::new();

@@ -45,7 +45,7 @@ impl Proxy {
     /// Serves a connection of the client. Its end cancels its builds.
     pub(super) async fn serve(self: Arc<Self>, client: Connection) -> Result<(), Status> {
         let (scope, _tasks) = Scope::new(&self.builder.host);
-        // Reads new images now. If a `Solve` is 3 s late, the calls beside it fail with "no such job".
+        // Warms the cache of base images. If the node delays a `Solve` by 3 s, concurrent calls fail with "no such job".
         self.builder.host.runtime.base_images().await.map_err(|it| refused(&it))?;
         let (peer, tasks) = (self.builder.connect(&scope).await?, scope.clone());
         let handler =
@@ -127,7 +127,7 @@ impl Proxy {
         Ok(bases::policy(&pinned, &images, &solve.platforms(), solve.pulls()))
     }
 
-    /// `docker builder prune` knows only the builder of the admins. Without conditions, it prunes those of stacks too.
+    /// `docker builder prune` calls only the admins' builder. An unconditional prune must also empty the caches of stacks.
     async fn prune(&self, request: Request, peer: &Peer) -> Result<Response, Status> {
         let (head, body) = request.into_parts();
         let message = grpc::message(body).await?;

@@ -104,7 +104,7 @@ impl Solve {
     }
 }
 
-/// A name on the node stands for one manifest. A later `docker push` would lose the others in silence.
+/// The node stores one manifest for each name. A later `docker push` would omit all further manifests.
 fn check_single_manifest(attrs: &Attrs, platforms: &[Platform]) -> Result<(), Status> {
     let mut enabled = attrs.iter().filter(|(_, value)| !value.contains("disabled=true"));
     let what = match enabled.find_map(|(key, _)| key.strip_prefix("attest:")) {
