@@ -26,6 +26,8 @@ pub(super) const CONTEXT_FILTER: &str = "type==source.local";
 pub(super) const LIFELINE: &str = "lifeline";
 /// The read ends when the daemon dies. With the first process, the kernel ends all steps.
 const COMMAND: &str = "(read -r _ </run/buildkit/lifeline; kill 1) & exec buildkitd";
+/// BuildKit and runc apply an `AppArmor` profile only if they find this file system.
+const SECURITYFS: &str = "/sys/kernel/security";
 const PROXY_VARIABLES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"];
 const CA_BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -91,6 +93,14 @@ impl Config {
             let options = BindOptions::default();
             io::Result::Ok(Mount::Bind { source, target: target.into(), read_only, options })
         };
+        let mut mounts = vec![
+            bind(cache.dir.join("buildkit"), "/var/lib/buildkit", false)?,
+            bind(cache.contexts.clone(), CONTEXTS, true)?,
+            bind(run_dir.to_owned(), RUN, false)?,
+        ];
+        if !self.apparmor_profile.is_empty() {
+            mounts.push(bind(SECURITYFS.into(), SECURITYFS, true)?);
+        }
         let names = PROXY_VARIABLES.into_iter().flat_map(|it| [it.to_owned(), it.to_lowercase()]);
         let proxy = names.filter_map(|name| Some(format!("{name}={}", std::env::var(&name).ok()?)));
         let pids = if cache.is_of_stack() { MAX_STACK_PIDS } else { 0 };
@@ -107,11 +117,7 @@ impl Config {
             // `buildkitd` opens files of contexts and images, and such a file could be the device of a disk.
             without_host_devices: true,
             stack: cache.stack.clone(),
-            mounts: vec![
-                bind(cache.dir.join("buildkit"), "/var/lib/buildkit", false)?,
-                bind(cache.contexts.clone(), CONTEXTS, true)?,
-                bind(run_dir.to_owned(), RUN, false)?,
-            ],
+            mounts,
             files: self.write_files(&cache.dir, mirror)?,
             log: Log::Files { max_bytes: 1 << 20, max_files: 1 },
             ..ContainerConfig::default()
@@ -124,6 +130,8 @@ impl Config {
             ("/etc/buildkit/cni.json", network::CONFIG.into()),
             ("/opt/cni/bin/node", network::PLUGIN.into()),
             ("/opt/cni/bin/loopback", network::PLUGIN.into()),
+            // BuildKit requires this file for a profile, but never runs it. The official image lacks it.
+            ("/sbin/apparmor_parser", String::new()),
         ];
         let mut files = Vec::new();
         for (target, text) in self.name_files.clone().into_iter().chain(own) {
