@@ -10,8 +10,8 @@ use super::firewall::Firewall;
 /// The smallest number of managers that survives the loss of one.
 const REDUNDANT: usize = 3;
 /// The names of links that lead only to containers and virtual machines begin with these.
-const INNER_LINKS: [&str; 9] =
-    ["swarm", "sw-", "docker", "br-", "virbr", "cni", "podman", "lxdbr", "lxcbr"];
+const INNER_LINKS: [&str; 8] =
+    ["swarm", "sw-", "docker", "virbr", "cni", "podman", "lxdbr", "lxcbr"];
 
 /// The output of `survey.sh`.
 #[derive(Default, Debug)]
@@ -75,8 +75,15 @@ impl Facts {
     }
 
     fn outer(&self) -> impl Iterator<Item = &Address> {
-        self.addresses.iter().filter(|it| !INNER_LINKS.iter().any(|name| it.link.starts_with(name)))
+        self.addresses.iter().filter(|it| !is_inner(&it.link))
     }
+}
+
+fn is_inner(link: &str) -> bool {
+    // Docker names a bridge after the id of its network.
+    let is_id = |it: &str| it.len() == 12 && it.bytes().all(|it| it.is_ascii_alphanumeric());
+    link.strip_prefix("br-").is_some_and(is_id)
+        || INNER_LINKS.iter().any(|name| link.starts_with(name))
 }
 
 /// Whether the internet does not route the address. Tailscale uses 100.64.0.0/10.
@@ -120,6 +127,7 @@ mod tests {
             ("eth0 192.0.2.1, eth0 10.10.0.1, eth1 10.114.0.1", "eth1 10.114.0.2", "10.114.0.1"),
             ("eth1 10.0.0.1, eth0 192.0.2.1", "eth0 192.0.2.2, docker0 172.17.0.1", "192.0.2.1"),
             ("docker0 172.17.0.1, eth0 192.0.2.1", "eth1 10.0.0.2", "192.0.2.1"),
+            ("br-0123456789ab 172.18.0.1, br-lan 10.0.0.1", "eth0 10.0.0.2", "10.0.0.1"),
             ("eth0 10.0.2.15, eth1 192.168.56.1", "eth0 10.0.2.15", "192.168.56.1"),
         ] {
             assert_eq!(host(first).candidates(&[&host(other)])[0].to_string(), best, "{first}");
