@@ -40,13 +40,19 @@ fn jumps(rules: &[FoundRule]) -> (Vec<&FoundRule>, Vec<&FoundRule>) {
     jumps.partition(|rule| Rule::is_ours(&rule.comment))
 }
 
+/// Another program's jump, if no rule before it can accept a packet.
+fn leading_foreign_jump(rules: &[FoundRule]) -> Option<&FoundRule> {
+    let mut leading = rules.iter().take_while(|rule| rule.jump.as_deref() == Some(CHAIN));
+    leading.find(|rule| !Rule::is_ours(&rule.comment))
+}
+
 /// An existing jump keeps its place, because other programs also insist on the first one.
 fn call(socket: &mut Socket, family: Family) -> io::Result<()> {
     let forward = observe::iptables(socket, family)?;
     let rules = forward.as_ref().map(|(_, rules)| &rules[..]).unwrap_or_default();
     let reached = rules.split(|rule| rule.drops_all).next().unwrap_or_default();
-    let (own, foreign) = jumps(reached);
-    let changes = match (own.first(), foreign.first()) {
+    let (own, _) = jumps(reached);
+    let changes = match (own.first(), leading_foreign_jump(reached)) {
         (None, None) => {
             let mut changes = vec![iptables::add_table(family), iptables::add_chain(family, CHAIN)];
             changes.extend(forward.is_none().then(|| iptables::add_forward(family)));
@@ -83,4 +89,18 @@ fn remove_from(family: Family) -> io::Result<()> {
     }
     let chain = iptables::delete_unused_chain(family, FORWARD);
     nft::batch(socket, vec![chain, iptables::delete_unused_table(family)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn foreign_jump_behind_another_rule_does_not_count() {
+        let accept = FoundRule { handle: 1, comment: String::new(), drops_all: false, jump: None };
+        let jump = FoundRule { jump: Some(CHAIN.to_owned()), ..accept.clone() };
+
+        assert!(leading_foreign_jump(&[jump.clone(), accept.clone()]).is_some());
+        assert!(leading_foreign_jump(&[accept, jump]).is_none());
+    }
 }
