@@ -75,6 +75,7 @@ impl SshHost {
     pub(super) fn command(&self, command: &str) -> Command {
         let mut ssh = Command::new("ssh");
         ssh.args(["-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15"]);
+        ssh.args(["-o", "RemoteCommand=none"]);
         if let Some(port) = self.port {
             ssh.args(["-p", &port.to_string()]);
         }

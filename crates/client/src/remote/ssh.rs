@@ -92,6 +92,8 @@ impl SshHost {
     pub fn login_arguments(&self) -> Vec<String> {
         let options = ["-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15"];
         let mut words: Vec<String> = options.map(str::to_owned).into();
+        // ssh refuses a command if its configuration has one too.
+        words.extend(["-o", "RemoteCommand=none"].map(str::to_owned));
         words.extend(self.user.iter().flat_map(|user| ["-l".to_owned(), user.clone()]));
         words.extend(self.port.iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
         words.extend(["--", &self.host].map(str::to_owned));
@@ -160,8 +162,9 @@ mod tests {
 
     #[test]
     fn no_part_becomes_an_option_or_a_command() {
-        let tail = |url: &str| url.parse::<SshHost>().map(|it| it.arguments()[5..].join(" "));
+        let tail = |url: &str| url.parse::<SshHost>().map(|it| it.arguments()[7..].join(" "));
 
+        assert_eq!("ssh://m1".parse::<SshHost>().unwrap().arguments()[6], "RemoteCommand=none");
         assert_eq!(tail("ssh://m1").unwrap(), "-- m1 swarm dial-stdio");
         let all = tail("ssh://ann@[::1]:2222/run/a.sock").unwrap();
         assert_eq!(all, "-l ann -p 2222 -- ::1 swarm dial-stdio /run/a.sock");
