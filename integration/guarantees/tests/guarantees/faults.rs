@@ -45,7 +45,7 @@ pub(crate) fn heal(hosts: &mut Hosts) -> Verdict {
     let _ = hosts.dev("heal").ok();
     let faulty = std::mem::take(&mut hosts.faulty);
     for node in &faulty {
-        hosts.returned.insert(hosts.addresses[node]);
+        hosts.returned.insert(hosts.addresses[node], Instant::now());
         succeeded("G7/daemon-does-not-start", &hosts.boot(node))?;
     }
     within(DEADLINE, || {

@@ -43,7 +43,7 @@ pub(crate) struct Hosts {
     /// The nodes with a fault that `heal` has not ended yet.
     pub(crate) faulty: BTreeSet<String>,
     /// The addresses of the nodes whose faults have ended. Replicas may move to them.
-    pub(crate) returned: BTreeSet<IpAddr>,
+    pub(crate) returned: BTreeMap<IpAddr, Instant>,
     pub(crate) images: Vec<String>,
     /// Commands are interrupted at this time.
     deadline: Option<Instant>,

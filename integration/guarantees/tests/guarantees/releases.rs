@@ -14,6 +14,8 @@ use crate::witnesses::Witness;
 
 /// How long a claim may take to show: a slow start, a graceful stop, and a busy machine.
 pub(crate) const GRACE: Duration = Duration::from_secs(20);
+/// Replicas move for 15 minutes after a return. The rest is for the reconnection and the judged command.
+const MOVE_WINDOW: Duration = Duration::from_secs(1000);
 
 /// Labels that look like Swarm's, and that no version has.
 pub(crate) const MISSPELLED_LABELS: [&str; 2] =
@@ -245,7 +247,11 @@ impl Claim<'_> {
             let is_successor = |it: &Witness| {
                 it.started > old.started
                     && it.host != old.host
-                    && self.hosts.returned.contains(&it.host)
+                    && self
+                        .hosts
+                        .returned
+                        .get(&it.host)
+                        .is_some_and(|at| at.elapsed() < MOVE_WINDOW)
             };
             let has_stayed = |it: &Witness| it.host == old.host && !has_ended(&it);
             old.release.store.is_empty()
