@@ -82,6 +82,12 @@ pub(super) fn global(
         }
     }
     let mut run = run(desired, &stay, is_over && fill.is_empty());
+    // The tasks of a removed node are gone, but its work is still not done. Only a retry changes the result.
+    let was_cut_off =
+        |task: &Task| task.job_iteration == desired.iteration() && restart::was_cut_off(task);
+    is_interrupted |= desired.service.job.and_then(|job| job.outcome())
+        == Some(RunOutcome::Interrupted)
+        && !stay.iter().flat_map(|slot| &slot.tasks).any(|it| was_cut_off(it));
     if is_interrupted && run.is_idle && run.outcome != Some(RunOutcome::Failed) {
         run.outcome = Some(RunOutcome::Interrupted);
     }

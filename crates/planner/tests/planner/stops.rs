@@ -8,7 +8,7 @@ use swarm_types::problem::ProblemKind;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode};
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
-use swarm_types::{ServiceId, TaskState, TaskStatus};
+use swarm_types::{Change, ServiceId, TaskState, TaskStatus};
 
 use crate::world::World;
 
@@ -90,6 +90,23 @@ fn run_that_is_cut_off_is_repeated_only_if_its_policy_allows_a_retry() {
             }
         }
     }
+}
+
+#[test]
+fn global_run_stays_interrupted_when_its_node_is_removed() {
+    let mut world = World::new(2);
+    let job = world
+        .service_of(1, |it| (it.mode, it.task.restart) = (ServiceMode::GlobalJob, policies()[0]));
+    world.run();
+    let node = world.wanted(job)[0].node.expect("it runs");
+    drain(&mut world, job);
+    end(&mut world, job, TaskState::Complete, 9);
+
+    world.change(Change::RemoveNode { node, refuse_until: world.now.latest_wall() });
+    pass(&mut world, 2);
+
+    let outcome = world.view().service(&job).and_then(|it| it.job?.outcome());
+    assert_eq!(outcome, Some(RunOutcome::Interrupted));
 }
 
 #[test]
