@@ -338,6 +338,7 @@ impl Executor for Containerd {
         is_of_cluster
             && self.sidecars(task.id).is_empty()
             && self.runtime.knows_process(task.id.as_str()).await.unwrap_or(false)
+            && !super::shared_storage::lacks_lease(task).await
     }
 
     async fn restart(&self, task: &Task, grace: Duration) -> Result<Pid, ExecError> {

@@ -13,6 +13,7 @@ pub(crate) mod image;
 mod mounts;
 pub(crate) mod plain;
 pub(crate) mod resolv;
+mod shared_storage;
 mod sidecar;
 pub(crate) mod template;
 
