@@ -90,7 +90,7 @@ pub(super) struct Data {
     pub(super) data: Bytes,
 }
 
-/// A request for a secret by its id, or for a login by its host.
+/// The first field of a request: the id of a secret or a build, or the host of a login.
 #[derive(Message)]
 pub(super) struct Lookup {
     #[prost(string, tag = "1")]

@@ -1,24 +1,33 @@
 //! Passes the calls of a client on to its builder. Only `Solve`, `Session` and `Prune` change on the way.
 
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use http_body_util::{BodyStream, StreamBody};
 use prost::Message;
 use swarm_manager::Audit;
 use swarm_runtime::BuiltImage;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 use tonic::body::Body;
 
 use super::builder::InUse;
 use super::grpc::{self, Connection, Peer, Request, Response, Scope};
-use super::messages::{Policy, PruneRequest, SolveResponse, UsageRecord};
+use super::messages::{Lookup, Policy, PruneRequest, SolveResponse, UsageRecord};
 use super::session::{self, Inputs};
 use super::solve::Solve;
 use super::{Builders, bases};
 use crate::images::refused;
 
 const DIGEST: &str = "containerimage.digest";
+/// How long a call waits for the `Solve` of its build to arrive. The `Status` of a finished build has none.
+const SOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of builds that one client's proxy remembers.
+const MAX_SOLVES: usize = 1024;
 
 /// One client of a builder.
 pub(super) struct Proxy {
@@ -30,6 +39,8 @@ pub(super) struct Proxy {
     pub(super) inputs: Option<Inputs>,
     /// Digest of the first image that the node has stored for this client.
     pub(super) image: OnceLock<String>,
+    /// By the id of each build: a token that is cancelled when the node has edited its `Solve`.
+    solves: watch::Sender<HashMap<String, CancellationToken>>,
 }
 
 impl Proxy {
@@ -39,14 +50,19 @@ impl Proxy {
         caller: Arc<str>,
         inputs: Option<Inputs>,
     ) -> Arc<Self> {
-        Arc::new(Self { builders, builder, caller, inputs, image: OnceLock::new() })
+        Arc::new(Self {
+            builders,
+            builder,
+            caller,
+            inputs,
+            image: OnceLock::new(),
+            solves: watch::Sender::default(),
+        })
     }
 
     /// Serves a connection of the client. Its end cancels its builds.
     pub(super) async fn serve(self: Arc<Self>, client: Connection) -> Result<(), Status> {
         let (scope, _tasks) = Scope::new(&self.builder.host);
-        // Warms the cache of base images. If the node delays a `Solve` by 3 s, concurrent calls fail with "no such job".
-        self.builder.host.runtime.base_images().await.map_err(|it| refused(&it))?;
         let (peer, tasks) = (self.builder.connect(&scope).await?, scope.clone());
         let handler =
             move |request| self.clone().call(request, peer.clone(), tasks.clone()).boxed();
@@ -64,7 +80,42 @@ impl Proxy {
             Some("Solve") => self.solve(request, &peer).await,
             Some("Prune") => self.prune(request, &peer).await,
             Some("Session") => Ok(session::accept(self, request, &scope)),
-            _ => self.forward(request, &peer).await,
+            Some("Status") => {
+                let (head, body) = request.into_parts();
+                let message = grpc::message(body).await?;
+                self.await_solve(&grpc::decode::<Lookup>(&message)?.key).await;
+                self.forward(Request::from_parts(head, grpc::body(vec![message.into()])), &peer)
+                    .await
+            }
+            _ => {
+                if let Some(build) = request.headers().get("buildkit-controlapi-buildid").cloned() {
+                    self.await_solve(build.to_str().unwrap_or_default()).await;
+                }
+                self.forward(request, &peer).await
+            }
+        }
+    }
+
+    /// Delays the other calls of a build until the result is dropped. BuildKit fails them with "no such job" if
+    /// their `Solve` comes 3 s later, as it can on a busy host.
+    fn hold_calls(&self, build: String) -> DropGuard {
+        let edited = CancellationToken::new();
+        self.solves.send_modify(|all| {
+            if all.len() >= MAX_SOLVES {
+                all.retain(|_, it| !it.is_cancelled());
+            }
+            all.insert(build, edited.clone());
+        });
+        edited.drop_guard()
+    }
+
+    async fn await_solve(&self, build: &str) {
+        let mut solves = self.solves.subscribe();
+        let arrived = async {
+            solves.wait_for(|all| all.contains_key(build)).await.ok()?.get(build).cloned()
+        };
+        if let Ok(Some(edited)) = timeout(SOLVE_TIMEOUT, arrived).await {
+            edited.cancelled().await;
         }
     }
 
@@ -77,12 +128,15 @@ impl Proxy {
 
     async fn solve(&self, request: Request, peer: &Peer) -> Result<Response, Status> {
         let (head, body) = request.into_parts();
-        let mut solve = Solve::decode(&grpc::message(body).await?)?;
+        let message = grpc::message(body).await?;
+        let held_calls = self.hold_calls(grpc::decode::<Lookup>(&message)?.key);
+        let mut solve = Solve::decode(&message)?;
         let (builder, runtime) = (&self.builder, &self.builder.host.runtime);
         let policy = self.offer_images(&solve).await?;
         let output = solve.redirect()?;
         let output = output.map(|it| (it, builder.exports.open(solve.session(), &builder.host)));
         let request = Request::from_parts(head, grpc::body(vec![solve.encode(&policy)]));
+        drop(held_calls);
         let response = self.forward(request, peer).await?;
         let Some((output, export)) = output else { return Ok(response) };
 
