@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context, ensure};
 use swarm_client::Client;
 use swarm_compose::{Build, Project, Stack};
+use swarm_types::host::go_architecture;
+use swarm_types::image::ImageRef;
 
 use super::images::pin_build;
 use super::targets::{self, Target};
@@ -46,6 +48,7 @@ pub(super) async fn all(
     }
     let node = client.build_info().await?;
     let targets = targets::resolve(builds, &node.platform, inputs)?;
+    check_architectures(stack, builds, &node.platform)?;
     let mut obstacle = Some(node.refusal).filter(|it| !it.is_empty());
     for Target { service, definition, .. } in &targets {
         let platform = &node.platform;
@@ -77,6 +80,43 @@ pub(super) async fn all(
         let Some(digest) = digests.get(&image).filter(|_| is_chosen) else { continue };
         pin_build(&mut service.spec, digest);
         service.spec.set_build_commit(commits.get(&image).cloned().flatten());
+    }
+    warn_of_missing_tags(&targets, &digests, client, out).await
+}
+
+/// The key `platform` of a service is a constraint by now. Its tasks would get an image for another processor.
+fn check_architectures(stack: &Stack, builds: &[Build], platform: &str) -> anyhow::Result<()> {
+    let specs = stack.services.iter().map(|it| &it.spec);
+    for spec in specs.filter(|spec| builds.iter().any(|it| it.image == spec.image())) {
+        for constraint in spec.task.placement.constraints.iter().map(|it| it.replace(' ', "")) {
+            let Some(wanted) = constraint.strip_prefix("node.platform.arch==") else { continue };
+            ensure!(
+                platform.split('/').nth(1) == Some(go_architecture(wanted)),
+                "service {} needs the platform {wanted}, and this node builds for {platform}: call a \
+                 manager of that platform, or push the image to a registry",
+                spec.annotations.name
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn warn_of_missing_tags(
+    targets: &[Target],
+    digests: &Digests,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    for target in targets.iter().filter(|it| !it.definition.tags.is_empty()) {
+        let mut images = client.images().await?;
+        images.retain(|it| target.images.iter().any(|name| digests.get(name) == Some(&it.digest)));
+        let mut tags = target.definition.tags.iter().flat_map(|it| it.parse::<ImageRef>());
+        if tags.any(|tag| images.iter().all(|it| it.name != tag.canonical())) {
+            let service = &target.service;
+            out.warn(format_args!(
+                "build.tags of {service} are not set: only the images of admins get tags"
+            ));
+        }
     }
     Ok(())
 }

@@ -25,7 +25,13 @@ impl Ignore {
         let Some(path) = &paths.find(|path| path.exists()) else {
             return Ok(Self::default());
         };
-        Ok(Self::parse(&read(path).with_context(|| format!("read {}", path.display()))?))
+        let ignore = Self::parse(&read(path).with_context(|| format!("read {}", path.display()))?);
+        // Such a pattern matches nothing, so the files that it should keep out would be sent.
+        if let Some(pattern) = ignore.0.iter().find(|it| !is_valid(&it.text)) {
+            let pattern = String::from_iter(&pattern.text);
+            anyhow::bail!("syntax error in pattern {pattern:?} of {}", path.display());
+        }
+        Ok(ignore)
     }
 
     fn parse(text: &str) -> Self {
@@ -85,6 +91,20 @@ fn matches(pattern: &[char], path: &[char]) -> bool {
             one(&rest[end + 1..], &|it| is_in_class(&rest[..end], it))
         }
         ['\\', literal, rest @ ..] | [literal, rest @ ..] => one(rest, &|it| it == *literal),
+    }
+}
+
+/// Go refuses an open or empty class, a range without its start or end, and a backslash at the end.
+fn is_valid(pattern: &[char]) -> bool {
+    match pattern {
+        [] => true,
+        ['\\'] => false,
+        ['[', '^', rest @ ..] | ['[', rest @ ..] => {
+            let Some(end) = rest.iter().position(|it| *it == ']') else { return false };
+            let is_open = matches!(rest[..end], [] | ['-', ..] | [.., '-']);
+            (!is_open || rest[..end].ends_with(&['\\', '-'])) && is_valid(&rest[end + 1..])
+        }
+        ['\\', _, rest @ ..] | [_, rest @ ..] => is_valid(rest),
     }
 }
 
@@ -148,6 +168,18 @@ mod tests {
                     assert_eq!(ignore.excludes(Path::new(path)), expected, "{patterns:?}: {path}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn malformed_pattern_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        for (pattern, expected) in
+            [("key[0-9", false), ("a[]", false), ("a\\", false), ("\\[[^0-9]", true)]
+        {
+            fs::write(dir.path().join(".dockerignore"), pattern).unwrap();
+
+            assert_eq!(Ignore::of(dir.path(), None).is_ok(), expected, "{pattern}");
         }
     }
 

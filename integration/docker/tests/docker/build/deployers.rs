@@ -154,8 +154,8 @@ fn grant_gives_no_tag_no_other_stack_and_no_route_of_docker() {
     let base = || rig.ok("docker inspect -f {{.Id}} busybox:test");
     let before = base();
 
-    // The node may refuse these tags, or leave them out.
-    let _ = shop.up("tags: ['busybox:test']", "RUN touch /out");
+    let ran = shop.up("tags: ['busybox:test']", "RUN touch /out");
+    assert!(ran.stderr.contains("build.tags of app are not set"), "{ran}");
     assert_eq!(shop.result("", "RUN echo own >/out"), "own");
 
     assert_eq!(base(), before);

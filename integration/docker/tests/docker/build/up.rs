@@ -196,3 +196,12 @@ fn builder_pulls_through_the_proxy_of_the_daemon() {
 
     assert_fails_with(&rig.run(BUILDS[0]), "proxyconnect tcp: dial tcp 127.0.0.1:9");
 }
+
+#[test]
+fn service_of_another_platform_is_refused_before_its_build() {
+    let rig = Rig::on(node_test::Node::ready());
+    rig.project("");
+    rig.write("compose.yaml", "name: shop\nservices: {app: {build: ., platform: linux/s390x}}");
+
+    assert_fails_with(&rig.run(BUILDS[2]), "needs the platform s390x");
+}
