@@ -11,6 +11,7 @@ use swarm_types::{Node, NodeId, Service, Volume};
 
 use super::hostname;
 use super::mounts::users_of;
+use super::operations::orphaned_writer;
 use super::recovery::Recovery;
 use super::standby::standby_problem;
 use crate::schedule::constraint;
@@ -206,9 +207,15 @@ fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
         mark.is_some_and(|it| volume.is_older_than(&it))
     };
     let Some(node) = view.nodes_reporting(name).find(is_newer).map(hostname) else { return Ok(()) };
+    let command = match orphaned_writer(view, volume) {
+        Some(_) => {
+            "make sure that the host of the old copy is off, and run `swarm volume adopt --force"
+        }
+        None => "run `swarm volume adopt",
+    };
     let message = format!(
         "volume {name} has a newer copy on {node} than the managers know, as after a restore of the \
-         cluster: to use it, run `swarm volume adopt {name} {node}`"
+         cluster: to use it, {command} {name} {node}`"
     );
     Err(Fault { state: VolumeState::Conflict, message })
 }

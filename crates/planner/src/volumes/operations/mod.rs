@@ -39,6 +39,7 @@ use swarm_types::{
 
 pub use jobs::{adopted_copies, moved_copies, volume_jobs};
 pub use orphan::check_orphaned_writer;
+pub(super) use orphan::orphaned_writer;
 pub use report::{JobReport, report_job};
 pub use start::{NO_REPOSITORY, OperationRequest, start_operation};
 

@@ -11,7 +11,7 @@ use crate::volumes::hostname;
 
 /// The orphaned task on the current copy. `None` if the host of that copy has joined again, because its
 /// agent stops the task.
-pub(super) fn orphaned_writer<'v>(
+pub(crate) fn orphaned_writer<'v>(
     view: &Snapshot,
     volume: &'v Volume,
 ) -> Option<&'v OrphanedWriter> {
