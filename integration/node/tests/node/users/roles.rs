@@ -144,6 +144,7 @@ fn loads_move_no_tag(manager: &Node, dora: &Laptop<'_>, vic: &Laptop<'_>) {
     fs::write(at("bin/docker"), BAKE).unwrap();
     fs::set_permissions(at("bin/docker"), fs::Permissions::from_mode(0o755)).unwrap();
     fs::write(at("built.yaml"), BUILT).unwrap();
+    fs::write(at("Dockerfile"), "FROM busybox:test").unwrap();
     for up in ["up --build", "up"] {
         let _ = dora.swarm(&format!("{up} --file built.yaml --project-name blog")).ok();
         assert!(dora.swarm("exec blog_app env").ok().contains("BUILT_BY=dora"), "{up}");
