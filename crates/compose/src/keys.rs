@@ -63,7 +63,10 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
             (Ignored("addresses are chosen"), "mac_address"),
             (Ignored("kernels with cgroup v2 have none"), "mem_swappiness"),
             (Ignored("use oom_score_adj"), "oom_kill_disable"),
-            (Ignored("see `swarm up --resolve-image`"), "pull_policy pull_refresh_after"),
+            (
+                Ignored("see `swarm up --resolve-image` and `--build`"),
+                "pull_policy pull_refresh_after",
+            ),
             (Ignored("files of a container have no limit"), "storage_opt"),
             (Unsupported("it is for Windows"), "credential_spec"),
             (Unsupported("name devices in the key devices"), "device_cgroup_rules"),
