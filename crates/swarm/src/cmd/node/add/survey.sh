@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Prints the facts of a host for host.rs, one a line. Its only change is to start a stopped daemon.
+# Prints the facts of a host for host.rs, one a line. Changes nothing.
 refuse() { echo "$*" >&2; exit 1; }
 
 command -v ip >/dev/null || refuse "the program ip is missing: install iproute2"
@@ -16,11 +16,6 @@ elif nft list chain inet filter input >/dev/null 2>&1; then
     echo "firewall nftables"
 elif iptables -S INPUT 2>/dev/null | grep -qv -e '-P INPUT ACCEPT'; then
     echo "firewall iptables"
-fi
-
-# Only the daemon can tell which cluster the host is in.
-if systemctl --quiet is-enabled swarm.service 2>/dev/null; then
-    systemctl start swarm.service swarm-tasks.service || :
 fi
 
 if swarm dial-stdio </dev/null >/dev/null 2>&1; then
