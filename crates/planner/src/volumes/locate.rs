@@ -207,15 +207,16 @@ fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
         mark.is_some_and(|it| volume.is_older_than(&it))
     };
     let Some(node) = view.nodes_reporting(name).find(is_newer).map(hostname) else { return Ok(()) };
-    let command = match orphaned_writer(view, volume) {
-        Some(_) => {
-            "make sure that the host of the old copy is off, and run `swarm volume adopt --force"
-        }
-        None => "run `swarm volume adopt",
+    let advice = match orphaned_writer(view, volume) {
+        Some(_) => format!(
+            "make sure that the host of the old copy is off, and run \
+             `swarm volume adopt --force {name} {node}`"
+        ),
+        None => format!("run `swarm volume adopt {name} {node}`"),
     };
     let message = format!(
         "volume {name} has a newer copy on {node} than the managers know, as after a restore of the \
-         cluster: to use it, {command} {name} {node}`"
+         cluster: to use it, {advice}"
     );
     Err(Fault { state: VolumeState::Conflict, message })
 }
