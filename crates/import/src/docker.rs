@@ -15,6 +15,8 @@ use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 
+use crate::listed::{self, Info};
+
 /// Maximum wait for an answer. Over SSH, it includes the time in which the user types a password.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum size of an answer.
@@ -121,6 +123,12 @@ impl Docker {
     /// Docker refuses the request, or does not answer in time.
     pub async fn get(&mut self, path: &str) -> anyhow::Result<Value> {
         self.json(Method::GET, path, Body::None).await
+    }
+
+    /// The id of the node that answers.
+    pub(super) async fn node_id(&mut self) -> anyhow::Result<Option<String>> {
+        let info: Info = listed::try_one("engine", &self.get("/info").await?)?;
+        Ok(info.swarm.node_id)
     }
 
     /// Sends a request and reads the answer; null if it is empty.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::deployed::Deployed;
 use crate::docker::{Body, Docker, filter};
-use crate::listed::{self, STOPPED_LABEL, Service, Spec, Task};
+use crate::listed::{self, Object, STOPPED_LABEL, Service, Spec, Task};
 use crate::volumes::Copy;
 
 /// Maximum time until the tasks of the services have ended.
@@ -240,7 +240,8 @@ async fn update(
     spec: &Value,
     how: &str,
 ) -> anyhow::Result<()> {
-    let path = format!("/services/{id}/update?version={}{how}", service["Version"]["Index"]);
+    let version = listed::try_one::<Object>("service", service)?.version.index;
+    let path = format!("/services/{id}/update?version={version}{how}");
     docker.json(Method::POST, &path, Body::Json(spec)).await.map(drop)
 }
 

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;
 
 use crate::docker::{Body, Docker, filter};
-use crate::listed::{self, Task};
+use crate::listed::{self, Image, Object, Task};
 
 /// Name of the service, and of the secret with the pad.
 const NAME: &str = "swarm-import";
@@ -94,10 +94,9 @@ pub async fn place(docker: &mut Docker, named: Option<&str>) -> anyhow::Result<J
         return Ok(JobTarget { image: image.to_owned(), node: None });
     }
     let images = docker.get("/images/json").await?;
-    let mut known = Vec::new();
-    for image in images.as_array().into_iter().flatten() {
-        let id = image["Id"].as_str().unwrap_or_default();
-        known.push(docker.get(&format!("/images/{id}/json")).await?);
+    let mut known: Vec<Image> = Vec::new();
+    for Image { id, .. } in listed::try_all::<Image>("image", &images)? {
+        known.push(listed::try_one("image", &docker.get(&format!("/images/{id}/json")).await?)?);
     }
     let image = smallest_with_shell(&known).with_context(|| {
         format!(
@@ -106,21 +105,17 @@ pub async fn place(docker: &mut Docker, named: Option<&str>) -> anyhow::Result<J
             docker.address()
         )
     })?;
-    let info = docker.get("/info").await?;
-    let node = info["Swarm"]["NodeID"].as_str().map(str::to_owned);
-    Ok(JobTarget { image, node })
+    Ok(JobTarget { image, node: docker.node_id().await? })
 }
 
 /// An image whose command is a shell or a script must contain a shell.
-fn smallest_with_shell(images: &[Value]) -> Option<String> {
-    let has_shell = |image: &&Value| {
-        let of = |key: &str| image["Config"][key].as_array().cloned().unwrap_or_default();
-        let words = [of("Entrypoint"), of("Cmd")].concat();
-        words.iter().filter_map(Value::as_str).any(|word| word.ends_with("sh"))
+fn smallest_with_shell(images: &[Image]) -> Option<String> {
+    let has_shell = |image: &&Image| {
+        image.config.entrypoint.iter().chain(&image.config.cmd).any(|word| word.ends_with("sh"))
     };
-    let smallest = images.iter().filter(has_shell).min_by_key(|image| image["Size"].as_u64())?;
+    let smallest = images.iter().filter(has_shell).min_by_key(|image| image.size)?;
     // Name the image by its id, so that Docker does not try to pull it.
-    smallest["Id"].as_str().map(str::to_owned)
+    Some(smallest.id.clone())
 }
 
 /// Reads the data of secrets by name. Removes the service afterwards, also after an error or Ctrl-C.
@@ -170,10 +165,10 @@ async fn round(
     File::open("/dev/urandom")?.read_exact(&mut pad)?;
     let secret = json!({ "Name": NAME, "Data": STANDARD.encode(&*pad) });
     let secret = docker.json(Method::POST, "/secrets/create", Body::Json(&secret)).await?;
-    let pad_id = secret["ID"].as_str().unwrap_or_default();
-    let spec = service(place, pad_id, wanted);
+    let pad_id = listed::try_one::<Object>("secret", &secret)?.id;
+    let spec = service(place, &pad_id, wanted);
     let created = docker.json(Method::POST, "/services/create", Body::Json(&spec)).await?;
-    let id = created["ID"].as_str().unwrap_or_default().to_owned();
+    let id = listed::try_one::<Object>("service", &created)?.id;
     ended(docker, &id, place).await?;
     let log = docker
         .bytes(Method::GET, &format!("/services/{id}/logs?stdout=1&tail=all"), Body::None)
@@ -233,11 +228,12 @@ async fn ended(docker: &mut Docker, service: &str, place: &JobTarget) -> anyhow:
 
 /// Removes the service and the pad, if they exist.
 async fn clean(docker: &mut Docker) -> anyhow::Result<()> {
-    for kind in ["services", "secrets"] {
-        let listed = docker.get(&format!("/{kind}{}", filter("name", NAME))).await?;
-        let listed = listed.as_array().into_iter().flatten();
-        for found in listed.filter(|it| it["Spec"]["Name"] == NAME) {
-            let path = format!("/{kind}/{}", found["ID"].as_str().unwrap_or_default());
+    for kind in ["service", "secret"] {
+        let list = docker.get(&format!("/{kind}s{}", filter("name", NAME))).await?;
+        let mut objects = listed::try_all::<Object>(kind, &list)?;
+        objects.retain(|it| it.spec.name == NAME);
+        for Object { id, .. } in objects {
+            let path = format!("/{kind}s/{id}");
             docker.bytes(Method::DELETE, &path, Body::None).await?;
         }
     }
@@ -343,7 +339,9 @@ mod tests {
             image("pause", 1, &json!(["/pause"]), &Value::Null),
             image("db", 9, &json!(["docker-entrypoint.sh"]), &json!(["postgres"])),
             image("alpine", 5, &Value::Null, &json!(["/bin/sh"])),
+            json!({ "Id": "imported", "Config": null }),
         ];
+        let images = listed::try_all::<Image>("image", &json!(images)).unwrap();
         assert_eq!(smallest_with_shell(&images), Some("alpine".to_owned()));
         assert_eq!(smallest_with_shell(&images[..1]), None);
     }

@@ -94,7 +94,7 @@ pub async fn copies(
     target: &Target,
     warn: &mut dyn FnMut(String),
 ) -> anyhow::Result<Vec<Copy>> {
-    let info = docker.get("/info").await?;
+    let manager = docker.node_id().await?;
     let address = docker.address();
     let mut copies = Vec::new();
     for volume in volumes {
@@ -106,7 +106,7 @@ pub async fn copies(
             let host = &node.hostname;
             format!("volume {name} is on {host}, and no node here has that name: pass --node {host}=NODE")
         })?;
-        let is_manager = info["Swarm"]["NodeID"] == node.id.as_str();
+        let is_manager = manager.as_ref() == Some(&node.id);
         let from = match address {
             Address::Unix(_) if is_manager => CopyHost::Here,
             Address::Ssh(host) if is_manager => CopyHost::Ssh(host.clone()),

@@ -52,15 +52,17 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Checks the fields that decide which services stop and which volumes are copied. Call it before any
+    /// Checks the fields that decide what is imported, stopped and copied. Call it before any
     /// other use of the answers.
     ///
     /// # Errors
     ///
-    /// The first service or task in which such a field is unreadable.
+    /// The first object in which such a field is unreadable.
     pub fn check(&self) -> anyhow::Result<()> {
         listed::try_all::<Service>("service", &self.services)?;
         listed::try_all::<listed::Task>("task", &self.tasks)?;
+        listed::try_all::<listed::Node>("node", &self.nodes)?;
+        listed::try_all::<listed::Network>("network", &self.networks)?;
         Ok(())
     }
 }
@@ -108,7 +110,7 @@ impl Import {
         for secret in rows(&answers.secrets) {
             let spec = specs::secret(&secret["Spec"]);
             if let Some(spec) = import.known("secret", secret, spec) {
-                if let Ok(id) = text(&secret["ID"]).parse() {
+                if let Ok(id) = listed::one::<listed::Object>(secret).id.parse() {
                     import.ids.secrets.insert(spec.annotations.name.clone(), id);
                 }
                 import.objects.secrets.push(spec);
@@ -117,7 +119,7 @@ impl Import {
         for config in rows(&answers.configs) {
             let spec = specs::config(&config["Spec"]);
             if let Some(spec) = import.known("config", config, spec) {
-                if let Ok(id) = text(&config["ID"]).parse() {
+                if let Ok(id) = listed::one::<listed::Object>(config).id.parse() {
                     import.ids.configs.insert(spec.annotations.name.clone(), id);
                 }
                 import.objects.configs.push(spec);
@@ -130,31 +132,28 @@ impl Import {
 
     /// The object, or `None` with a warning.
     fn known<T>(&mut self, kind: &str, answer: &Value, read: Result<T, ReadError>) -> Option<T> {
-        let name = text(&answer["Spec"]["Name"]).to_owned();
-        let name = if name.is_empty() { text(&answer["Name"]).to_owned() } else { name };
         let why = match read {
             Ok(object) => return Some(object),
             Err(ReadError::Invalid { field, expected }) => format!("{field} is not {expected}"),
             Err(ReadError::Unsupported { field, .. }) => format!("{field} is not supported yet"),
             Err(ReadError::Refused(why)) => why.to_string(),
         };
-        self.warnings.push(format!("{kind} {name} is left out: {why}"));
+        self.warnings.push(format!("{kind} {} is left out: {why}", listed::name(answer)));
         None
     }
 
     fn networks(&mut self, answers: &Answers) {
-        let attached = rows(&answers.tasks).flat_map(|task| rows(&task["NetworksAttachments"]));
-        let given: BTreeMap<&str, &Value> =
-            attached.map(|it| (text(&it["Network"]["ID"]), &it["Network"]["Spec"])).collect();
+        let given: BTreeMap<_, _> = attached_networks(answers).map(|it| (it.id, it.spec)).collect();
         for network in rows(&answers.networks) {
-            let is_used = network["Scope"] == "swarm" && network["Ingress"] != true;
-            let Ok(id) = text(&network["Id"]).parse::<NetworkId>() else { continue };
-            if !is_used || PREDEFINED.contains(&text(&network["Name"])) {
+            let there: listed::Network = listed::one(network);
+            let is_used = there.scope == "swarm" && !there.ingress;
+            let Ok(id) = there.id.parse::<NetworkId>() else { continue };
+            if !is_used || PREDEFINED.contains(&there.name.as_str()) {
                 continue;
             }
             let spec = specs::network(network);
             if let Some(mut spec) = self.known("network", network, spec) {
-                as_given(&mut spec, given.get(id.as_str()).copied());
+                as_given(&mut spec, given.get(&there.id));
                 self.ids.networks.insert(spec.annotations.name.clone(), id);
                 self.objects.networks.insert(id, spec);
             }
@@ -310,17 +309,22 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+/// The networks of all tasks, with their settings as they were given.
+fn attached_networks(answers: &Answers) -> impl Iterator<Item = listed::Network> {
+    let tasks = listed::all::<listed::Task>(&answers.tasks).into_iter();
+    tasks.flat_map(|task| task.networks_attachments).map(|it| it.network)
+}
+
 /// Ids of the networks that all nodes have, with their names.
-fn predefined(answers: &Answers) -> BTreeMap<&str, &str> {
-    let attached = rows(&answers.tasks).flat_map(|task| rows(&task["NetworksAttachments"]));
-    let attached = attached.map(|it| (&it["Network"]["ID"], &it["Network"]["Spec"]["Name"]));
-    let listed = rows(&answers.networks).map(|it| (&it["Id"], &it["Name"]));
-    let all = attached.chain(listed).map(|(id, name)| (text(id), text(name)));
-    all.filter(|(_, name)| PREDEFINED.contains(name)).collect()
+fn predefined(answers: &Answers) -> BTreeMap<String, String> {
+    let attached = attached_networks(answers).map(|it| (it.id, it.spec.name));
+    let networks = listed::all::<listed::Network>(&answers.networks);
+    let all = attached.chain(networks.into_iter().map(|it| (it.id, it.name)));
+    all.filter(|(_, name)| PREDEFINED.contains(&name.as_str())).collect()
 }
 
 /// Replaces the ids of predefined networks by their names, because the ids differ in this cluster.
-fn name_predefined(spec: &mut Value, predefined: &BTreeMap<&str, &str>) {
+fn name_predefined(spec: &mut Value, predefined: &BTreeMap<String, String>) {
     for network in rows_mut(spec, "/TaskTemplate/Networks") {
         if let Some(target) = network.get_mut("Target")
             && let Some(name) = predefined.get(text(target))
@@ -336,9 +340,9 @@ fn rows_mut<'v>(value: &'v mut Value, path: &str) -> impl Iterator<Item = &'v mu
 
 /// Leaves out what Docker chose by itself. `given` has the settings as its user gave them; `None`
 /// if no task has shown them.
-fn as_given(network: &mut NetworkSpec, given: Option<&Value>) {
+fn as_given(network: &mut NetworkSpec, given: Option<&listed::NetworkSpec>) {
     network.driver.options.remove(VXLAN_IDS);
-    let is_chosen = given.is_some_and(|given| rows(&given["IPAMOptions"]["Configs"]).count() == 0);
+    let is_chosen = given.is_some_and(|given| given.ipam_options.configs.is_empty());
     if let Some(ipam) = &mut network.ipam {
         ipam.configs.retain(|_| !is_chosen);
         for config in &mut ipam.configs {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use swarm_types::Node;
 
-use super::{Answers, Import, rows, rows_mut, text};
+use super::{Answers, Import, rows_mut, text};
+use crate::listed;
 
 /// Constraints of a spec.
 const CONSTRAINTS: &str = "/TaskTemplate/Placement/Constraints";
@@ -69,16 +70,13 @@ impl Import {
 }
 
 pub(super) fn nodes(answers: &Answers) -> Vec<ImportedNode> {
-    let node = |node: &Value| {
-        let labels = node["Spec"]["Labels"].as_object().into_iter().flatten();
-        ImportedNode {
-            id: text(&node["ID"]).to_owned(),
-            hostname: text(&node["Description"]["Hostname"]).to_owned(),
-            address: text(&node["Status"]["Addr"]).to_owned(),
-            labels: labels.map(|(key, value)| (key.clone(), text(value).to_owned())).collect(),
-        }
+    let node = |node: listed::Node| ImportedNode {
+        id: node.id,
+        hostname: node.description.hostname,
+        address: node.status.addr,
+        labels: node.spec.labels,
     };
-    rows(&answers.nodes).map(node).collect()
+    listed::all::<listed::Node>(&answers.nodes).into_iter().map(node).collect()
 }
 
 /// Replaces node ids in constraints by host names, because the ids differ in this cluster.

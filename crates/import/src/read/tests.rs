@@ -196,13 +196,17 @@ fn answers_of_any_shape_are_read() {
 }
 
 #[test]
-fn unreadable_field_of_a_service_or_task_is_an_error() {
+fn unreadable_field_of_an_object_is_an_error() {
     answers().check().unwrap();
     let services = json!([{ "Spec": { "Name": "db", "Labels": 3 } }]);
     let tasks = json!([{ "ID": "t1", "Slot": "x" }]);
+    let nodes = json!([{ "Description": null }, { "ID": "n2", "Status": { "Addr": 1 } }]);
+    let networks = json!([{ "Id": "a1", "Name": "back", "Ingress": "x" }]);
     for (odd, object, field) in [
         (Answers { services, ..Answers::default() }, "service db", "Labels"),
         (Answers { tasks, ..Answers::default() }, "task t1", "Slot"),
+        (Answers { nodes, ..Answers::default() }, "node n2", "Addr"),
+        (Answers { networks, ..Answers::default() }, "network back", "Ingress"),
     ] {
         let error = format!("{:#}", odd.check().unwrap_err());
         assert!(error.contains(object) && error.contains(field), "{error}");
