@@ -111,6 +111,16 @@ mod tests {
             ("join-token ", "", &["worker", "manager"]),
             ("volume update --scope ", "", &["single", "per-node"]),
             ("run --restart a", "a", &["always"]),
+            ("node update --role ", "", &["worker", "manager"]),
+            ("user create --role ", "", &["viewer", "deployer", "admin"]),
+            ("alert create --type ", "", &["json", "text", "heartbeat"]),
+            ("completion ", "", &["bash", "zsh", "fish"]),
+            ("stack deploy --failure-action ", "", &["rollback", "pause"]),
+            ("service create --mode g", "g", &["global", "global-job"]),
+            ("service create --endpoint-mode ", "", &["vip", "dnsrr"]),
+            ("service create --restart-condition o", "o", &["on-failure"]),
+            ("service create --update-failure-action r", "r", &["rollback"]),
+            ("service create --rollback-failure-action ", "", &["pause", "continue"]),
             ("service ps ", "", &[]),
         ] {
             let mut found = bash(line, word);
