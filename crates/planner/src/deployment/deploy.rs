@@ -112,7 +112,7 @@ impl<'v> DeployDraft<'v> {
 }
 
 /// Whether an update keeps the tasks of a server whose restart policy has given up. `docker stack deploy`
-/// then reports success unless the update starts it again.
+/// then waits forever unless the update starts it again.
 pub(crate) fn is_revival(
     view: &Snapshot,
     present: &Service,

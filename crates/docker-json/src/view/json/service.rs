@@ -3,6 +3,7 @@
 use serde_json::Value;
 use swarm_client::ServiceRow;
 use swarm_types::Service;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::{
     EndpointSpec, PortConfig, ServiceMode, ServiceSpec, UpdateConfig,
 };
@@ -53,7 +54,7 @@ fn typed(service: &Service) -> docker::Service {
             ports: ports(&published(service)),
             virtual_ips: virtual_ips.collect(),
         },
-        update_status: service.update_status.as_ref().map(|it| docker::UpdateStatus {
+        update_status: current_update(service).map(|it| docker::UpdateStatus {
             state: it.state.as_str().to_owned(),
             started_at: it.started_at.map(|at| service.meta.wall_time(at).into()),
             completed_at: it.completed_at.map(|at| service.meta.wall_time(at).into()),
@@ -65,6 +66,13 @@ fn typed(service: &Service) -> docker::Service {
             last_execution: Time(job.started_at()),
         }),
     }
+}
+
+/// Leaves out an update that completed before the last change of the spec; it has no `completed_at`.
+/// Docker's CLI exits with 0 as soon as it sees `completed`, and does not look at the tasks.
+fn current_update(service: &Service) -> Option<&UpdateStatus> {
+    let update = service.update_status.as_ref();
+    update.filter(|it| it.state != UpdateState::Completed || it.completed_at.is_some())
 }
 
 /// The spec of a service.
@@ -209,6 +217,23 @@ mod tests {
 
     use super::*;
     use crate::view::fixture;
+
+    #[test]
+    fn completed_update_is_left_out_after_a_later_change() {
+        let mut it = fixture::service("web", 1);
+        for (state, completed_at, shown) in [
+            (UpdateState::Completed, Some(it.meta.updated_at), Some("completed")),
+            (UpdateState::Completed, None, None),
+            (UpdateState::Paused, None, Some("paused")),
+        ] {
+            it.update_status =
+                Some(UpdateStatus { state, completed_at, ..UpdateStatus::swapped() });
+
+            let rendered = serde_json::to_value(VisibleJson(&service_as_stored(&it))).unwrap();
+
+            assert_eq!(rendered["UpdateStatus"]["State"].as_str(), shown);
+        }
+    }
 
     #[test]
     fn empty_fields_are_left_out_and_durations_are_nanoseconds() {

@@ -9,6 +9,7 @@ use swarm_proto::records::decode_object;
 use swarm_proto::v1;
 use swarm_state::{Event, HistoryEntry, Snapshot};
 use swarm_types::object::node::NodeState;
+use swarm_types::object::service::UpdateState;
 use swarm_types::{Object, Timestamp};
 use v1::object_event::Action;
 
@@ -32,7 +33,8 @@ pub(super) fn events(
     let updates = snapshot.services().filter_map(|service| {
         let status = service.update_status.as_ref()?;
         let state = vec![("updatestate.new", status.state.as_str().to_owned())];
-        let at = service.meta.wall_time(status.completed_at.or(status.started_at)?);
+        let started_at = status.started_at.filter(|_| status.state != UpdateState::Completed);
+        let at = service.meta.wall_time(status.completed_at.or(started_at)?);
         update(&Object::Service(service.clone()), at, state)
     });
     let mut events: Vec<_> = changes.chain(tasks).chain(updates).collect();

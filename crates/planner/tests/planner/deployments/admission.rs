@@ -523,6 +523,26 @@ fn repeated_spec_starts_only_a_service_that_has_given_up() {
 }
 
 #[test]
+fn scaling_is_not_completed_by_an_earlier_update() {
+    let mut rig = cluster();
+    let plan = create(&mut rig, |it| "web:1".clone_into(&mut container(it).image));
+    rig.propose(&plan.unwrap());
+    rig.pass(60);
+    rig.update("s_new", |it| "web:2".clone_into(&mut container(it).image));
+    rig.pass(120);
+    assert!(rig.service("s_new").update_status.as_ref().unwrap().completed_at.is_some());
+
+    for replicas in [3, 2] {
+        rig.update("s_new", |it| it.mode = ServiceMode::Replicated { replicas });
+        rig.pass(30);
+
+        let service = rig.service("s_new");
+        assert_eq!(service.update_status.as_ref().unwrap().completed_at, None);
+        assert_eq!(service.previous.as_ref().map(|it| it.spec.image()), Some("web:1"));
+    }
+}
+
+#[test]
 fn repeated_spec_keeps_the_rollback_target() {
     let mut rig = cluster();
     let plan = create(&mut rig, |it| {
