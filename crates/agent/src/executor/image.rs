@@ -2,6 +2,7 @@
 
 use swarm_runtime::{Auth, Error, RegistryError, Runtime};
 use swarm_types::Sensitive;
+use swarm_types::defaults::PEER_PORT;
 use swarm_types::image::ImageRef;
 use swarm_types::text::with_causes;
 use tracing::{info, warn};
@@ -40,8 +41,8 @@ pub(crate) async fn fetch_image(
     Err(match (copied, error) {
         (Copied::Failed(why), error @ Error::Registry(_)) => {
             let why = format!(
-                "the nodes that have it did not send it ({why}): open 2377/tcp between all nodes; the \
-                 registry: {}",
+                "the nodes that have it did not send it ({why}): open {PEER_PORT}/tcp between all nodes; \
+                 the registry: {}",
                 with_causes(&error)
             );
             ExecError::NoImage { image: image.to_owned(), source: why.into() }

@@ -1,6 +1,7 @@
 //! Findings about the images that no registry has.
 
 use swarm_proto::v1::ImageCopies;
+use swarm_types::defaults::PEER_PORT;
 
 use super::Finding;
 use crate::view::short_name;
@@ -12,16 +13,22 @@ pub(super) fn finding(copies: &ImageCopies, nodes: usize) -> Option<Finding> {
         0 => Some(Finding {
             is_fault: true,
             nodes: vec!["cluster".to_owned()],
-            problem: format!("no reachable node or registry has image {image} (services: {services})"),
-            fix: "start a node that had it, or load it again: `swarm image load -i FILE`".to_owned(),
+            problem: format!(
+                "no reachable node or registry has image {image} (services: {services})"
+            ),
+            fix: "start a node that had it, or load it again: `swarm image load -i FILE`"
+                .to_owned(),
         }),
         1 if nodes > 1 => Some(Finding {
             is_fault: false,
             nodes: copies.nodes.clone(),
-            problem: format!("no other node and no registry has image {image} (services: {services})"),
-            fix: "a second node copies it within a minute, if it has the same platform, has free disk space \
-                  and reaches 2377/tcp of this node"
-                .to_owned(),
+            problem: format!(
+                "no other node and no registry has image {image} (services: {services})"
+            ),
+            fix: format!(
+                "a second node copies it within a minute, if it has the same platform, has free disk space \
+                 and reaches {PEER_PORT}/tcp of this node"
+            ),
         }),
         _ => None,
     }
