@@ -1,6 +1,5 @@
 //! Chooses the slots that a scale-down removes.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
@@ -8,6 +7,7 @@ use swarm_types::Service;
 
 use super::slot::{Slot, slots};
 use crate::sidecars;
+use crate::volumes::members::SlotRank;
 
 /// Splits the slots into those that stay and those that are removed.
 ///
@@ -37,8 +37,7 @@ pub(super) fn choose(mut slots: Vec<Slot<'_>>, keep: usize) -> (Vec<Slot<'_>>, V
     (stay, go)
 }
 
-/// As [`choose`], for slots with volumes of their own. Slots without a node go first, then unhealthy ones.
-/// The highest numbers follow. Ready slots go last: the others may lack the newest writes.
+/// As [`choose`], for slots with volumes of their own. [`SlotRank`] gives the order.
 pub(super) fn choose_members<'t>(
     view: &Snapshot,
     service: &Service,
@@ -49,13 +48,7 @@ pub(super) fn choose_members<'t>(
         return (slots, Vec::new());
     }
     let family = sidecars::family(view, service);
-    slots.sort_by_cached_key(|slot| {
-        let has_node = slot.wanted().filter_map(|task| task.node).any(|node| !view.is_down(node));
-        // A sidecar loses its slot together with its primary, so its readiness counts too.
-        let tasks = family.iter().flat_map(|it| view.tasks_in_slot(&it.id, slot.number));
-        let ready = tasks.filter(|it| it.wanted() && it.passes_readiness()).count();
-        (!has_node, Reverse(ready), !runs(slot), slot.number)
-    });
+    slots.sort_by_cached_key(|slot| SlotRank::of(view, &family, slot.number));
     let go = slots.split_off(keep);
     (slots, go)
 }

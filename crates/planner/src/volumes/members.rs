@@ -1,5 +1,6 @@
 //! The volumes of members: where they are, and how a user replaces a member whose data is lost.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
@@ -7,7 +8,8 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::{
-    Change, ClusterTime, Expect, Expected, NodeId, ObjectId, Reason, Service, ServiceId, Volume,
+    Change, ClusterTime, Expect, Expected, NodeId, ObjectId, Reason, Service, ServiceId, Task,
+    Volume,
 };
 
 use super::locate::locate;
@@ -19,6 +21,33 @@ use crate::sidecars;
 
 /// Maximum number of slots of a service whose volumes are examined.
 pub(super) const MAX_SLOTS: u64 = 64;
+
+/// A scale-down removes the slots with the greatest rank. A primary and its sidecars lose a slot together,
+/// so they share its rank.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SlotRank {
+    lacks_node: bool,
+    /// The number of ready services. A member that is not ready may lack the newest writes.
+    ready: Reverse<usize>,
+    healthy: Reverse<usize>,
+    slot: u64,
+}
+
+impl SlotRank {
+    pub(crate) fn of(view: &Snapshot, family: &[&Service], slot: u64) -> Self {
+        let count = |passes: &dyn Fn(&Task) -> bool| {
+            let has_task =
+                |id: &ServiceId| view.tasks_in_slot(id, slot).any(|it| it.wanted() && passes(it));
+            family.iter().filter(|it| !it.spec.mode.is_job() && has_task(&it.id)).count()
+        };
+        Self {
+            lacks_node: count(&|it: &Task| it.node.is_some_and(|node| !view.is_down(node))) == 0,
+            ready: Reverse(count(&Task::passes_readiness)),
+            healthy: Reverse(count(&|it: &Task| it.status.is_healthy())),
+            slot,
+        }
+    }
+}
 
 /// The `single` volumes that belong to one slot of a service or of its sidecars.
 fn own_volumes<'v>(view: &'v Snapshot, service: &'v Service, slot: u64) -> Vec<&'v Volume> {

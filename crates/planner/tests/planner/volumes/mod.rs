@@ -19,6 +19,7 @@ mod repository;
 mod restores;
 mod review;
 mod sidecars;
+mod slots;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
