@@ -125,7 +125,7 @@ fn mounted(view: &Snapshot, id: ServiceId, spec: &ServiceSpec, slots: u64) -> BT
         let subpath = options.map(|it| it.subpath.clone()).unwrap_or_default();
         Mounted { data, target: PathBuf::from(target), subpath }
     };
-    let numbers = if slots == 0 { vec![0] } else { slot_numbers(view, id, slots) };
+    let numbers = if slots == 0 { vec![0] } else { slot_numbers(view, id, spec, slots) };
     let tracked = numbers.into_iter().flat_map(|slot| mounter.in_slot(view, slot));
     let tracked = tracked.map(|it| at(Data::Volume(it.name), &it.target));
     let untracked = mounts(spec).iter().filter_map(|it| Some(at(Data::untracked(it)?, &it.target)));

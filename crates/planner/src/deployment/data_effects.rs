@@ -86,7 +86,7 @@ fn is_exclusive(view: &Snapshot, data: &Data) -> bool {
 fn volumes(view: &Snapshot, service: &Service) -> BTreeSet<String> {
     let mounter = Mounter::of_service(service);
     let slots = concurrency(&service.spec)
-        .map_or_else(|| vec![0], |tasks| slot_numbers(view, service.id, tasks));
+        .map_or_else(|| vec![0], |tasks| slot_numbers(view, service.id, &service.spec, tasks));
     slots.into_iter().flat_map(|slot| mounter.in_slot(view, slot)).map(|it| it.name).collect()
 }
 

@@ -126,7 +126,7 @@ fn slots_with_volumes<'v>(view: &'v Snapshot, service: &'v Service, also: u64) -
     let family = sidecars::family(view, service);
     let mounters: Vec<_> = family.into_iter().map(Mounter::of_service).collect();
     let mut slots = Vec::new();
-    let numbers = slot_numbers(view, service.id, tasks);
+    let numbers = slot_numbers(view, service.id, &service.spec, tasks);
     for slot in BTreeSet::from_iter(numbers.iter().copied().chain([also])) {
         let mounts: Vec<_> = mounters.iter().flat_map(|it| it.in_slot(view, slot)).collect();
         let volumes = mounts.iter().filter_map(|mount| view.volume_by_name(&mount.name));

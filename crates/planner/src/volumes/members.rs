@@ -7,9 +7,10 @@ use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::VolumeActivity;
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{
     Change, ClusterTime, Expect, Expected, NodeId, ObjectId, Reason, Service, ServiceId, Task,
-    Volume,
+    TaskState, Volume,
 };
 
 use super::locate::locate;
@@ -51,10 +52,18 @@ impl SlotRank {
 
 /// The `single` volumes that belong to one slot of a service or of its sidecars.
 fn own_volumes<'v>(view: &'v Snapshot, service: &'v Service, slot: u64) -> Vec<&'v Volume> {
+    slot_volumes(view, &mounters(&sidecars::family(view, service)), slot)
+}
+
+fn mounters<'v>(family: &[&'v Service]) -> Vec<Mounter<'v>> {
+    family.iter().copied().map(Mounter::of_service).collect()
+}
+
+fn slot_volumes<'v>(view: &'v Snapshot, mounters: &[Mounter<'_>], slot: u64) -> Vec<&'v Volume> {
     let mut names = BTreeSet::new();
-    for mounter in sidecars::family(view, service).into_iter().map(Mounter::of_service) {
+    for mounter in mounters {
         let mounted = mounter.in_slot(view, slot).into_iter().map(|mount| mount.name);
-        names.extend(mounted.filter(|name| !is_shared_by_slots(&mounter, name)));
+        names.extend(mounted.filter(|name| !is_shared_by_slots(mounter, name)));
     }
     let volumes = names.iter().filter_map(|name| view.volume_by_name(name)).map(|it| &**it);
     volumes.filter(|it| it.scope == VolumeScope::Single).collect()
@@ -62,24 +71,45 @@ fn own_volumes<'v>(view: &'v Snapshot, service: &'v Service, slot: u64) -> Vec<&
 
 /// The slots whose volumes were in use when the service last ran, lowest first.
 pub(crate) fn current_slots(view: &Snapshot, service: &Service) -> Vec<u64> {
-    let is_current = |slot: &u64| {
-        let volumes = own_volumes(view, service, *slot);
-        volumes.iter().any(|it| it.copy.has_data())
-            && volumes.iter().all(|it| !it.activity.is_retired)
-    };
-    (1..=MAX_SLOTS).filter(is_current).collect()
+    let mounters = mounters(&sidecars::family(view, service));
+    (1..=MAX_SLOTS).filter(|slot| is_current(view, &mounters, *slot)).collect()
 }
 
-/// The numbers of `count` slots of a service, lowest first, and at most [`MAX_SLOTS`]. With slot volumes, a
-/// scale-down can leave gaps, and these decide which data the service mounts.
-pub(crate) fn slot_numbers(view: &Snapshot, id: ServiceId, count: u64) -> Vec<u64> {
+fn is_current(view: &Snapshot, mounters: &[Mounter<'_>], slot: u64) -> bool {
+    let volumes = slot_volumes(view, mounters, slot);
+    volumes.iter().any(|it| it.copy.has_data()) && volumes.iter().all(|it| !it.activity.is_retired)
+}
+
+/// The slots that a service would have with `spec` and `count` replicas, lowest first, and at most
+/// [`MAX_SLOTS`]. A scale-down can leave gaps, and these decide which data the service mounts. The service
+/// need not exist yet. Without slot volumes, a scale-down may keep other slots, to even out the nodes.
+pub(crate) fn slot_numbers(
+    view: &Snapshot,
+    id: ServiceId,
+    spec: &ServiceSpec,
+    count: u64,
+) -> Vec<u64> {
     let count = count.min(MAX_SLOTS);
-    let service = view.service(&id).filter(|it| it.job.is_none() && it.spec.has_slot_volumes());
-    let Some(service) = service else { return (1..=count).collect() };
-    let mut tasks = Vec::from_iter(view.tasks_in_slots(&id, 1, MAX_SLOTS).filter(|it| it.wanted()));
-    tasks.sort_by_key(|it| !it.passes_readiness());
-    let stopped = std::iter::once_with(|| current_slots(view, service)).flatten();
-    let mut candidates = tasks.iter().map(|it| it.slot).chain(stopped).chain(1..=count);
+    let service = view.service(&id);
+    let family = service.map(|it| sidecars::family(view, it)).unwrap_or_default();
+    let mut mounters = mounters(&family);
+    mounters.retain(|it| it.id != id);
+    mounters.push(Mounter::of_spec(id, spec));
+    let is_replicated = matches!(spec.mode, ServiceMode::Replicated { .. });
+    if !is_replicated || !mounters.iter().any(|it| it.may_have_volumes(view)) {
+        return (1..=count).collect();
+    }
+    let tasks = view.tasks_in_slots(&id, 1, MAX_SLOTS).filter(|it| it.desired < TaskState::Remove);
+    let mut held = Vec::from_iter(tasks.map(|it| it.slot));
+    held.dedup();
+    if held.len() as u64 > count {
+        held.sort_by_cached_key(|slot| SlotRank::of(view, &family, *slot));
+    }
+    let paired = service.into_iter().flat_map(|it| sidecars::primary_slots(view, it));
+    let has_slot_volumes = mounters.iter().any(|it| it.task.has_slot_volumes());
+    let stopped =
+        (1..=MAX_SLOTS).filter(|slot| has_slot_volumes && is_current(view, &mounters, *slot));
+    let mut candidates = held.into_iter().chain(paired).chain(stopped).chain(1..=count);
     let mut slots = BTreeSet::new();
     while count > slots.len() as u64 {
         slots.extend(candidates.next());
@@ -224,10 +254,7 @@ pub(crate) fn nodes_of_others(
     slot: u64,
     new: &NewBindings,
 ) -> BTreeSet<NodeId> {
-    // A scale-down can leave gaps, and the snapshot lacks the tasks of this plan.
-    let used =
-        view.tasks_in_slots(&service.id, 1, MAX_SLOTS).filter(|it| it.wanted()).map(|it| it.slot);
-    let slots: BTreeSet<u64> = used.chain(1..=service.spec.member_count().min(MAX_SLOTS)).collect();
+    let slots = slot_numbers(view, service.id, &service.spec, service.spec.member_count());
     let others = slots.into_iter().filter(|other| *other != slot);
     let volumes = others.flat_map(|other| own_volumes(view, service, other));
     volumes.filter_map(|it| new.get(it.name()).copied().or(it.node)).collect()

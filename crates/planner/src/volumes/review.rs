@@ -12,7 +12,7 @@ use swarm_types::{Change, Node, NodeId, ServiceId, Volume};
 
 use super::labels::{check_scope, follow_spec, ineffective_labels, missing_repository};
 use super::locate::{discover, locate};
-use super::members::needs_one_copy;
+use super::members::{needs_one_copy, slot_numbers};
 use super::mounts::{
     Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, users_of,
 };
@@ -20,9 +20,6 @@ use super::operations::auto_failover;
 use super::placement::{initial_scope, on_different_nodes, suits};
 use crate::node_names::hostname;
 use crate::schedule::constraint;
-
-/// Maximum number of slots whose volumes are checked. The scheduler checks the others.
-const MAX_SLOTS: u64 = 64;
 
 /// The consequences of a new spec for volumes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -46,8 +43,10 @@ pub fn review_volumes(
     new: &ServiceSpec,
 ) -> Result<VolumeReview, String> {
     let scopes = changed_scopes(view, id, old, new);
-    let found = Findings::of(view, id, new, &scopes);
-    let known = old.map(|old| Findings::of(view, id, old, &[])).unwrap_or_default();
+    let found = Findings::of(view, id, new, &scopes, 1);
+    // A warning is not new only because a scale-down removes the slots before its own.
+    let known = old.map(|old| Findings::of(view, id, old, &[], found.last_warned_slot));
+    let known = known.unwrap_or_default();
     if let Some(error) = found.errors.into_iter().find(|it| !known.errors.contains(it)) {
         return Err(error);
     }
@@ -139,6 +138,8 @@ fn options_on_tracked(view: &Snapshot, name: &str) -> Option<String> {
 struct Findings {
     errors: Vec<String>,
     warnings: Vec<String>,
+    /// At least the first slot. The volumes of further slots would repeat its warnings.
+    last_warned_slot: u64,
 }
 
 impl Findings {
@@ -147,16 +148,21 @@ impl Findings {
         id: ServiceId,
         spec: &ServiceSpec,
         scopes: &[(&Volume, VolumeScope)],
+        last_warned_slot: u64,
     ) -> Self {
         let (mut findings, mounter) = (Self::default(), Mounter::of_spec(id, spec));
         if !mounter.may_have_volumes(view) {
             return findings;
         }
         findings.errors.extend(ineffective_labels(view, &mounter));
-        findings.anonymous(view, &mounter, u64::from(!mounter.is_global));
-        let last = concurrency(spec).map_or(0, |tasks| tasks.clamp(1, MAX_SLOTS));
+        let slots = concurrency(spec)
+            .map_or_else(|| vec![0], |tasks| slot_numbers(view, id, spec, tasks.max(1)));
+        let first_slot = slots.first().copied().unwrap_or(0);
+        findings.last_warned_slot = last_warned_slot.max(first_slot);
+        findings.anonymous(view, &mounter, first_slot);
         let mut seen = BTreeSet::new();
-        for slot in last.min(1)..=last {
+        for slot in slots {
+            let warns = slot <= findings.last_warned_slot;
             let unmanaged = mounter.unmanaged_in(slot);
             findings.errors.extend(unmanaged.iter().filter_map(|it| options_on_tracked(view, it)));
             let mounts = mounter.in_slot(view, slot);
@@ -167,7 +173,7 @@ impl Findings {
             let mut group = Vec::new();
             for mount in &mounts {
                 let (scope, node) = scope_and_node(view, (mounter, spec), slot, mount, scopes);
-                if scope == VolumeScope::Single && slot <= 1 {
+                if scope == VolumeScope::Single && warns {
                     group.push((mount.name.as_str(), failover_policy(view, mount)));
                 }
                 if let Some(node) = node {
@@ -179,7 +185,7 @@ impl Findings {
                 if !seen.insert(mount.name.clone()) {
                     continue;
                 }
-                if slot <= 1 && !mount.read_only && starts_first(spec) {
+                if warns && !mount.read_only && starts_first(spec) {
                     findings.warnings.push(format!(
                         "on one node the old task stops first, despite the order start-first: volume \
                          {} must not have two writers",
@@ -280,8 +286,7 @@ impl Findings {
                 None => self.warnings.push(shared),
             }
         }
-        // The volumes of further slots would repeat these sentences.
-        if slot > 1 || failover_policy(view, mount).auto_failover.is_some() {
+        if slot > self.last_warned_slot || failover_policy(view, mount).auto_failover.is_some() {
             return;
         }
         let place = node.map_or_else(

@@ -79,7 +79,7 @@ impl fmt::Display for Data {
 /// The data to which a spec writes, with the number of tasks that do so at the same time. Shared volumes
 /// are left out.
 pub(crate) fn written(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeMap<Data, u64> {
-    written_in(view, id, spec, slot_numbers(view, id, concurrency(spec).unwrap_or(1)))
+    written_in(view, id, spec, slot_numbers(view, id, spec, concurrency(spec).unwrap_or(1)))
 }
 
 /// As [`written`], with only the tracked volumes of these slots.

@@ -1,10 +1,12 @@
 //! Services whose slots have gaps after a scale-down.
 
+use swarm_planner::review_volumes;
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
-use swarm_types::{ServiceId, TaskState};
+use swarm_types::{Change, ServiceId, TaskState};
 
-use super::Rig;
-use super::operations::HOUR;
+use super::operations::{HOUR, assert_has};
+use super::{Rig, compose_rules};
 
 /// The service `db`, with one member on each of three nodes.
 fn members() -> (Rig, ServiceId) {
@@ -38,4 +40,55 @@ fn primary_and_sidecar_give_up_the_same_slot() {
 
     assert_eq!(rig.world.slots(db), [2, 3]);
     assert_eq!(rig.world.slots(etcd), [2, 3]);
+}
+
+/// The warnings for two replicas of `spec` that may not run on the node `excluded`, or the refusal.
+fn review(
+    rig: &Rig,
+    id: ServiceId,
+    spec: &ServiceSpec,
+    excluded: usize,
+) -> Result<Vec<String>, String> {
+    let view = rig.world.view();
+    let mut new = ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..spec.clone() };
+    new.task.placement.constraints = vec![format!("node.hostname!=n{excluded}")];
+    review_volumes(&view, id, view.service(&id).map(|it| &it.spec), &new).map(|it| it.warnings)
+}
+
+#[test]
+fn review_guards_the_kept_members_before_and_after_a_scale_down_and_a_removal() {
+    let (mut rig, db) = members();
+    let (homes, spec) = (rig.nodes_of(db), rig.world.view().service(&db).unwrap().spec.clone());
+    let warnings = |rig: &Rig| {
+        assert_has(&review(rig, db, &spec, homes[2]).unwrap_err(), "the data of volume pg3");
+        review(rig, db, &spec, homes[0]).unwrap().concat()
+    };
+
+    make_unhealthy(&mut rig, db, 1);
+    assert_eq!(warnings(&rig), "");
+
+    rig.world.scale(db, 2);
+    rig.run();
+    rig.wait(HOUR);
+    assert_eq!(rig.world.slots(db), [2, 3]);
+    assert_eq!(warnings(&rig), "");
+
+    rig.world.change(Change::RemoveService(db));
+    rig.run();
+    assert_has(&warnings(&rig), "volume pg2 is on n");
+}
+
+#[test]
+fn review_guards_the_anonymous_volume_of_a_slot_after_a_gap() {
+    let mut rig = Rig::new(3);
+    let db = rig.service("db", 3, &[""], compose_rules);
+    rig.run();
+    let (homes, spec) = (rig.nodes_of(db), rig.world.view().service(&db).unwrap().spec.clone());
+    make_unhealthy(&mut rig, db, 1);
+    rig.world.scale(db, 2);
+    rig.run();
+
+    let refusal = review(&rig, db, &spec, homes[2]).unwrap_err();
+
+    assert_has(&refusal, "the data of volume db.3.data");
 }
