@@ -128,31 +128,40 @@ pub(crate) fn record_slots(
     kept: &[u64],
     removed: &[u64],
 ) -> bool {
-    let (view, mut is_recorded) = (builder.view, true);
-    let slots = kept.iter().map(|it| (*it, false)).chain(removed.iter().map(|it| (*it, true)));
-    for (slot, is_retired) in slots.filter(|it| it.0 <= MAX_SLOTS) {
-        for volume in own_volumes(view, service, slot) {
-            let mut users = view.tasks_mounting(volume.name()).filter(|it| it.wanted());
-            let is_used = users.any(|it| !is_retired || it.service() != Some(service.id));
-            if volume.activity.is_retired == is_retired || is_used == is_retired {
-                continue;
-            }
-            is_recorded &= !is_retired;
-            builder.wake(service.id, builder.now);
-            let object = ObjectId::Volume(volume.id);
-            // Orphaning a task also changes its volume.
-            let tasks = view.tasks_mounting(volume.name()).map(|it| ObjectId::Task(it.id));
-            if tasks.chain([object]).any(|it| builder.has_changed(it)) {
-                continue;
-            }
-            let expect = Expect { object, what: Expected::Decided(volume.meta.decided_version) };
-            let activity = VolumeActivity { is_retired, ..volume.activity.clone() };
-            let change = Change::SetVolumeActivity(volume.id, Box::new(activity));
-            let reason = if is_retired { Reason::ScaledDown } else { Reason::VolumeMounted };
-            builder.decide(reason, object, vec![expect], vec![change]);
-        }
+    let view = builder.view;
+    let volumes = |slots: &[u64]| {
+        let slots = slots.iter().filter(|slot| **slot <= MAX_SLOTS);
+        Vec::from_iter(slots.flat_map(|slot| own_volumes(view, service, *slot)))
+    };
+    let (mut returning, mut leaving) = (volumes(kept), volumes(removed));
+    returning.retain(|it| {
+        it.activity.is_retired && view.tasks_mounting(it.name()).any(|task| task.wanted())
+    });
+    leaving.retain(|it| {
+        let mut users = view.tasks_mounting(it.name()).filter(|task| task.wanted());
+        !it.activity.is_retired && users.all(|task| task.service() == Some(service.id))
+    });
+    for volume in returning.iter().chain(&leaving) {
+        builder.wake(service.id, builder.now);
+        toggle_retired(builder, volume);
     }
-    is_recorded
+    leaving.is_empty()
+}
+
+/// Does nothing if the plan already changes the volume, because the state would reject a second change.
+fn toggle_retired(builder: &mut PlanBuilder<'_>, volume: &Volume) {
+    let (view, object) = (builder.view, ObjectId::Volume(volume.id));
+    // Orphaning a task also changes its volume.
+    let tasks = view.tasks_mounting(volume.name()).map(|it| ObjectId::Task(it.id));
+    if tasks.chain([object]).any(|it| builder.has_changed(it)) {
+        return;
+    }
+    let is_retired = !volume.activity.is_retired;
+    let expect = Expect { object, what: Expected::Decided(volume.meta.decided_version) };
+    let activity = VolumeActivity { is_retired, ..volume.activity.clone() };
+    let change = Change::SetVolumeActivity(volume.id, Box::new(activity));
+    let reason = if is_retired { Reason::ScaledDown } else { Reason::VolumeMounted };
+    builder.decide(reason, object, vec![expect], vec![change]);
 }
 
 /// The service and the slot of the member that owns a volume. A restore or another service may have created the
