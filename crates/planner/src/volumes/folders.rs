@@ -13,7 +13,8 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Node, NodeId, Service, Task, TaskState, Template};
 
 use super::locate::activation;
-use super::mounts::Mounter;
+use super::members::slot_numbers;
+use super::mounts::{Mounter, concurrency};
 use super::placement::{VolumeRule, suits};
 use crate::bindings::{NewBindings, binding, use_of};
 use crate::node_names::{hostname, node_name};
@@ -272,7 +273,10 @@ pub(crate) fn review(
             )
         });
         let excluded = home.problem(view).filter(|_| home.is_excluded);
-        excluded.or_else(|| home.split(view, &Mounter::of_spec(new.id, spec), 1)).or(apart)
+        // Both specs use one slot, or a scale-down would make an old fault look new.
+        let count = concurrency(&new.spec).unwrap_or(1).max(1);
+        let slot = *slot_numbers(view, new.id, &new.spec, count).first()?;
+        excluded.or_else(|| home.split(view, &Mounter::of_spec(new.id, spec), slot)).or(apart)
     };
     match fault(&new.spec) {
         Some(found) if old.and_then(fault).as_ref() != Some(&found) => Err(found),

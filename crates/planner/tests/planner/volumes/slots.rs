@@ -1,12 +1,14 @@
 //! Services whose slots have gaps after a scale-down.
 
-use swarm_planner::review_volumes;
+use swarm_access::Caller;
+use swarm_planner::{AdmissionContext, ConflictPolicy, Submission, admit, review_volumes};
+use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Change, ServiceId, TaskState};
 
 use super::operations::{HOUR, assert_has};
-use super::{Rig, compose_rules};
+use super::{Rig, compose_rules, constrain, mounts_of};
 
 /// The service `db`, with one member on each of three nodes.
 fn members() -> (Rig, ServiceId) {
@@ -91,4 +93,32 @@ fn review_guards_the_anonymous_volume_of_a_slot_after_a_gap() {
     let refusal = review(&rig, db, &spec, homes[2]).unwrap_err();
 
     assert_has(&refusal, "the data of volume db.3.data");
+}
+
+#[test]
+fn folder_on_the_node_of_a_retired_member_is_refused() {
+    let (mut rig, db) = members();
+    let retired = rig.nodes_of(db)[0];
+    let add_folder = |spec: &mut ServiceSpec| {
+        compose_rules(spec);
+        let (kind, source, target) = (MountKind::Bind, "/srv/files".into(), "/files".into());
+        mounts_of(spec).push(Mount { kind, source, target, ..Mount::default() });
+    };
+    make_unhealthy(&mut rig, db, 1);
+    rig.world.scale(db, 1);
+    rig.service("app", 1, &[], |spec| {
+        add_folder(spec);
+        constrain(spec, retired);
+    });
+    rig.run();
+    let (view, policy) = (&rig.world.view(), &ConflictPolicy::default());
+    let cx = AdmissionContext { view, caller: &Caller::local_admin(), policy, now: rig.world.now };
+    let stored = view.service(&db).unwrap();
+    let mut spec = stored.spec.clone();
+    add_folder(&mut spec);
+
+    let plan =
+        admit(cx, Submission::UpdateService(db, stored.meta.spec_version, spec), &mut rig.ids);
+
+    assert_has(&plan.unwrap_err().to_string(), "but volume pg2 is on n");
 }
