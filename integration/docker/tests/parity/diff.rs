@@ -75,6 +75,14 @@ pub(crate) fn sort_sets(name: &str, value: &mut Value) {
             fields.sort_keys();
             fields.iter_mut().for_each(|(key, value)| sort_sets(key, value));
         }
+        // Docker takes the containers in this message from a map too.
+        Value::String(text) if text.contains("volume is in use") => {
+            if let Some((start, ids)) = text.strip_suffix(']').and_then(|it| it.rsplit_once('[')) {
+                let mut ids = Vec::from_iter(ids.split(", "));
+                ids.sort_unstable();
+                *text = format!("{start}[{}]", ids.join(", "));
+            }
+        }
         _ => {}
     }
 }
