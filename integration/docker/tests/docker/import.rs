@@ -159,9 +159,15 @@ pub(crate) fn a_stack_comes_back(cluster: &Cluster, docker: &Docker, key: &str) 
     let left = docker.run(&["service", "ls", "--filter", "name=swarm-import", "--quiet"]);
     assert_eq!(left.ok(), "");
 
-    // The file says what is there already.
-    let deploy = ["stack", "deploy", "--resolve-image=never", "-c", file.to_str().unwrap(), "keys"];
-    assert_eq!(cluster.swarm("m1", &deploy).ok(), "");
+    assert_deploy_changes_nothing(cluster, file.to_str().unwrap());
+}
+
+/// No node suits the services of the stack `keys`, so even a plan without changes waits for them.
+pub(crate) fn assert_deploy_changes_nothing(cluster: &Cluster, file: &str) {
+    let deploy = ["stack", "deploy", "--dry-run", "--resolve-image=never", "-c", file, "keys"];
+    let plan = cluster.swarm("m1", &deploy);
+    let effects = Vec::from_iter(plan.stdout.lines().skip_while(|it| !it.starts_with("Plan for")));
+    assert!(matches!(effects[..], [_, only] if only.starts_with("  waits for")), "{plan}");
 }
 
 fn other_data(folder: &Path) -> String {

@@ -54,7 +54,6 @@ fn a_stack_is_deployed_and_removed() {
     let first =
         docker.run(&["stack", "deploy", "--detach", "--resolve-image=never", "-c", KEYS, "keys"]);
     assert!(first.ok().contains("Creating service keys_plain"), "{first}");
-    let deploy = ["stack", "deploy", "--resolve-image=never", "-c", KEYS, "keys"];
-    assert_eq!(cluster.swarm("m1", &deploy).ok(), "");
+    import::assert_deploy_changes_nothing(&cluster, KEYS);
     import::a_stack_comes_back(&cluster, &docker, &other);
 }
