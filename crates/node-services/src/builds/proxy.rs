@@ -9,6 +9,7 @@ use http_body_util::{BodyStream, StreamBody};
 use prost::Message;
 use swarm_manager::Audit;
 use swarm_runtime::BuiltImage;
+use swarm_types::drill::Breach;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -132,6 +133,11 @@ impl Proxy {
         let held_calls = self.hold_calls(grpc::decode::<Lookup>(&message)?.key);
         let mut solve = Solve::decode(&message)?;
         let (builder, runtime) = (&self.builder, &self.builder.host.runtime);
+        // The builder of a drill refuses this too, but its message does not say why.
+        if solve.uses_host_network() && builder.host.net.is_isolated().await {
+            let breach = Breach::HostAccess("network host".to_owned());
+            return Err(Status::failed_precondition(breach.to_string()));
+        }
         let policy = self.offer_images(&solve).await?;
         let output = solve.redirect()?;
         let output = output.map(|it| (it, builder.exports.open(solve.session(), &builder.host)));

@@ -63,6 +63,11 @@ impl Solve {
         get(&self.known.frontend_attrs, "image-resolve-mode") == "pull"
     }
 
+    /// Whether the client has set `--network host`.
+    pub(super) fn uses_host_network(&self) -> bool {
+        get(&self.known.frontend_attrs, "force-network-mode") == "host"
+    }
+
     /// The values of `--platform`, or the node's platform.
     pub(super) fn platforms(&self) -> Vec<Platform> {
         get(&self.known.frontend_attrs, "platform").split(',').flat_map(str::parse).collect()
