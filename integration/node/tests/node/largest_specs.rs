@@ -94,6 +94,11 @@ fn numbered(mut item: Value, n: u32) -> Value {
     item
 }
 
+/// The spec after admission, which replaces the fields that labels set.
+fn stored(mut spec: ServiceSpec) -> Option<ServiceSpec> {
+    admit_spec(&mut spec, &mut IdSource::seeded(1)).ok().map(|_| spec)
+}
+
 /// For each field and each way to grow, the largest spec that passes the checks of a single spec.
 fn largest(base: &ServiceSpec) -> Vec<(String, ServiceSpec)> {
     let pool = DescriptorPool::decode(swarm_proto::SPEC_DESCRIPTORS).unwrap();
@@ -109,9 +114,10 @@ fn largest(base: &ServiceSpec) -> Vec<(String, ServiceSpec)> {
                 grow(at(&mut message, &path), size);
                 let spec =
                     ServiceSpec::try_from(message.transcode_to::<v1::ServiceSpec>().ok()?).ok()?;
-                admit_spec(&mut spec.clone(), &mut IdSource::seeded(1)).is_ok().then_some(spec)
+                stored(spec.clone()).map(|_| spec)
             };
-            if admitted(2).is_none() || admitted(2) == admitted(3) {
+            let [small, larger] = [2, 3].map(|size| admitted(size).and_then(stored));
+            if small.is_none() || small == larger {
                 continue;
             }
             assert!(admitted(HUGE).is_none(), "{name} has no bound");
