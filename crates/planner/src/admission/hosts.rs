@@ -272,6 +272,19 @@ mod tests {
     }
 
     #[test]
+    fn only_ipv6_needs_an_mtu_of_1280() {
+        let check = |ipv6, mtu: &str| {
+            let mut spec = NetworkSpec { ipv6, ..NetworkSpec::default() };
+            spec.driver.options.insert(MTU.to_owned(), mtu.to_owned());
+            check_network(&with_node(|_| {}), &spec)
+        };
+
+        assert!(check(true, "1279").unwrap_err().contains("would have 1279"));
+        check(true, "1280").unwrap();
+        check(false, "1279").unwrap();
+    }
+
+    #[test]
     fn first_route_is_refused_if_no_node_has_the_ports_of_the_proxy() {
         let snapshot = with_node(|it| it.host.tcp_ports = vec![443]);
         let mut spec = ServiceSpec::default();

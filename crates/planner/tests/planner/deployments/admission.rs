@@ -564,3 +564,20 @@ fn repeated_spec_keeps_the_rollback_target() {
     assert_eq!(service.spec.task.force_update, 1);
     assert_eq!(service.previous.as_ref().map(|it| it.spec.image()), Some("web:1"));
 }
+
+#[test]
+fn each_path_warns_of_routes_that_a_missing_auth_service_closes() {
+    let mut rig = cluster();
+    rig.deploy(&web(|_| {}));
+
+    let answers = submit_each_way(&mut rig, |it| {
+        label(it, "swarm.https", "shop.internal");
+        label(it, "swarm.https.port", "80");
+        label(it, "swarm.https.forward-auth", "login/verify");
+    });
+
+    for answer in answers {
+        let warnings = answer.unwrap().warnings.concat();
+        assert!(warnings.contains("are closed: auth service not found"), "{warnings}");
+    }
+}
