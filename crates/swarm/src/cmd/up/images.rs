@@ -11,11 +11,11 @@
 use swarm_client::{Client, ClientError, Image, ResolvedImage};
 use swarm_compose::{Build, Stack};
 use swarm_types::image::ImageRef;
-use swarm_types::provenance::BUILD_LABEL;
+use swarm_types::provenance::{BUILD_LABEL, Commit};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 
-use crate::cmd::stack;
+use crate::cmd::stack::{self, provenance};
 use crate::credentials;
 use crate::output::Printer;
 
@@ -61,7 +61,7 @@ pub(super) async fn choose(
         return Ok(builds);
     }
     let (rows, images) = tokio::try_join!(client.stack_services(&stack.name), client.images())?;
-    let (mut missing, mut kept) = (Vec::new(), Vec::new());
+    let (mut missing, mut kept) = (Vec::new(), Vec::<Build>::new());
     for build in builds {
         let mut users =
             Vec::from_iter(stack.services.iter_mut().filter(|it| it.spec.image() == build.image));
@@ -77,7 +77,7 @@ pub(super) async fn choose(
                     user.keeps_image = true;
                     tag.iter().for_each(|digest| pin_build(&mut user.spec, digest));
                 }
-                kept.extend(args.images_from.is_none().then_some(build.service));
+                kept.extend(args.images_from.is_none().then_some(build));
             }
             Source::Loaded(digest) => {
                 out.note(format_args!(
@@ -99,10 +99,32 @@ pub(super) async fn choose(
     if !kept.is_empty() {
         out.note(format_args!(
             "Keeping the images of {}; --build builds them again.",
-            kept.join(", ")
+            Vec::from_iter(kept.iter().map(|it| it.service.as_str())).join(", ")
         ));
     }
+    for build in &kept {
+        let name = format!("{}_{}", stack.name, build.service);
+        let own = rows.iter().map(|it| &it.service.spec).find(|it| it.annotations.name == name);
+        let commit = own.and_then(ServiceSpec::build_commit);
+        let Some((commit, context)) = commit.zip(build.local_context()) else { continue };
+        let head = provenance::commit(context).await;
+        if let Some(warning) = head.and_then(|it| source_warning(&build.service, commit, &it)) {
+            out.warn(warning);
+        }
+    }
     Ok(missing)
+}
+
+/// Compares the commit of a service's image with its checkout. Two dirty trees of one commit count as equal.
+fn source_warning(service: &str, built: &Commit, head: &Commit) -> Option<String> {
+    (built != head).then(|| {
+        format!(
+            "the image of {service} is from commit {}, but its source is at {}: changes to its code \
+             are not deployed without --build",
+            built.short(),
+            head.short()
+        )
+    })
 }
 
 /// `stored` are the stack's services with this image, and `tagged` is the node's image of that name.
@@ -157,4 +179,28 @@ pub(super) fn pin_build(spec: &mut ServiceSpec, digest: &str) {
     let name = container.image.parse::<ImageRef>().map(|it| it.to_string());
     container.image = format!("{}@{digest}", name.as_ref().unwrap_or(&container.image));
     container.labels.insert(BUILD_LABEL.to_owned(), digest.to_owned());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warning_names_both_commits_if_they_differ() {
+        for (built, head, differs) in [
+            ("aaaaaaa", "bbbbbbb", true),
+            ("aaaaaaa", "aaaaaaa+dirty", true),
+            ("aaaaaaa", "aaaaaaa", false),
+            ("aaaaaaa+dirty", "aaaaaaa+dirty", false),
+        ] {
+            let warning = source_warning("web", &built.parse().unwrap(), &head.parse().unwrap());
+
+            let expected = format!("from commit {built}, but its source is at {head}:");
+            assert_eq!(
+                warning.map(|it| it.contains(&expected)),
+                differs.then_some(true),
+                "{expected}"
+            );
+        }
+    }
 }
