@@ -53,7 +53,7 @@ pub(crate) struct Review {
     pub(crate) warnings: Vec<String>,
     /// The warnings about data that a service no longer mounts.
     left_data: Vec<String>,
-    /// All data that stays behind, also that of removed services.
+    /// All data that stays behind, also that of removed services, and the paths that it leaves empty.
     pub(crate) left_behind: Vec<DataEffect>,
     /// Changes of volumes, to write together with the specs.
     pub(crate) changes: Vec<Change>,
@@ -109,7 +109,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
     }
     for it in unmounted.into_iter().chain(left_behind::of_undefined_services(effect)) {
         review.warnings.push(it.warning);
-        review.left_behind.push(it.effect);
+        review.left_behind.extend(it.effects);
     }
     for it in writers::added(effect, &review.after) {
         let checked = match &it.way_out {

@@ -24,7 +24,7 @@ struct Mounted {
 
 /// Data that a service no longer finds.
 pub(crate) struct LeftData {
-    pub(crate) effect: DataEffect,
+    pub(crate) effects: Vec<DataEffect>,
     pub(crate) warning: String,
 }
 
@@ -45,8 +45,13 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
                     if now.contains(&Mounted { data: Data::Volume(name.clone()), ..it.clone() }))
         };
         let is_left = |it: &Mounted| !stays(it) || has_mount(old, it) && !has_mount(&new.spec, it);
+        let before = mounted(view, new.id, old, slots(old));
         let left = stored(view, new.id, old).into_iter().filter(is_left);
         found.extend(left.map(|it| {
+            let mut added = now.difference(&before);
+            if let Some(moved) = added.find(|to| to.data == it.data && to.subpath == it.subpath) {
+                return moved_data(old, &it, &moved.target, &now);
+            }
             let successor = now.iter().find(|new| new.data == it.data && new.target == it.target);
             let has_subpath = successor.is_some_and(|new| !new.subpath.is_empty());
             left_data(old, &it, "no longer mounts it", has_subpath)
@@ -104,7 +109,28 @@ fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bo
          data, mount it there again{hint}"
     );
     let (kind, service, data) = (DataEffectKind::LeftBehind, service.clone(), data.to_string());
-    LeftData { effect: DataEffect { kind, service, data }, warning }
+    LeftData { effects: vec![DataEffect { kind, service, data }], warning }
+}
+
+/// Data whose mount only gets the target `to`. Managers do not know whether the image declares a volume
+/// at the former target, so the effect names that path.
+fn moved_data(old: &ServiceSpec, left: &Mounted, to: &Path, now: &BTreeSet<Mounted>) -> LeftData {
+    let (data, service) = (&left.data, &old.annotations.name);
+    let (from, to) = (left.target.display(), to.display());
+    let warning = format!(
+        "the data in {data} stays behind: service {service} mounts it at {to} instead of {from}; if \
+         the program expects it at the former path, mount it at {from} again"
+    );
+    let effect = |kind, data: String| DataEffect { kind, service: service.clone(), data };
+    let mut effects = vec![effect(DataEffectKind::LeftBehind, data.to_string())];
+    let fills_path = |it: &Mounted| {
+        it.target.starts_with(&left.target)
+            || it.data != *data && left.target.starts_with(&it.target)
+    };
+    if !now.iter().any(fills_path) {
+        effects.push(effect(DataEffectKind::StartsEmpty, format!("{from} in {service}")));
+    }
+    LeftData { effects, warning }
 }
 
 /// The part of [`mounted`] that may hold data of the service. A read-only path holds only its input.

@@ -174,7 +174,7 @@ pub struct DataEffect {
 pub enum DataEffectKind {
     /// A task that writes to the data is stopped. Volumes that are shared or on each node do not count.
     Interrupted,
-    /// The service gets a volume that no node has.
+    /// The service gets a volume that no node has, or no longer mounts its data at a path.
     StartsEmpty,
     /// The service no longer finds the data.
     LeftBehind,

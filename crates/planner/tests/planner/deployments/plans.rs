@@ -66,6 +66,29 @@ fn plan_names_interrupted_writers_new_volumes_and_data_that_stays_behind() {
 }
 
 #[test]
+fn plan_and_advice_name_the_former_path_of_a_mount() {
+    let at = |target: &str| {
+        let mut db = writer("db", "db:1", "pg");
+        container(&mut db.spec).mounts[0].target = target.to_owned();
+        stack([db])
+    };
+    let mut rig = Rig::with_disk();
+    rig.deploy(&at("/pg/data"));
+
+    for (target, is_empty) in [("/pg", true), ("/pg/data2", true), ("/pg/data/17", false)] {
+        let plan = rig.plan(&at(target), DeployOptions::default()).expect(target);
+
+        let mut expected = vec![(Interrupted, "volume pg")];
+        expected.extend(is_empty.then_some((StartsEmpty, "/pg/data in db")));
+        expected.push((LeftBehind, "volume pg"));
+        let effects = plan.data_effects.iter().map(|it| (it.kind, it.data.as_str()));
+        assert_eq!(Vec::from_iter(effects), expected, "{target}");
+        let text = plan.warnings.concat();
+        assert!(text.contains("mount it at /pg/data again") && !text.contains("`name:"), "{text}");
+    }
+}
+
+#[test]
 fn partial_deploy_and_its_rollback_change_only_the_named_service() {
     let mut rig = Rig::new(1);
     rig.deploy(&release("web:1", "worker:1"));
