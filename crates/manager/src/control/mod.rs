@@ -22,6 +22,7 @@ mod payload;
 mod problem;
 mod read;
 mod removal;
+mod retry;
 mod root_rotation;
 mod route;
 mod server;

@@ -6,6 +6,7 @@ use tonic::{Request, Response, Status};
 
 use super::audited_call::{by_id, created, named, request_id};
 use super::removal::removal;
+use super::retry::retry;
 use super::{Control, object_id, token, volume_operation, watch};
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -107,7 +108,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::UpdateUserRequest>,
     ) -> Answer<v1::UserResponse> {
         let call = self.audit("UpdateUser", request, |it| by_id(&it.request_id, &it.id));
-        call.run(|id, user, request| self.update_user(id, user, request)).await
+        call.run(|id, user, it| retry(id, move |id| self.update_user(id, user, it.clone()))).await
     }
 
     async fn remove_user(
@@ -189,7 +190,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RemoveNodeRequest>,
     ) -> Answer<v1::RemoveNodeResponse> {
         let call = self.audit("RemoveNode", request, |it| by_id(&it.request_id, &it.id));
-        call.run(|id, node, request| self.remove_node(id, node, request.force)).await
+        call.run(|id, node, it| retry(id, move |id| self.remove_node(id, node, it.force))).await
     }
 
     async fn transfer_leadership(
@@ -304,7 +305,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::UpdateClusterRequest>,
     ) -> Answer<v1::UpdateClusterResponse> {
         let call = self.audit("UpdateCluster", request, |it| named(&it.request_id, "cluster"));
-        call.run(|id, _, request| self.update_cluster(id, request)).await
+        call.run(|id, _, it| retry(id, move |id| self.update_cluster(id, it.clone()))).await
     }
 
     async fn get_unlock_key(
@@ -319,7 +320,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RotateUnlockKeyRequest>,
     ) -> Answer<v1::UnlockKeyResponse> {
         let call = self.audit("RotateUnlockKey", request, |it| named(&it.request_id, "unlock key"));
-        call.run(|id, _, _| self.rotate_unlock_key(id)).await
+        call.run(|id, _, _| retry(id, move |id| self.rotate_unlock_key(id))).await
     }
 
     async fn request_backup(
@@ -342,7 +343,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RotateBackupKeyRequest>,
     ) -> Answer<v1::BackupKeyResponse> {
         let call = self.audit("RotateBackupKey", request, |it| named(&it.request_id, "backup key"));
-        call.run(|id, _, _| self.rotate_backup_key(id)).await
+        call.run(|id, _, _| retry(id, move |id| self.rotate_backup_key(id))).await
     }
 
     async fn take_over_repository(
@@ -351,7 +352,7 @@ impl v1::control_server::Control for Control {
     ) -> Answer<v1::TakeOverRepositoryResponse> {
         let call = self
             .audit("TakeOverRepository", request, |it| named(&it.request_id, "backup repository"));
-        call.run(|id, _, _| self.take_over(id)).await
+        call.run(|id, _, _| retry(id, move |id| self.take_over(id))).await
     }
 
     async fn get_join_token(
@@ -369,7 +370,7 @@ impl v1::control_server::Control for Control {
         let call = self.audit("RotateJoinToken", request, |it| {
             (request_id(&it.request_id), token::role(it.role))
         });
-        call.run(|id, _, request| self.rotate_join_token(id, request.role)).await
+        call.run(|id, _, it| retry(id, move |id| self.rotate_join_token(id, it.role))).await
     }
 
     async fn create_config(

@@ -1,0 +1,43 @@
+//! Repeats a call whose object was changed between its read and its write.
+
+use swarm_proto::RefusalCode;
+use swarm_types::{IdSource, RequestId};
+use tonic::Status;
+
+const MAX_ATTEMPTS: usize = 5;
+
+/// `call` must read and check the state each time. A stale version from the user fails every attempt.
+pub(super) async fn retry<T, F: Future<Output = Result<T, Status>>>(
+    mut request: RequestId,
+    call: impl Fn(RequestId) -> F,
+) -> Result<T, Status> {
+    for _ in 1..MAX_ATTEMPTS {
+        match call(request).await {
+            Err(status) if RefusalCode::of(&status) == Some(RefusalCode::OutOfSequence) => {}
+            done => return done,
+        }
+        // The state remembers the refusal under the old id.
+        request = IdSource::system().draw();
+    }
+    call(request).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_stale_call_is_repeated_and_gets_a_new_id() {
+        let first: RequestId = IdSource::system().draw();
+        let stale = || RefusalCode::OutOfSequence.on(Status::failed_precondition("stale"));
+
+        for (status, is_repeated) in [(stale(), true), (Status::unavailable("unknown"), false)] {
+            let call =
+                |id: RequestId| ready(if id == first { Err(status.clone()) } else { Ok(()) });
+            assert_eq!(retry(first, call).await.is_ok(), is_repeated);
+        }
+        assert!(retry(first, |_| ready(Err::<(), _>(stale()))).await.is_err());
+    }
+}
