@@ -22,8 +22,8 @@ const INIT_DEADLINE: Duration = Duration::from_secs(90);
 
 /// How long joining may take. The node asks every manager, and waits until it is READY.
 const JOIN_DEADLINE: Duration = Duration::from_secs(120);
-/// How long leaving may take, including the grace periods of tasks.
-const LEAVE_DEADLINE: Duration = Duration::from_secs(90);
+/// How long leaving may take, including a demotion and the grace periods of tasks.
+const LEAVE_DEADLINE: Duration = Duration::from_secs(130);
 
 /// A new cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]

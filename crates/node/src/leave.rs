@@ -16,8 +16,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::NodeError;
+use crate::command::Handle;
 use crate::parts::Parts;
-use crate::role_change::wanted_role;
+use crate::role_change::{node_of, wanted_role};
+use crate::view::{MemberView, View};
 
 /// Deadline for the removal of this manager from the raft group.
 const RAFT_LEAVE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -25,6 +27,10 @@ const RAFT_LEAVE_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_REPLICA_LAG: Duration = Duration::from_secs(2);
 /// How long the managers may take to name the current copies of volumes.
 const VOLUMES_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a leave waits for a demotion that a user has requested.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a leave waits for a restart of the parts, for a session, or for a read.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The other managers may still count a manager that has left.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +43,48 @@ const VOLUMES_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct StillCounted {
     pub(crate) node: NodeId,
     pub(crate) why: String,
+}
+
+/// Waits for the end of a requested demotion, and for the session on which the node announces its
+/// leave. Must run outside of the lifecycle task, because that task changes the role.
+pub(crate) async fn settle(lifecycle: &Handle) {
+    let Some(member) = wait_for_session(lifecycle).await else { return };
+    if !is_being_demoted(member).await {
+        return;
+    }
+    let is_done = |view: &Option<View>| {
+        view.as_ref().is_some_and(|view| {
+            view.member.as_ref().is_none_or(|it| it.config.part.role() == NodeRole::Worker)
+        })
+    };
+    let mut view = lifecycle.view.clone();
+    // After a timeout, the lifecycle task refuses the leave.
+    let _ = timeout(DEMOTION_TIMEOUT, view.wait_for(is_done)).await;
+    wait_for_session(lifecycle).await;
+}
+
+/// Returns the member also if it finds no manager in time.
+async fn wait_for_session(lifecycle: &Handle) -> Option<MemberView> {
+    let mut member = lifecycle.settled(SETTLE_TIMEOUT).await?.member?;
+    let found = member.agent.wait_for(|it| !matches!(it, AgentState::Searching { .. }));
+    let _ = timeout(SETTLE_TIMEOUT, found).await;
+    Some(member)
+}
+
+/// Whether the node runs as a manager, while its spec has the worker role.
+async fn is_being_demoted(member: MemberView) -> bool {
+    if member.config.part.role() == NodeRole::Worker {
+        return false;
+    }
+    let reported = node_of(&member.agent.borrow()).map(|node| node.spec.role);
+    if reported == Some(NodeRole::Worker) {
+        return true;
+    }
+    let Some(manager) = &member.parts.manager else { return false };
+    // The read fails if the raft group has already removed this manager.
+    let read = manager.raft().read(Instant::now() + SETTLE_TIMEOUT).await;
+    let snapshot = read.unwrap_or_else(|_| manager.raft().snapshot());
+    snapshot.node(&member.config.node).is_some_and(|node| node.spec.role == NodeRole::Worker)
 }
 
 /// Whether the cluster has removed or demoted the node. `node.toml` may not say so yet.

@@ -29,7 +29,7 @@ use crate::new_cluster::{NetworkSettings, bootstrap_objects};
 use crate::node_config::NodeConfig;
 use crate::state::NodeState;
 use crate::view::{MemberView, View};
-use crate::{NodeError, advertise, backup};
+use crate::{NodeError, advertise, backup, leave};
 
 /// How long `Info` and `Metrics` wait for a change of the node's state.
 const BUSY: Duration = Duration::from_millis(200);
@@ -92,6 +92,9 @@ impl NodeLocal for NodeService {
     ) -> Result<Response<v1::LeaveResponse>, Status> {
         let (this, force) = (self.clone(), request.into_inner().force);
         self.change("Leave", async move {
+            if !force {
+                leave::settle(&this.lifecycle).await;
+            }
             let counted = this.command(Command::Leave { force }).await?;
             Ok(v1::LeaveResponse { counted })
         })
