@@ -260,6 +260,16 @@ impl<E: Executor> Worker<E> {
         self.clear_with(LAST_GRACE).await;
     }
 
+    /// Whether no task has a runner, and the runtime confirms that none has a container.
+    pub(crate) async fn is_cleared(&mut self) -> bool {
+        self.runners.retain(|_, running| !running.runner.is_finished());
+        if !self.runners.is_empty() {
+            return false;
+        }
+        let found = timeout_at(Instant::now() + STOP_DEADLINE, self.executor.found()).await;
+        matches!(found, Ok(Ok(found)) if found.is_empty())
+    }
+
     async fn clear_with(&mut self, most: Duration) {
         self.runners.retain(|_, running| !running.runner.is_finished());
         let last = |(task, running): (&TaskId, &Running)| match &*running.targets.borrow() {

@@ -24,6 +24,7 @@ use swarm_proto::{field, v1};
 use swarm_types::StopNotice;
 use swarm_types::defaults::HEARTBEAT_PERIOD;
 use swarm_types::object::node::{NodeDescription, TlsInfo};
+use swarm_types::spec::node::Availability;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
@@ -127,6 +128,26 @@ impl<E: Executor> Sessions<E> {
             volumes.withdraw().await;
         }
         self.worker.leave().await;
+        self.announce_leave().await;
+    }
+
+    /// Sends the notices of a host that has shut down, so that the managers need not wait for the
+    /// heartbeat timeout. They then replace the node's tasks, so no container may be left.
+    async fn announce_leave(&mut self) {
+        let Some(mut session) = self.present.send_replace(None) else { return };
+        // After these notices, a paused node would keep its tasks without a limit.
+        let is_unpaused = matches!(&*self.state.borrow(),
+            AgentState::Connected { node: Some(node), .. }
+                if node.spec.availability != Availability::Pause);
+        if !is_unpaused || !self.worker.is_cleared().await {
+            return;
+        }
+        for notice in [StopNotice::Host, StopNotice::Daemon] {
+            if let Err(status) = session.announce_stop(notice).await {
+                warn!(%status, "the managers do not know that this node leaves");
+                return;
+            }
+        }
     }
 
     /// Announces to the managers that the containers keep running without a daemon. Without a

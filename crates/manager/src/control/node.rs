@@ -223,7 +223,9 @@ fn removable(snapshot: &Snapshot, node: &Node, force: bool) -> Result<(), Status
         )));
     }
     // If only the daemon has stopped, the node's containers may still run.
-    if !force && node.is_up() {
+    // A node that has left or shut down is about to be declared down, unless it is paused.
+    let has_ended = !node.may_run_tasks() && node.gives_up_tasks();
+    if !force && node.is_up() && !has_ended {
         return Err(Status::failed_precondition(format!(
             "node {name} is not down and can't be removed: run `swarm leave` on it first, or remove \
              it with --force"

@@ -112,7 +112,7 @@ impl Txn {
                 "the daemon was stopped; tasks with a lease end, others run"
             }
             (false, _) => "the daemon was stopped; its containers run",
-            (true, NodeState::Disconnected) => "the host was shut down",
+            (true, NodeState::Disconnected) => "the host was shut down, or has left the swarm",
             (true, _) => "the host shuts down",
         };
         message.clone_into(&mut status.message);

@@ -44,6 +44,29 @@ fn a_worker_joins_anew_and_managers_are_locked() {
     });
 }
 
+#[test]
+fn nodes_are_removed_without_waits_between_the_commands() {
+    let cluster = Cluster::of(3, 1);
+    cluster.load_image();
+    // No heartbeat times out during the test.
+    let _ = cluster.swarm("m1", &["update", "--dispatcher-heartbeat", "5m"]).ok();
+    let create = ["service", "create", "--name", "all", "--mode", "global"];
+    let rest = ["--stop-grace-period", "100ms", "busybox:test", "sleep", "1000000"];
+    let _ = cluster.swarm("m1", &[&create[..], &rest].concat()).ok();
+    beside_managers(&cluster, "w1 Ready");
+
+    // A worker, a follower, and the first leader.
+    for node in ["w1", "m3", "m1"] {
+        let drain = ["node", "update", "--availability", "drain", "--move-volumes", node];
+        let _ = cluster.swarm("m2", &drain).ok();
+        let _ = cluster.swarm("m2", &["node", "demote", node]).ok();
+        assert_eq!(cluster.swarm(node, &["leave"]).ok(), "Node left the swarm.");
+        assert_eq!(cluster.swarm("m2", &["node", "rm", node]).ok(), node);
+    }
+
+    are(&cluster, "m2", &["m2 Ready Reachable"]);
+}
+
 /// Changes settings and reads them; returns the key that unlocks managers.
 fn settings(cluster: &Cluster) -> String {
     let updated = cluster.swarm("m1", &["update", "--autolock", "--task-history-limit", "2"]);
