@@ -87,6 +87,10 @@ pub(super) async fn verify(members: &[Member<'_>], client: &Client) -> anyhow::R
         let is_last = Instant::now() >= deadline;
         let mut nodes = client.nodes(Consistency::Linearizable).await?.value;
         nodes.retain(|node| node.status.state == NodeState::Ready || is_member(node));
+        // The former entry of a host that has joined again may be ready until its heartbeats time out.
+        let host = |node: &Node| (node.description.hostname.clone(), node.status.addr.clone());
+        let joined: Vec<_> = nodes.iter().filter(|it| is_member(it)).map(host).collect();
+        nodes.retain(|node| is_member(node) || !joined.contains(&host(node)));
         nodes.sort_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
         let tests = nodes.iter().map(|from| {
             let is_tested = |to: &&Node| to.id != from.id && (is_member(from) || is_member(to));
