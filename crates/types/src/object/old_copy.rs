@@ -87,18 +87,17 @@ impl Volume {
         self.activity.old_copies.iter().find(|it| it.describes(name, &mark))
     }
 
-    /// True for a former standby copy if only moves and failovers followed, which keep its data.
+    /// True for a former standby copy if a move or a failover has ended each generation: these keep its data.
+    /// The state drops old records, so a generation without one may have ended in a restore.
     #[must_use]
     pub fn supersedes(&self, name: &str, mark: Option<CopyMark>) -> bool {
-        let keeps_data = |it: &OldCopy| {
-            [OperationKind::Move, OperationKind::Failover]
-                .iter()
-                .any(|kind| it.reason.ends_with(kind.as_str()))
+        let kinds = [OperationKind::Move, OperationKind::Failover];
+        let kept_data = |generation| {
+            let old = self.activity.old_copies.iter().find(|it| it.generation == generation);
+            old.is_some_and(|it| kinds.iter().any(|kind| it.reason.ends_with(kind.as_str())))
         };
-        self.old_copy(name, mark).is_some_and(|old| {
-            let mut since = self.activity.old_copies.iter().skip_while(|it| *it != old);
-            !old.name.is_empty() && since.all(keeps_data)
-        })
+        self.old_copy(name, mark).is_some_and(|old| !old.name.is_empty())
+            && (1..self.generation).all(kept_data)
     }
 
     /// Why and when an old copy was left, such as `replaced by restore on 2026-03-01 14:05 UTC`.

@@ -302,3 +302,27 @@ fn old_standby_copy_may_be_newer_only_after_a_restore() {
         assert_has(&stale.expect("a copy is left").advice, advice);
     }
 }
+
+#[test]
+fn copy_on_a_former_standby_node_is_older_until_a_restore() {
+    let mut rig = replicated();
+    rig.finish();
+    let first = rig.activity("pg").standby.expect("a round has ended");
+    let other = if first.node == rig.nodes[1] { 2 } else { 1 };
+
+    for (kind, advice) in [(Standby, "is older"), (Move, "is older"), (Restore, "may be newer")] {
+        rig.begin(kind, "pg", Some(other));
+        rig.finish();
+
+        let problems = rig.world.problems();
+        let stale = problems.iter().find(|it| it.text.contains(&first.name));
+        assert_has(&stale.expect("the copy stays").advice, advice);
+    }
+
+    // The state drops the record of a restore some time after its old copy is removed.
+    let mut volume = swarm_types::Volume::clone(&rig.status("pg").volume);
+    volume.activity.old_copies.retain(|it| !it.reason.ends_with("restore"));
+    let view = rig.world.view();
+    let copy = view.node(&first.node).and_then(|it| it.volume(&first.name)).expect("it stays");
+    assert!(!volume.supersedes(&first.name, copy.mark));
+}
