@@ -325,7 +325,26 @@ impl Claim<'_> {
             let code = tested.rfind(|it| it.service == *name).unwrap_or(wanted.clone());
             return Release { source: code.source, image: code.image, ..wanted.clone() };
         }
+        if self.was_rolling_out(running) {
+            let Release { source, image, .. } = running.clone();
+            return Release { source, image, ..wanted.clone() };
+        }
         with_code_before(self.event, wanted, running)
+    }
+
+    /// Whether the previous command has ordered this code and was interrupted. Its release then continues.
+    fn was_rolling_out(&self, code: &Release) -> bool {
+        let mut changes = self.earlier.iter().rev().filter(|it| !it.is_refused);
+        let Some(last) = changes.next().filter(|it| it.code.is_none()) else { return false };
+        let name = &code.service;
+        let has_code = |it: &Release| it.source == code.source && it.image == code.image;
+        if last.name.ends_with("rollback") {
+            let undone = changes.find(|it| it.is_deploy());
+            return undone.and_then(|it| it.release_before(name)).is_some_and(has_code);
+        }
+        last.command.has("--build")
+            && last.project.services.contains_key(name)
+            && has_code(&last.project.release(name))
     }
 
     fn check_migration(&self, wanted: &Release) -> Verdict {
