@@ -1,6 +1,7 @@
 //! Rules of the rarer kinds: cluster, nodes, networks, configs and attachments.
 
 use swarm_types::object::cluster::RemovedNode;
+use swarm_types::object::deployment::{DeploymentState, DeploymentStatus, VersionChange};
 use swarm_types::object::node::NodeAttachment;
 use swarm_types::object::service::Endpoint;
 use swarm_types::spec::container::ContainerSpec;
@@ -276,4 +277,37 @@ fn removed_node_stays_refused_while_only_the_clusters_clock_has_passed_its_certi
     world.state.apply(world.view().applied() + 1, &entry).unwrap();
 
     assert_eq!(world.view().cluster().unwrap().removed_nodes.len(), 2);
+}
+
+#[test]
+fn revision_holds_only_the_version_that_its_rollback_restores() {
+    let mut world = World::new();
+    let [old, new, other] = ["old", "key", "other"].map(|name| world.secret(name));
+    let (before, after) = (ObjectId::Secret(old), ObjectId::Secret(new));
+    let deployment = Deployment {
+        id: world.ids.draw(),
+        meta: Meta::default(),
+        annotations: named("shop"),
+        revision: 1,
+        principal: Principal::LocalAdmin,
+        caller: String::new(),
+        provenance: Default::default(),
+        is_first: false,
+        is_rollback: false,
+        target_revision: 0,
+        progress_deadline: Default::default(),
+        services: Vec::new(),
+        versions: vec![VersionChange { name: "key".to_owned(), before, after }],
+        status: DeploymentStatus {
+            state: DeploymentState::Running,
+            services: Vec::new(),
+            progress: 0,
+            progressed_at: ClusterTime(0),
+            failures: Vec::new(),
+        },
+    };
+    world.must(Change::CreateDeployment(Box::new(deployment)));
+
+    refuse(&mut world, Change::RemoveSecret(old), "in use by revision 1 of stack shop");
+    world.must(Change::RemoveSecret(other));
 }

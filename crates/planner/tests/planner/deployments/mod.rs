@@ -14,6 +14,7 @@ mod plans;
 mod references;
 mod requests;
 mod rollback;
+mod sizes;
 mod writers;
 
 use std::sync::Arc;

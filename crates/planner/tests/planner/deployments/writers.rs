@@ -276,3 +276,21 @@ fn advice_for_a_new_subpath_is_to_remove_it() {
 
     assert!(warnings.iter().any(|it| it.ends_with("without a subpath")), "{warnings:?}");
 }
+
+#[test]
+fn per_node_volume_gets_a_second_writer_in_silence() {
+    for (source, expected) in [("pg:single", "warned"), ("pg:per-node", "silent")] {
+        let [db, new] = ["db", "new"].map(|name| {
+            let mut it = writer(name, "db:1", "pg");
+            container(&mut it.spec).mounts = vec![crate::volumes::mount(source)];
+            it
+        });
+        let mut rig = Rig::new(1);
+        rig.deploy(&stack([db]));
+        let id = rig.ids.draw();
+
+        let plan = rig.admit(Submission::CreateService(id, new.spec));
+
+        assert_eq!(verdict(&plan), expected, "{source}");
+    }
+}

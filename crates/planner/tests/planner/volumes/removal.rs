@@ -1,6 +1,6 @@
 //! Which copies a node may delete.
 
-use swarm_planner::release_volume;
+use swarm_planner::{forget_volume, release_volume};
 use swarm_state::Removal;
 use swarm_types::{Change, ServiceId};
 
@@ -100,4 +100,14 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
 
         assert_eq!(found, expected, "{source} {name} {expected:?}");
     }
+}
+
+#[test]
+fn refusal_names_the_service_to_remove() {
+    let mut rig = Rig::new(1);
+    rig.database();
+
+    let refusal = forget_volume(&rig.world.view(), &rig.status("pg").volume).unwrap_err();
+
+    assert_eq!(refusal, "volume pg is in use by service db: remove the service first");
 }

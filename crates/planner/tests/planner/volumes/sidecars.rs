@@ -1,9 +1,10 @@
 //! The volumes of a sidecar and of its primary keep both on one node.
 
 use swarm_types::object::volume_operation::OperationKind::Move;
+use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::task::TaskRuntime;
 
-use super::Rig;
+use super::{Rig, constrain};
 
 #[test]
 fn volume_of_either_service_places_and_moves_both() {
@@ -27,4 +28,21 @@ fn volume_of_either_service_places_and_moves_both() {
 
         assert_eq!(nodes(&rig), [[1], [1]], "moved: {of_primary:?} {of_sidecar:?}");
     }
+}
+
+#[test]
+fn global_primary_also_runs_where_its_sidecar_may_not() {
+    let mut rig = Rig::new(2);
+    let vpn = rig.service("vpn", 1, &[], |spec| spec.mode = ServiceMode::Global);
+    rig.service("app", 1, &[], |spec| {
+        spec.mode = ServiceMode::Global;
+        constrain(spec, 0);
+        if let TaskRuntime::Container(it) = &mut spec.task.runtime {
+            "service:vpn".clone_into(&mut it.network_mode);
+        }
+    });
+
+    rig.run();
+
+    assert_eq!(rig.nodes_of(vpn).len(), 2);
 }
