@@ -12,7 +12,7 @@ use super::*;
 
 type Edit = fn(&mut ServiceSpec);
 
-fn cluster() -> Rig {
+pub(super) fn cluster() -> Rig {
     let mut rig = Rig::new(1);
     rig.world.found_as(ClusterSpec::default());
     rig.world.network(|it| it.ingress = true);
@@ -20,20 +20,23 @@ fn cluster() -> Rig {
 }
 
 /// Further requests come from a deployer of the stack, with the port 2222. The state has no such user.
-fn as_deployer(mut rig: Rig) -> Rig {
+pub(super) fn as_deployer(mut rig: Rig) -> Rig {
     let rights = Rights::new(Role::Deployer, Stacks::Only(["s".to_owned()].into()));
     let (principal, name) = (Principal::User(rig.ids.draw()), "dora".to_owned());
     rig.caller = Caller { principal, name, rights: Rights { ports: [2222].into(), ..rights } };
     rig
 }
 
-fn web(edit: impl FnOnce(&mut ServiceSpec)) -> StackSpec {
+pub(super) fn web(edit: impl FnOnce(&mut ServiceSpec)) -> StackSpec {
     let mut web = service("s_web", "web:1");
     edit(&mut web.spec);
     stack([web])
 }
 
-fn create(rig: &mut Rig, edit: impl FnOnce(&mut ServiceSpec)) -> Result<DeployPlan, Rejection> {
+pub(super) fn create(
+    rig: &mut Rig,
+    edit: impl FnOnce(&mut ServiceSpec),
+) -> Result<DeployPlan, Rejection> {
     let (id, mut spec) = (rig.ids.draw(), service("s_new", "web:1").spec);
     edit(&mut spec);
     rig.admit(Submission::CreateService(id, spec))
@@ -49,7 +52,10 @@ fn submit_each_way(rig: &mut Rig, edit: Edit) -> [Result<DeployPlan, Rejection>;
 }
 
 #[track_caller]
-fn assert_refused(answers: impl IntoIterator<Item = Result<DeployPlan, Rejection>>, part: &str) {
+pub(super) fn assert_refused(
+    answers: impl IntoIterator<Item = Result<DeployPlan, Rejection>>,
+    part: &str,
+) {
     for (path, answer) in answers.into_iter().enumerate() {
         let refusal = answer.map_or_else(|it| it.to_string(), |_| "admitted".to_owned());
         assert!(refusal.contains(part), "path {path} lacks {part:?}: {refusal}");
@@ -70,7 +76,7 @@ fn set_cluster(rig: &mut Rig, edit: impl FnOnce(&mut ClusterSpec)) {
     rig.world.change(Change::UpdateCluster(Box::new(spec)));
 }
 
-fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
+pub(super) fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
     spec.annotations.labels.insert(key.to_owned(), value.to_owned());
 }
 

@@ -12,6 +12,7 @@ mod images;
 mod migrations;
 mod plans;
 mod references;
+mod refusals;
 mod requests;
 mod rollback;
 mod sizes;
