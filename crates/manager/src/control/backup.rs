@@ -56,7 +56,7 @@ impl Control {
     ) -> Result<v1::BackupKeyResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
         // A repeated request gets the first answer.
-        if snapshot.request(&request).is_none() {
+        if snapshot.request(&request).is_none_or(|it| it.outcome.is_err()) {
             let old = cluster(&snapshot)?;
             stored_key(old)?;
             let backup_key = Some(generate_passphrase());

@@ -104,7 +104,7 @@ impl Control {
     ) -> Result<v1::UnlockKeyResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
         // A repeated request gets the first answer.
-        if snapshot.request(&request).is_none() {
+        if snapshot.request(&request).is_none_or(|it| it.outcome.is_err()) {
             let old = cluster(&snapshot)?;
             if !old.spec.autolock {
                 return Err(Status::failed_precondition(

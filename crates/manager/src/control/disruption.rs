@@ -3,10 +3,10 @@
 use swarm_planner::{authorize_write, check_disruption, drain_members};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
-use swarm_types::{Change, Expect, IdSource, Node, Reason, Refusal, RequestId, TaskId, TaskState};
+use swarm_types::{Change, Expect, Node, Reason, Refusal, RequestId, TaskId, TaskState};
 use tonic::Status;
 
-use super::Control;
+use super::{Control, retry};
 use crate::errors;
 
 /// Maximum number of attempts to admit a restart while other members keep changing.
@@ -60,9 +60,8 @@ impl Control {
                 }
             };
             match self.propose(request, expect, changes).await? {
-                // The state remembers the refusal under the old id.
                 Err(ProposeError::Refused(Refusal::Stale { .. })) => {
-                    request = IdSource::system().draw()
+                    request = retry::next_id(request)
                 }
                 done => {
                     return done.map_err(|error| self.with_names(&errors::not_proposed(&error)));

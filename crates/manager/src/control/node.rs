@@ -15,7 +15,7 @@ use tokio::time::timeout_at;
 use tonic::Status;
 
 use super::disruption::Drain;
-use super::{Control, invalid, object_id, volume};
+use super::{Control, invalid, object_id, retry, volume};
 use crate::errors;
 use crate::leader::role_manager;
 
@@ -102,12 +102,11 @@ impl Control {
             warnings.extend(drain.warning);
             let changes = [vec![Change::UpdateNode(id, (*spec).clone())], drain.changes].concat();
             match self.propose(request, expect, changes).await? {
-                // Another manager or member was changed at the same time, so check again. The state remembers
-                // the refusal under the old id.
+                // Another manager or member was changed at the same time, so check again.
                 Err(ProposeError::Refused(Refusal::Stale { object, .. }))
                     if object != seen.object =>
                 {
-                    request = IdSource::system().draw()
+                    request = retry::next_id(request)
                 }
                 done => {
                     done.map_err(|error| self.core.with_hostnames(&errors::not_proposed(&error)))?;

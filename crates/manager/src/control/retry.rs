@@ -16,10 +16,17 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, Status>>>(
             Err(status) if RefusalCode::of(&status) == Some(RefusalCode::OutOfSequence) => {}
             done => return done,
         }
-        // The state remembers the refusal under the old id.
-        request = IdSource::system().draw();
+        request = next_id(request);
     }
     call(request).await
+}
+
+/// The id of the attempt after a refusal, which the state remembers under the old id. The new id depends only on
+/// the old one, so a request that its client sends again is not applied twice.
+pub(super) fn next_id(refused: RequestId) -> RequestId {
+    let mut key = [0; 32];
+    key[..refused.bytes().len()].copy_from_slice(refused.bytes());
+    IdSource::keyed(key).draw()
 }
 
 #[cfg(test)]
@@ -39,5 +46,14 @@ mod tests {
             assert_eq!(retry(first, call).await.is_ok(), is_repeated);
         }
         assert!(retry(first, |_| ready(Err::<(), _>(stale()))).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn resent_request_reaches_the_same_attempt() {
+        let first: RequestId = IdSource::system().draw();
+        let stale = || RefusalCode::OutOfSequence.on(Status::failed_precondition("stale"));
+        let call = |id: RequestId| ready(if id == first { Err(stale()) } else { Ok(id) });
+
+        assert_eq!(retry(first, call).await.unwrap(), retry(first, call).await.unwrap());
     }
 }

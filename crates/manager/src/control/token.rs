@@ -29,7 +29,7 @@ impl Control {
         let Role(role) = self::role(role)?;
         let snapshot = self.view(false).await?.snapshot;
         // A repeated request gets the first answer.
-        if snapshot.request(&request).is_none() {
+        if snapshot.request(&request).is_none_or(|it| it.outcome.is_err()) {
             let cluster = cluster(&snapshot)?;
             let token = JoinToken::generate(&cluster.root_ca.digest)
                 .map_err(|_| Status::internal("the cluster's root has no digest"))?;

@@ -10,7 +10,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{ClusterTime, IdSource, Refusal, RequestId, Volume, VolumeId};
 use tonic::Status;
 
-use super::{Control, invalid};
+use super::{Control, invalid, retry};
 use crate::errors;
 
 /// Maximum number of attempts at a decision while the leader keeps changing the volume.
@@ -96,8 +96,7 @@ impl Control {
         Ok(v1::ChangeVolumeResponse { warnings: self.decide(request, decide).await? })
     }
 
-    /// Commits a decision, and returns its warnings. A decision on an outdated version is made again,
-    /// under a new request id, because the state remembers the refusal.
+    /// Commits a decision, and returns its warnings. A decision on an outdated version is made again.
     async fn decide(
         &self,
         mut request: RequestId,
@@ -114,7 +113,7 @@ impl Control {
             match self.propose(request, expect, changes).await? {
                 Ok(()) => return Ok(warnings),
                 Err(ProposeError::Refused(Refusal::Stale { .. })) => {
-                    request = IdSource::system().draw();
+                    request = retry::next_id(request);
                 }
                 Err(error) => return Err(self.core.with_hostnames(&errors::not_proposed(&error))),
             }
