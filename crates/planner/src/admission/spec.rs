@@ -250,5 +250,8 @@ fn unsupported_in_network(spec: &NetworkSpec) -> Option<String> {
     if ipam.is_some_and(|ipam| !matches!(ipam.driver.name.as_str(), "" | "default")) {
         return Some("IPAM.Driver".to_owned());
     }
+    if let Some(key) = ipam.and_then(|ipam| ipam.driver.options.keys().next()) {
+        return Some(format!("IPAM.Options {key} (leave it out)"));
+    }
     spec.has_several_subnets().then(|| "several subnets of one IP version".to_owned())
 }

@@ -173,7 +173,7 @@ fn subnets(spec: &mut NetworkSpec, ingress: bool, texts: &[&str]) {
 
 #[test]
 fn unsupported_field_of_a_network_is_named() {
-    let cases: [Case<NetworkSpec>; 11] = [
+    let cases: [Case<NetworkSpec>; 12] = [
         (|it| it.driver.name = "weave".to_owned(), "Driver weave"),
         (|it| it.driver.name = "macvlan".to_owned(), "set the option parent"),
         (|it| option(it, "encrypt", "true"), "Options encrypt=true"),
@@ -181,6 +181,10 @@ fn unsupported_field_of_a_network_is_named() {
         (|it| option(it, MTU, "576"), "admitted"),
         (|it| it.config_from = Some("other".to_owned()), "ConfigFrom"),
         (|it| it.ipam.get_or_insert_default().driver.name = "dhcp".to_owned(), "IPAM.Driver"),
+        (
+            |it| _ = it.ipam.get_or_insert_default().driver.options.insert("k".into(), "v".into()),
+            "IPAM.Options k",
+        ),
         (|it| it.ipam.get_or_insert_default().driver.name = "default".to_owned(), "admitted"),
         (|it| subnets(it, true, &["fd00:1::/64"]), "an IPv6 subnet of the ingress network"),
         (|it| subnets(it, false, &["10.1.0.0/24", "10.2.0.0/24"]), "several subnets"),
