@@ -14,7 +14,7 @@ use swarm_types::labels::{Kind, check};
 use swarm_types::object::volume::ReportedVolume;
 use swarm_types::text::with_causes;
 use swarm_types::{TaskId, TaskState};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Response, Status};
 
 use crate::{LocalNode, nanos};
@@ -23,6 +23,9 @@ use crate::{LocalNode, nanos};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the node measures the sizes of all its volumes.
 const MEASURE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long the removal of a volume waits for the containers of removed tasks, and how often it looks.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+const CLEANUP_POLL: Duration = Duration::from_millis(100);
 
 /// The node's named volumes.
 #[derive(Debug)]
@@ -112,6 +115,13 @@ pub(crate) async fn remove(
     request: &v1::RemoveLocalVolumeRequest,
 ) -> Result<v1::RemoveLocalVolumeResponse, Status> {
     let (runtime, name) = (&local.runtime, &request.name);
+    // After a timeout, the volume is reported as in use.
+    let _ = timeout(CLEANUP_TIMEOUT, async {
+        while is_held_by_removed_task(local, name).await {
+            sleep(CLEANUP_POLL).await;
+        }
+    })
+    .await;
     let volume = runtime.volume(name).await.map_err(|error| refused(&error))?;
     let copy = runtime.reported_volume(name).await.map_err(|error| refused(&error))?;
     let mut removal = runtime.remove_volume(name);
@@ -139,6 +149,16 @@ pub(crate) async fn remove(
         report(local, volume).await;
     }
     Ok(v1::RemoveLocalVolumeResponse { warnings })
+}
+
+/// `swarm down` returns when the tasks have ended. Their node deletes the containers a moment later.
+async fn is_held_by_removed_task(local: &LocalNode, name: &str) -> bool {
+    let Ok(Some(member)) = local.member().await else { return false };
+    let Ok(users) = local.runtime.volume_users().await else { return false };
+    let tasks = member.tasks.borrow();
+    let ids = users.get(name).into_iter().flatten();
+    ids.filter_map(|id| tasks.get(&id.parse::<TaskId>().ok()?))
+        .any(|it| it.task.desired == TaskState::Remove && it.task.status.state.is_terminal())
 }
 
 /// True for an old copy whose containers are ended tasks. These stay for the history of a service that
