@@ -198,6 +198,14 @@ async fn a_shim_that_does_not_answer_is_not_taken_for_a_start() {
     let shim = Pid::from_raw(parent.parse().unwrap());
 
     kill(shim, Signal::SIGSTOP).unwrap();
+    // The signal stops one thread first. On a busy machine, another can still answer.
+    WAIT.eventually("all threads of the shim are stopped", || {
+        std::fs::read_dir(format!("/proc/{shim}/task")).unwrap().all(|thread| {
+            let stat = std::fs::read_to_string(thread.unwrap().path().join("stat"));
+            stat.is_ok_and(|it| it.contains(") T "))
+        })
+    })
+    .await;
     let started = world.runtime.start("stuck").await;
     kill(shim, Signal::SIGCONT).unwrap();
 
