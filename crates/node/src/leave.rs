@@ -49,7 +49,7 @@ pub(crate) struct StillCounted {
 /// leave. Must run outside of the lifecycle task, because that task changes the role.
 pub(crate) async fn settle(lifecycle: &Handle) {
     let Some(member) = wait_for_session(lifecycle).await else { return };
-    if !is_being_demoted(member).await {
+    if !may_be_demoted(member).await {
         return;
     }
     let is_done = |view: &Option<View>| {
@@ -71,8 +71,8 @@ async fn wait_for_session(lifecycle: &Handle) -> Option<MemberView> {
     Some(member)
 }
 
-/// Whether the node runs as a manager, while its spec has the worker role.
-async fn is_being_demoted(member: MemberView) -> bool {
+/// Whether the node runs as a manager, while its spec has the worker role or cannot be read.
+async fn may_be_demoted(member: MemberView) -> bool {
     if member.config.part.role() == NodeRole::Worker {
         return false;
     }
@@ -81,9 +81,10 @@ async fn is_being_demoted(member: MemberView) -> bool {
         return true;
     }
     let Some(manager) = &member.parts.manager else { return false };
-    // The read fails if the raft group has already removed this manager.
-    let read = manager.raft().read(Instant::now() + SETTLE_TIMEOUT).await;
-    let snapshot = read.unwrap_or_else(|_| manager.raft().snapshot());
+    // The raft group may remove this manager before its replica learns of the demotion. Reads then fail.
+    let Ok(snapshot) = manager.raft().read(Instant::now() + SETTLE_TIMEOUT).await else {
+        return true;
+    };
     snapshot.node(&member.config.node).is_some_and(|node| node.spec.role == NodeRole::Worker)
 }
 

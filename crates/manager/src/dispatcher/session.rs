@@ -24,8 +24,6 @@ use crate::{Core, errors};
 
 /// How long it may take to open a session.
 const OPEN_DEADLINE: Duration = Duration::from_secs(5);
-/// How often a demoted manager checks whether it still has a leader.
-const DEMOTION_POLL: Duration = Duration::from_millis(250);
 
 type Sender = mpsc::Sender<Result<v1::SessionMessage, Status>>;
 
@@ -172,16 +170,8 @@ async fn tell(core: Arc<Core>, live: Arc<Session>, sender: Sender) {
 async fn feed(core: &Core, live: &Session, sender: &Sender) {
     let mut last_sent = None;
     loop {
-        // A demoted manager's replica never shows the end of the demotion. Its own node learns that
-        // from another manager, and must not wait a heartbeat period to move there.
-        let is_demoted = live.node == core.node
-            && core.raft.snapshot().node(&core.node).is_some_and(|it| it.spec.role < it.role);
-        if is_demoted && last_sent.is_some() && !core.is_fit() {
-            return;
-        }
         tokio::select! {
             () = live.about_changed.notified() => {}
-            () = tokio::time::sleep(DEMOTION_POLL), if is_demoted => {}
             () = sender.closed() => return,
         }
         let Some(message) = message(core, live) else { continue };
