@@ -112,11 +112,8 @@ pub(crate) fn finish(builder: &mut PlanBuilder<'_>, id: ServiceId) -> bool {
     true
 }
 
-/// For each stack whose removal is under way, the sentence that says so.
-pub(crate) fn in_progress(view: &Snapshot) -> BTreeMap<&str, String> {
-    let pending = view.services().filter(|it| it.removal.is_some()).map(|it| &it.spec.annotations);
-    let sentence = |stack: &str, service: &str| {
-        format!("stack {stack} is being removed, and its service {service} has yet to stop")
-    };
-    pending.map(|it| (it.stack(), sentence(it.stack(), &it.name))).collect()
+/// While the stack is being removed, the sentence that says so.
+pub(crate) fn in_progress(view: &Snapshot, stack: &str) -> Option<String> {
+    let service = &view.pending_removals(stack).last()?.spec.annotations.name;
+    Some(format!("stack {stack} is being removed, and its service {service} has yet to stop"))
 }

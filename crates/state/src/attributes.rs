@@ -1,7 +1,7 @@
 //! A secondary index: finds objects by attributes that several of them can have.
 //!
-//! Its queries are asked for each node, volume or slot, so none of them may read a whole table. They
-//! return objects in the order of their ids.
+//! Its queries are asked for each request, node, volume or slot, so none of them may read a whole table.
+//! They return objects in the order of their ids.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use swarm_types::{CertificateId, ClusterId, Node, NodeId, ObjectId, Service, Tas
 
 use crate::Snapshot;
 use crate::index::Tables;
+use crate::route_auth::requires_login;
 
 /// What an object is found by.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -32,6 +33,10 @@ pub(crate) enum Attribute {
     SourcePrefix(String),
     /// A service of this stack mounts host folders under the rules of `swarm up`.
     FoldersIn(String),
+    /// A service of this stack waits for its removal.
+    PendingRemoval(String),
+    /// The routes of a service require a login.
+    RequiresLogin,
     /// A task that may run mounts a volume of this name.
     Mounts(String),
     /// A volume is on this node, has moved from it, or has an operation there.
@@ -54,7 +59,11 @@ pub(crate) fn of_service(service: &Service) -> Vec<Attribute> {
     let follows = names.map(|name| Attribute::Follows(name.to_ascii_lowercase()));
     let joins = possible_primaries(service).map(|it| Attribute::MayJoin(it.to_ascii_lowercase()));
     let folders = FolderUse::of_spec(spec).map(|it| Attribute::FoldersIn(it.stack.to_owned()));
-    follows.chain(joins).chain(folders).chain(sources.map(|name| of_source(name))).collect()
+    let stack = spec.annotations.stack();
+    let removal = service.removal.as_ref().map(|_| Attribute::PendingRemoval(stack.to_owned()));
+    let login = requires_login(spec).then_some(Attribute::RequiresLogin);
+    let sources = sources.map(|name| of_source(name));
+    follows.chain(joins).chain(folders).chain(removal).chain(login).chain(sources).collect()
 }
 
 fn of_source(name: &str) -> Attribute {
@@ -184,6 +193,19 @@ impl Snapshot {
     /// The sidecars of the service with that name, and the services that depend on it.
     pub fn followers<'s>(&'s self, name: &str) -> impl Iterator<Item = &'s Service> + use<'s> {
         self.tables().followers(name)
+    }
+
+    /// The services of a stack that wait for their removal.
+    pub fn pending_removals<'s>(
+        &'s self,
+        stack: &str,
+    ) -> impl Iterator<Item = &'s Service> + use<'s> {
+        self.tables().services_having(Attribute::PendingRemoval(stack.to_owned()))
+    }
+
+    /// The services whose routes require a login.
+    pub fn services_with_login(&self) -> impl Iterator<Item = &Service> {
+        self.tables().services_having(Attribute::RequiresLogin)
     }
 
     /// The services that may mount a volume of that name in some slot: by that name, by a name with

@@ -77,10 +77,11 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
     for spec in effect.networks() {
         review.record("network", &spec.annotations.name, hosts::check_network(effect.before, spec));
     }
-    let removals = crate::removal::in_progress(effect.before);
     for (old, new) in effect.services() {
         let known = review.conflicts.len();
-        if let Some(removal) = removals.get(new.spec.annotations.stack()) {
+        if let Some(removal) =
+            crate::removal::in_progress(effect.before, new.spec.annotations.stack())
+        {
             let refusal = format!("{removal}; try again when it is gone");
             review.record("service", &new.spec.annotations.name, Err(refusal));
         }

@@ -11,7 +11,7 @@ pub fn closed_routes<'s>(
     before: &'s Snapshot,
     after: &'s Snapshot,
 ) -> impl Iterator<Item = (&'s str, Result<String, String>)> {
-    after.services().filter_map(move |service| {
+    after.services_with_login().filter_map(move |service| {
         let why = after.route_auth(&service.spec).err()?;
         let old = before.service(&service.id).map(|it| &it.spec);
         if old.and_then(|it| before.route_auth(it).err()).as_ref() == Some(&why) {

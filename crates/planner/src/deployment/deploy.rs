@@ -86,7 +86,7 @@ impl<'v> DeployDraft<'v> {
     ) -> Result<DeployPlan, DeployError> {
         let Self { release, stack, options } = self;
         let (view, progress_deadline) = (release.view, options.progress_deadline);
-        if let Some(removal) = crate::removal::in_progress(view).remove(stack.name.as_str()) {
+        if let Some(removal) = crate::removal::in_progress(view, &stack.name) {
             return Ok(DeployPlan { blocked_by: Some(removal), ..DeployPlan::default() });
         }
         let provenance = stack.provenance.clone();

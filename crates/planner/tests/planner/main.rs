@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, reason = "helpers of tests are not recognized as tests")]
 
+mod admission_cost;
 mod dependencies;
 mod deployments;
 mod devices;
