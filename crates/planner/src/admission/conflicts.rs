@@ -92,7 +92,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
             .is_some_and(|it| route_auth::opens_routes(&it.spec, &new.spec))
         {
             review.warnings.push(format!(
-                "the routes of service {} admit more clients: they no longer require a login, or \
+                "the routes of service {} admit more clients: they require fewer logins, or \
                  allow more addresses",
                 new.spec.annotations.name
             ));

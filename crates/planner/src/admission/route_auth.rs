@@ -28,11 +28,11 @@ pub fn closed_routes<'s>(
     })
 }
 
-/// Whether `new` lacks the login of `old`, or admits an address that `old` refuses.
+/// Whether `new` requires fewer logins than `old`, or admits an address that `old` refuses.
 pub(super) fn opens_routes(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let [before, after] = [old, new].map(|it| &it.annotations.fields.route_options);
-    let [had_login, has_login] =
-        [before, after].map(|it| it.basic_auth.is_some() || it.forward_auth.is_some());
+    let [old_logins, new_logins] = [before, after]
+        .map(|it| u8::from(it.basic_auth.is_some()) + u8::from(it.forward_auth.is_some()));
     let is_within = !after.allow.is_empty()
         && after.allow.iter().all(|range| {
             before
@@ -40,7 +40,7 @@ pub(super) fn opens_routes(old: &ServiceSpec, new: &ServiceSpec) -> bool {
                 .iter()
                 .any(|it| it.contains(range.network()) && it.prefix() <= range.prefix())
         });
-    new.is_routed() && (had_login && !has_login || !before.allow.is_empty() && !is_within)
+    new.is_routed() && (new_logins < old_logins || !before.allow.is_empty() && !is_within)
 }
 
 #[cfg(test)]
@@ -50,8 +50,8 @@ mod tests {
 
     use super::*;
 
-    fn spec(allow: &str) -> ServiceSpec {
-        let labels = [("swarm.https", "a.internal"), ("swarm.https.allow", allow)].into_iter();
+    fn spec(labels: &[(&str, &str)]) -> ServiceSpec {
+        let labels = labels.iter().copied().chain([("swarm.https", "a.internal")]);
         let labels = labels
             .filter(|it| !it.1.is_empty())
             .map(|(key, value)| (key.to_owned(), value.to_owned()));
@@ -68,7 +68,18 @@ mod tests {
             ("10.0.0.0/8", "10.0.0.1", false),
             ("", "10.0.0.1", false),
         ] {
-            assert_eq!(opens_routes(&spec(old), &spec(new)), expected, "{old} to {new}");
+            let [before, after] = [old, new].map(|it| spec(&[("swarm.https.allow", it)]));
+            assert_eq!(opens_routes(&before, &after), expected, "{old} to {new}");
         }
+    }
+
+    #[test]
+    fn the_loss_of_one_of_two_logins_opens_routes() {
+        let basic = ("swarm.https.basic-auth", "users");
+        let forward = ("swarm.https.forward-auth", "login/verify");
+
+        assert!(opens_routes(&spec(&[basic, forward]), &spec(&[basic])));
+        assert!(opens_routes(&spec(&[forward]), &spec(&[])));
+        assert!(!opens_routes(&spec(&[basic]), &spec(&[forward])));
     }
 }
