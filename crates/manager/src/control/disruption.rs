@@ -9,9 +9,6 @@ use tonic::Status;
 use super::{Control, retry};
 use crate::errors;
 
-/// Maximum number of attempts to admit a restart while other members keep changing.
-const MAX_ATTEMPTS: usize = 5;
-
 /// The part of a drain that concerns members.
 #[derive(Default)]
 pub(super) struct Drain {
@@ -45,7 +42,7 @@ impl Control {
         force: bool,
     ) -> Result<(), Status> {
         let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
-        for _ in 0..MAX_ATTEMPTS {
+        for _ in 0..retry::MAX_ATTEMPTS {
             let view = self.view(false).await?.snapshot;
             let changes = vec![Change::SetDesired { task, desired, reason }];
             let expect = match check_disruption(&view, &changes, self.core.raft.now()) {

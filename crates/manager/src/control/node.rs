@@ -22,8 +22,6 @@ use crate::leader::role_manager;
 /// How long the state remembers a removed node after the expiry of its certificate. This covers
 /// differences between clocks.
 const FORGET_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Maximum number of attempts if other managers change during a demotion.
-const MAX_ATTEMPTS: usize = 5;
 /// Maximum time for a transfer of the leadership.
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a removal waits for the demotion of the node.
@@ -77,7 +75,7 @@ impl Control {
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         let what = Expected::SpecVersion(update.spec_version);
         let seen = Expect { object: ObjectId::Node(id), what };
-        for _ in 0..MAX_ATTEMPTS {
+        for _ in 0..retry::MAX_ATTEMPTS {
             let snapshot = self.view(false).await?.snapshot;
             let (mut expect, mut warnings) = (vec![seen], Vec::new());
             let mut drain = Drain::default();

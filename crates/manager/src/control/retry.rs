@@ -4,7 +4,8 @@ use swarm_proto::RefusalCode;
 use swarm_types::{IdSource, RequestId};
 use tonic::Status;
 
-const MAX_ATTEMPTS: usize = 5;
+/// Maximum number of attempts at a call while the state keeps changing.
+pub(super) const MAX_ATTEMPTS: usize = 5;
 
 /// `call` must read and check the state each time. A stale version from the user fails every attempt.
 pub(super) async fn retry<T, F: Future<Output = Result<T, Status>>>(

@@ -13,9 +13,6 @@ use tonic::Status;
 use super::{Control, invalid, retry};
 use crate::errors;
 
-/// Maximum number of attempts at a decision while the leader keeps changing the volume.
-const ATTEMPTS: usize = 5;
-
 /// Names an operation for the audit log: `restore of pg`, or `restore of pg as pg-monday`.
 pub(super) fn describe(start: &v1::StartVolumeOperationRequest) -> String {
     let (volume, new_volume) = (start.volume.escape_debug(), start.new_volume.escape_debug());
@@ -102,7 +99,7 @@ impl Control {
         mut request: RequestId,
         decide: impl Fn(&Snapshot, ClusterTime) -> Result<VolumeDecision, String>,
     ) -> Result<Vec<String>, Status> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..retry::MAX_ATTEMPTS {
             let snapshot = self.view(false).await?.snapshot;
             if snapshot.request(&request).is_some_and(|it| it.outcome.is_ok()) {
                 return Ok(Vec::new());
