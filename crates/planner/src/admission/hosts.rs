@@ -215,7 +215,8 @@ fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
     let cluster = snapshot.cluster().filter(|_| spec.is_encrypted());
     let port = cluster.map(|cluster| cluster.encrypted_data_path_port());
     let holder = port.and_then(|port| Some((port, snapshot.port_holder(Protocol::Udp, port)?)));
-    let Some((port, service)) = holder else { return Ok(()) };
+    let Some((port, id)) = holder else { return Ok(()) };
+    let service = snapshot.service(&id).map_or(id.as_str(), |it| it.spec.annotations.name.as_str());
     Err(format!(
         "encrypted networks need port {port}/udp, which service {service} publishes: publish a \
          different port for that service"

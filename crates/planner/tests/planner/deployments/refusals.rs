@@ -198,7 +198,7 @@ fn unsupported_field_of_a_network_is_named() {
 #[test]
 fn service_and_encrypted_networks_do_not_share_a_port() {
     for (protocol, for_service, for_network) in [
-        (Protocol::Udp, "carries the traffic between nodes", "encrypted networks need port"),
+        (Protocol::Udp, "carries the traffic between nodes", "/udp, which service dns publishes"),
         (Protocol::Tcp, "admitted", "admitted"),
     ] {
         let mut rig = cluster();
@@ -207,7 +207,10 @@ fn service_and_encrypted_networks_do_not_share_a_port() {
         let publish = |it: &mut ServiceSpec| it.endpoint.ports = vec![port.clone()];
 
         assert_refused([create(&mut rig, publish)], for_service);
-        rig.world.service_of(1, publish);
+        rig.world.service_of(1, |it| {
+            publish(it);
+            "dns".clone_into(&mut it.annotations.name);
+        });
         rig.world.settle();
         assert_refused([create_network(&mut rig, |it| option(it, ENCRYPTED, ""))], for_network);
         create_network(&mut rig, |_| {}).unwrap();
