@@ -101,10 +101,12 @@ impl Control {
     ) -> Result<Vec<String>, Status> {
         for _ in 0..retry::MAX_ATTEMPTS {
             let snapshot = self.view(false).await?.snapshot;
-            if snapshot.request(&request).is_some_and(|it| it.outcome.is_ok()) {
-                return Ok(Vec::new());
-            }
-            let decision = decide(&snapshot, self.core.raft.now());
+            let decision = match snapshot.request(&request) {
+                Some(first) if first.outcome.is_ok() => return Ok(Vec::new()),
+                // The proposal repeats the refusal. A later attempt may have succeeded.
+                Some(_) => Ok(VolumeDecision::default()),
+                None => decide(&snapshot, self.core.raft.now()),
+            };
             let VolumeDecision { expect, changes, warnings } =
                 decision.map_err(Status::failed_precondition)?;
             match self.propose(request, expect, changes).await? {
