@@ -52,12 +52,12 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Checks the fields that decide what is imported, stopped and copied. Call it before any
-    /// other use of the answers.
+    /// Checks that the services, tasks, nodes and networks can be parsed. Call this first, because
+    /// the import uses them to decide what to stop and copy.
     ///
     /// # Errors
     ///
-    /// The first object in which such a field is unreadable.
+    /// An object cannot be parsed. The error names the first such object.
     pub fn check(&self) -> anyhow::Result<()> {
         listed::try_all::<Service>("service", &self.services)?;
         listed::try_all::<listed::Task>("task", &self.tasks)?;

@@ -117,8 +117,8 @@ pub(crate) fn slot_numbers(
     slots.into_iter().collect()
 }
 
-/// Retires the volumes of the `removed` slots, and takes back those that the `kept` ones mount again. The
-/// volumes carry this fact, because they outlive the service.
+/// Marks the volumes of the `removed` slots as retired. Clears the mark if a `kept` slot mounts its volume
+/// again. The mark is stored on the volume, because a volume outlives its service.
 ///
 /// Returns false until each retirement is committed. The caller must keep the slots until then, because
 /// the state may reject a retirement.
@@ -148,7 +148,8 @@ pub(crate) fn record_slots(
     leaving.is_empty()
 }
 
-/// Does nothing if the plan already changes the volume, because the state would reject a second change.
+/// Flips `is_retired`. Skips a volume that this plan has already changed, because the state would reject
+/// a second change.
 fn toggle_retired(builder: &mut PlanBuilder<'_>, volume: &Volume) {
     let (view, object) = (builder.view, ObjectId::Volume(volume.id));
     // Orphaning a task also changes its volume.

@@ -1,4 +1,4 @@
-//! Refusals of admission, each beside a similar request that is admitted.
+//! Tests that admission refuses invalid requests and admits similar valid ones.
 
 use swarm_planner::{ProxyRefusal, admit_spec, authorize_write};
 use swarm_types::route::{BASIC_AUTH_LABEL, FORWARD_AUTH_LABEL};
