@@ -116,12 +116,7 @@ pub(crate) async fn remove(
 ) -> Result<v1::RemoveLocalVolumeResponse, Status> {
     let (runtime, name) = (&local.runtime, &request.name);
     // After a timeout, the volume is reported as in use.
-    let _ = timeout(CLEANUP_TIMEOUT, async {
-        while is_held_by_removed_task(local, name).await {
-            sleep(CLEANUP_POLL).await;
-        }
-    })
-    .await;
+    wait_for_cleanup(|| task_states(local, name)).await;
     let volume = runtime.volume(name).await.map_err(|error| refused(&error))?;
     let copy = runtime.reported_volume(name).await.map_err(|error| refused(&error))?;
     let mut removal = runtime.remove_volume(name);
@@ -151,14 +146,29 @@ pub(crate) async fn remove(
     Ok(v1::RemoveLocalVolumeResponse { warnings })
 }
 
-/// `swarm down` returns when the tasks have ended. Their node deletes the containers a moment later.
-async fn is_held_by_removed_task(local: &LocalNode, name: &str) -> bool {
-    let Ok(Some(member)) = local.member().await else { return false };
-    let Ok(users) = local.runtime.volume_users().await else { return false };
+/// Waits while a removed task has ended and still has its container. `swarm down` returns when the
+/// tasks have ended, and their node deletes the containers a moment later.
+async fn wait_for_cleanup<F: Future<Output = Vec<(TaskState, TaskState)>>>(states: impl Fn() -> F) {
+    let awaits_cleanup = |(desired, actual): (TaskState, TaskState)| {
+        desired == TaskState::Remove && actual.is_terminal()
+    };
+    let _ = timeout(CLEANUP_TIMEOUT, async {
+        while states().await.into_iter().any(awaits_cleanup) {
+            sleep(CLEANUP_POLL).await;
+        }
+    })
+    .await;
+}
+
+/// The desired and the actual state of each task whose container mounts the volume.
+async fn task_states(local: &LocalNode, name: &str) -> Vec<(TaskState, TaskState)> {
+    let Ok(Some(member)) = local.member().await else { return Vec::new() };
+    let Ok(users) = local.runtime.volume_users().await else { return Vec::new() };
     let tasks = member.tasks.borrow();
     let ids = users.get(name).into_iter().flatten();
     ids.filter_map(|id| tasks.get(&id.parse::<TaskId>().ok()?))
-        .any(|it| it.task.desired == TaskState::Remove && it.task.status.state.is_terminal())
+        .map(|it| (it.task.desired, it.task.status.state))
+        .collect()
 }
 
 /// True for an old copy whose containers are ended tasks. These stay for the history of a service that
@@ -299,6 +309,26 @@ mod tests {
     use swarm_types::{CopyId, VolumeId};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn removal_waits_only_for_removed_tasks_that_have_ended() {
+        use TaskState::{Remove, Running, Shutdown};
+        let soon = Duration::from_millis(400);
+        for (task, deleted_after, expected) in [
+            ((Remove, Shutdown), soon, soon),
+            ((Remove, Shutdown), CLEANUP_TIMEOUT * 2, CLEANUP_TIMEOUT),
+            ((Remove, Running), soon, Duration::ZERO),
+            ((Shutdown, Shutdown), soon, Duration::ZERO),
+        ] {
+            let start = tokio::time::Instant::now();
+            let states = || if start.elapsed() < deleted_after { vec![task] } else { Vec::new() };
+
+            wait_for_cleanup(|| std::future::ready(states())).await;
+
+            let waited = start.elapsed();
+            assert!((expected..expected + CLEANUP_POLL).contains(&waited), "{task:?}: {waited:?}");
+        }
+    }
 
     #[test]
     fn service_volumes_are_retained_when_managers_are_unreachable() {
