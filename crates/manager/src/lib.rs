@@ -76,7 +76,7 @@ pub use image_sources::{Holder, pinned_images};
 pub use leader::control_loop::Driver;
 pub use leader::outcome::Outcome;
 pub use manager_channel::{any_manager_channel, manager_channel};
-pub use relay::{CALL_WINDOW, Ending, FOR_NODE, MAX_CALLS};
+pub use relay::{CALL_WINDOW, Ending, FOR_NODE, MAX_CALLS, REMOVE_VOLUME_TIMEOUT};
 pub use users::UserConnection;
 
 /// The decisions of managers, without clock and I/O, for the simulator.

@@ -44,6 +44,8 @@ pub const FOR_NODE: &str = "swarm-node";
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take until its answer starts.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node may take to delete a volume. Its answer starts only then.
+pub const REMOVE_VOLUME_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval of keep-alive pings to a node during a call, and the time for its answer.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Maximum number of bytes of one call that its caller has not read yet.
@@ -199,9 +201,11 @@ impl<const IS_FILES: bool> Forward<IS_FILES> {
         // End the request as well as the answer when the caller loses access. Otherwise it could
         // continue to send.
         let until = || access::dismissed(self.core.clone(), caller);
+        let is_removal = parts.uri.path().ends_with("/RemoveVolume");
+        let limit = if is_removal { REMOVE_VOLUME_TIMEOUT } else { RESPONSE_TIMEOUT };
         let asked = http::Request::from_parts(parts, Ending::request(body, until()));
         let call = async { channel.ready().await?.call(asked).await };
-        let answer = timeout(RESPONSE_TIMEOUT, call).await.map_err(|_| silent(node))?;
+        let answer = timeout(limit, call).await.map_err(|_| silent(node, limit))?;
         let answer =
             answer.map_err(|error| Status::unavailable(format!("node {node}: {error}")))?;
         Ok(answer.map(|body| Ending::response(body, until())))
@@ -220,8 +224,8 @@ impl<const IS_FILES: bool> Forward<IS_FILES> {
     }
 }
 
-fn silent(node: NodeId) -> Status {
-    let waited = RESPONSE_TIMEOUT.as_secs();
+fn silent(node: NodeId, limit: Duration) -> Status {
+    let waited = limit.as_secs();
     Status::deadline_exceeded(format!("node {node} does not answer within {waited} s"))
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_manager::REMOVE_VOLUME_TIMEOUT;
 use swarm_proto::version::Version;
 use swarm_proto::{field, v1};
 use swarm_raft::{Raft, WatchError};
@@ -28,8 +29,6 @@ pub(crate) const ANSWER: Duration = Duration::from_secs(6);
 pub(super) const MAX_CONCURRENT_NODES: usize = 256;
 /// How long a node may take to list and measure its volumes. A dead node delays `volume ls` by this.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a node may take to delete a volume.
-const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A connection to a node, valid as long as the node's session lasts.
 #[derive(Debug)]
@@ -215,7 +214,7 @@ impl Remote {
         request: v1::RemoveNodeVolumeRequest,
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
         let mut client = self.client();
-        self.within(REMOVE_TIMEOUT, client.remove_volume(self.request(request)?)).await
+        self.within(REMOVE_VOLUME_TIMEOUT, client.remove_volume(self.request(request)?)).await
     }
 
     /// The answer of a call with one message, or an error that names the node.
