@@ -57,6 +57,28 @@ pub(crate) fn heal(hosts: &mut Hosts) -> Verdict {
     })
 }
 
+/// Removes a node without a drain, a wait or `--force`. Its host then joins again in the same role.
+pub(crate) fn rejoin(hosts: &mut Hosts, node: &str) -> Verdict {
+    heal(hosts)?;
+    let role = if node.starts_with('m') { "manager" } else { "worker" };
+    hosts.faulty.insert(node.into());
+    succeeded("G6/node-not-removed", &hosts.admin(&format!("node demote {node}")))?;
+    succeeded("G6/node-not-removed", &hosts.cluster.swarm(node, &["leave"]))?;
+    succeeded("G6/node-not-removed", &hosts.admin(&format!("node rm {node}")))?;
+    let (host, removed) = (hosts.addresses[node], Instant::now());
+    let advice = hosts.admin(&format!("join-token {role}"));
+    let join = advice.ok().lines().map(str::trim).find(|it| it.starts_with("swarm join ")).unwrap();
+    let joined = hosts.dev(&format!("exec {node} -- {join} --advertise-addr eth0"));
+    succeeded("G6/node-stays-down", &joined)?;
+    heal(hosts)?;
+    let orphans = hosts
+        .witnesses
+        .select(|it| it.host == host && it.started < removed && it.last_served > Some(removed));
+    orphans.first().map_or(Ok(()), |it| {
+        Err(Violation::new("G6/orphan", format!("{it:?} has served after the removal of {node}")))
+    })
+}
+
 /// Saves the state of the managers in a file.
 pub(crate) fn save_state(hosts: &Hosts) {
     let (key, file) = (hosts.file("passphrase"), hosts.file("state"));

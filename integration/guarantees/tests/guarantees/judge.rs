@@ -123,7 +123,10 @@ impl Run<'_> {
         position: usize,
     ) -> Verdict {
         if !hosts.faulty.is_empty()
-            || matches!(action, ClusterAction::Fault(..) | ClusterAction::RestoreState)
+            || matches!(
+                action,
+                ClusterAction::Fault(..) | ClusterAction::RestoreState | ClusterAction::Rejoin(_)
+            )
         {
             stacks.iter_mut().for_each(Stack::disturb);
         }
@@ -131,6 +134,7 @@ impl Run<'_> {
             ClusterAction::Fault(fault, node) => faults::strike(hosts, *fault, node),
             ClusterAction::SaveState => faults::save_state(hosts),
             ClusterAction::RestoreState => faults::restore_state(hosts)?,
+            ClusterAction::Rejoin(node) => faults::rejoin(hosts, node)?,
             ClusterAction::Drill { is_isolated } => {
                 let saved: Vec<_> = stacks
                     .iter()

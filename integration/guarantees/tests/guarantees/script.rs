@@ -48,6 +48,7 @@ pub(crate) enum ClusterAction {
     Heal,
     SaveState,
     RestoreState,
+    Rejoin(String),
     /// With `--drill` if `is_isolated`.
     Drill {
         is_isolated: bool,
@@ -201,6 +202,7 @@ fn parse_cluster_action(words: &[&str]) -> Option<ClusterAction> {
         (["heal"], _) => ClusterAction::Heal,
         (["save-state"], _) => ClusterAction::SaveState,
         (["restore-state"], _) => ClusterAction::RestoreState,
+        (&["rejoin", node], _) => ClusterAction::Rejoin(node.into()),
         (["drill"], _) => ClusterAction::Drill { is_isolated: false },
         (["drill", "--drill"], _) => ClusterAction::Drill { is_isolated: true },
         _ => ClusterAction::Run(parse_command(words)?),
