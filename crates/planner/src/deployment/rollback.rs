@@ -28,7 +28,7 @@ use super::{
 };
 use crate::admission::{ConflictPolicy, Effect, conflicts, rights};
 use crate::stack::is_same_release;
-use crate::volumes::images::{newer_tasks, order_again};
+use crate::volumes::images::{newer_tasks, order_again, successor};
 
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]
@@ -141,14 +141,7 @@ pub(super) fn after_failure(
     for (entry, status) in entries.filter(|(entry, _)| entry.action != DeployAction::Keep) {
         let present = service_of(view, stack, &entry.name);
         if let Some(pruned) = present.and_then(|it| displaced(view, deployment, it)) {
-            let object = format!("service {}", pruned.annotations.name);
-            let message = format!(
-                "its volume may have changed since service {} started with another image; `swarm \
-                 stack rollback {stack}` goes back; a volume of plain files can have the label \
-                 swarm.volume.shared=true",
-                entry.name
-            );
-            return Err(DeployError::Conflict { object, message });
+            return Err(volume_taken_over(stack, pruned, &entry.name));
         }
         let has_completed =
             || present.is_some_and(|it| jobs::observed_workload(view, it) == Workload::OneShot);
@@ -167,6 +160,11 @@ pub(super) fn after_failure(
             let keeps_scale = is_scaled_by_hand(entry, entry.spec.as_ref(), present);
             let earlier = EarlierSpec { spec: entry.before.clone(), keeps_scale };
             let spec = restored(&bound, &earlier, present)?;
+            if let Some(spec) = &spec
+                && let Some(successor) = successor(view, present, spec)
+            {
+                return Err(volume_taken_over(stack, spec, successor));
+            }
             status.state = match spec {
                 Some(_) => RolloutState::RollingBack,
                 None => RolloutState::RolledBack,
@@ -194,6 +192,15 @@ pub(super) fn after_failure(
         failure.message.push_str(&review.conflicts_as_warnings());
     }
     Ok(release.plan(review).0)
+}
+
+fn volume_taken_over(stack: &str, earlier: &ServiceSpec, successor: &str) -> DeployError {
+    let message = format!(
+        "its volume may have changed since service {successor} started with another image; `swarm \
+         stack rollback {stack}` goes back; a volume of plain files can have the label \
+         swarm.volume.shared=true"
+    );
+    DeployError::Conflict { object: format!("service {}", earlier.annotations.name), message }
 }
 
 /// Whether the deployment has only waited for a service that was broken before. The rollback has nothing to

@@ -7,9 +7,10 @@ use swarm_types::image::familiar;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_image::{ImageRecord, is_same_image};
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Change, Service, Task, Volume};
+use swarm_types::{Change, Service, ServiceId, Task, Volume};
 
 use super::mounts::Mounter;
+use super::writers::{Data, written};
 
 /// The volume that refuses the image of a task, with its record of the newer image.
 pub(crate) fn refusal<'v>(
@@ -64,6 +65,23 @@ pub(crate) fn blocks_return<'v>(
             volume.images.iter().any(|it| it.service == *name && it.refuses(image, order));
         let may_have_written = task.may_have_process() || task.may_have_started();
         (may_have_written && (has_changed || is_silent)).then_some(volume)
+    })
+}
+
+/// The service that took over a volume of the `earlier` spec after a rename, and has changed it with
+/// another image. `present` has the name of `earlier`, and need not mount the volume.
+pub(crate) fn successor<'v>(
+    view: &'v Snapshot,
+    present: Option<&Service>,
+    earlier: &ServiceSpec,
+) -> Option<&'v str> {
+    let (name, image) = (&earlier.annotations.name, earlier.image());
+    let order = present.map(|it| it.order_of(image)).unwrap_or_default();
+    let id = present.map_or(ServiceId::MIN, |it| it.id);
+    written(view, id, earlier).into_keys().find_map(|data| {
+        let Data::Volume(volume) = data else { return None };
+        let record = view.volume_by_name(&volume)?.images.iter().find(|it| it.service == *name)?;
+        (record.writer != *name && record.refuses(image, order)).then_some(record.writer.as_str())
     })
 }
 

@@ -153,6 +153,21 @@ fn failed_rename_does_not_create_the_pruned_service_on_changed_files() {
 }
 
 #[test]
+fn rollback_does_not_return_a_reused_name_to_the_volume_of_its_successor() {
+    let (mut rig, mut renamed) = (deployed(), files("app:1", "pg", "db:crash"));
+    rig.submit(&renamed, DeployOptions { prune: true, ..DeployOptions::default() });
+    assert_eq!(rig.finish(), DeploymentState::Failed);
+    renamed.services.push(service("db", "other:1"));
+    container(&mut renamed.services[1].spec).hostname = "changed".to_owned();
+
+    assert_eq!(rig.deploy(&renamed), DeploymentState::Failed);
+
+    assert_eq!(rig.service("db").spec.image(), "other:1");
+    let failures = format!("{:?}", rig.newest().failures);
+    assert!(failures.contains("since service pg started with another image"), "{failures}");
+}
+
+#[test]
 fn refused_task_fails_the_rollback_and_starts_only_when_a_user_names_its_image() {
     type Order = fn(&mut Rig);
     let orders: [Order; 3] = [
