@@ -96,6 +96,16 @@ impl Rollout {
     ) -> bool {
         let dirty = self.slots.iter().any(|slot| slot.dirty);
         match desired.state() {
+            // A node that missed the update of a global service catches up without a new one. Otherwise a
+            // failure there would bring the previous spec back to other nodes.
+            Some(UpdateState::Completed | UpdateState::RollbackCompleted)
+                if desired.service.spec.mode.is_global() =>
+            {
+                if self.slots.iter().any(|slot| slot.due != Due::No || slot.paired) {
+                    builder.follow(desired.service.id);
+                }
+                false
+            }
             None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
                 dirty && begin(builder, desired)
             }

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_planner::Scope;
+use swarm_types::object::service::UpdateState;
 use swarm_types::spec::node::{Availability, NodeSpec};
-use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+use swarm_types::spec::service::{
+    FailureAction, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
+};
 use swarm_types::spec::task::{Platform, RestartCondition, RestartPolicy};
 use swarm_types::{Change, NodeId, Reason, ServiceId, TaskState};
 
@@ -263,4 +266,35 @@ fn an_exchange_on_a_node_that_was_paused_since_holds_up_the_next() {
 
     world.finish(web);
     assert_eq!((new(&world).len(), on(&world, web).len()), (3, 3));
+}
+
+#[test]
+fn failure_on_a_node_that_missed_the_update_does_not_undo_it() {
+    for (failure_action, order) in [
+        (FailureAction::Rollback, UpdateOrder::StopFirst),
+        (FailureAction::Pause, UpdateOrder::StartFirst),
+    ] {
+        let update = UpdateConfig { failure_action, order, ..UpdateConfig::default() };
+        let (mut world, web) = everywhere(3, |spec| spec.update = Some(update));
+        let absent = Vec::from_iter(on(&world, web).into_keys().take(2));
+        absent.iter().for_each(|node| world.down(*node));
+        world.update(web, |spec| spec.task.force_update = 1);
+        assert_eq!(world.finish(web), Some(UpdateState::Completed));
+
+        absent.iter().for_each(|node| world.up(*node));
+        world.settle();
+        let new = world.wanted(web).into_iter().filter(|it| it.status.state < TaskState::Running);
+        let new = Vec::from_iter(new);
+        assert_eq!(new.len(), 1, "the parallelism applies");
+        world.report(new[0].id, TaskState::Failed);
+        for _ in 0..5 {
+            world.run();
+            world.pass(Duration::from_secs(6));
+        }
+
+        assert_eq!(world.update_state(web), Some(UpdateState::Completed));
+        let tasks =
+            world.wanted(web).into_iter().map(|it| (it.spec().force_update, it.status.state));
+        assert_eq!(Vec::from_iter(tasks), [(1, TaskState::Running); 3]);
+    }
 }
