@@ -294,3 +294,39 @@ fn per_node_volume_gets_a_second_writer_in_silence() {
         assert_eq!(verdict(&plan), expected, "{source}");
     }
 }
+
+#[test]
+fn deployment_declares_a_writer_only_for_the_data_in_its_files() {
+    for (declared, expected) in [("pg", "silent"), ("pg:ro", "warned"), ("other", "warned")] {
+        let mut rig = Rig::new(1);
+        rig.deploy(&stack([writer("db", "db:1", "pg"), writer("app", "app:1", declared)]));
+        rig.update("app", |spec| container(spec).mounts.clear());
+        let (stored, spec) = (rig.service("app"), writer("app", "app:2", "pg").spec);
+
+        let plan = rig.admit(Submission::UpdateService(stored.id, stored.meta.spec_version, spec));
+
+        assert_eq!(verdict(&plan), expected, "{declared}");
+        rig.propose(&plan.unwrap());
+        assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), expected == "warned");
+    }
+}
+
+#[test]
+fn refusal_says_how_to_share_the_data() {
+    for (kind, source, expected) in [
+        (MountKind::Volume, "pg", "`swarm volume update --label-add swarm.volume.shared=true pg`"),
+        (MountKind::Bind, "/srv/pg", "deploy all writers from one compose file"),
+    ] {
+        let [before, after] = ["db", "new"].map(|name| {
+            let mut it = writer(name, "db:1", source);
+            container(&mut it.spec).mounts[0].kind = kind;
+            stack([it])
+        });
+        let mut rig = Rig::new(1);
+        rig.deploy(&before);
+
+        let error = rig.plan(&after, DeployOptions::default()).unwrap_err().to_string();
+
+        assert!(error.contains(expected), "{error}");
+    }
+}

@@ -164,3 +164,14 @@ fn only_a_changed_label_changes_the_scope() {
     let unchanged = review_volumes(&rig.world.view(), db, Some(&spec), &spec);
     assert_eq!(unchanged.expect("it is accepted").changes, []);
 }
+
+#[test]
+fn scope_per_node_is_not_advised_for_the_volume_of_a_slot() {
+    let [_, created] = reviews(|spec| mounts_of(spec).push(mount("m{{.Task.Slot}}")));
+
+    let warnings = created.expect("it is accepted").warnings;
+    for (start, is_advised) in [("volume pg ", true), ("volume m1 ", false)] {
+        let warning = warnings.iter().find(|it| it.starts_with(start));
+        assert_eq!(warning.map(|it| it.contains("=per-node")), Some(is_advised), "{warnings:?}");
+    }
+}
