@@ -109,6 +109,12 @@ impl<'a> DesiredService<'a> {
         matches!(self.state(), Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused))
     }
 
+    /// True if dirty tasks are replaced without an update: their nodes missed that of a global service.
+    pub(super) fn catches_up(&self) -> bool {
+        self.service.spec.mode.is_global()
+            && matches!(self.state(), Some(UpdateState::Completed | UpdateState::RollbackCompleted))
+    }
+
     /// True while an update or a rollback is paused.
     pub(super) fn is_paused(&self) -> bool {
         self.service.is_paused()

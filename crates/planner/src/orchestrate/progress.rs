@@ -8,7 +8,7 @@ use std::time::Duration;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateStatus;
 use swarm_types::object::task::SpecDiff;
-use swarm_types::spec::service::UpdateConfig;
+use swarm_types::spec::service::{FailureAction, UpdateConfig};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{ClusterTime, Service, Task, TaskId, TaskState};
 
@@ -125,7 +125,7 @@ pub(super) fn progress(
     Progress {
         dirty,
         due,
-        busy,
+        busy: busy || delays_catch_up(builder, desired, config, slot, occupants),
         watched,
         paired: occupants.current.is_some() && occupants.outgoing.is_some_and(|it| it.serves()),
         first,
@@ -135,6 +135,34 @@ pub(super) fn progress(
             slot.number,
         ),
     }
+}
+
+/// True while the slot restarts a failed task of the present spec, and no old task serves there. A completed
+/// update cannot pause, so only this keeps a bad spec from stopping the tasks of all nodes that missed it.
+fn delays_catch_up(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    config: &UpdateConfig,
+    slot: &Slot<'_>,
+    occupants: &Occupants<'_>,
+) -> bool {
+    let applies = desired.catches_up()
+        && config.failure_action != FailureAction::Continue
+        && occupants.outgoing.is_none()
+        && slot.tasks.iter().any(|it| it.has_failed() && !desired.is_dirty(builder, it));
+    if !applies {
+        return false;
+    }
+    let now = builder.now;
+    let Some(new) = occupants.current else {
+        return occupants.ended.iter().any(|it| restart::allowed(it, &slot.tasks, now, false));
+    };
+    let good = good_at(new, config.monitor);
+    if good.is_some_and(|at| is_over(at, config.monitor, now)) {
+        return false;
+    }
+    good.into_iter().for_each(|at| builder.wake(desired.service.id, at));
+    true
 }
 
 /// Defers the replacement of ready tasks while a task that is not ready is about to be replaced.

@@ -98,9 +98,7 @@ impl Rollout {
         match desired.state() {
             // A node that missed the update of a global service catches up without a new one. Otherwise a
             // failure there would bring the previous spec back to other nodes.
-            Some(UpdateState::Completed | UpdateState::RollbackCompleted)
-                if desired.service.spec.mode.is_global() =>
-            {
+            _ if desired.catches_up() => {
                 if self.slots.iter().any(|slot| slot.due != Due::No || slot.paired) {
                     builder.follow(desired.service.id);
                 }

@@ -298,3 +298,33 @@ fn failure_on_a_node_that_missed_the_update_does_not_undo_it() {
         assert_eq!(Vec::from_iter(tasks), [(1, TaskState::Running); 3]);
     }
 }
+
+/// Two of three nodes return after an update, and their new tasks keep ending in that state.
+fn failing_catch_up(end: TaskState) -> (World, ServiceId) {
+    let (mut world, web) = everywhere(3, |_| {});
+    let absent = Vec::from_iter(on(&world, web).into_keys().take(2));
+    absent.iter().for_each(|node| world.down(*node));
+    world.update(web, |spec| spec.task.force_update = 1);
+    assert_eq!(world.finish(web), Some(UpdateState::Completed));
+    absent.iter().for_each(|node| world.up(*node));
+    for _ in 0..8 {
+        world.settle();
+        if end == TaskState::Failed {
+            world.run();
+        }
+        for task in world.wanted(web) {
+            if task.spec().force_update == 1 && task.node.is_some_and(|it| absent.contains(&it)) {
+                world.report(task.id, end);
+            }
+        }
+        world.pass(Duration::from_secs(6));
+    }
+    (world, web)
+}
+
+#[test]
+fn crash_loop_on_a_returned_node_spares_the_next_one() {
+    let (world, web) = failing_catch_up(TaskState::Failed);
+
+    assert_eq!(world.wanted(web).iter().filter(|it| it.spec().force_update == 0).count(), 1);
+}
