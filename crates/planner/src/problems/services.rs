@@ -52,7 +52,7 @@ pub(super) fn add_problems(
             Some(Verdict::Waits(problem)) => waiting.push(problem),
             None => {}
         }
-        all.extend(paused_update(service));
+        all.extend(paused_update(service).or_else(|| failed_catch_up(view, service)));
         all.extend(route_without_port(view, service));
         all.extend(closed_route(view, service));
     }
@@ -274,6 +274,32 @@ fn paused_update(service: &Service) -> Option<Problem> {
         advice: format!("update the service again, or run `swarm service rollback {name}`"),
         cause: Some(service_key(name)),
         ..paused
+    })
+}
+
+/// A node keeps an outdated task of a global service after the update, because the new task fails there.
+fn failed_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
+    if !service.spec.mode.is_global() || service.is_updating() {
+        return None;
+    }
+    let live = view.tasks_of_service(&service.id).filter(|it| it.wanted() && !view.is_lost(it));
+    let (node, why) = live.filter(|it| !it.is_up_to_date(service)).find_map(|old| {
+        let node = old.node?;
+        let later =
+            view.tasks_of_service_on_node(&service.id, &node).skip_while(|it| it.id != old.id);
+        let failed = later.filter(|it| it.has_failed() && it.is_up_to_date(service));
+        let why = ending(failed.max_by_key(|it| it.status.applied_at)?);
+        Some((node_name(view, node), why))
+    })?;
+    let name = &service.spec.annotations.name;
+    let text = format!("service {name} still runs an outdated task on {node}: {why}");
+    let stuck = service_fault(service, ProblemKind::UpdatePaused, &text);
+    Some(Problem {
+        key: format!("{}/update", stuck.key),
+        severity: Severity::Warning,
+        advice: format!("see `swarm service ps {name}`"),
+        cause: Some(service_key(name)),
+        ..stuck
     })
 }
 

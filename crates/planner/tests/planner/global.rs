@@ -328,3 +328,11 @@ fn crash_loop_on_a_returned_node_spares_the_next_one() {
 
     assert_eq!(world.wanted(web).iter().filter(|it| it.spec().force_update == 0).count(), 1);
 }
+
+#[test]
+fn returned_node_that_rejects_the_new_task_is_a_problem() {
+    let (world, _) = failing_catch_up(TaskState::Rejected);
+
+    let texts = String::from_iter(world.problems().into_iter().map(|it| it.text));
+    assert!(texts.contains("still runs an outdated task on"), "{texts}");
+}
