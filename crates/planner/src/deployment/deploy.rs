@@ -142,8 +142,9 @@ fn has_given_up(
         || Health::of(view, service).exhausted().any(|it| it.has_failed() || it.was_interrupted())
 }
 
-/// Whether a service is down or crashes. One that only lacks a node for some replicas is not broken:
-/// releases must go on while a host is away. In a crash loop, a task runs for moments.
+/// Whether a service is down, crashes, or is outdated on a node that missed its update. One that only
+/// lacks a node for some replicas is not broken: releases must go on while a host is away. In a crash loop,
+/// a task runs for moments.
 fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     if service.spec.mode.is_job() || must_complete(view, service) {
         return false;
@@ -156,6 +157,8 @@ fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
                 || has_failed
                 || health.any_fresh(|it| it.wanted() && it.fails_probe())
                 || has_stopped_slot(view, service, now)
+                || service.spec.mode.is_global()
+                    && health.slots.iter().any(|it| !it.outdated.is_empty())
         }
         false => has_failed && health.stable_at_all().is_some_and(|at| at > now),
     }

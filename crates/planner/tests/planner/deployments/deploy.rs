@@ -209,6 +209,27 @@ fn release_of_a_primary_waits_for_its_sidecars_and_goes_back_if_one_fails() {
 }
 
 #[test]
+fn deploy_waits_for_a_node_that_missed_the_last_release() {
+    let files = |image| {
+        let mut files = stack([service("a", image)]);
+        files.services[0].spec.mode = ServiceMode::Global;
+        files
+    };
+    let mut rig = Rig::new(2);
+    rig.deploy(&files("a:1"));
+    let node = rig.world.view().nodes().next().unwrap().id;
+    rig.world.down(node);
+    assert_eq!(rig.deploy(&files("a:2")), Completed);
+    assert_eq!(actions(&mut rig, &files("a:2")), [Keep]);
+
+    rig.world.up(node);
+
+    assert_eq!(actions(&mut rig, &files("a:2")), [Await]);
+    assert_eq!(rig.deploy(&files("a:2")), Completed);
+    assert_eq!(rig.running(), ["a:2", "a:2"]);
+}
+
+#[test]
 fn deploy_waits_for_an_unchanged_service_that_is_short_of_tasks() {
     let mut rig = Rig::new(1);
     let files = stack([service("a", "a:1"), service("b", "b:1")]);
