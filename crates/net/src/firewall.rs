@@ -13,6 +13,8 @@ pub(crate) mod user_chain;
 
 use std::io;
 
+use swarm_types::defaults::{DATA_PATH_PORT, PEER_PORT};
+
 use crate::error::Lack;
 use crate::names::INGRESS_LINK;
 use crate::netlink::Socket;
@@ -46,9 +48,10 @@ pub(crate) fn doubtful(socket: &mut Socket, bridge: &str) -> io::Result<Vec<Lack
     if let Some((family, chain)) = dropping(socket, Hook::Input)?.first() {
         lacks.push(Lack {
             what: format!("firewall chain {} drops packets by default", name(*family, chain)),
-            fix: "on every node, open for the other nodes only: 2377/tcp, and 4789/udp or the \
-                  port of swarm init --data-path-port"
-                .to_owned(),
+            fix: format!(
+                "on every node, open for the other nodes only: {PEER_PORT}/tcp, and \
+                 {DATA_PATH_PORT}/udp or the port of swarm init --data-path-port"
+            ),
         });
     }
     if legacy::is_in_use("ip") {
