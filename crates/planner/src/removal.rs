@@ -112,7 +112,7 @@ pub(crate) fn finish(builder: &mut PlanBuilder<'_>, id: ServiceId) -> bool {
     true
 }
 
-/// While the stack is being removed, the sentence that says so.
+/// A message for the user if the stack is being removed.
 pub(crate) fn in_progress(view: &Snapshot, stack: &str) -> Option<String> {
     let service = &view.pending_removals(stack).last()?.spec.annotations.name;
     Some(format!("stack {stack} is being removed, and its service {service} has yet to stop"))

@@ -103,7 +103,7 @@ impl Control {
             let snapshot = self.view(false).await?.snapshot;
             let decision = match snapshot.request(&request) {
                 Some(first) if first.outcome.is_ok() => return Ok(Vec::new()),
-                // The proposal repeats the refusal. A later attempt may have succeeded.
+                // This attempt was refused before. Its id gets the same answer, which leads to the next attempt.
                 Some(_) => Ok(VolumeDecision::default()),
                 None => decide(&snapshot, self.core.raft.now()),
             };

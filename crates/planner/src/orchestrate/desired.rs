@@ -109,7 +109,7 @@ impl<'a> DesiredService<'a> {
         matches!(self.state(), Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused))
     }
 
-    /// True if dirty tasks are replaced without an update: their nodes missed that of a global service.
+    /// True after the update of a global service. Nodes that missed it get their tasks without a new update.
     pub(super) fn catches_up(&self) -> bool {
         self.service.spec.mode.is_global()
             && matches!(self.state(), Some(UpdateState::Completed | UpdateState::RollbackCompleted))
