@@ -8,7 +8,9 @@
 use std::time::Duration;
 
 use swarm_crypto::Sealer;
-use swarm_crypto::ca::{Fingerprint, NodeCertificate, NodeKey, SealedCertificates, own_tls_info};
+use swarm_crypto::ca::{
+    FilesError, Fingerprint, NodeCertificate, NodeKey, SealedCertificates, Unsealed, own_tls_info,
+};
 use swarm_crypto::tls::Credentials;
 use swarm_manager::Authority;
 use swarm_types::spec::node::NodeRole;
@@ -63,8 +65,8 @@ impl OwnKey {
         is_locked: bool,
         node: Option<&Node>,
     ) -> Result<bool, String> {
-        let stored = self.file.load(sealer).map_err(|error| with_causes(&error))?;
-        let (mut all, is_new) = (stored.certificates, stored.is_newest || !is_locked);
+        let stored = reseal(&self.file, sealer, is_locked).map_err(|error| with_causes(&error))?;
+        let (mut all, is_new) = (stored.certificates, stored.is_newest);
         let Some(node) = node else {
             // The first key of the manager, which the cluster may know only by the node's key.
             let is_first = all.len() == 1 && !self.authority.has_manager_key();
@@ -191,6 +193,23 @@ impl OwnKey {
     }
 }
 
+/// Loads the file. Without autolock, it also seals the file with the newest store key: no new manager's key
+/// replaces it then, but an unfinished rotation still deletes the older store key.
+fn reseal(
+    file: &SealedCertificates,
+    sealer: &Sealer,
+    is_locked: bool,
+) -> Result<Unsealed, FilesError> {
+    let stored = file.load(sealer)?;
+    if is_locked || stored.is_newest {
+        return Ok(stored);
+    }
+    if !stored.certificates.is_empty() {
+        file.save(sealer, &Vec::from_iter(&stored.certificates))?;
+    }
+    Ok(Unsealed { is_newest: true, ..stored })
+}
+
 fn signed(
     key: NodeKey,
     sign: impl FnOnce(&[u8]) -> Result<String, Status>,
@@ -198,4 +217,34 @@ fn signed(
     let csr = key.csr().map_err(|error| with_causes(&error))?;
     let chain = sign(&csr).map_err(|refusal| refusal.message().to_owned())?;
     NodeCertificate::new(chain, key).map_err(|error| with_causes(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_crypto::ca::RootCa;
+    use swarm_crypto::{Identity, KeyFile, UnlockKey};
+    use swarm_types::IdSource;
+
+    use super::*;
+
+    #[test]
+    fn key_outlives_a_rotation_that_ends_without_autolock() {
+        let (dir, mut ids, now) =
+            (tempfile::tempdir().unwrap(), IdSource::seeded(1), Timestamp::now());
+        let identity = Identity { node: ids.draw(), role: NodeRole::Manager, cluster: ids.draw() };
+        let (root, key) = (RootCa::generate(now).unwrap(), NodeKey::generate().unwrap());
+        let chain = root
+            .issue(&key.csr().unwrap(), &identity, swarm_types::defaults::NODE_CERT_EXPIRY, now)
+            .unwrap();
+        let (file, path) = (SealedCertificates::at(dir.path().join("own")), dir.path().join("key"));
+        let mut keys = KeyFile::load_or_create(&path).unwrap();
+        file.save(&keys.sealer(), &[&NodeCertificate::new(chain, key).unwrap()]).unwrap();
+        keys.rotate(&path, UnlockKey::generate()).unwrap();
+        assert!(!reseal(&file, &keys.sealer(), true).unwrap().is_newest);
+
+        assert!(reseal(&file, &keys.sealer(), false).unwrap().is_newest);
+        keys.finish(&path).unwrap();
+
+        assert_eq!(file.load(&keys.sealer()).unwrap().certificates.len(), 1);
+    }
 }
