@@ -193,8 +193,8 @@ impl OwnKey {
     }
 }
 
-/// Loads the file. Without autolock, it also seals the file with the newest store key: no new manager's key
-/// replaces it then, but an unfinished rotation still deletes the older store key.
+/// Loads the file. If autolock is off, also seals it with the newest store key, because a rotation in
+/// progress will delete the older key. With autolock, `replace` rewrites the file.
 fn reseal(
     file: &SealedCertificates,
     sealer: &Sealer,

@@ -142,9 +142,10 @@ fn has_given_up(
         || Health::of(view, service).exhausted().any(|it| it.has_failed() || it.was_interrupted())
 }
 
-/// Whether a service is down, crashes, or is outdated on a node that missed its update. One that only
-/// lacks a node for some replicas is not broken: releases must go on while a host is away. In a crash loop,
-/// a task runs for moments.
+/// Whether a service is down, crashes, or is outdated on a node that missed its update.
+///
+/// Replicas without a node do not count, so that deploys work while a host is down. After a failure, all
+/// tasks must be stable, because a task in a crash loop also runs briefly.
 fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     if service.spec.mode.is_job() || must_complete(view, service) {
         return false;
