@@ -38,7 +38,8 @@ fn set_spec(
 ) -> Vec<Change> {
     let id = stored.id;
     let runs_the_same = stored.runs_alike(&stored.spec, &spec);
-    let status = stored.update_status.clone().filter(|_| runs_the_same).map(carried_over);
+    let status =
+        stored.update_status.clone().filter(|_| runs_the_same).map(UpdateStatus::carried_over);
     let mut changes = Vec::new();
     // A new run of a job with the same spec is not a new version.
     let is_run = stored.spec.mode.is_job() && {
@@ -56,14 +57,6 @@ fn set_spec(
     changes.push(Change::UpdateService(id, Box::new(spec)));
     changes.extend(status.map(|status| Change::SetUpdateStatus(id, Box::new(status))));
     changes
-}
-
-/// The status of an update after a later change that replaces no task. A completed update keeps its state,
-/// which decides the target of a rollback. It loses `completed_at`, so that Docker's API does not report it
-/// as the result of that change.
-fn carried_over(status: UpdateStatus) -> UpdateStatus {
-    let completed_at = status.completed_at.filter(|_| status.state != UpdateState::Completed);
-    UpdateStatus { completed_at, ..status }
 }
 
 fn keeps_rollback_target(

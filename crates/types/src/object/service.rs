@@ -134,7 +134,7 @@ pub struct UpdateStatus {
     pub state: UpdateState,
     /// When it began.
     pub started_at: Option<ClusterTime>,
-    /// When it ended.
+    /// When it ended; see also [`Self::predates_spec`].
     pub completed_at: Option<ClusterTime>,
     /// Number of new tasks that had no node when the update or rollback completed.
     pub unplaced_tasks: u64,
@@ -154,6 +154,20 @@ impl UpdateStatus {
             unplaced_tasks: 0,
             message: String::new(),
         }
+    }
+
+    /// The status after a later change that replaces no task. A completed update keeps its state, which
+    /// decides the target of a rollback, and loses `completed_at`.
+    #[must_use]
+    pub fn carried_over(self) -> Self {
+        let completed_at = self.completed_at.filter(|_| self.state != UpdateState::Completed);
+        Self { completed_at, ..self }
+    }
+
+    /// Whether the update completed before the last change of the spec, and so is not its result.
+    #[must_use]
+    pub const fn predates_spec(&self) -> bool {
+        matches!(self.state, UpdateState::Completed) && self.completed_at.is_none()
     }
 }
 

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use swarm_client::ServiceRow;
 use swarm_types::Service;
-use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::object::service::UpdateStatus;
 use swarm_types::spec::service::{
     EndpointSpec, PortConfig, ServiceMode, ServiceSpec, UpdateConfig,
 };
@@ -68,11 +68,10 @@ fn typed(service: &Service) -> docker::Service {
     }
 }
 
-/// Leaves out an update that completed before the last change of the spec; it has no `completed_at`.
+/// Leaves out an update that completed before the last change of the spec.
 /// Docker's CLI exits with 0 as soon as it sees `completed`, and does not look at the tasks.
 fn current_update(service: &Service) -> Option<&UpdateStatus> {
-    let update = service.update_status.as_ref();
-    update.filter(|it| it.state != UpdateState::Completed || it.completed_at.is_some())
+    service.update_status.as_ref().filter(|it| !it.predates_spec())
 }
 
 /// The spec of a service.
@@ -214,6 +213,7 @@ fn placement(placement: Placement) -> task_spec::Placement {
 mod tests {
     use serde_json::json;
     use swarm_template::VisibleJson;
+    use swarm_types::object::service::UpdateState;
 
     use super::*;
     use crate::view::fixture;

@@ -9,7 +9,6 @@ use swarm_proto::records::decode_object;
 use swarm_proto::v1;
 use swarm_state::{Event, HistoryEntry, Snapshot};
 use swarm_types::object::node::NodeState;
-use swarm_types::object::service::UpdateState;
 use swarm_types::{Object, Timestamp};
 use v1::object_event::Action;
 
@@ -31,10 +30,9 @@ pub(super) fn events(
         (at > Timestamp::default()).then(|| update(&task, at, facts(&task))).flatten()
     });
     let updates = snapshot.services().filter_map(|service| {
-        let status = service.update_status.as_ref()?;
+        let status = service.update_status.as_ref().filter(|it| !it.predates_spec())?;
         let state = vec![("updatestate.new", status.state.as_str().to_owned())];
-        let started_at = status.started_at.filter(|_| status.state != UpdateState::Completed);
-        let at = service.meta.wall_time(status.completed_at.or(started_at)?);
+        let at = service.meta.wall_time(status.completed_at.or(status.started_at)?);
         update(&Object::Service(service.clone()), at, state)
     });
     let mut events: Vec<_> = changes.chain(tasks).chain(updates).collect();
