@@ -13,6 +13,8 @@ pub enum RefusalCode {
     OutOfSequence,
     /// Tasks that are about to end use the object.
     TasksEnd,
+    /// The restart of a task would exceed a disruption budget.
+    BudgetExceeded,
     /// The node is part of a swarm.
     Member,
     /// The node is not part of a swarm.
@@ -29,9 +31,10 @@ pub enum RefusalCode {
     Locked,
 }
 
-const WORDS: [(RefusalCode, &str); 9] = [
+const WORDS: [(RefusalCode, &str); 10] = [
     (RefusalCode::OutOfSequence, "out-of-sequence"),
     (RefusalCode::TasksEnd, "tasks-end"),
+    (RefusalCode::BudgetExceeded, "budget-exceeded"),
     (RefusalCode::Member, "member"),
     (RefusalCode::NoMember, "no-member"),
     (RefusalCode::NoManager, "no-manager"),

@@ -1,6 +1,7 @@
 //! Commands that stop members. The planner's disruption budget decides.
 
 use swarm_planner::{authorize_write, check_disruption, drain_members};
+use swarm_proto::RefusalCode;
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
 use swarm_types::{Change, Expect, Node, Reason, Refusal, RequestId, TaskId, TaskState};
@@ -53,7 +54,8 @@ impl Control {
                 }
                 Err(over) => {
                     let remedy = format!("run `swarm task restart --force {task}`");
-                    return Err(Status::failed_precondition(over.refusal(&remedy)));
+                    let refusal = Status::failed_precondition(over.refusal(&remedy));
+                    return Err(RefusalCode::BudgetExceeded.on(refusal));
                 }
             };
             match self.propose(request, expect, changes).await? {

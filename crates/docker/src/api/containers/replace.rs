@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use axum::extract::{Extension, Path};
 use axum::response::Response;
-use swarm_client::ContainerChange;
+use swarm_client::{ContainerChange, RefusalCode};
 use swarm_proto::v1::change_container_request::Stop;
 use swarm_types::Task;
 use swarm_types::compose_labels::SERVICE;
-use swarm_types::disruption::{BUDGET_EXCEEDED, Disruption};
+use swarm_types::disruption::Disruption;
 use swarm_types::spec::task::RestartCondition;
 use tokio::time::{Instant, sleep};
 
@@ -188,7 +188,9 @@ async fn replace(
 ) -> Result<(), ApiError> {
     match api.client.restart_task(task.id, Disruption::WithinBudget).await {
         Ok(()) => kill_after(api, task, grace + STOP_MARGIN).await,
-        Err(error) if error.to_string().contains(BUDGET_EXCEEDED) => Err(error.into()),
+        Err(error) if error.refusal_code() == Some(RefusalCode::BudgetExceeded) => {
+            Err(error.into())
+        }
         // Workers cannot ask for a new task. The service starts one only if its restart policy allows it.
         Err(error) if may_signal && error.is_in_the_way() => signal(api, task, grace).await,
         Err(error) => Err(error.into()),
