@@ -12,7 +12,6 @@ use swarm_types::{CertificateId, ClusterId, Node, NodeId, ObjectId, Service, Tas
 
 use crate::Snapshot;
 use crate::index::Tables;
-use crate::route_auth::requires_login;
 
 /// What an object is found by.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -61,7 +60,8 @@ pub(crate) fn of_service(service: &Service) -> Vec<Attribute> {
     let folders = FolderUse::of_spec(spec).map(|it| Attribute::FoldersIn(it.stack.to_owned()));
     let stack = spec.annotations.stack();
     let removal = service.removal.as_ref().map(|_| Attribute::PendingRemoval(stack.to_owned()));
-    let login = requires_login(spec).then_some(Attribute::RequiresLogin);
+    let requires_login = spec.annotations.fields.route_options.login_count() > 0;
+    let login = requires_login.then_some(Attribute::RequiresLogin);
     let sources = sources.map(|name| of_source(name));
     follows.chain(joins).chain(folders).chain(removal).chain(login).chain(sources).collect()
 }

@@ -41,12 +41,6 @@ pub enum RouteClosed {
     NotRouted(String),
 }
 
-/// Whether the labels of `spec` ask for basic auth or forward auth.
-pub(crate) const fn requires_login(spec: &ServiceSpec) -> bool {
-    let options = &spec.annotations.fields.route_options;
-    options.basic_auth.is_some() || options.forward_auth.is_some()
-}
-
 impl Snapshot {
     /// The logins that the labels of `spec` ask for.
     ///

@@ -31,8 +31,7 @@ pub fn closed_routes<'s>(
 /// Whether `new` requires fewer logins than `old`, or admits an address that `old` refuses.
 pub(super) fn opens_routes(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let [before, after] = [old, new].map(|it| &it.annotations.fields.route_options);
-    let [old_logins, new_logins] = [before, after]
-        .map(|it| u8::from(it.basic_auth.is_some()) + u8::from(it.forward_auth.is_some()));
+    let loses_login = after.login_count() < before.login_count();
     let is_within = !after.allow.is_empty()
         && after.allow.iter().all(|range| {
             before
@@ -40,7 +39,7 @@ pub(super) fn opens_routes(old: &ServiceSpec, new: &ServiceSpec) -> bool {
                 .iter()
                 .any(|it| it.contains(range.network()) && it.prefix() <= range.prefix())
         });
-    new.is_routed() && (new_logins < old_logins || !before.allow.is_empty() && !is_within)
+    new.is_routed() && (loses_login || !before.allow.is_empty() && !is_within)
 }
 
 #[cfg(test)]

@@ -51,6 +51,14 @@ pub struct RouteOptions {
     pub sticky: bool,
 }
 
+impl RouteOptions {
+    /// Number of logins that a request must pass.
+    #[must_use]
+    pub fn login_count(&self) -> u8 {
+        u8::from(self.basic_auth.is_some()) + u8::from(self.forward_auth.is_some())
+    }
+}
+
 /// A service that gets the headers of each request first. A status 2xx lets the request pass.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardAuth {
