@@ -52,7 +52,7 @@ pub(super) fn add_problems(
             Some(Verdict::Waits(problem)) => waiting.push(problem),
             None => {}
         }
-        all.extend(paused_update(service).or_else(|| failed_catch_up(view, service)));
+        all.extend(paused_update(service).or_else(|| stuck_catch_up(view, service)));
         all.extend(route_without_port(view, service));
         all.extend(closed_route(view, service));
     }
@@ -267,18 +267,13 @@ fn paused_update(service: &Service) -> Option<Problem> {
     let update = service.update_status.as_ref().filter(|_| service.is_paused())?;
     let name = &service.spec.annotations.name;
     let text = format!("the update of service {name} is paused: {}", update.message);
-    let paused = service_fault(service, ProblemKind::UpdatePaused, &text);
-    Some(Problem {
-        key: format!("{}/update", paused.key),
-        severity: Severity::Warning,
-        advice: format!("update the service again, or run `swarm service rollback {name}`"),
-        cause: Some(service_key(name)),
-        ..paused
-    })
+    let advice = format!("update the service again, or run `swarm service rollback {name}`");
+    Some(update_warning(service, &text, advice))
 }
 
-/// A node keeps an outdated task of a global service after the update, because the new task fails there.
-fn failed_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
+/// A node keeps an outdated task of a global service after the update, because the new task fails or cannot
+/// be placed there.
+fn stuck_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
     if !service.spec.mode.is_global() || service.is_updating() {
         return None;
     }
@@ -287,20 +282,34 @@ fn failed_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
         let node = old.node?;
         let later =
             view.tasks_of_service_on_node(&service.id, &node).skip_while(|it| it.id != old.id);
-        let failed = later.filter(|it| it.has_failed() && it.is_up_to_date(service));
-        let why = ending(failed.max_by_key(|it| it.status.applied_at)?);
+        let new = later.filter(|it| it.is_up_to_date(service));
+        let obstacles = new.filter_map(|it| Some((it.status.applied_at, obstacle(it)?)));
+        let (_, why) = obstacles.max_by_key(|(at, _)| *at)?;
         Some((node_name(view, node), why))
     })?;
     let name = &service.spec.annotations.name;
     let text = format!("service {name} still runs an outdated task on {node}: {why}");
-    let stuck = service_fault(service, ProblemKind::UpdatePaused, &text);
-    Some(Problem {
-        key: format!("{}/update", stuck.key),
+    Some(update_warning(service, &text, format!("see `swarm service ps {name}`")))
+}
+
+/// Why a task has failed, or why the scheduler does not place it.
+fn obstacle(task: &Task) -> Option<String> {
+    if task.has_failed() {
+        return Some(ending(task));
+    }
+    let is_unplaced = task.wanted() && task.status.state < TaskState::Assigned;
+    (is_unplaced && !task.status.err.is_empty()).then(|| task.status.err.clone())
+}
+
+fn update_warning(service: &Service, text: &str, advice: String) -> Problem {
+    let fault = service_fault(service, ProblemKind::UpdatePaused, text);
+    Problem {
+        key: format!("{}/update", fault.key),
         severity: Severity::Warning,
-        advice: format!("see `swarm service ps {name}`"),
-        cause: Some(service_key(name)),
-        ..stuck
-    })
+        advice,
+        cause: Some(service_key(&service.spec.annotations.name)),
+        ..fault
+    }
 }
 
 fn route_without_port(view: &Snapshot, service: &Service) -> Option<Problem> {

@@ -336,3 +336,25 @@ fn returned_node_that_rejects_the_new_task_is_a_problem() {
     let texts = String::from_iter(world.problems().into_iter().map(|it| it.text));
     assert!(texts.contains("still runs an outdated task on"), "{texts}");
 }
+
+#[test]
+fn returned_node_without_room_for_the_new_task_is_a_problem() {
+    let (mut world, web) = everywhere(2, |_| {});
+    let absent = on(&world, web).into_keys().next().unwrap();
+    world.down(absent);
+    world.update(web, |spec| spec.task.resources.reservations.memory_bytes = 2 << 30);
+    assert_eq!(world.finish(web), Some(UpdateState::Completed));
+    let warning = |world: &World| {
+        let mut texts = world.problems().into_iter().map(|it| it.text);
+        texts.find(|it| it.contains("still runs an outdated task on"))
+    };
+
+    world.up_as(absent, |it| it.memory_bytes = 1 << 30);
+    world.run();
+    let text = warning(&world).expect("the new task does not fit");
+    assert!(text.contains("insufficient resources"), "{text}");
+
+    world.up(absent);
+    world.settle();
+    assert_eq!(warning(&world), None);
+}
