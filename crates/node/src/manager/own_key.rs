@@ -58,7 +58,7 @@ impl OwnKey {
     /// (`is_locked`) it also replaces a key that is missing or sealed with an older store key.
     ///
     /// `node` comes from the session, because the manager's own replica may be behind. Returns false
-    /// while a key change is unfinished and the node has no session to learn the cluster's key from.
+    /// while the file needs the older store key, or a key change is unfinished without a session.
     pub(crate) async fn follow(
         &self,
         sealer: &Sealer,
@@ -108,13 +108,14 @@ impl OwnKey {
                 self.renew(newest, is_older_left, sealer)?;
             }
             // The key was stored, but the cluster does not know it yet, or forgot it with a demotion.
-            Some(newest) if !is_known(&newest) && is_new && is_locked => {
+            // It must stay in the file: `node` may be older than the commit of this key.
+            Some(newest) if !is_known(&newest) => {
                 // Use the known key until then: managers refuse an unknown one.
                 self.show(older.as_ref())?;
                 self.make_known(&newest).await?;
+                return Ok(is_new);
             }
-            newest => {
-                let known = older.or(newest.filter(is_known));
+            known => {
                 self.show(known.as_ref())?;
                 if is_locked {
                     self.replace(known.as_ref(), sealer).await?;
@@ -221,11 +222,92 @@ fn signed(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use swarm_crypto::ca::RootCa;
     use swarm_crypto::{Identity, KeyFile, UnlockKey};
+    use swarm_raft::{Dial, Raft};
     use swarm_types::IdSource;
+    use swarm_types::spec::cluster::ClusterSpec;
+    use swarm_types::spec::node::Availability;
 
     use super::*;
+    use crate::new_cluster::{Content, NetworkSettings, bootstrap_objects};
+
+    /// The only manager of a cluster, with its first own key.
+    struct World {
+        own: OwnKey,
+        raft: Raft,
+        keys: KeyFile,
+        dir: tempfile::TempDir,
+    }
+
+    impl World {
+        async fn new() -> Self {
+            let (dir, ids) = (tempfile::tempdir().unwrap(), &mut IdSource::seeded(1));
+            let (spec, network) = (ClusterSpec::default(), NetworkSettings::default());
+            let new =
+                bootstrap_objects(Availability::Active, spec, &network, ids, Timestamp::now());
+            let new = new.unwrap();
+            let options = swarm_raft::Options {
+                dial: Dial::nowhere(),
+                ..swarm_raft::Options::new(dir.path().join("raft"), new.node, "a:1".into())
+            };
+            let keys = KeyFile::load_or_create(&dir.path().join("key")).unwrap();
+            let Content::New(first) = new.content else { panic!("a new cluster") };
+            let raft = Raft::bootstrap(options, keys.sealer(), first).await.unwrap();
+            let own = OwnKey {
+                file: SealedCertificates::at(dir.path().join("own")),
+                authority: Authority::new(new.node, raft.clone()),
+                credentials: Credentials::node(&new.certificate, &new.root_pem).unwrap(),
+            };
+            own.replace(None, &keys.sealer()).await.unwrap();
+            Self { own, raft, keys, dir }
+        }
+
+        async fn node(&self) -> Node {
+            let id = self.own.credentials.certificate().unwrap().identity.node;
+            let snapshot = self.raft.read(Instant::now() + LOOK).await.unwrap();
+            Node::clone(snapshot.node(&id).unwrap())
+        }
+
+        fn stored(&self) -> Vec<NodeCertificate> {
+            self.own.file.load(&self.keys.sealer()).unwrap().certificates
+        }
+    }
+
+    #[tokio::test]
+    async fn committed_key_outlives_a_rotation_before_the_session_reports_it() {
+        let mut world = World::new().await;
+        let outdated = world.node().await;
+        world.own.replace(world.stored().first(), &world.keys.sealer()).await.unwrap();
+        let committed = world.stored()[1].certificate.fingerprint;
+        world.keys.rotate(&world.dir.path().join("key"), UnlockKey::generate()).unwrap();
+        let sealer = world.keys.sealer();
+
+        assert_eq!(world.own.follow(&sealer, true, Some(&outdated)).await, Ok(false));
+        assert_eq!(world.stored()[1].certificate.fingerprint, committed);
+
+        assert_eq!(world.own.follow(&sealer, true, Some(&world.node().await)).await, Ok(true));
+        assert_ne!(world.node().await.manager_key, committed.0);
+        world.raft.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn interrupted_key_change_ends_without_autolock() {
+        let world = World::new().await;
+        let (sealer, key) = (world.keys.sealer(), NodeKey::generate().unwrap());
+        let next = signed(key, |csr| world.own.authority.sign_manager_key(csr)).unwrap();
+        world.own.file.save(&sealer, &[&world.stored()[0], &next]).unwrap();
+
+        for _ in 0..2 {
+            world.own.follow(&sealer, false, Some(&world.node().await)).await.unwrap();
+        }
+
+        assert_eq!(world.node().await.manager_key, next.certificate.fingerprint.0);
+        assert_eq!(world.stored().len(), 1);
+        world.raft.shutdown().await;
+    }
 
     #[test]
     fn key_outlives_a_rotation_that_ends_without_autolock() {
