@@ -24,6 +24,8 @@ use crate::{Core, errors};
 
 /// How long it may take to open a session.
 const OPEN_DEADLINE: Duration = Duration::from_secs(5);
+/// How often a manager checks whether it can still serve its own node.
+const OWN_NODE_POLL: Duration = Duration::from_secs(3);
 
 type Sender = mpsc::Sender<Result<v1::SessionMessage, Status>>;
 
@@ -168,10 +170,20 @@ async fn tell(core: Arc<Core>, live: Arc<Session>, sender: Sender) {
 }
 
 async fn feed(core: &Core, live: &Session, sender: &Sender) {
-    let mut last_sent = None;
+    let (mut last_sent, mut was_fit) = (None, true);
     loop {
         tokio::select! {
             () = live.about_changed.notified() => {}
+            // A demoted manager gets no more log entries. Close the session of its own node, so that
+            // the node reads its new role from another manager before the next heartbeat.
+            () = tokio::time::sleep(OWN_NODE_POLL), if live.node == core.node => {
+                let is_fit = core.is_fit();
+                // A single check may fall into an election.
+                if !is_fit && !was_fit {
+                    return;
+                }
+                was_fit = is_fit;
+            }
             () = sender.closed() => return,
         }
         let Some(message) = message(core, live) else { continue };

@@ -318,6 +318,23 @@ async fn a_manager_without_a_quorum_sends_its_nodes_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_manager_without_a_quorum_ends_the_session_of_its_own_node() {
+    let (mut many, _) = world().await;
+    set_heartbeat_period(&mut many, Duration::from_secs(300)).await;
+    let follower = many.follower().await.node;
+    let mut session = Session::open(&many, many.of_node(follower), follower).await;
+
+    for node in many.nodes() {
+        if node != follower {
+            many.kill(node).await;
+        }
+    }
+
+    assert_eq!(session.end().await, Code::Ok);
+    many.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn sessions_receive_settings_and_node_role() {
     let (mut many, worker) = world().await;
     let mut session = Session::open(&many, many.follower().await, worker).await;

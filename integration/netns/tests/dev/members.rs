@@ -48,8 +48,8 @@ fn a_worker_joins_anew_and_managers_are_locked() {
 fn nodes_are_removed_without_waits_between_the_commands() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();
-    // No heartbeat times out between two commands.
-    let _ = cluster.swarm("m1", &["update", "--dispatcher-heartbeat", "5s"]).ok();
+    // No heartbeat times out during the test.
+    let _ = cluster.swarm("m1", &["update", "--dispatcher-heartbeat", "5m"]).ok();
     let create = ["service", "create", "--name", "all", "--mode", "global"];
     let rest = ["--stop-grace-period", "100ms", "busybox:test", "sleep", "1000000"];
     let _ = cluster.swarm("m1", &[&create[..], &rest].concat()).ok();
