@@ -73,7 +73,8 @@ impl Tasks for Fake {
         &self,
         _: Request<v1::RemoveNodeVolumeRequest>,
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
-        Err(Status::unimplemented("this node has no volumes"))
+        tokio::time::sleep(RESPONSE_TIMEOUT + Duration::from_secs(1)).await;
+        Ok(Response::new(v1::RemoveLocalVolumeResponse::default()))
     }
 
     type ExportVolumeStream = Messages<v1::ExportVolumeResponse>;
@@ -452,5 +453,16 @@ async fn a_silent_node_is_named_in_time_and_workers_may_not_ask() {
     let mut asking = TasksClient::new(world.many.seats[2].to(&worker));
     let refused = asking.stats(world.request(v1::StatsRequest::default())).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
+    world.many.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removal_of_a_volume_may_take_longer_than_other_calls() {
+    let world = World::new().await;
+    let mut client = world.client(&world.many.seats[0]);
+
+    let removal = client.remove_volume(world.request(v1::RemoveNodeVolumeRequest::default()));
+
+    timeout(SOON, removal).await.unwrap().unwrap();
     world.many.end().await;
 }
