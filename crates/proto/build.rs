@@ -21,8 +21,9 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 37] = [
+const BOXED: [&str; 38] = [
     "Annotations.fields",
+    "Change.change.abort",
     "Change.change.add_page_session",
     "Change.change.assign_task",
     "Change.change.create_alert",

@@ -122,7 +122,7 @@ fn no_header() -> Denied {
     Denied::unreadable("its first message names no object")
 }
 
-/// Checks the owner of the secret before the manager compares the data. Equal data causes no write and no
+/// Checks the owner of the secret before the manager compares the data. Equal data causes no change and no
 /// write check, so a caller could test guesses of the secret.
 pub(crate) fn change_secret(cx: &Context<'_>, id: &[u8]) -> Checked {
     let (id, state) = (field::id(id, "id").map_err(Denied::unreadable)?, cx.state()?);

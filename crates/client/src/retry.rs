@@ -5,7 +5,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm_proto::COMMAND;
+use swarm_proto::{COMMAND, is_final};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Response, Status};
 
@@ -134,6 +134,13 @@ impl Client {
                 Status::unavailable(format!("{last}; an earlier attempt: {earlier}"))
             }
             Some(earlier) if nobody_took(&last) || broken(&last).is_some() => earlier,
+            Some(_) if !is_final(&last) && last.code() != Code::DeadlineExceeded => {
+                let text = format!(
+                    "{}; an earlier attempt got no answer: if it was a change, it may have been applied",
+                    last.message()
+                );
+                Status::with_metadata(last.code(), text, last.metadata().clone())
+            }
             _ => last,
         };
         ClientError::of(&self.target, status)
@@ -249,6 +256,22 @@ mod tests {
 
         let error = call.await.unwrap_err().to_string();
         assert!(error.contains("no quorum") && error.contains("may still happen"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn only_a_final_error_holds_for_an_interrupted_attempt() {
+        let client = Client::unix(std::path::Path::new("/nowhere"));
+        let is_unknown = |last| {
+            let error = client.given_up(last, Some(Status::deadline_exceeded("late")));
+            error.to_string().contains("may have been applied")
+        };
+
+        assert!(is_unknown(Status::permission_denied("no")));
+        assert!(is_unknown(Status::resource_exhausted("busy")));
+        assert!(is_unknown(
+            swarm_proto::RefusalCode::DiskFull.on(Status::failed_precondition("full"))
+        ));
+        assert!(!is_unknown(Status::already_exists("web")));
     }
 
     #[tokio::test(start_paused = true)]

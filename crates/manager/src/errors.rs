@@ -58,6 +58,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         }
         Refusal::Taken(_) | Refusal::Invalid(_) => Code::InvalidArgument,
         Refusal::Panicked(_) => Code::Internal,
+        Refusal::Aborted(reason) => return swarm_proto::abort_status(reason),
     };
     let status = Status::new(code, refusal.to_string());
     match refusal {
@@ -102,7 +103,9 @@ pub(crate) fn not_proposed(error: &ProposeError) -> Status {
             ))
         }
         ProposeError::TooLarge { .. } => Status::invalid_argument(text),
-        ProposeError::DiskFull { .. } => Status::failed_precondition(text),
+        ProposeError::DiskFull { .. } => {
+            RefusalCode::DiskFull.on(Status::failed_precondition(text))
+        }
         ProposeError::NotLeader { .. } => {
             let text = format!("{text}; nothing was changed: try again");
             later(Status::unavailable(text), ELECTION_RETRY_AFTER)
@@ -203,8 +206,11 @@ mod tests {
         ] {
             let status = not_proposed(&error);
             assert_eq!(status.code(), code, "{error}");
-            let is_stale = matches!(error, ProposeError::Refused(Refusal::Stale { .. }));
-            let expected = is_stale.then_some(RefusalCode::OutOfSequence);
+            let expected = match error {
+                ProposeError::Refused(Refusal::Stale { .. }) => Some(RefusalCode::OutOfSequence),
+                ProposeError::DiskFull { .. } => Some(RefusalCode::DiskFull),
+                _ => None,
+            };
             assert_eq!(RefusalCode::of(&status), expected, "{error}");
         }
     }

@@ -9,17 +9,15 @@ use swarm_types::object::alert::Alert;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::folder::FolderTie;
 use swarm_types::{
-    ClusterTime, Object, PageSession, PastChange, Refusal, RememberedRequest, Task, Template,
+    ClusterTime, Object, PageSession, PastChange, RememberedRequest, Task, Template,
 };
 use zeroize::Zeroizing;
 
-use crate::codec::{id, maybe_id, time};
+use crate::codec::{maybe_id, time};
 use crate::convert::task::with_template;
 use crate::records::write_object;
 use crate::v1;
 use crate::v1::record::Record as Wire;
-use crate::v1::refusal::Refusal as WireRefusal;
-use crate::v1::remembered_request::Outcome;
 use crate::v1::task::Template as WireTemplate;
 
 /// Bytes that may hold a secret; wiped when dropped.
@@ -41,19 +39,10 @@ pub fn template(template: &Template) -> Bytes {
     write(Wire::Template(template.into()))
 }
 
-/// A request with its result. Only a refusal's kind is hashed: its text is for people, and the text of a
-/// panic depends on the compiler.
+/// A request with its result.
 #[must_use]
 pub fn request(remembered: &RememberedRequest) -> Bytes {
-    let outcome = match &remembered.outcome {
-        Ok(index) => Outcome::Applied(*index),
-        Err(refusal) => Outcome::Refused(v1::Refusal { refusal: Some(kind(refusal)) }),
-    };
-    write(Wire::Request(v1::RememberedRequest {
-        request: id::enc(&remembered.request),
-        at_ns: time::enc(&remembered.at),
-        outcome: Some(outcome),
-    }))
+    write(Wire::Request(remembered.into()))
 }
 
 /// An entry of the history.
@@ -107,18 +96,4 @@ fn task_with_named_template(task: &Task) -> v1::Task {
         },
     };
     with_template(task, WireTemplate::Own(Box::new(template)))
-}
-
-fn kind(refusal: &Refusal) -> WireRefusal {
-    match refusal {
-        Refusal::Stale { .. } => WireRefusal::Stale(Default::default()),
-        Refusal::NotFound(_) => WireRefusal::NotFound(Default::default()),
-        Refusal::Exists(_) => WireRefusal::Exists(Default::default()),
-        Refusal::NameTaken { .. } => WireRefusal::NameTaken(Default::default()),
-        Refusal::InUse { .. } => WireRefusal::InUse(Default::default()),
-        Refusal::Superseded(_) => WireRefusal::Superseded(Default::default()),
-        Refusal::Taken(_) => WireRefusal::Taken(Default::default()),
-        Refusal::Invalid(_) => WireRefusal::Invalid(Default::default()),
-        Refusal::Panicked(_) => WireRefusal::Panicked(Default::default()),
-    }
 }

@@ -28,7 +28,7 @@ pub mod shared;
 pub mod version;
 
 pub use error::{DecodeError, Why};
-pub use refusal_code::RefusalCode;
+pub use refusal_code::{RefusalCode, abort_reason, abort_status, is_final};
 
 /// Trailer of a refused call. It means the node was permanently removed. Without this trailer, the manager
 /// may simply not know the node yet.

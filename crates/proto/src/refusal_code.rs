@@ -1,10 +1,13 @@
 //! Codes of refusals that callers react to. The text of a refusal is for people and may change.
 
-use tonic::Status;
+use swarm_types::AbortReason;
 use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
 
 /// Trailer with the code.
 const TRAILER: &str = "swarm-refusal";
+/// The state stores this much of a message. Messages may quote the caller's input.
+const MAX_STORED_BYTES: usize = 1024;
 
 /// Cause of a refusal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,9 +32,13 @@ pub enum RefusalCode {
     LastManagerStays,
     /// The manager waits for the unlock key.
     Locked,
+    /// The leader's disk has no room for the change.
+    DiskFull,
+    /// A migration or a rollout must end before the stack can be deployed.
+    Blocked,
 }
 
-const WORDS: [(RefusalCode, &str); 10] = [
+const WORDS: [(RefusalCode, &str); 12] = [
     (RefusalCode::OutOfSequence, "out-of-sequence"),
     (RefusalCode::TasksEnd, "tasks-end"),
     (RefusalCode::BudgetExceeded, "budget-exceeded"),
@@ -42,6 +49,8 @@ const WORDS: [(RefusalCode, &str); 10] = [
     (RefusalCode::ManagerStays, "manager-stays"),
     (RefusalCode::LastManagerStays, "last-manager-stays"),
     (RefusalCode::Locked, "locked"),
+    (RefusalCode::DiskFull, "disk-full"),
+    (RefusalCode::Blocked, "blocked"),
 ];
 
 impl RefusalCode {
@@ -62,6 +71,50 @@ impl RefusalCode {
     }
 }
 
+/// Whether an error holds for all attempts with the same request id. After any other error, an earlier
+/// attempt may still take effect.
+#[must_use]
+pub fn is_final(status: &Status) -> bool {
+    use RefusalCode::{DiskFull, Locked, NoManager, NoMember, Worker};
+    let concerns_request = matches!(
+        status.code(),
+        Code::InvalidArgument
+            | Code::Unimplemented
+            | Code::NotFound
+            | Code::AlreadyExists
+            | Code::FailedPrecondition
+            | Code::Aborted
+            | Code::Internal
+    );
+    concerns_request
+        && !matches!(
+            RefusalCode::of(status),
+            Some(DiskFull | Locked | NoManager | NoMember | Worker)
+        )
+}
+
+/// An error as the state stores it.
+#[must_use]
+pub fn abort_reason(status: &Status) -> AbortReason {
+    let word = status.metadata().get(TRAILER).and_then(|word| word.to_str().ok());
+    let start = status.message().char_indices().take_while(|(at, _)| *at < MAX_STORED_BYTES);
+    AbortReason {
+        status_code: status.code().into(),
+        refusal_code: word.unwrap_or_default().to_owned(),
+        message: start.map(|(_, char)| char).collect(),
+    }
+}
+
+/// The inverse of [`abort_reason`].
+#[must_use]
+pub fn abort_status(reason: &AbortReason) -> Status {
+    let status = Status::new(reason.status_code.into(), &reason.message);
+    match WORDS.iter().find(|(_, word)| *word == reason.refusal_code) {
+        Some((code, _)) => code.on(status),
+        None => status,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,6 +125,7 @@ mod tests {
             let answer = code.on(Status::failed_precondition("why")).into_http::<()>();
             let status = Status::from_header_map(answer.headers()).unwrap();
             assert_eq!(RefusalCode::of(&status), Some(code));
+            assert_eq!(RefusalCode::of(&abort_status(&abort_reason(&status))), Some(code));
         }
         assert_eq!(RefusalCode::of(&Status::failed_precondition("out of sequence")), None);
     }

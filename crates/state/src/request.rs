@@ -1,4 +1,4 @@
-//! Remembers request ids, so that a retry gets the first result, even after a restore.
+//! Remembers applied and aborted requests, so that a retry gets the same result, even after a restore.
 //!
 //! A request is forgotten when it is older than [`REQUEST_MEMORY`] by the state's clock, or when
 //! there are more than [`REQUEST_LIMIT`] newer ones. The newest [`REQUEST_MIN_ENTRIES`] are always kept,
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_proto::canonical;
-use swarm_types::{ClusterTime, Refusal, RememberedRequest, RequestId};
+use swarm_types::{AbortReason, ClusterTime, RememberedRequest, RequestId};
 
 use crate::hash::Sum;
 use crate::map::Map;
@@ -60,7 +60,7 @@ impl Requests {
         &mut self,
         id: RequestId,
         at: ClusterTime,
-        outcome: Result<u64, Refusal>,
+        outcome: Result<u64, Box<AbortReason>>,
     ) {
         self.insert(RememberedRequest { request: id, at, outcome });
     }

@@ -209,7 +209,7 @@ struct Pass {
 }
 
 impl Pass {
-    /// Applies one group with `act`, whole or not at all, unless it was applied before.
+    /// Applies one group with `act`, whole or not at all, unless its request was applied or aborted before.
     fn group(
         &mut self,
         group: &Group,
@@ -217,7 +217,7 @@ impl Pass {
         act: impl FnOnce(&mut Txn, &Group) -> Result<(), Refusal>,
     ) {
         if let Some(first) = self.requests.get(&group.request) {
-            let outcome = first.outcome.clone();
+            let outcome = first.outcome.clone().map_err(Refusal::Aborted);
             self.results.push(outcome.map(|version| Accepted { version, replayed: true }));
             return;
         }
@@ -249,7 +249,14 @@ impl Pass {
             self.txn.go_back(tables, written);
         }
         let outcome = outcome.map(|()| self.txn.index);
-        self.requests.remember(group.request, self.txn.at, outcome.clone());
+        match &outcome {
+            Ok(index) => self.requests.remember(group.request, self.txn.at, Ok(*index)),
+            Err(Refusal::Aborted(reason)) => {
+                self.requests.remember(group.request, self.txn.at, Err(reason.clone()))
+            }
+            // The proposer may decide again under the same id.
+            Err(_) => {}
+        }
         self.results.push(outcome.map(|version| Accepted { version, replayed: false }));
     }
 }

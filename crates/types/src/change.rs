@@ -1,7 +1,7 @@
 //! Proposals: changes to the replicated state, and their preconditions.
 //!
 //! A [`Group`] is applied atomically. It carries its preconditions as [`Expect`]s, and a request id under
-//! which its first result is remembered. One log [`Entry`] can hold many groups.
+//! which it is applied at most once. One log [`Entry`] can hold many groups.
 //!
 //! Everything here is stored complete: ids are chosen, defaults filled in, specs validated.
 //! Applying a change needs no clock, no randomness and no setting.
@@ -84,7 +84,7 @@ pub struct HashCheck {
 /// Changes that happen together or not at all.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Group {
-    /// Chosen once; retries carry the same one and get the first result.
+    /// At most one group with this id is applied. A refused group leaves the id unused.
     pub request: RequestId,
     /// Conditions for applying the changes.
     pub expect: Vec<Expect>,
@@ -150,6 +150,8 @@ pub enum Expected {
 pub enum Change {
     /// Says where the other changes of the group come from, for the history. Changes no object.
     Origin(Box<Origin>),
+    /// Refuses this group and all later ones with its request id. Changes no object.
+    Abort(Box<AbortReason>),
 
     /// Creates the cluster; refused if it already exists.
     CreateCluster(Box<Cluster>),
@@ -506,4 +508,18 @@ pub enum Refusal {
     /// Applying it failed in a way that should not happen; reported, not retried.
     #[error("internal error while applying the change: {0}")]
     Panicked(String),
+    /// A [`Change::Abort`] has ended the request.
+    #[error("{}", .0.message)]
+    Aborted(Box<AbortReason>),
+}
+
+/// The error that a manager has given for a request. Every retry gets it too.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AbortReason {
+    /// The gRPC status code.
+    pub status_code: i32,
+    /// The cause that clients react to, such as `out-of-sequence`; empty if there is none.
+    pub refusal_code: String,
+    /// For people.
+    pub message: String,
 }

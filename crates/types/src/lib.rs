@@ -56,8 +56,8 @@ pub mod volume_names;
 pub mod volume_policy;
 
 pub use change::{
-    AssignTask, Change, CreateTask, Entry, Expect, Expected, Group, HashCheck, LEVEL, NewTemplate,
-    ObserveTask, OpenSession, Refusal, act_as_level, known_level,
+    AbortReason, AssignTask, Change, CreateTask, Entry, Expect, Expected, Group, HashCheck, LEVEL,
+    NewTemplate, ObserveTask, OpenSession, Refusal, act_as_level, known_level,
 };
 pub use history::{Origin, PastChange};
 pub use id::{

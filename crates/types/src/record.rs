@@ -3,7 +3,7 @@
 use crate::object::alert::Alert;
 use crate::object::cluster::ClusterBackupStatus;
 use crate::object::folder::FolderTie;
-use crate::{ClusterTime, Object, PageSession, PastChange, Refusal, RequestId};
+use crate::{AbortReason, ClusterTime, Object, PageSession, PastChange, RequestId};
 
 /// One record of a snapshot. The header comes first. Objects come in any order, alerts by name,
 /// and sessions, requests and past changes in the order they were applied in.
@@ -38,13 +38,13 @@ pub struct SnapshotHeader {
     pub hash: [u8; 32],
 }
 
-/// A request and its first result.
+/// A request that was applied or aborted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RememberedRequest {
     /// The request.
     pub request: RequestId,
-    /// When it was first applied, on the state's clock.
+    /// When that happened, on the state's clock.
     pub at: ClusterTime,
-    /// Index of the entry that applied it, or why it was refused.
-    pub outcome: Result<u64, Refusal>,
+    /// Index of the entry that applied it, or why it was aborted.
+    pub outcome: Result<u64, Box<AbortReason>>,
 }

@@ -35,7 +35,7 @@ pub struct ImageLookup {
 /// The managers' answer to a deploy or a rollback.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeployOutcome {
-    /// The new deployment. `None` for a dry run, for an unchanged stack, and if `blocked_by` is set.
+    /// The new deployment. `None` for a dry run, and for an unchanged stack.
     pub deployment: Option<DeploymentView>,
     /// Networks, secrets and configs that change, and then all services.
     pub objects: Vec<PlannedObject>,
@@ -43,7 +43,7 @@ pub struct DeployOutcome {
     pub data_effects: Vec<DataEffect>,
     /// For the user, one sentence each.
     pub warnings: Vec<String>,
-    /// Message about a running migration or rollout that blocks the deploy. Nothing was written: retry later.
+    /// After a dry run: a message about a running migration or rollout that would block the write.
     pub blocked_by: Option<String>,
     /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
     pub target_revision: u64,

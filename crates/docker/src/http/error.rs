@@ -118,7 +118,11 @@ const fn dockers_text(code: RefusalCode) -> Option<&'static str> {
             "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm \
              unlock\" to unlock it."
         }
-        RefusalCode::OutOfSequence | RefusalCode::TasksEnd | RefusalCode::BudgetExceeded => {
+        RefusalCode::OutOfSequence
+        | RefusalCode::TasksEnd
+        | RefusalCode::BudgetExceeded
+        | RefusalCode::Blocked
+        | RefusalCode::DiskFull => {
             return None;
         }
     })

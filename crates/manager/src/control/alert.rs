@@ -6,6 +6,7 @@ use swarm_types::object::alert::{Alert, AlertKind};
 use swarm_types::{Change, RequestId, Sensitive};
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::{Control, invalid};
 use crate::leader::alerts::{record_delivery, webhook};
 
@@ -60,12 +61,10 @@ impl Control {
         name: String,
     ) -> Result<v1::RemoveAlertResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
-        // A repeated request gets the first answer.
-        let changes = match snapshot.request(&request) {
-            Some(_) => Vec::new(),
-            None => vec![Change::RemoveAlert(find(&snapshot, &name)?.id)],
-        };
-        self.change_all(request, Vec::new(), changes).await?;
+        if !was_applied(&snapshot, request)? {
+            let removal = Change::RemoveAlert(find(&snapshot, &name)?.id);
+            self.change(request, Vec::new(), removal).await?;
+        }
         Ok(v1::RemoveAlertResponse {})
     }
 

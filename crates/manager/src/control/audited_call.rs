@@ -18,13 +18,15 @@ use crate::origin;
 type RequestTarget<O> = (Result<RequestId, Status>, Result<O, Status>);
 
 /// A call with the request `R` for the object `O`.
-pub(super) struct AuditedCall<R, O> {
+pub(super) struct AuditedCall<'a, R, O> {
+    control: &'a Control,
     audit: Audit,
     /// An error if the access check failed.
     origin: Result<Origin, Status>,
     client: Version,
     target: RequestTarget<O>,
     request: R,
+    is_replicated: bool,
 }
 
 impl Control {
@@ -34,14 +36,15 @@ impl Control {
         call: &'static str,
         request: Request<R>,
         target_of: fn(&R) -> RequestTarget<O>,
-    ) -> AuditedCall<R, O> {
+    ) -> AuditedCall<'_, R, O> {
         let caller = self.caller(&request);
         let target = target_of(request.get_ref());
         let audit = Audit::new(call, &caller, &target.0, &target.1);
         let origin =
             caller.map(|it| origin::of(it, &request, &self.core.raft.snapshot(), self.core.node));
         let client = Version::of(request.metadata().as_ref());
-        AuditedCall { audit, origin, client, target, request: request.into_inner() }
+        let request = request.into_inner();
+        AuditedCall { control: self, audit, origin, client, target, request, is_replicated: true }
     }
 
     /// Reads a key or a token unless the caller is refused, and logs the outcome.
@@ -62,24 +65,36 @@ impl Control {
     }
 }
 
-impl<R: Send, O: Send> AuditedCall<R, O> {
+impl<R: Clone + Send + Sync, O: Clone + Send + Sync> AuditedCall<'_, R, O> {
+    /// False for a call whose effect is no write to the log, such as a dry run. Its outcome is not stored.
+    pub(super) fn replicated(self, is_replicated: bool) -> Self {
+        Self { is_replicated, ..self }
+    }
+
     /// For a call that writes specs from the state. The version of its client cannot change them.
     pub(super) fn with_stored_specs(self) -> Self {
         Self { client: Version::own(), ..self }
     }
 
     /// Makes the change unless caller or target were refused, and logs the outcome.
-    pub(super) async fn run<T, F>(
+    pub(super) async fn run<T: Send, F>(
         self,
-        change: impl FnOnce(RequestId, O, R) -> F + Send,
+        change: impl Fn(RequestId, O, R) -> F + Send + Sync,
     ) -> Result<Response<T>, Status>
     where
         F: Future<Output = Result<T, Status>> + Send,
     {
-        let Self { audit, origin, client, target: (id, object), request } = self;
+        let Self { control, audit, origin, client, target: (id, object), request, is_replicated } =
+            self;
         let done = async move {
             let (origin, id, object) = (origin?, id?, object?);
-            let change = CLIENT.scope(client, async move { change(id, object, request).await });
+            let attempt = || change(id, object.clone(), request.clone());
+            let change = CLIENT.scope(client, async move {
+                match is_replicated {
+                    true => control.with_one_outcome(id, attempt).await,
+                    false => attempt().await,
+                }
+            });
             origin::within(origin, change).await
         };
         audit.end(done).await

@@ -11,9 +11,10 @@ use swarm_transfer::restic::Root;
 use swarm_types::object::cluster::RepositoryState;
 use swarm_types::spec::cluster::BackupConfig;
 use swarm_types::spec::secret::SecretSpec;
-use swarm_types::{Change, Cluster, Expect, Expected, ObjectId, RequestId, Sensitive};
+use swarm_types::{Change, Cluster, Expect, Expected, IdSource, ObjectId, RequestId, Sensitive};
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::read::cluster;
 use super::{Control, invalid};
 use crate::backup_repository::{backup_root, disown_repository, probe, root_of};
@@ -39,9 +40,11 @@ impl Control {
         let what = Expected::Decided(old.meta.decided_version);
         let expect = vec![Expect { object: ObjectId::Cluster(old.id), what }];
         let counted = self.change(request, expect, Change::SetCluster(Box::new(next))).await;
-        // The backup for a concurrent request also begins after this call, and serves both.
-        if cluster(&self.core.raft.snapshot())?.backup_requests == old.backup_requests {
-            counted?;
+        let has_grown = cluster(&self.core.raft.snapshot())?.backup_requests > old.backup_requests;
+        match counted {
+            // The backup for a concurrent request also begins after this call, and serves both.
+            Err(_) if has_grown => self.change_all(request, Vec::new(), Vec::new()).await?,
+            counted => counted?,
         }
         Ok(v1::RequestBackupResponse {})
     }
@@ -55,8 +58,7 @@ impl Control {
         request: RequestId,
     ) -> Result<v1::BackupKeyResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
-        // A repeated request gets the first answer.
-        if snapshot.request(&request).is_none_or(|it| it.outcome.is_err()) {
+        if !was_applied(&snapshot, request)? {
             let old = cluster(&snapshot)?;
             stored_key(old)?;
             let backup_key = Some(generate_passphrase());
@@ -68,19 +70,18 @@ impl Control {
         response(&self.core.raft.snapshot())
     }
 
-    pub(super) async fn take_over(
-        &self,
-        request: RequestId,
-    ) -> Result<v1::TakeOverRepositoryResponse, Status> {
+    pub(super) async fn take_over(&self) -> Result<v1::TakeOverRepositoryResponse, Status> {
         let old = tokio::time::timeout(CLAIM_TIMEOUT, self.examined_cluster()).await;
-        let old =
-            old.map_err(|_| Status::aborted("the backup repository does not answer: try again"))??;
+        let old = old.map_err(|_| {
+            Status::failed_precondition("the backup repository does not answer: try again")
+        })??;
         if old.repository.state == RepositoryState::Forced {
             // Managers that `--force-new-cluster` excluded may still write under this id.
             let what = Expected::Decided(old.meta.decided_version);
             let expect = vec![Expect { object: ObjectId::Cluster(old.id), what }];
             let mut next = old;
             disown_repository(&mut next);
+            let request = IdSource::system().draw();
             self.change(request, expect, Change::SetCluster(Box::new(next))).await?;
         } else if old.repository.state == RepositoryState::Owned {
             // The claim would hide a deletion of the repository that the leader has not seen yet.
@@ -90,7 +91,7 @@ impl Control {
         root.claim().await.map_err(|error| Status::failed_precondition(error.to_string()))?;
         match self.refresh_repository().await? {
             RepositoryState::Owned => Ok(v1::TakeOverRepositoryResponse {}),
-            _ => Err(Status::aborted(
+            _ => Err(Status::failed_precondition(
                 "another cluster took the repository over meanwhile: try again",
             )),
         }

@@ -14,6 +14,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::read::cluster;
 use super::{Control, backup, invalid, root_rotation};
 use crate::leader::cluster_backup::schedule;
@@ -43,6 +44,11 @@ impl Control {
         let warnings = swarm_types::labels::parse(&mut spec).map_err(invalid)?;
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
+        // A retry must not be checked against the settings that it has written.
+        if was_applied(&snapshot, request)? {
+            let cluster = Some(cluster_view(&snapshot, self.core.raft.now_and_ahead())?);
+            return Ok(v1::UpdateClusterResponse { cluster, warnings });
+        }
         backup::check_settings(&snapshot, spec.backup.as_ref()).await?;
         // That check takes seconds. `spec_version` refuses the update if the settings have changed.
         let snapshot = self.core.raft.snapshot();
@@ -103,8 +109,7 @@ impl Control {
         request: RequestId,
     ) -> Result<v1::UnlockKeyResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
-        // A repeated request gets the first answer.
-        if snapshot.request(&request).is_none_or(|it| it.outcome.is_err()) {
+        if !was_applied(&snapshot, request)? {
             let old = cluster(&snapshot)?;
             if !old.spec.autolock {
                 return Err(Status::failed_precondition(
@@ -115,12 +120,11 @@ impl Control {
             let next = Cluster { unlock_key: UnlockKey::generate().text(), ..old.clone() };
             let what = Expected::Decided(old.meta.decided_version);
             let expect = vec![Expect { object: ObjectId::Cluster(old.id), what }];
-            let key = next.unlock_key.clone();
             self.change(request, expect, Change::SetCluster(Box::new(next))).await?;
-            self.disk_follows(&key).await;
         }
-        let snapshot = self.core.raft.snapshot();
-        Ok(v1::UnlockKeyResponse { key: Some((&cluster(&snapshot)?.unlock_key).into()) })
+        let key = cluster(&self.core.raft.snapshot())?.unlock_key.clone();
+        self.disk_follows(&key).await;
+        Ok(v1::UnlockKeyResponse { key: Some((&key).into()) })
     }
 }
 

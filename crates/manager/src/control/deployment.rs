@@ -18,6 +18,7 @@ use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId};
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::{Control, credentials, invalid, single_calls};
 use crate::{errors, origin};
 
@@ -69,8 +70,8 @@ impl Control {
         Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 
-    /// Admits and writes a submission. Each attempt has a request id of its own, so a repeated request is
-    /// recognized by the id of its deployment.
+    /// Admits and writes a submission. A plan without changes is proposed too, so that a late attempt does
+    /// nothing.
     async fn release(
         &self,
         request: RequestId,
@@ -88,8 +89,9 @@ impl Control {
         };
         for _ in 0..MAX_ATTEMPTS {
             let submission = submission(&snapshot, origin.clone());
-            if let Some(written) = snapshot.deployment(&id) {
-                let target_revision = written.target_revision;
+            let written = snapshot.deployment(&id);
+            if written.is_some() || was_applied(&snapshot, request)? {
+                let target_revision = written.map_or(0, |it| it.target_revision);
                 let plan = submission.map(|it| self.plan_of_retry(&snapshot, it, policy));
                 let plan = DeployPlan { target_revision, ..plan.unwrap_or_default() };
                 return Ok(response(&snapshot, id, plan, false));
@@ -101,17 +103,20 @@ impl Control {
             for spec in std::mem::take(&mut unchecked_secrets) {
                 super::backup::check_rotation(&snapshot, spec).await?;
             }
-            if dry_run || plan.blocked_by.is_some() || plan.changes.is_empty() {
-                return Ok(response(&snapshot, id, plan, dry_run));
+            if dry_run {
+                return Ok(response(&snapshot, id, plan, true));
+            }
+            if let Some(cause) = plan.blocked_by {
+                return Err(RefusalCode::Blocked.on(Status::failed_precondition(cause)));
             }
             if !self.upload_large_payloads(&snapshot, &plan.changes).await? {
                 let (expect, changes) =
                     (std::mem::take(&mut plan.expect), std::mem::take(&mut plan.changes));
-                match self.propose(IdSource::system().draw(), expect, changes).await? {
+                match self.propose(request, expect, changes).await? {
                     Ok(()) => return Ok(response(&self.core.raft.snapshot(), id, plan, false)),
                     // The plan was checked against its snapshot, so the state has changed.
                     Err(ProposeError::Refused(refusal))
-                        if !matches!(refusal, Refusal::Panicked(_)) =>
+                        if !matches!(refusal, Refusal::Panicked(_) | Refusal::Aborted(_)) =>
                     {
                         tracing::debug!(%refusal, "a deployment is planned again");
                     }
@@ -120,7 +125,9 @@ impl Control {
             }
             snapshot = self.view(false).await?.snapshot;
         }
-        Err(Status::aborted("the stack keeps changing, and nothing was written: try again"))
+        Err(Status::failed_precondition(
+            "the stack keeps changing, and nothing was written: try again",
+        ))
     }
 
     /// Writes the new secrets and configs as unused versions if one entry has no room for them. Returns
@@ -177,8 +184,11 @@ impl Control {
         stack: String,
     ) -> Result<v1::ForgetDeploymentsResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
+        if was_applied(&snapshot, request)? {
+            return Ok(v1::ForgetDeploymentsResponse::default());
+        }
         let mut all: Vec<_> = snapshot.deployments_of(&stack).collect();
-        if all.is_empty() && snapshot.request(&request).is_none() {
+        if all.is_empty() {
             return Err(Status::not_found(format!("stack {stack} has no deployment")));
         }
         // Without its deployment, a cancelled job would start.
@@ -209,9 +219,7 @@ impl Control {
             _ => swarm_types::Origin::default(),
         };
         let changes = swarm_planner::remove_stack(&snapshot, &stack, &origin, self.core.raft.now());
-        if !changes.is_empty() {
-            self.change_all(request, Vec::new(), changes).await?;
-        }
+        self.change_all(request, Vec::new(), changes).await?;
         Ok(v1::RemoveServiceResponse::default())
     }
 }

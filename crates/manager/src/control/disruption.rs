@@ -7,6 +7,7 @@ use swarm_state::Snapshot;
 use swarm_types::{Change, Expect, Node, Reason, Refusal, RequestId, TaskId, TaskState};
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::{Control, retry};
 use crate::errors;
 
@@ -38,13 +39,16 @@ impl Control {
     /// Stops a task for a restart. Without `force`, refuses a restart that exceeds a budget.
     pub(super) async fn order_restart(
         &self,
-        mut request: RequestId,
+        request: RequestId,
         task: TaskId,
         force: bool,
     ) -> Result<(), Status> {
         let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
         for _ in 0..retry::MAX_ATTEMPTS {
             let view = self.view(false).await?.snapshot;
+            if was_applied(&view, request)? {
+                return Ok(());
+            }
             let changes = vec![Change::SetDesired { task, desired, reason }];
             let expect = match check_disruption(&view, &changes, self.core.raft.now()) {
                 Ok(expect) => expect,
@@ -59,14 +63,13 @@ impl Control {
                 }
             };
             match self.propose(request, expect, changes).await? {
-                Err(ProposeError::Refused(Refusal::Stale { .. })) => {
-                    request = retry::next_id(request)
-                }
+                Err(ProposeError::Refused(Refusal::Stale { .. })) => {}
                 done => {
                     return done.map_err(|error| self.with_names(&errors::not_proposed(&error)));
                 }
             }
         }
-        Err(Status::aborted("the other members keep changing: try again"))
+        let unchecked = Status::failed_precondition("the other members keep changing: try again");
+        Err(RefusalCode::BudgetExceeded.on(unchecked))
     }
 }

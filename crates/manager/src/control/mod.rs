@@ -17,6 +17,7 @@ mod moves;
 mod network;
 mod node;
 mod older_client;
+mod outcome;
 pub(crate) mod page_session;
 mod payload;
 mod problem;
@@ -105,7 +106,7 @@ impl Control {
         done.map_err(|error| self.with_names(&errors::not_proposed(&error)))
     }
 
-    /// Proposes a group of changes. Waits if the managers are electing a leader.
+    /// Proposes a group of changes for the caller.
     ///
     /// # Errors
     ///
@@ -122,6 +123,11 @@ impl Control {
         };
         self.keeps_newer_fields(&group).await?;
         group.changes.splice(..0, origin::change(&self.principal));
+        self.replicate(group).await
+    }
+
+    /// Writes a group to the log. Waits if the managers are electing a leader.
+    async fn replicate(&self, group: Group) -> Result<Result<(), ProposeError>, Status> {
         let group = Arc::new(group);
         let deadline = Instant::now() + PROPOSE_DEADLINE;
         loop {

@@ -15,6 +15,7 @@ use tokio::time::timeout_at;
 use tonic::Status;
 
 use super::disruption::Drain;
+use super::outcome::was_applied;
 use super::{Control, invalid, object_id, retry, volume};
 use crate::errors;
 use crate::leader::role_manager;
@@ -66,7 +67,7 @@ impl Control {
 
     pub(crate) async fn update_node(
         &self,
-        mut request: RequestId,
+        request: RequestId,
         id: NodeId,
         update: v1::UpdateNodeRequest,
     ) -> Result<v1::UpdateNodeResponse, Status> {
@@ -80,7 +81,7 @@ impl Control {
             let (mut expect, mut warnings) = (vec![seen], Vec::new());
             let mut drain = Drain::default();
             // A repeated request gets the first answer, even if the node has changed since.
-            if snapshot.request(&request).is_none() {
+            if !was_applied(&snapshot, request)? {
                 let stored = snapshot.node(&id).ok_or_else(|| not_found(id))?;
                 served(&stored.spec, &spec)?;
                 if spec.availability == Availability::Drain
@@ -102,17 +103,14 @@ impl Control {
             match self.propose(request, expect, changes).await? {
                 // Another manager or member was changed at the same time, so check again.
                 Err(ProposeError::Refused(Refusal::Stale { object, .. }))
-                    if object != seen.object =>
-                {
-                    request = retry::next_id(request)
-                }
+                    if object != seen.object => {}
                 done => {
                     done.map_err(|error| self.core.with_hostnames(&errors::not_proposed(&error)))?;
                     return self.updated(id, warnings);
                 }
             }
         }
-        Err(Status::aborted("other managers or members keep changing: try again"))
+        Err(Status::failed_precondition("other managers or members keep changing: try again"))
     }
 
     fn updated(&self, id: NodeId, warnings: Vec<String>) -> Result<v1::UpdateNodeResponse, Status> {
@@ -149,7 +147,7 @@ impl Control {
         let snapshot = self.settled(id).await?;
         let (mut expect, mut warnings) = (Vec::new(), Vec::new());
         // A repeated request gets the first answer, even if the node has changed since.
-        if snapshot.request(&request).is_none() {
+        if !was_applied(&snapshot, request)? {
             let node = snapshot.node(&id).ok_or_else(|| not_found(id))?;
             // The other checks recommend --force, so the user must first learn of the volumes.
             warnings = volume::check_removal(&snapshot, node, force)?;

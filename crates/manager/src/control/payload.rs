@@ -17,6 +17,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::read::View;
 use super::{Control, backup, invalid};
 use crate::errors;
@@ -143,7 +144,7 @@ impl Control {
         let mut spec: P::Spec = field::part(spec, "spec").map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
         // A repeated request gets the first answer, even if the object has changed since.
-        if snapshot.request(&request).is_none() {
+        if !was_applied(&snapshot, request)? {
             let stored = found::<P>(&snapshot, id)?;
             if !spec.has_data() {
                 spec.copy_data(stored.spec());
@@ -186,9 +187,7 @@ impl Control {
         {
             return Err(Status::failed_precondition(refusal));
         }
-        if !changes.is_empty() {
-            self.change_all(request, Vec::new(), changes).await?;
-        }
+        self.change_all(request, Vec::new(), changes).await?;
         self.changed_payload::<P>(version)
     }
 

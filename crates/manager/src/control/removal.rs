@@ -6,6 +6,7 @@ use swarm_types::{Change, ObjectId, RequestId};
 use tonic::Status;
 
 use super::Control;
+use super::outcome::was_applied;
 use crate::errors;
 
 /// Converts the field `prune` of a request.
@@ -24,7 +25,7 @@ impl Control {
     ) -> Result<Vec<String>, Status> {
         let snapshot = self.view(false).await?.snapshot;
         let mut warnings = Vec::new();
-        if snapshot.request(&request).is_none() {
+        if !was_applied(&snapshot, request)? {
             check(&snapshot)?;
             match snapshot.check_removal(object, removal) {
                 Ok(found) => warnings = found,

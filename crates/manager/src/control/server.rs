@@ -45,20 +45,22 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::DeployStackRequest>,
     ) -> Answer<v1::DeployStackResponse> {
+        let dry_run = request.get_ref().dry_run;
         let call = self.audit("DeployStack", request, |it| {
             named(&it.request_id, it.stack.as_ref().map(|it| it.name.clone()).unwrap_or_default())
         });
-        call.run(|id, _, request| self.deploy(id, request)).await
+        call.replicated(!dry_run).run(|id, _, request| self.deploy(id, request)).await
     }
 
     async fn rollback_stack(
         &self,
         request: Request<v1::RollbackStackRequest>,
     ) -> Answer<v1::DeployStackResponse> {
-        let name =
-            if request.get_ref().dry_run { "RollbackStack, dry run" } else { "RollbackStack" };
+        let dry_run = request.get_ref().dry_run;
+        let name = if dry_run { "RollbackStack, dry run" } else { "RollbackStack" };
         let call = self.audit(name, request, |it| named(&it.request_id, it.stack.clone()));
-        call.with_stored_specs().run(|id, _, request| self.roll_back_stack(id, request)).await
+        let call = call.with_stored_specs().replicated(!dry_run);
+        call.run(|id, _, request| self.roll_back_stack(id, request)).await
     }
 
     async fn list_deployments(
@@ -108,7 +110,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::UpdateUserRequest>,
     ) -> Answer<v1::UserResponse> {
         let call = self.audit("UpdateUser", request, |it| by_id(&it.request_id, &it.id));
-        call.run(|id, user, it| retry(id, move |id| self.update_user(id, user, it.clone()))).await
+        call.run(|id, user, it| retry(move || self.update_user(id, user, it.clone()))).await
     }
 
     async fn remove_user(
@@ -190,7 +192,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RemoveNodeRequest>,
     ) -> Answer<v1::RemoveNodeResponse> {
         let call = self.audit("RemoveNode", request, |it| by_id(&it.request_id, &it.id));
-        call.run(|id, node, it| retry(id, move |id| self.remove_node(id, node, it.force))).await
+        call.run(|id, node, it| retry(move || self.remove_node(id, node, it.force))).await
     }
 
     async fn transfer_leadership(
@@ -198,7 +200,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Answer<v1::TransferLeadershipResponse> {
         let call = self.audit("TransferLeadership", request, |it| by_id(&it.request_id, &it.id));
-        call.run(|_, node, _| self.transfer_leadership(node)).await
+        call.replicated(false).run(|_, node, _| self.transfer_leadership(node)).await
     }
 
     async fn explain_task(
@@ -305,7 +307,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::UpdateClusterRequest>,
     ) -> Answer<v1::UpdateClusterResponse> {
         let call = self.audit("UpdateCluster", request, |it| named(&it.request_id, "cluster"));
-        call.run(|id, _, it| retry(id, move |id| self.update_cluster(id, it.clone()))).await
+        call.run(|id, _, it| retry(move || self.update_cluster(id, it.clone()))).await
     }
 
     async fn get_unlock_key(
@@ -320,7 +322,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RotateUnlockKeyRequest>,
     ) -> Answer<v1::UnlockKeyResponse> {
         let call = self.audit("RotateUnlockKey", request, |it| named(&it.request_id, "unlock key"));
-        call.run(|id, _, _| retry(id, move |id| self.rotate_unlock_key(id))).await
+        call.run(|id, _, _| retry(move || self.rotate_unlock_key(id))).await
     }
 
     async fn request_backup(
@@ -343,7 +345,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RotateBackupKeyRequest>,
     ) -> Answer<v1::BackupKeyResponse> {
         let call = self.audit("RotateBackupKey", request, |it| named(&it.request_id, "backup key"));
-        call.run(|id, _, _| retry(id, move |id| self.rotate_backup_key(id))).await
+        call.run(|id, _, _| retry(move || self.rotate_backup_key(id))).await
     }
 
     async fn take_over_repository(
@@ -352,7 +354,7 @@ impl v1::control_server::Control for Control {
     ) -> Answer<v1::TakeOverRepositoryResponse> {
         let call = self
             .audit("TakeOverRepository", request, |it| named(&it.request_id, "backup repository"));
-        call.run(|id, _, _| retry(id, move |id| self.take_over(id))).await
+        call.replicated(false).run(|_, _, _| retry(|| self.take_over())).await
     }
 
     async fn get_join_token(
@@ -370,7 +372,7 @@ impl v1::control_server::Control for Control {
         let call = self.audit("RotateJoinToken", request, |it| {
             (request_id(&it.request_id), token::role(it.role))
         });
-        call.run(|id, _, it| retry(id, move |id| self.rotate_join_token(id, it.role))).await
+        call.run(|id, _, it| retry(move || self.rotate_join_token(id, it.role))).await
     }
 
     async fn create_config(

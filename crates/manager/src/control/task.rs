@@ -10,6 +10,7 @@ use swarm_state::Snapshot;
 use swarm_types::{NodeId, RequestId, ServiceId, Task, TaskId};
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::{Control, credentials, invalid};
 
 impl Control {
@@ -80,7 +81,7 @@ impl Control {
     ) -> Result<v1::RestartTaskResponse, Status> {
         let snapshot = self.core.raft.snapshot();
         // A repeated request gets the first answer.
-        if snapshot.request(&request).is_none() {
+        if !was_applied(&snapshot, request)? {
             let task = snapshot.task(&id).ok_or_else(|| not_found(id))?;
             let service = &task.template.service_annotations.name;
             let refuse = |why: &str| {

@@ -1,5 +1,6 @@
 use swarm_proto::{field, v1};
 mod admission;
+mod outcome;
 mod rollback_target;
 
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};

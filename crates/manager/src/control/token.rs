@@ -11,6 +11,7 @@ use swarm_types::spec::node::NodeRole;
 use swarm_types::{Change, Expect, Expected, ObjectId, RequestId};
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::read::cluster;
 use super::{Control, invalid};
 
@@ -28,8 +29,7 @@ impl Control {
     ) -> Result<v1::JoinTokenResponse, Status> {
         let Role(role) = self::role(role)?;
         let snapshot = self.view(false).await?.snapshot;
-        // A repeated request gets the first answer.
-        if snapshot.request(&request).is_none_or(|it| it.outcome.is_err()) {
+        if !was_applied(&snapshot, request)? {
             let cluster = cluster(&snapshot)?;
             let token = JoinToken::generate(&cluster.root_ca.digest)
                 .map_err(|_| Status::internal("the cluster's root has no digest"))?;
@@ -63,6 +63,7 @@ impl Control {
 }
 
 /// A role with a text for the audit log.
+#[derive(Clone)]
 pub(super) struct Role(NodeRole);
 
 impl fmt::Display for Role {

@@ -15,6 +15,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::{Control, invalid};
 
 impl Control {
@@ -128,7 +129,7 @@ impl Control {
         let snapshot = self.view(false).await?.snapshot;
         let (mut changes, mut warnings) = (Vec::new(), Vec::new());
         // A repeated request gets the first answer, even if the volume has changed since.
-        if snapshot.request(&request).is_none() {
+        if !was_applied(&snapshot, request)? {
             let volume = snapshot.volume(&id);
             let volume =
                 volume.ok_or_else(|| Status::not_found(format!("volume {id} not found")))?;

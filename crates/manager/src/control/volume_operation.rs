@@ -10,6 +10,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{ClusterTime, IdSource, Refusal, RequestId, Volume, VolumeId};
 use tonic::Status;
 
+use super::outcome::was_applied;
 use super::{Control, invalid, retry};
 use crate::errors;
 
@@ -96,28 +97,23 @@ impl Control {
     /// Commits a decision, and returns its warnings. A decision on an outdated version is made again.
     async fn decide(
         &self,
-        mut request: RequestId,
+        request: RequestId,
         decide: impl Fn(&Snapshot, ClusterTime) -> Result<VolumeDecision, String>,
     ) -> Result<Vec<String>, Status> {
         for _ in 0..retry::MAX_ATTEMPTS {
             let snapshot = self.view(false).await?.snapshot;
-            let decision = match snapshot.request(&request) {
-                Some(first) if first.outcome.is_ok() => return Ok(Vec::new()),
-                // This attempt was refused before. Its id gets the same answer, which leads to the next attempt.
-                Some(_) => Ok(VolumeDecision::default()),
-                None => decide(&snapshot, self.core.raft.now()),
-            };
+            if was_applied(&snapshot, request)? {
+                return Ok(Vec::new());
+            }
             let VolumeDecision { expect, changes, warnings } =
-                decision.map_err(Status::failed_precondition)?;
+                decide(&snapshot, self.core.raft.now()).map_err(Status::failed_precondition)?;
             match self.propose(request, expect, changes).await? {
                 Ok(()) => return Ok(warnings),
-                Err(ProposeError::Refused(Refusal::Stale { .. })) => {
-                    request = retry::next_id(request);
-                }
+                Err(ProposeError::Refused(Refusal::Stale { .. })) => {}
                 Err(error) => return Err(self.core.with_hostnames(&errors::not_proposed(&error))),
             }
         }
-        Err(Status::aborted("the volume keeps changing: try again"))
+        Err(Status::failed_precondition("the volume keeps changing: try again"))
     }
 }
 

@@ -124,7 +124,8 @@ impl Gate {
         let (stopping, call) = (self.api.daemon.stopping.clone(), self.pass(request));
         Box::pin(async move {
             let answer = stopping.run_until_cancelled(call).await;
-            let stopped = || Err(Status::unavailable("the daemon stops: try again later"));
+            let text = "the daemon stops: check whether a change was applied, and try again later";
+            let stopped = || Err(Status::unavailable(text));
             answer.unwrap_or_else(stopped).unwrap_or_else(Status::into_http)
         })
     }

@@ -93,6 +93,7 @@ changes! {
         AddPageSession "add_page_session",
         SetCertificate "set_certificate",
         Origin "origin",
+        Abort "abort",
     }
     ids {
         RemoveTask "remove_task",

@@ -1,11 +1,13 @@
-//! Refusals, and the requests that remember them.
+//! Refusals, and remembered requests.
 
-use swarm_types::{Refusal, RememberedRequest};
+use swarm_types::{AbortReason, Refusal, RememberedRequest};
 
-use crate::codec::{id, need, time};
+use crate::codec::{id, mirror, need, time};
 use crate::v1::refusal as wire;
 use crate::v1::remembered_request::Outcome;
 use crate::{DecodeError, v1};
+
+mirror!(AbortReason { status_code: same, refusal_code: same, message: same });
 
 impl From<&Refusal> for v1::Refusal {
     fn from(it: &Refusal) -> Self {
@@ -28,6 +30,7 @@ impl From<&Refusal> for v1::Refusal {
             Refusal::Taken(text) => Wire::Taken(text.clone()),
             Refusal::Invalid(text) => Wire::Invalid(text.clone()),
             Refusal::Panicked(text) => Wire::Panicked(text.clone()),
+            Refusal::Aborted(reason) => Wire::Aborted(reason.as_ref().into()),
         };
         Self { refusal: Some(refusal) }
     }
@@ -53,6 +56,7 @@ impl TryFrom<v1::Refusal> for Refusal {
             Wire::Taken(text) => Self::Taken(text),
             Wire::Invalid(text) => Self::Invalid(text),
             Wire::Panicked(text) => Self::Panicked(text),
+            Wire::Aborted(it) => Self::Aborted(Box::new(it.try_into()?)),
         })
     }
 }
@@ -61,7 +65,7 @@ impl From<&RememberedRequest> for v1::RememberedRequest {
     fn from(it: &RememberedRequest) -> Self {
         let outcome = match &it.outcome {
             Ok(index) => Outcome::Applied(*index),
-            Err(refusal) => Outcome::Refused(refusal.into()),
+            Err(reason) => Outcome::Aborted(reason.as_ref().into()),
         };
         Self { request: id::enc(&it.request), at_ns: time::enc(&it.at), outcome: Some(outcome) }
     }
@@ -72,7 +76,7 @@ impl TryFrom<v1::RememberedRequest> for RememberedRequest {
     fn try_from(it: v1::RememberedRequest) -> Result<Self, DecodeError> {
         let outcome = match it.outcome.ok_or_else(|| DecodeError::missing("outcome"))? {
             Outcome::Applied(index) => Ok(index),
-            Outcome::Refused(refusal) => Err(need::dec(Some(refusal), "refused")?),
+            Outcome::Aborted(reason) => Err(Box::new(reason.try_into()?)),
         };
         Ok(Self {
             request: id::dec(it.request, "request")?,

@@ -42,7 +42,7 @@ impl Raft {
     ///
     /// A member that does not lead forwards the group to the leader. After the answer, this
     /// member's own [`Raft::snapshot`] contains the outcome, unless the member does not catch up by
-    /// `deadline`. A retry with the same request id, at any member, returns the first result.
+    /// `deadline`. A retry with the same request id, at any member, is applied at most once.
     ///
     /// # Errors
     ///

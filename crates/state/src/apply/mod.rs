@@ -308,6 +308,7 @@ impl Txn {
     fn change(&mut self, change: &Change) -> Result<(), Refusal> {
         match change {
             Change::Origin(_) => Ok(()),
+            Change::Abort(reason) => Err(Refusal::Aborted(reason.clone())),
             Change::CreateCluster(cluster) => self.create_cluster(cluster),
             Change::UpdateCluster(spec) => self.update_cluster(spec),
             Change::SetCluster(cluster) => self.set_cluster(cluster),

@@ -11,8 +11,8 @@ use crate::kit::*;
 
 /// By level, from 1.
 const HASHES: [&str; LEVEL as usize] = [
-    "542446b7ab6955b392ab5afc37df12195fe8e10a73f82c13cbb3fc143f75fc0a",
-    "c6ee75e7f2010973d2b79bae79f5c890a840e7224550576f2f8f7f75e70512a2",
+    "18241fa94fbf29e972129bc4e8280e5ac15f74e772cca5cc7bae9ae7d7be8168",
+    "8aee4ed99657dda8b21edc762a3fc4d10ab879ff4424d028e0891d48804f97ff",
 ];
 
 /// Returns an id that depends only on this number.
@@ -20,7 +20,7 @@ fn id<T: FreshId>(number: u32) -> T {
     format!("{number:025}").parse::<RequestId>().unwrap().created()
 }
 
-/// Groups of one entry each. One is empty, and two are refused.
+/// Groups of one entry each. One is empty, two are refused, and one is an abort.
 fn history() -> Vec<Vec<Change>> {
     let mut mesh = network(id(2), "ingress");
     mesh.spec.ingress = true;
@@ -62,6 +62,11 @@ fn history() -> Vec<Vec<Change>> {
         vec![Change::RemoveSecret(id(4))],
         vec![Change::RemoveSecret(id(4))],
         vec![create(10, 3), create(11, 1)],
+        vec![Change::Abort(Box::new(AbortReason {
+            status_code: 9,
+            refusal_code: "blocked".to_owned(),
+            message: "no".to_owned(),
+        }))],
     ]
 }
 
@@ -74,7 +79,7 @@ fn hash_at(level: u32) -> String {
         let result = world.entry(vec![group.into()]).results.remove(0);
         refused.extend(result.is_err().then_some(number));
     }
-    assert_eq!(refused, [113, 114]);
+    assert_eq!(refused, [113, 114, 115]);
     world.view().hash().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

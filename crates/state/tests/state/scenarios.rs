@@ -156,7 +156,13 @@ fn a_retry_gets_the_first_result_until_it_is_forgotten() {
     let create = |id| vec![Change::CreateService(Box::new(service(id, spec("web"))))];
     let first = world.group(vec![], create(id));
     let refused = world.group(vec![], create(other));
-    let both = world.entry(vec![first.clone(), refused.clone(), first.clone()]).results;
+    let (refusal_code, message) = (String::new(), "no".to_owned());
+    let reason = Box::new(swarm_types::AbortReason { status_code: 6, refusal_code, message });
+    let abort = |of: &swarm_types::Group| {
+        swarm_types::Group { changes: vec![Change::Abort(reason.clone())], ..of.clone() }.into()
+    };
+    let both = world.entry(vec![first.clone(), abort(&refused), abort(&first)]).results;
+    world.state = State::restore(world.view().records()).unwrap();
 
     assert!(!both[0].as_ref().unwrap().replayed && both[2].as_ref().unwrap().replayed);
     world.must(Change::RemoveService(id));
@@ -167,6 +173,17 @@ fn a_retry_gets_the_first_result_until_it_is_forgotten() {
     world.entry(later);
     assert!(world.view().request(&refused.request).is_none());
     assert!(world.entry(vec![refused]).results[0].is_ok());
+}
+
+#[test]
+fn refused_group_leaves_its_request_id_unused() {
+    let mut world = World::new();
+    let id = world.ids.draw();
+    let removal = world.group(vec![], vec![Change::RemoveService(id)]);
+    assert!(world.entry(vec![removal.clone()]).results[0].is_err());
+    world.must(Change::CreateService(Box::new(service(id, spec("web")))));
+
+    assert!(!world.entry(vec![removal]).results[0].as_ref().unwrap().replayed);
 }
 
 #[test]

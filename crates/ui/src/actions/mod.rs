@@ -261,9 +261,7 @@ impl Question {
             Write::RollBackService(service) => client.rollback_service(service).await?.warnings,
             Write::RollBackStack { stack, revision } => {
                 let mode = WriteMode::IfVersion(self.version);
-                let outcome =
-                    client.rollback_stack(stack, *revision, PROGRESS_DEADLINE, mode).await?;
-                outcome.blocked_by.map_or(Ok(outcome.warnings), |it| Err(Refusal::conflict(it)))?
+                client.rollback_stack(stack, *revision, PROGRESS_DEADLINE, mode).await?.warnings
             }
             Write::StartOperation(wanted) => client.start_volume_operation(wanted).await?.warnings,
             Write::UpdateNode(node, spec) => {

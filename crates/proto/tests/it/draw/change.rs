@@ -35,6 +35,7 @@ fields! {
     AssignTask { task, node, primary, generic, volumes, message }
     ObserveTask { task, node, session, status }
     SnapshotHeader { applied, at, hash }
+    AbortReason { status_code, refusal_code, message }
     Origin { caller, command, run, is_deployer }
     PastChange { index, at, origin, object, before }
 }
@@ -75,6 +76,7 @@ cases! {
         |from| Refusal::Taken(from.draw()),
         |from| Refusal::Invalid(from.draw()),
         |from| Refusal::Panicked(from.draw()),
+        |from| Refusal::Aborted(from.draw()),
     ]
     Change [
         |from| Change::CreateCluster(from.draw()),
@@ -128,6 +130,7 @@ cases! {
         |from| Change::UpdateConfig(from.draw(), from.draw()),
         |from| Change::RemoveConfig(from.draw()),
         |from| Change::Origin(from.draw()),
+        |from| Change::Abort(from.draw()),
         |from| Change::RenameSecret(from.draw(), from.draw()),
         |from| Change::RenameConfig(from.draw(), from.draw()),
         |from| Change::CreateVolume(from.draw()),

@@ -132,14 +132,22 @@ async fn write(
 ) -> anyhow::Result<Option<DeployOutcome>> {
     let (started, deadline) = (Instant::now(), options.progress_deadline);
     let limit = format_duration(deadline);
+    let mut is_blocked = false;
     loop {
-        let outcome = match client.deploy_stack(stack, options, mode).await {
+        // Each refused write takes a log entry, so the wait polls with dry runs.
+        let mode = if is_blocked { WriteMode::DryRun } else { mode };
+        let blocked_by = match client.deploy_stack(stack, options, mode).await {
             Err(error) if error.refusal_code() == Some(RefusalCode::OutOfSequence) => {
                 return Ok(None);
             }
-            other => other?,
+            Err(error) if error.refusal_code() == Some(RefusalCode::Blocked) => {
+                Some(error.to_string())
+            }
+            Ok(plan) if is_blocked => plan.blocked_by,
+            other => return Ok(Some(other?)),
         };
-        let Some(migration) = &outcome.blocked_by else { return Ok(Some(outcome)) };
+        is_blocked = blocked_by.is_some();
+        let Some(migration) = blocked_by else { continue };
         anyhow::ensure!(
             started.elapsed() < deadline,
             "nothing was deployed within {limit} (--progress-deadline): {migration}"

@@ -1,0 +1,125 @@
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
+use swarm_types::{Refusal, Service};
+use v1::control_server::Control as Api;
+
+use super::*;
+
+async fn call_create(control: &Control, id: RequestId) -> Result<(), Status> {
+    let request_id = field::put_id(id);
+    let create = v1::CreateServiceRequest { request_id, ..testing::create(spec("web", 1)) };
+    Api::create_service(control, Request::new(create)).await.map(drop)
+}
+
+/// Deploys the stack `shop`, with one service.
+fn deploy(id: RequestId) -> v1::DeployStackRequest {
+    let mut web = ServiceSpec::try_from(spec("shop_web", 1)).unwrap();
+    web.annotations.labels.insert(swarm_types::spec::NAMESPACE_LABEL.to_owned(), "shop".to_owned());
+    web.task.networks.clear();
+    let services = vec![StackServiceSpec { spec: web, ..Default::default() }];
+    let stack = StackSpec { name: "shop".to_owned(), services, ..StackSpec::default() };
+    v1::DeployStackRequest {
+        request_id: field::put_id(id),
+        stack: Some((&stack).into()),
+        options: Some((&DeployOptions::default()).into()),
+        ..Default::default()
+    }
+}
+
+#[tokio::test]
+async fn late_attempt_has_no_effect_after_its_retry_was_refused() {
+    let mut world = World::new().await;
+    let (control, request, other) = (control(&world), world.request(), world.request());
+    let web = create(&control, other, "web").await.unwrap();
+    let late = Service::new(request.created(), web.spec.unwrap().try_into().unwrap());
+
+    let refused = call_create(&control, request).await.unwrap_err();
+    control.remove(world.request(), other.created()).await.unwrap();
+    let changes = vec![Change::CreateService(Box::new(late))];
+    let late = control.replicate(Group { request, expect: Vec::new(), changes }).await.unwrap();
+    let again = call_create(&control, request).await.unwrap_err();
+
+    assert!(matches!(late, Err(ProposeError::Refused(Refusal::Aborted(_)))), "{late:?}");
+    assert_eq!((again.code(), again.message()), (Code::AlreadyExists, refused.message()));
+    assert_eq!(world.core.raft.snapshot().services().count(), 0);
+}
+
+#[tokio::test]
+async fn refusal_becomes_success_if_another_attempt_commits_first() {
+    let mut world = World::new().await;
+    let (control, request, is_first) = (control(&world), world.request(), AtomicBool::new(true));
+    let call = || async {
+        let web = create(&control, request, "web").await;
+        if is_first.swap(false, Ordering::Relaxed) {
+            Err(Status::already_exists("web"))
+        } else {
+            web
+        }
+    };
+
+    let web = control.with_one_outcome(request, call).await.unwrap();
+    let gone = || async { Err::<(), _>(Status::not_found("web")) };
+    let again = control.with_one_outcome(request, gone).await.unwrap_err();
+
+    assert_eq!(web.id, field::put_id(request));
+    assert_eq!(again.code(), Code::Aborted);
+    assert!(again.message().starts_with("the change was applied"), "{again}");
+}
+
+#[tokio::test]
+async fn only_a_final_error_ends_the_request() {
+    let mut world = World::new().await;
+    let (control, request) = (control(&world), world.request());
+    let fail = async |error: Status| {
+        let call = || std::future::ready(Err::<(), _>(error.clone()));
+        control.with_one_outcome(request, call).await.unwrap_err().message().len()
+    };
+
+    assert_eq!(fail(Status::unavailable("a")).await, 1);
+    assert_eq!(fail(Status::permission_denied("ab")).await, 2);
+    assert_eq!(fail(Status::invalid_argument("ä".repeat(5000))).await, 10_000);
+    assert_eq!(fail(Status::not_found("a")).await, 1024, "the stored message is bounded");
+}
+
+#[tokio::test]
+async fn refusal_is_not_given_unless_it_is_stored() {
+    let mut world = World::new().await;
+    let control = control(&world);
+    world.core.raft.shutdown().await;
+
+    let call = || async { Err::<(), _>(Status::already_exists("web")) };
+    let error = control.with_one_outcome(world.request(), call).await.unwrap_err();
+
+    assert!(!swarm_proto::is_final(&error), "{error}");
+}
+
+#[tokio::test]
+async fn refused_deploy_stays_refused_and_a_dry_run_stores_nothing() {
+    let mut world = World::new().await;
+    let (control, request) = (control(&world), world.request());
+    let call = |deploy| Api::deploy_stack(&control, Request::new(deploy));
+    let stale = v1::DeployStackRequest { stack_version: Some(7), ..deploy(request) };
+
+    call(v1::DeployStackRequest { dry_run: true, ..stale.clone() }).await.unwrap_err();
+    assert!(world.core.raft.snapshot().request(&request).is_none());
+    let refused = call(stale).await.unwrap_err();
+    let late = control.deploy(request, deploy(request)).await.unwrap_err();
+
+    assert_eq!(late.message(), refused.message());
+    assert_eq!(world.core.raft.snapshot().deployments_of("shop").count(), 0);
+}
+
+#[tokio::test]
+async fn late_removal_spares_a_stack_that_was_deployed_after_its_retry() {
+    let mut world = World::new().await;
+    let (control, removal, request) = (control(&world), world.request(), world.request());
+    control.remove_services_of(removal, "shop".to_owned()).await.unwrap();
+    control.deploy(request, deploy(request)).await.unwrap();
+    let services = || world.core.raft.snapshot().services().cloned().collect::<Vec<_>>();
+    let before = services();
+
+    control.remove_services_of(removal, "shop".to_owned()).await.unwrap();
+
+    assert_eq!((before.len(), services()), (1, before));
+}
