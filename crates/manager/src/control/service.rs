@@ -1,6 +1,6 @@
 //! Services: create, update, remove, get, list.
 
-use swarm_planner::{ConflictPolicy, Submission, service_progress};
+use swarm_planner::{ConflictPolicy, Submission, authorize_write, service_progress};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::convergence::WaitCursor;
@@ -70,8 +70,13 @@ impl Control {
     ) -> Result<v1::RemoveServiceResponse, Status> {
         let (before, change) = (self.core.raft.snapshot(), Change::RemoveService(id));
         self.change(request, Vec::new(), change.clone()).await?;
+        // Under a used request id the call succeeds without a check, and must not name other stacks.
+        let changes = [change];
+        if authorize_write(&before, &self.principal, &changes).is_err() {
+            return Ok(v1::RemoveServiceResponse::default());
+        }
         // The present state may have the changes of other users too.
-        let after = before.after(&[change]).ok();
+        let after = before.after(&changes).ok();
         let closed = after.iter().flat_map(|after| swarm_planner::closed_routes(&before, after));
         let warnings = closed.filter_map(|(_, warning)| warning.ok()).collect();
         Ok(v1::RemoveServiceResponse { warnings })

@@ -123,3 +123,32 @@ async fn late_removal_spares_a_stack_that_was_deployed_after_its_retry() {
 
     assert_eq!((before.len(), services()), (1, before));
 }
+
+#[tokio::test]
+async fn used_request_id_reveals_no_service_of_another_stack() {
+    use swarm_types::{Rights, Role, Stacks};
+    let mut world = World::new().await;
+    let (login, used) = (world.ids.draw(), world.request());
+    for (id, name) in [(login, "login"), (world.ids.draw(), "wiki")] {
+        let mut spec = ServiceSpec::try_from(spec(name, 0)).unwrap();
+        spec.task.networks.clear();
+        let labels = &mut spec.annotations.labels;
+        labels.insert("swarm.https".to_owned(), format!("{name}.internal"));
+        labels.insert("swarm.https.port".to_owned(), "80".to_owned());
+        if id != login {
+            labels.insert("swarm.https.forward-auth".to_owned(), "login/check".to_owned());
+        }
+        swarm_types::labels::parse(&mut spec).unwrap();
+        world.change(Change::CreateService(Box::new(Service::new(id, spec)))).await;
+    }
+    control(&world).change_all(used, Vec::new(), Vec::new()).await.unwrap();
+    let stacks = Stacks::Only(["shop".to_owned()].into());
+    let rights = Rights { role: Role::Deployer, stacks, ..Rights::admin() };
+    let caller = swarm_access::Caller { rights, ..swarm_access::Caller::local_admin() };
+
+    let hidden = Control::local(world.core.clone(), Arc::new(caller)).remove(used, login).await;
+    let shown = control(&world).remove(world.request(), login).await;
+
+    assert_eq!(hidden.unwrap().warnings, [""; 0]);
+    assert!(shown.unwrap().warnings.concat().contains("wiki"));
+}
