@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::{Object, Shared, lock, seen};
 use crate::Dice;
 use crate::client::{Answer, Manager, Read, Refused};
-use crate::op::{Life, Outcome, Seen, Write};
+use crate::op::{Life, Mark, Outcome, Seen, Write};
 
 /// How long a manager may take to answer.
 const ANSWER: Duration = Duration::from_millis(1500);
@@ -23,6 +23,8 @@ struct Client<'a> {
     managers: Vec<Manager>,
     dice: Dice,
     ids: IdSource,
+    /// The last create that was refused, with the name of its object.
+    refused: Option<(RequestId, String, Mark)>,
 }
 
 /// Outcome of a write after all attempts.
@@ -53,10 +55,13 @@ pub(super) fn client(shared: &Shared, seed: u64, number: u64) {
     runtime().block_on(async {
         let managers = shared.sockets.iter().cloned().map(Manager::new).collect();
         let dice = Dice::new(seed, number);
-        let mut client = Client { shared, managers, dice, ids: IdSource::system() };
+        let mut client = Client { shared, managers, dice, ids: IdSource::system(), refused: None };
         while !shared.ended.load(Ordering::Relaxed) {
             let object = shared.object(&mut client.dice);
             client.call(&object).await;
+            if client.dice.within(0..10) == 0 {
+                client.send_late_attempt().await;
+            }
             let pause = client.dice.within(0..30);
             tokio::time::sleep(Duration::from_millis(pause)).await;
         }
@@ -108,7 +113,18 @@ impl Client<'_> {
             .insist(async |it: &Manager| it.create(ANSWER, request, &object.name, mark).await)
             .await;
         self.note(object, &written, Write::Create(life, mark), life);
+        if let WriteOutcome::Refused(_) = written.came {
+            self.refused = Some((request, object.name.clone(), mark));
+        }
         self.read(object, written);
+    }
+
+    /// Sends a refused create again, as a network that has delayed an attempt. It is not recorded, so any
+    /// effect breaks the history.
+    async fn send_late_attempt(&mut self) {
+        let Some((request, name, mark)) = self.refused.take() else { return };
+        let at = self.manager();
+        self.managers[at].create(ANSWER, request, &name, mark).await;
     }
 
     async fn update(&mut self, object: &Object, known: &Read) {
