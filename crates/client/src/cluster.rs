@@ -108,16 +108,19 @@ impl Client {
         })
     }
 
-    /// Replaces the unlock key.
+    /// Replaces the unlock key. Returns the new one, and warnings.
     ///
     /// # Errors
     ///
     /// [`ClientError::Refused`] without autolock.
-    pub fn rotate_unlock_key(&self) -> BoxFuture<'_, Result<Sensitive, ClientError>> {
+    pub fn rotate_unlock_key(
+        &self,
+    ) -> BoxFuture<'_, Result<(Sensitive, Vec<String>), ClientError>> {
         Box::pin(async move {
             let request = v1::RotateUnlockKeyRequest { request_id: request_id() };
             let answer = call!(self.control().rotate_unlock_key(request))?;
-            field::part(answer.key, "key").map_err(|error| self.unreadable(error))
+            let key = field::part(answer.key, "key").map_err(|error| self.unreadable(error))?;
+            Ok((key, answer.warnings))
         })
     }
 

@@ -2,19 +2,19 @@
 //! cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use swarm_proto::{field, v1};
 use swarm_raft::{Leadership, Raft};
-use swarm_types::{NodeId, Sensitive};
-use tokio::sync::watch;
+use swarm_types::NodeId;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
 
 use crate::clock;
 use crate::dispatcher::sessions::SessionRegistry;
+use crate::key_file::KeyFileStatus;
 use crate::leader_contact::LeaderContact;
 use crate::metrics::Metrics;
 use crate::problems::LastProblems;
@@ -41,8 +41,8 @@ pub(crate) struct Core {
     pub(crate) metrics: Metrics,
     pub(crate) last_problems: LastProblems,
     pub(crate) requests: Requests,
-    /// The unlock key that encrypts the keys on this host's disk, as the node last reported it.
-    pub(crate) disk_lock: watch::Sender<Sensitive>,
+    /// Set when the node starts to maintain the file.
+    pub(crate) key_file: OnceLock<KeyFileStatus>,
 }
 
 impl Core {
@@ -57,7 +57,7 @@ impl Core {
             leader_contact: Mutex::default(),
             metrics: Metrics::new(),
             last_problems: LastProblems::default(),
-            disk_lock: watch::Sender::default(),
+            key_file: OnceLock::new(),
         }
     }
 

@@ -20,6 +20,7 @@ mod dispatcher;
 mod errors;
 mod http_client;
 mod image_sources;
+mod key_file;
 mod leader;
 mod leader_contact;
 mod manager_channel;
@@ -47,7 +48,7 @@ use std::time::Duration;
 use swarm_crypto::tls::{Connection, Credentials};
 use swarm_proto::v1::control_server::ControlServer;
 use swarm_raft::Raft;
-use swarm_types::{NodeId, Sensitive};
+use swarm_types::NodeId;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -258,10 +259,15 @@ impl Manager {
         Authority::new(self.core.node, self.core.raft.clone())
     }
 
-    /// Receives the unlock key that encrypts the node's keys on disk.
+    /// Receives the log index whose unlock key encrypts the node's key file.
     #[must_use]
-    pub fn disk_lock(&self) -> watch::Sender<Sensitive> {
-        self.core.disk_lock.clone()
+    pub fn key_file_index(&self) -> watch::Sender<u64> {
+        let (index, credentials) = (watch::Sender::default(), self.credentials.clone());
+        self.core
+            .key_file
+            .get_or_init(|| key_file::KeyFileStatus { index, credentials })
+            .index
+            .clone()
     }
 
     /// A handle through which other components use the manager without owning it.

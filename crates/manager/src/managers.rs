@@ -174,6 +174,14 @@ impl v1::managers_server::Managers for Managers {
         audit.end(async { self.let_in(peer_certificate?, request).await }).await
     }
 
+    async fn get_key_file_status(
+        &self,
+        request: Request<v1::GetKeyFileStatusRequest>,
+    ) -> Result<Response<v1::GetKeyFileStatusResponse>, Status> {
+        access::manager(&request, &self.core.raft.snapshot(), self.core.freshness())?;
+        Ok(Response::new(v1::GetKeyFileStatusResponse { index: self.core.key_file_index() }))
+    }
+
     async fn share_requests(
         &self,
         request: Request<v1::ShareRequestsRequest>,

@@ -142,11 +142,10 @@ impl Parts {
             authority: manager.server.authority(),
             credentials: identity.manager.clone(),
         };
-        let (disk_lock, path) = (manager.server.disk_lock(), daemon.dir.key_file());
+        let (index, path) = (manager.server.key_file_index(), daemon.dir.key_file());
         let (mut agent, stop) = (self.agent.state(), background.stop.clone());
         self.keys = Some(background.tasks.spawn(async move {
-            let follow =
-                autolock::follow(&raft, &mut keys, &path, (&own_key, &disk_lock), &mut agent);
+            let follow = autolock::follow(&raft, &mut keys, &path, (&own_key, &index), &mut agent);
             stop.run_until_cancelled(follow).await;
             keys
         }));

@@ -1,7 +1,5 @@
 //! The cluster: get without its keys and tokens, update, and the key that unlocks managers.
 
-use std::time::Duration;
-
 use swarm_crypto::UnlockKey;
 use swarm_crypto::ca::wanted_tls_info;
 use swarm_proto::{field, v1};
@@ -18,9 +16,6 @@ use super::outcome::was_applied;
 use super::read::cluster;
 use super::{Control, backup, invalid, root_rotation};
 use crate::leader::cluster_backup::schedule;
-
-/// How long to wait until a new unlock key also encrypts the keys on disk.
-const DISK_DEADLINE: Duration = Duration::from_secs(5);
 
 impl Control {
     pub(super) async fn cluster(
@@ -41,11 +36,15 @@ impl Control {
         update: v1::UpdateClusterRequest,
     ) -> Result<v1::UpdateClusterResponse, Status> {
         let mut spec: ClusterSpec = field::part(update.spec, "spec").map_err(invalid)?;
-        let warnings = swarm_types::labels::parse(&mut spec).map_err(invalid)?;
+        let mut warnings = swarm_types::labels::parse(&mut spec).map_err(invalid)?;
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
         // A retry must not be checked against the settings that it has written.
         if was_applied(&snapshot, request)? {
+            // Only a cluster that has had autolock has such keys.
+            if spec.autolock || snapshot.nodes().any(|it| !it.manager_key.is_empty()) {
+                warnings.extend(self.core.wait_for_key_files().await);
+            }
             let cluster = Some(cluster_view(&snapshot, self.core.raft.now_and_ahead())?);
             return Ok(v1::UpdateClusterResponse { cluster, warnings });
         }
@@ -67,7 +66,8 @@ impl Control {
             (false, false) => Some(Sensitive::default()),
             (true, false) | (false, true) => None,
         };
-        if unlock_key.is_some() || root_ca.is_some() || spec.backup != old.spec.backup {
+        let changes_key = unlock_key.is_some();
+        if changes_key || root_ca.is_some() || spec.backup != old.spec.backup {
             // The settings and the unlock key must change together. Otherwise managers could be
             // locked with a key that no user knows.
             let what = Expected::Decided(old.meta.decided_version);
@@ -79,6 +79,9 @@ impl Control {
             changes.push(Change::SetCluster(Box::new(next)));
         }
         self.change_all(request, expect, changes).await?;
+        if changes_key {
+            warnings.extend(self.core.wait_for_key_files().await);
+        }
         let snapshot = self.core.raft.snapshot();
         let cluster = Some(cluster_view(&snapshot, self.core.raft.now_and_ahead())?);
         Ok(v1::UpdateClusterResponse { cluster, warnings })
@@ -86,22 +89,8 @@ impl Control {
 
     pub(crate) async fn unlock_key(&self) -> Result<v1::UnlockKeyResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
-        Ok(v1::UnlockKeyResponse { key: Some((&cluster(&snapshot)?.unlock_key).into()) })
-    }
-
-    /// Waits until this manager's keys on disk are encrypted with the new unlock key. Otherwise a
-    /// single manager that stops right after the user saved the new key would need the previous
-    /// one.
-    async fn disk_follows(&self, key: &Sensitive) {
-        let mut lock = self.core.disk_lock.subscribe();
-        // The keys on disk are not encrypted.
-        if lock.borrow().expose().is_empty() {
-            return;
-        }
-        let follows = lock.wait_for(|lock| lock == key);
-        if tokio::time::timeout(DISK_DEADLINE, follows).await.is_err() {
-            tracing::warn!("the keys on disk still need the previous unlock key: keep that one");
-        }
+        let key = Some((&cluster(&snapshot)?.unlock_key).into());
+        Ok(v1::UnlockKeyResponse { key, warnings: Vec::new() })
     }
 
     pub(crate) async fn rotate_unlock_key(
@@ -122,9 +111,8 @@ impl Control {
             let expect = vec![Expect { object: ObjectId::Cluster(old.id), what }];
             self.change(request, expect, Change::SetCluster(Box::new(next))).await?;
         }
-        let key = cluster(&self.core.raft.snapshot())?.unlock_key.clone();
-        self.disk_follows(&key).await;
-        Ok(v1::UnlockKeyResponse { key: Some((&key).into()) })
+        let key = Some((&cluster(&self.core.raft.snapshot())?.unlock_key).into());
+        Ok(v1::UnlockKeyResponse { key, warnings: self.core.wait_for_key_files().await })
     }
 }
 

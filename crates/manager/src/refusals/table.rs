@@ -122,7 +122,11 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
         ],
     ),
     ("Raft", For::Managers, &["Call", "Replicate", "Install"]),
-    ("Managers", For::Managers, &["Admit", "ReportHeartbeats", "ShareRequests"]),
+    (
+        "Managers",
+        For::Managers,
+        &["Admit", "ReportHeartbeats", "ShareRequests", "GetKeyFileStatus"],
+    ),
     (
         "Tasks",
         For::Managers,

@@ -12,7 +12,7 @@ use swarm_agent::AgentState;
 use swarm_crypto::{KeyFile, UnlockKey};
 use swarm_raft::{Raft, Watch, WatchError};
 use swarm_types::text::with_causes;
-use swarm_types::{Cluster, Node, ObjectId, Sensitive};
+use swarm_types::{Cluster, Node, ObjectId};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -24,13 +24,13 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Keeps the key file, and the manager's own key, under the cluster's unlock key. `disk_lock`
-/// reports this unlock key to the manager.
+/// Keeps the key file, and the manager's own key, under the cluster's unlock key. `index` gets
+/// the log index of the file's unlock key.
 pub(crate) async fn follow(
     raft: &Raft,
     file: &mut KeyFile,
     path: &Path,
-    (own_key, disk_lock): (&OwnKey, &watch::Sender<Sensitive>),
+    (own_key, index): (&OwnKey, &watch::Sender<u64>),
     agent: &mut watch::Receiver<AgentState>,
 ) {
     loop {
@@ -45,9 +45,7 @@ pub(crate) async fn follow(
             }
             continue;
         }
-        if let Some(cluster) = snapshot.cluster() {
-            disk_lock.send_replace(cluster.unlock_key.clone());
-        }
+        index.send_replace(snapshot.applied());
         let node = node_of(&agent.borrow()).cloned();
         let followed = own_key.follow(&file.sealer(), !file.is_under(None), node.as_ref()).await;
         let is_settled = match followed {

@@ -17,10 +17,11 @@ pub(crate) struct UnlockKey {
 }
 
 pub(crate) async fn run(args: UnlockKey, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let key = match args.rotate {
+    let (key, warnings) = match args.rotate {
         true => client.rotate_unlock_key().await?,
-        false => client.unlock_key().await?,
+        false => (client.unlock_key().await?, Vec::new()),
     };
+    out.warn_once(&warnings);
     anyhow::ensure!(!key.expose().is_empty(), "no unlock key is set");
     if out.quiet() {
         return Ok(out.line(text(&key))?);

@@ -139,11 +139,6 @@ fn check_listing(cluster: &Cluster) {
 
 /// A manager that is started again waits for its key, and its tasks do not.
 fn unlock(cluster: &Cluster, key: &str) {
-    until("its key file follows", || {
-        let log = cluster.dev(&["logs", "m2"]);
-        let follows = log.ok().contains("the key file follows");
-        if follows { Ok(()) } else { Err(log.to_string()) }
-    });
     let _ = cluster.dev(&["kill", "m2"]).ok();
     let _ = cluster.dev(&["start", "m2"]).ok();
     let state = cluster.swarm("m2", &["info", "--format", "{{.Swarm.LocalNodeState}}"]);
@@ -153,11 +148,49 @@ fn unlock(cluster: &Cluster, key: &str) {
         if used.ok().lines().count() == 2 { Ok(()) } else { Err(used.to_string()) }
     });
 
-    let mut unlock = cluster.command(&["exec", "m2", "--", "swarm", "unlock"]);
+    enter_key(cluster, "m2", key);
+    beside_managers(cluster, "w1 Ready");
+}
+
+fn enter_key(cluster: &Cluster, node: &str, key: &str) {
+    let mut unlock = cluster.command(&["exec", node, "--", "swarm", "unlock"]);
     let mut unlock = unlock.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     unlock.stdin.take().unwrap().write_all(key.as_bytes()).unwrap();
     let unlocked = unlock.wait_with_output().unwrap();
-
     assert!(unlocked.status.success(), "{unlocked:?}");
-    beside_managers(cluster, "w1 Ready");
+}
+
+#[test]
+fn acknowledged_unlock_key_survives_the_kill_of_all_managers() {
+    let cluster = Cluster::of(3, 0);
+    let confirmed = |words: &[&str]| {
+        let ran = cluster.swarm("m1", words);
+        assert!(ran.stderr.is_empty(), "{ran}");
+        ran.ok().to_owned()
+    };
+    let rotate = ["unlock-key", "--rotate", "-q"];
+
+    for stays_locked in [true, false, true, false, true] {
+        confirmed(&["update", "--autolock"]);
+        confirmed(&rotate);
+        let key = confirmed(&rotate);
+        if !stays_locked {
+            confirmed(&["update", "--autolock=false"]);
+        }
+        for action in ["kill", "start"] {
+            let _ = cluster.dev(&[action, "m1", "m2", "m3"]).ok();
+        }
+        if stays_locked {
+            ["m1", "m2", "m3"].into_iter().for_each(|node| enter_key(&cluster, node, &key));
+        }
+        for via in ["m1", "m2", "m3"] {
+            are(&cluster, via, &["m1 Ready Reachable", "m2 Ready Reachable", "m3 Ready Reachable"]);
+        }
+    }
+
+    let _ = cluster.dev(&["kill", "m3"]).ok();
+    until("a rotation names the manager that is off", || {
+        let ran = cluster.swarm("m1", &rotate);
+        ran.stderr.contains("manager m3 has not confirmed").then_some(()).ok_or(ran.to_string())
+    });
 }
