@@ -137,15 +137,17 @@ impl Parts {
             background.report(async { Event::AddressChanged { managers: changed.await } });
         }
         let Some(mut keys) = keys else { return };
-        let own_key = OwnKey {
+        let mut own_key = OwnKey {
             file: daemon.dir.manager_keys(),
             authority: manager.server.authority(),
             credentials: identity.manager.clone(),
+            committed: None,
         };
         let (index, path) = (manager.server.key_file_index(), daemon.dir.key_file());
         let (mut agent, stop) = (self.agent.state(), background.stop.clone());
         self.keys = Some(background.tasks.spawn(async move {
-            let follow = autolock::follow(&raft, &mut keys, &path, (&own_key, &index), &mut agent);
+            let follow =
+                autolock::follow(&raft, &mut keys, &path, (&mut own_key, &index), &mut agent);
             stop.run_until_cancelled(follow).await;
             keys
         }));

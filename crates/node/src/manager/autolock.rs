@@ -30,22 +30,19 @@ pub(crate) async fn follow(
     raft: &Raft,
     file: &mut KeyFile,
     path: &Path,
-    (own_key, index): (&OwnKey, &watch::Sender<u64>),
+    (own_key, index): (&mut OwnKey, &watch::Sender<u64>),
     agent: &mut watch::Receiver<AgentState>,
 ) {
     loop {
         let (snapshot, mut watch) = raft.watch();
-        if !is_right(file, snapshot.cluster().map(AsRef::as_ref)) {
-            if let Err(why) = settled(raft, file, path).await {
-                tracing::warn!(
-                    why,
-                    "the key file is not encrypted with the cluster's unlock key yet"
-                );
-                sleep(RETRY_DELAY).await;
-            }
-            continue;
+        let is_current = is_right(file, snapshot.cluster().map(AsRef::as_ref));
+        if is_current {
+            index.send_replace(snapshot.applied());
+        } else {
+            let Err(why) = settled(raft, file, path).await else { continue };
+            // The quorum may refuse the key that this manager presents, so `own_key` must still run.
+            tracing::warn!(why, "the key file is not encrypted with the cluster's unlock key yet");
         }
-        index.send_replace(snapshot.applied());
         let node = node_of(&agent.borrow()).cloned();
         let followed = own_key.follow(&file.sealer(), !file.is_under(None), node.as_ref()).await;
         let is_settled = match followed {
@@ -59,6 +56,10 @@ pub(crate) async fn follow(
                 continue;
             }
         };
+        if !is_current {
+            sleep(RETRY_DELAY).await;
+            continue;
+        }
         let resealed = async {
             // The manager's key may still be sealed with the older one.
             match is_settled && file.is_rotating() {

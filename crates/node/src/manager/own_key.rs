@@ -35,6 +35,8 @@ pub(crate) struct OwnKey {
     pub(crate) authority: Authority,
     /// Credentials of the manager. They equal the node's credentials until the manager has its own key.
     pub(crate) credentials: Credentials,
+    /// The key that this process has committed last, with the log index of that commit.
+    pub(crate) committed: Option<(Fingerprint, u64)>,
 }
 
 /// Uses the key that the manager had when it was stopped.
@@ -60,7 +62,7 @@ impl OwnKey {
     /// `node` comes from the session, because the manager's own replica may be behind. Returns false
     /// while the file needs the older store key, or a key change is unfinished without a session.
     pub(crate) async fn follow(
-        &self,
+        &mut self,
         sealer: &Sealer,
         is_locked: bool,
         node: Option<&Node>,
@@ -71,7 +73,9 @@ impl OwnKey {
             // The first key of the manager, which the cluster may know only by the node's key.
             let is_first = all.len() == 1 && !self.authority.has_manager_key();
             let is_settled = is_new && all.len() < 2 && !is_first;
-            if all.len() > 1 || is_first {
+            let newest = all.last().map(|it| it.certificate.fingerprint);
+            let is_committed = self.committed.is_some_and(|(key, _)| Some(key) == newest);
+            if (all.len() > 1 || is_first) && !is_committed {
                 // Managers accept only the key that the cluster has stored. Without a session the node
                 // cannot ask which key that is, so it tries the keys in turn.
                 let presented = self.credentials.certificate().map(|it| it.fingerprint);
@@ -94,7 +98,10 @@ impl OwnKey {
         if node.role != NodeRole::Manager {
             return Ok(true);
         }
-        let is_known = |it: &NodeCertificate| it.certificate.fingerprint.0 == *node.manager_key;
+        // A session may report the node as it was before the commit, with a key that managers now refuse.
+        let newer = self.committed.filter(|(_, index)| *index > node.meta.version);
+        let key = newer.as_ref().map_or(&node.manager_key[..], |(key, _)| &key.0);
+        let is_known = |it: &NodeCertificate| it.certificate.fingerprint.0 == *key;
         let newest = all.pop();
         let is_older_left = !all.is_empty();
         let older = all.into_iter().find(is_known);
@@ -127,7 +134,7 @@ impl OwnKey {
 
     /// Creates a key. The former key stays in the file until the cluster knows the new one.
     async fn replace(
-        &self,
+        &mut self,
         before: Option<&NodeCertificate>,
         sealer: &Sealer,
     ) -> Result<(), String> {
@@ -138,10 +145,11 @@ impl OwnKey {
         self.make_known(&next).await
     }
 
-    async fn make_known(&self, next: &NodeCertificate) -> Result<(), String> {
+    async fn make_known(&mut self, next: &NodeCertificate) -> Result<(), String> {
         let key = next.certificate.fingerprint;
         let known = self.authority.set_manager_key(key).await;
         let as_of = known.map_err(|refusal| refusal.message().to_owned())?;
+        self.committed = Some((key, as_of));
         self.vouch(key, as_of);
         self.show(Some(next))?;
         tracing::info!("this manager has another key, which only the unlock key opens");
@@ -256,7 +264,8 @@ mod tests {
             let keys = KeyFile::load_or_create(&dir.path().join("key")).unwrap();
             let Content::New(first) = new.content else { panic!("a new cluster") };
             let raft = Raft::bootstrap(options, keys.sealer(), first).await.unwrap();
-            let own = OwnKey {
+            let mut own = OwnKey {
+                committed: None,
                 file: SealedCertificates::at(dir.path().join("own")),
                 authority: Authority::new(new.node, raft.clone()),
                 credentials: Credentials::node(&new.certificate, &new.root_pem).unwrap(),
@@ -280,28 +289,49 @@ mod tests {
     async fn committed_key_outlives_a_rotation_before_the_session_reports_it() {
         let mut world = World::new().await;
         let outdated = world.node().await;
-        world.own.replace(world.stored().first(), &world.keys.sealer()).await.unwrap();
+        let stored = world.stored();
+        world.own.replace(stored.first(), &world.keys.sealer()).await.unwrap();
         let committed = world.stored()[1].certificate.fingerprint;
+        // The manager restarts.
+        world.own.committed = None;
         world.keys.rotate(&world.dir.path().join("key"), UnlockKey::generate()).unwrap();
         let sealer = world.keys.sealer();
 
         assert_eq!(world.own.follow(&sealer, true, Some(&outdated)).await, Ok(false));
         assert_eq!(world.stored()[1].certificate.fingerprint, committed);
 
-        assert_eq!(world.own.follow(&sealer, true, Some(&world.node().await)).await, Ok(true));
+        assert_eq!(world.own.follow(&sealer, true, Some(&outdated)).await, Ok(true));
         assert_ne!(world.node().await.manager_key, committed.0);
         world.raft.shutdown().await;
     }
 
     #[tokio::test]
+    async fn revoked_key_is_not_presented_again() {
+        let mut world = World::new().await;
+        let (outdated, stored, sealer) = (world.node().await, world.stored(), world.keys.sealer());
+        world.own.replace(stored.first(), &sealer).await.unwrap();
+        let current = world.node().await;
+        world.raft.shutdown().await;
+
+        for node in [None, Some(&outdated)] {
+            world.own.follow(&sealer, true, node).await.unwrap();
+            assert_eq!(
+                current.manager_key,
+                world.own.credentials.certificate().unwrap().fingerprint.0
+            );
+        }
+    }
+
+    #[tokio::test]
     async fn interrupted_key_change_ends_without_autolock() {
-        let world = World::new().await;
+        let mut world = World::new().await;
         let (sealer, key) = (world.keys.sealer(), NodeKey::generate().unwrap());
         let next = signed(key, |csr| world.own.authority.sign_manager_key(csr)).unwrap();
         world.own.file.save(&sealer, &[&world.stored()[0], &next]).unwrap();
 
         for _ in 0..2 {
-            world.own.follow(&sealer, false, Some(&world.node().await)).await.unwrap();
+            let node = world.node().await;
+            world.own.follow(&sealer, false, Some(&node)).await.unwrap();
         }
 
         assert_eq!(world.node().await.manager_key, next.certificate.fingerprint.0);
