@@ -159,6 +159,11 @@ fn unreachable(node: &Node, observed: &Observations) -> Option<Problem> {
     let port = observed.unreachable.get(&node.id)?.rsplit(':').next().unwrap_or_default();
     let text = ": the other managers do not reach its manager";
     let advice = format!("open {port}/tcp on it; {SEE_JOURNAL}");
+    // Only autolock gives a manager a key of its own.
+    let advice = match node.manager_key.is_empty() {
+        true => advice,
+        false => format!("if it is locked, run `swarm unlock` on it; otherwise {advice}"),
+    };
     Some(of_node(node, "", ProblemKind::ManagerUnreachable, text, &advice))
 }
 
