@@ -90,7 +90,7 @@ pub use merged_logs::{MergedLogs, WholeLines};
 pub use metrics::{NodeMetrics, RaftMetrics};
 pub use networks::CreatedNetwork;
 pub use nodes::{Managers, Moves, NodeVerdict, Removal, Standing, TaskMove, Verdict};
-pub use payload::PayloadApi;
+pub use payload::{PayloadApi, RotationEffect};
 pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
 pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};

@@ -16,6 +16,19 @@ use crate::{Answer, Client, ClientError, Consistency};
 
 type Call<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
 
+/// What a rotation did to a service that uses the secret or config.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RotationEffect {
+    /// Its spec got the version.
+    Updated,
+    /// Its spec got the version during a paused update, so its running tasks do not.
+    Deferred,
+    /// Its spec already had the version. Its tasks may still have another.
+    Unchanged,
+    /// Its spec has lost the version again, by a rollback or a later change.
+    Undone,
+}
+
 /// The calls for a secret or config. No answer has the data of a secret.
 pub trait PayloadApi: Payload {
     /// Creates one. Refused if the spec is invalid or the name is in use.
@@ -32,8 +45,8 @@ pub trait PayloadApi: Payload {
         spec_version: u64,
         spec: &'a Self::Spec,
     ) -> Call<'a, Self>;
-    /// Rotates, and gives the new version to all services in the same write.
-    fn rotate<'a>(client: &'a Client, id: Self::Id, spec: &'a Self::Spec) -> Call<'a, ()>;
+    /// Rotates, and gives the new version to all services in the same write. Returns that version.
+    fn rotate<'a>(client: &'a Client, id: Self::Id, spec: &'a Self::Spec) -> Call<'a, Self>;
     /// Removes one, and returns warnings. Refused if a service uses it, or if it does not exist.
     fn remove(client: &Client, id: Self::Id) -> Call<'_, Vec<String>>;
     /// Like [`Self::remove`], but also refused if the previous spec of a service needs the object.
@@ -98,11 +111,16 @@ macro_rules! payload_api {
                 })
             }
 
-            fn rotate<'a>(client: &'a Client, id: Self::Id, spec: &'a Self::Spec) -> Call<'a, ()> {
+            fn rotate<'a>(
+                client: &'a Client,
+                id: Self::Id,
+                spec: &'a Self::Spec,
+            ) -> Call<'a, Self> {
                 Box::pin(async move {
                     let (id, spec) = (field::put_id(id), Some(spec.into()));
                     let request = v1::$Rotate { request_id: request_id(), id, spec };
-                    call!(client.control().$rotate(request)).map(drop)
+                    let rotated = call!(client.control().$rotate(request))?;
+                    field::part(rotated.$one, Self::KIND).map_err(|error| client.unreadable(error))
                 })
             }
 
@@ -164,8 +182,8 @@ impl Client {
         })
     }
 
-    /// Rotates a secret or config, and updates all services that use it. Returns these services. The
-    /// rotation starts no job, and a paused update stays paused.
+    /// Rotates a secret or config, and updates all services that use it. Returns these services, also
+    /// if the data is the same. The rotation starts no job, and a paused update stays paused.
     ///
     /// # Errors
     ///
@@ -174,18 +192,26 @@ impl Client {
         &'a self,
         present: &'a P,
         spec: &'a P::Spec,
-    ) -> Call<'a, Vec<Service>> {
+    ) -> Call<'a, Vec<(Service, RotationEffect)>> {
         Box::pin(async move {
             let annotations = present.spec().annotations();
             let name = annotations.version_of().unwrap_or(&annotations.name);
             let before = self.services_using::<P>(name).await?;
-            P::rotate(self, present.id(), spec).await?;
-            let mut after = self.services_using::<P>(name).await?;
-            after.retain(|(new, service)| {
-                before.iter().any(|(old, it)| it.id == service.id && old != new)
-            });
+            let wanted = P::rotate(self, present.id(), spec).await?.id();
+            let after = self.services_using::<P>(name).await?;
             self.remove_old_versions::<P>(name).await?;
-            Ok(after.into_iter().map(|(_, service)| service).collect())
+            let with_effect = |(new, service): (P::Id, Service)| {
+                let effect = match before.iter().find(|(_, it)| it.id == service.id) {
+                    _ if new != wanted => RotationEffect::Undone,
+                    Some((old, _)) if *old == wanted => RotationEffect::Unchanged,
+                    Some((_, it)) if it.is_paused() && service.is_paused() => {
+                        RotationEffect::Deferred
+                    }
+                    _ => RotationEffect::Updated,
+                };
+                (service, effect)
+            };
+            Ok(after.into_iter().map(with_effect).collect())
         })
     }
 

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use anyhow::Context;
-use swarm_client::{Client, ClientError, Consistency, PayloadApi};
+use swarm_client::{Changed, Client, ClientError, Consistency, PayloadApi, RotationEffect};
 use swarm_types::labels::{self, Kind};
 use swarm_types::spec::secret::{ConfigSpec, PayloadSpec, SecretSpec};
 use swarm_types::spec::{Annotations, Driver};
@@ -237,29 +237,42 @@ async fn rotate<P: PayloadApi>(
     let present: P = client.payload(&args.name).await?;
     let mut spec = present.spec().clone();
     set_data(&mut spec, read(&args.file)?);
-    let updated = client.roll_out(&present, &spec).await.context(format!("rotate {}", P::KIND))?;
-    converged(&updated, args.wait, client, out).await
+    let users = client.roll_out(&present, &spec).await.context(format!("rotate {}", P::KIND))?;
+    converged(&users, args.wait, client, out).await
 }
 
-/// Prints the services that got another version, and waits until their tasks have it.
+/// Prints the services that use the version, and waits until their tasks have it.
 async fn converged(
-    updated: &[Service],
+    users: &[(Service, RotationEffect)],
     wait: Wait,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    updated.iter().try_for_each(|service| out.line(&service.spec.annotations.name))?;
-    for service in updated {
+    users.iter().try_for_each(|(service, _)| out.line(&service.spec.annotations.name))?;
+    for (service, effect) in users {
         let name = &service.spec.annotations.name;
-        if service.job.is_some() {
+        if *effect == RotationEffect::Undone {
+            anyhow::bail!("service {name}: a rollback or a later change has undone the rotation");
+        } else if service.job.is_some() {
             out.note(format_args!("job {name} gets the new version with its next run"));
-        } else if service.is_paused() {
+        } else if *effect == RotationEffect::Deferred {
             out.warn(format_args!(
                 "the update of service {name} stays paused: its running tasks keep the old version; \
                  run `swarm service rollback {name}`, or update the service again"
             ));
         } else {
-            wait::converged(wait, &service.clone().into(), client, out).await?;
+            let mut changed = Changed::from(service.clone());
+            if service.is_paused() {
+                // The wait then reports the failure of that update.
+                changed.cursor.initial_update = None;
+            }
+            if service.is_paused() && *effect == RotationEffect::Unchanged {
+                out.warn(format_args!(
+                    "service {name} already has this version, and its update is paused: try it again with \
+                     `swarm service update --force {name}`, or undo it with `swarm service rollback {name}`"
+                ));
+            }
+            wait::converged(wait, &changed, client, out).await?;
         }
     }
     Ok(())

@@ -23,6 +23,7 @@ fn advice_about_services_ends_the_problem() {
             ("no autolock", no_autolock),
             ("repeated update", repeated_update),
             ("rotation during a pause", rotation_during_a_pause),
+            ("repeated rotation", repeated_rotation),
             ("paused job", paused_job),
             ("rebalance without a dry run", rebalance_without_a_dry_run),
         ],
@@ -190,6 +191,30 @@ fn rotation_during_a_pause(rig: &Rig) {
     let _ = rig.run_advised("m1", &warned, "service rollback", &[]).ok();
 
     rig.until("m1", "exec rotated cat /rotated", |ran| ran.stdout == "new");
+}
+
+fn repeated_rotation(rig: &Rig) {
+    let script = |text: &str| rig.write("script", text);
+    rig.run(&format!("secret create twice {}", script("sleep 1000000")));
+    let update = "--update-failure-action pause --update-monitor 3s --rollback-monitor 1s";
+    rig.run(&format!(
+        "{CREATE} --name twice --secret twice {update} busybox:test sh /run/secrets/twice"
+    ));
+    rig.runs("twice", "m1");
+
+    let good = script("sleep 2000000");
+    rig.run(&format!("secret rotate -d twice {good}"));
+    assert_eq!(rig.on("m1", &format!("secret rotate twice {good}")).ok(), "twice");
+    assert_eq!(rig.on("m1", "exec twice cat /run/secrets/twice").ok(), "sleep 2000000");
+
+    let rotate = format!("secret rotate twice {}", script("exit 3"));
+    let (first, repeated) = (rig.on("m1", &rotate), rig.on("m1", &rotate));
+    assert!(first.refusal().contains("update paused"), "{first}");
+    assert!(repeated.refusal().contains("update paused"), "{repeated}");
+
+    let _ = rig.run_advised("m1", &repeated, "service rollback", &[]).ok();
+
+    rig.until("m1", "exec twice cat /run/secrets/twice", |ran| ran.stdout == "sleep 2000000");
 }
 
 fn paused_job(rig: &Rig) {
