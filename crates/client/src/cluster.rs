@@ -96,31 +96,45 @@ impl Client {
         })
     }
 
-    /// The key that unlocks a manager after a restart; empty without autolock.
+    /// The key that unlocks a manager after a restart; empty without autolock. It comes with a warning if no
+    /// quorum has confirmed it.
     ///
     /// # Errors
     ///
-    /// [`ClientError::Refused`] without a leader.
-    pub fn unlock_key(&self) -> BoxFuture<'_, Result<Sensitive, ClientError>> {
+    /// [`ClientError::Refused`] for a remote user without a leader.
+    pub fn unlock_key(&self) -> BoxFuture<'_, Result<(Sensitive, Vec<String>), ClientError>> {
         Box::pin(async move {
-            let answer = call!(self.control().get_unlock_key(v1::GetUnlockKeyRequest {}))?;
-            field::part(answer.key, "key").map_err(|error| self.unreadable(error))
+            let answer = call!(self.control().get_unlock_key(v1::GetUnlockKeyRequest::default()))?;
+            let key = field::part(answer.key, "key").map_err(|error| self.unreadable(error))?;
+            Ok((key, answer.warnings))
         })
     }
 
-    /// Replaces the unlock key. Returns the new one, and warnings.
+    /// Waits until no manager would need an earlier unlock key after a restart. Returns warnings if that is
+    /// not confirmed. Show a new key to the user before this call.
+    #[must_use]
+    pub fn wait_for_key_files(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            let request = v1::GetUnlockKeyRequest { wait_for_managers: true };
+            match call!(self.control().get_unlock_key(request)) {
+                Ok(answer) => answer.warnings,
+                Err(error) => vec![format!(
+                    "keep any previous unlock key, because the managers have not confirmed the change: {error}"
+                )],
+            }
+        })
+    }
+
+    /// Replaces the unlock key.
     ///
     /// # Errors
     ///
     /// [`ClientError::Refused`] without autolock.
-    pub fn rotate_unlock_key(
-        &self,
-    ) -> BoxFuture<'_, Result<(Sensitive, Vec<String>), ClientError>> {
+    pub fn rotate_unlock_key(&self) -> BoxFuture<'_, Result<Sensitive, ClientError>> {
         Box::pin(async move {
             let request = v1::RotateUnlockKeyRequest { request_id: request_id() };
             let answer = call!(self.control().rotate_unlock_key(request))?;
-            let key = field::part(answer.key, "key").map_err(|error| self.unreadable(error))?;
-            Ok((key, answer.warnings))
+            field::part(answer.key, "key").map_err(|error| self.unreadable(error))
         })
     }
 

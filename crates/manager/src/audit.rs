@@ -221,7 +221,7 @@ mod tests {
         let rotate = v1::RotateJoinTokenRequest { request_id: request_id(), role };
         let _ = control.rotate_join_token(rotate).await;
         let _ = control.get_join_token(v1::GetJoinTokenRequest { role }).await;
-        let _ = control.get_unlock_key(v1::GetUnlockKeyRequest {}).await;
+        let _ = control.get_unlock_key(v1::GetUnlockKeyRequest::default()).await;
         for kind in [OperationKind::Backup, OperationKind::Restore, OperationKind::RestoreAs] {
             let start = v1::StartVolumeOperationRequest {
                 request_id: request_id(),

@@ -46,6 +46,7 @@ impl Core {
                 }
             };
             timeout(TIMEOUT, confirmed).await.err()?;
+tracing::warn!(node = %id, "a manager may still need the previous unlock key");
             let node = state.node(&id)?;
             Some(format!(
                 "manager {} has not confirmed the change of the unlock key: keep any previous key until \

@@ -132,6 +132,10 @@ pub(crate) async fn update(Extension(api): Shared, query: Query, body: Json) -> 
     for (_, what) in rotated.into_iter().filter(|(is_requested, _)| *is_requested) {
         rotate(&api, what).await?;
     }
+    if rotates_key || spec.autolock != cluster.spec.autolock {
+        // This response has no warnings, but the manager logs them.
+        api.client.wait_for_key_files().await;
+    }
     reply::done()
 }
 
@@ -150,7 +154,11 @@ async fn rotate(api: &Api, what: Rotated) -> Result<(), ApiError> {
 }
 
 pub(crate) async fn unlock_key(Extension(api): Shared) -> Outcome {
-    let key = api.client.unlock_key().await?;
+    let (key, warnings) = api.client.unlock_key().await?;
+    if let Some(why) = warnings.first() {
+        let text = format!("{why}; `swarm unlock-key` shows it anyway");
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
+    }
     reply::json(&Unlock { unlock_key: String::from_utf8_lossy(key.expose()).into_owned() })
 }
 

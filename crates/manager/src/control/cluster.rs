@@ -7,14 +7,16 @@ use swarm_state::Snapshot;
 use swarm_types::spec::cluster::{CaConfig, ClusterSpec};
 use swarm_types::validate::validate;
 use swarm_types::{
-    Change, Cluster, ClusterTime, Expect, Expected, IdSource, ObjectId, RequestId, Sensitive,
-    Timestamp,
+    Change, Cluster, ClusterTime, Expect, Expected, IdSource, ObjectId, Principal, RequestId,
+    Sensitive, Timestamp,
 };
 use tonic::Status;
 
 use super::outcome::was_applied;
 use super::read::cluster;
 use super::{Control, backup, invalid, root_rotation};
+use crate::access::Access;
+use crate::errors::RETRY_AFTER;
 use crate::leader::cluster_backup::schedule;
 
 impl Control {
@@ -36,15 +38,11 @@ impl Control {
         update: v1::UpdateClusterRequest,
     ) -> Result<v1::UpdateClusterResponse, Status> {
         let mut spec: ClusterSpec = field::part(update.spec, "spec").map_err(invalid)?;
-        let mut warnings = swarm_types::labels::parse(&mut spec).map_err(invalid)?;
+        let warnings = swarm_types::labels::parse(&mut spec).map_err(invalid)?;
         let spec = validate(spec, &mut IdSource::system()).map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
         // A retry must not be checked against the settings that it has written.
         if was_applied(&snapshot, request)? {
-            // Only a cluster that has had autolock has such keys.
-            if spec.autolock || snapshot.nodes().any(|it| !it.manager_key.is_empty()) {
-                warnings.extend(self.core.wait_for_key_files().await);
-            }
             let cluster = Some(cluster_view(&snapshot, self.core.raft.now_and_ahead())?);
             return Ok(v1::UpdateClusterResponse { cluster, warnings });
         }
@@ -66,8 +64,7 @@ impl Control {
             (false, false) => Some(Sensitive::default()),
             (true, false) | (false, true) => None,
         };
-        let changes_key = unlock_key.is_some();
-        if changes_key || root_ca.is_some() || spec.backup != old.spec.backup {
+        if unlock_key.is_some() || root_ca.is_some() || spec.backup != old.spec.backup {
             // The settings and the unlock key must change together. Otherwise managers could be
             // locked with a key that no user knows.
             let what = Expected::Decided(old.meta.decided_version);
@@ -79,18 +76,34 @@ impl Control {
             changes.push(Change::SetCluster(Box::new(next)));
         }
         self.change_all(request, expect, changes).await?;
-        if changes_key {
-            warnings.extend(self.core.wait_for_key_files().await);
-        }
         let snapshot = self.core.raft.snapshot();
         let cluster = Some(cluster_view(&snapshot, self.core.raft.now_and_ahead())?);
         Ok(v1::UpdateClusterResponse { cluster, warnings })
     }
 
-    pub(crate) async fn unlock_key(&self) -> Result<v1::UnlockKeyResponse, Status> {
-        let snapshot = self.view(false).await?.snapshot;
-        let key = Some((&cluster(&snapshot)?.unlock_key).into());
-        Ok(v1::UnlockKeyResponse { key, warnings: Vec::new() })
+    /// The host's admin gets the key without a quorum too, because the other managers may be locked.
+    pub(crate) async fn unlock_key(
+        &self,
+        request: v1::GetUnlockKeyRequest,
+    ) -> Result<v1::UnlockKeyResponse, Status> {
+        let is_host_admin =
+            self.access == Access::Local && self.principal.principal == Principal::LocalAdmin;
+        let mut warnings = Vec::new();
+        match self.view(false).await {
+            Ok(_) => {}
+            Err(error) if is_host_admin && !error.metadata().contains_key(RETRY_AFTER) => {
+                warnings.push(format!(
+                    "the unlock key of this manager may be outdated: {}",
+                    error.message()
+                ));
+            }
+            Err(error) => return Err(error),
+        }
+        let key = Some((&cluster(&self.core.raft.snapshot())?.unlock_key).into());
+        if request.wait_for_managers {
+            warnings.extend(self.core.wait_for_key_files().await);
+        }
+        Ok(v1::UnlockKeyResponse { key, warnings })
     }
 
     pub(crate) async fn rotate_unlock_key(
@@ -112,7 +125,7 @@ impl Control {
             self.change(request, expect, Change::SetCluster(Box::new(next))).await?;
         }
         let key = Some((&cluster(&self.core.raft.snapshot())?.unlock_key).into());
-        Ok(v1::UnlockKeyResponse { key, warnings: self.core.wait_for_key_files().await })
+        Ok(v1::UnlockKeyResponse { key, warnings: Vec::new() })
     }
 }
 
@@ -156,7 +169,6 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::access::Access;
     use crate::testing::World;
 
     fn control(world: &World) -> Control {
@@ -216,7 +228,10 @@ mod tests {
 
         assert!(UnlockKey::parse(&drawn).is_ok());
         assert_eq!(key(&world), drawn);
-        assert_eq!(control.unlock_key().await.unwrap().key, Some((&drawn).into()));
+        assert_eq!(
+            control.unlock_key(Default::default()).await.unwrap().key,
+            Some((&drawn).into())
+        );
         let off = update(&world, set(false));
         control.update_cluster(world.request(), off).await.unwrap();
         assert!(key(&world).expose().is_empty());
@@ -239,6 +254,18 @@ mod tests {
         assert_eq!(first, again);
         assert_eq!(first.key, Some((&stored(&world).unlock_key).into()));
         assert_ne!(stored(&world).unlock_key, before);
+    }
+
+    #[tokio::test]
+    async fn only_the_hosts_admin_reads_the_unlock_key_without_a_quorum() {
+        let world = World::new().await;
+        world.core.raft.shutdown().await;
+
+        let local = control(&world).unlock_key(Default::default()).await.unwrap();
+        let remote = Control::new(world.core.clone(), Access::Certificate);
+
+        assert!(local.warnings.concat().contains("may be outdated"), "{:?}", local.warnings);
+        assert!(remote.unlock_key(Default::default()).await.is_err());
     }
 
     #[tokio::test]

@@ -314,7 +314,8 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::GetUnlockKeyRequest>,
     ) -> Answer<v1::UnlockKeyResponse> {
-        self.audited_read("GetUnlockKey", request, Ok("unlock key"), self.unlock_key()).await
+        let read = self.unlock_key(*request.get_ref());
+        self.audited_read("GetUnlockKey", request, Ok("unlock key"), read).await
     }
 
     async fn rotate_unlock_key(

@@ -21,6 +21,8 @@ use crate::role_change::node_of;
 
 /// How long a quorum may take to confirm the unlock key.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for the user to receive a new unlock key, before the file needs it.
+const ADOPTION_DELAY: Duration = Duration::from_secs(1);
 /// Pause after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -33,12 +35,17 @@ pub(crate) async fn follow(
     (own_key, index): (&mut OwnKey, &watch::Sender<u64>),
     agent: &mut watch::Receiver<AgentState>,
 ) {
+    let mut was_current = false;
     loop {
         let (snapshot, mut watch) = raft.watch();
         let is_current = is_right(file, snapshot.cluster().map(AsRef::as_ref));
         if is_current {
             index.send_replace(snapshot.applied());
+            was_current = snapshot.cluster().is_some();
         } else {
+            if std::mem::take(&mut was_current) {
+                sleep(ADOPTION_DELAY).await;
+            }
             let Err(why) = settled(raft, file, path).await else { continue };
             // The quorum may refuse the key that this manager presents, so `own_key` must still run.
             tracing::warn!(why, "the key file is not encrypted with the cluster's unlock key yet");

@@ -18,18 +18,22 @@ pub(crate) struct UnlockKey {
 
 pub(crate) async fn run(args: UnlockKey, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let (key, warnings) = match args.rotate {
-        true => client.rotate_unlock_key().await?,
-        false => (client.unlock_key().await?, Vec::new()),
+        true => (client.rotate_unlock_key().await?, Vec::new()),
+        false => client.unlock_key().await?,
     };
     out.warn_once(&warnings);
     anyhow::ensure!(!key.expose().is_empty(), "no unlock key is set");
-    if out.quiet() {
-        return Ok(out.line(text(&key))?);
+    match (out.quiet(), args.rotate) {
+        (true, _) => out.line(text(&key))?,
+        (false, true) => {
+            out.line(format_args!("Successfully rotated manager unlock key.\n\n{}", Command(&key)))?
+        }
+        (false, false) => out.line(Command(&key))?,
     }
     if args.rotate {
-        out.line("Successfully rotated manager unlock key.\n")?;
+        out.warn_once(&client.wait_for_key_files().await);
     }
-    Ok(out.line(Command(&key))?)
+    Ok(())
 }
 
 /// Prints how to use an unlock key, in Docker's words.

@@ -51,8 +51,12 @@ pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
         out.line("Swarm updated.")?;
     }
     if spec.autolock && !cluster.spec.autolock {
-        let key = client.unlock_key().await?;
+        let (key, warnings) = client.unlock_key().await?;
+        out.warn_once(&warnings);
         out.line(format_args!("\n{}", unlock_key::Command(&key)))?;
+    }
+    if args.autolock.is_some() {
+        out.warn_once(&client.wait_for_key_files().await);
     }
     if args.backup.take_over {
         backup::take_over(client, out).await?;

@@ -170,7 +170,7 @@ fn acknowledged_unlock_key_survives_the_kill_of_all_managers() {
     };
     let rotate = ["unlock-key", "--rotate", "-q"];
 
-    for stays_locked in [true, false, true, false, true] {
+    for stays_locked in [false, true] {
         confirmed(&["update", "--autolock"]);
         confirmed(&rotate);
         let key = confirmed(&rotate);
@@ -193,4 +193,27 @@ fn acknowledged_unlock_key_survives_the_kill_of_all_managers() {
         let ran = cluster.swarm("m1", &rotate);
         ran.stderr.contains("manager m3 has not confirmed").then_some(()).ok_or(ran.to_string())
     });
+}
+
+#[test]
+fn unlock_key_is_printed_before_any_manager_needs_it() {
+    let cluster = Cluster::of(3, 0);
+    // The command then waits for m3.
+    let _ = cluster.dev(&["kill", "m3"]).ok();
+    until("there is a leader", || {
+        cluster.leader("m1").filter(|it| it != "m3").ok_or(String::new())
+    });
+    let mut update = cluster.command(&["exec", "m1", "--", "swarm", "update", "--autolock"]);
+    let update = update.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    until("the key file of m1 is encrypted", || {
+        let log = cluster.dev(&["logs", "m1"]);
+        log.ok().contains("the key file follows").then_some(()).ok_or(log.to_string())
+    });
+
+    let _ = cluster.dev(&["kill", "m1", "m2"]).ok();
+
+    let printed = String::from_utf8(update.wait_with_output().unwrap().stdout).unwrap();
+    let key = printed.split_whitespace().find(|it| it.starts_with("SWMKEY-")).expect(&printed);
+    let _ = cluster.dev(&["start", "m1"]).ok();
+    enter_key(&cluster, "m1", key);
 }

@@ -214,7 +214,7 @@ fn ask_with_stolen_key(node: &Node) -> Result<(), Code> {
         runtime.block_on(async {
             let channel = swarm_crypto::tls::channel("127.0.0.1:2377", &credentials).unwrap();
             let mut control = ControlClient::new(channel);
-            let response = control.get_unlock_key(v1::GetUnlockKeyRequest {}).await;
+            let response = control.get_unlock_key(v1::GetUnlockKeyRequest::default()).await;
             response.map(drop).map_err(|refusal| refusal.code())
         })
     })
