@@ -180,7 +180,8 @@ impl Control {
         if next.is_none() {
             changes.push(P::CREATE(version, spec));
         }
-        changes.extend(use_version(&snapshot, name, P::OBJECT(version)));
+        let is_repeated = next == Some(id) && present.version_of().is_none();
+        changes.extend(use_version(&snapshot, name, P::OBJECT(version), is_repeated));
         if let Ok(after) = snapshot.after(&changes)
             && let Some(refusal) =
                 swarm_planner::closed_routes(&snapshot, &after).find_map(|(_, it)| it.err())
@@ -258,8 +259,17 @@ fn versions<'s, P: Served>(snapshot: &'s Snapshot, wanted: &P::Spec) -> Vec<Vers
 }
 
 /// The changes that give `version` to all services that use another version of `name`.
-fn use_version(snapshot: &Snapshot, name: &str, version: ObjectId) -> Vec<Change> {
-    let users = snapshot.services().filter(|service| service.needs_version(name, version));
+/// A repeated rotation leaves previous specs unchanged, so that a rollback can still undo the first one.
+fn use_version(
+    snapshot: &Snapshot,
+    name: &str,
+    version: ObjectId,
+    is_repeated: bool,
+) -> Vec<Change> {
+    let users = snapshot.services().filter(|service| match is_repeated {
+        true => service.spec.with_version(name, version).is_some(),
+        false => service.needs_version(name, version),
+    });
     users.map(|service| Change::UseVersion(service.id, version)).collect()
 }
 
