@@ -246,6 +246,9 @@ fn from_a_form(docker: &Docker) {
     });
     let created = docker.ask("POST", "/services/create", &service.to_string());
     assert_eq!(created.status, 201, "{}", String::from_utf8_lossy(&created.body));
-    let made = get(docker, "/services/form");
-    assert_eq!(rows(&made["Endpoint"]["VirtualIPs"]).len(), 1, "{made}");
+    until("the service has a virtual address", || {
+        let made = get(docker, "/services/form");
+        let count = made["Endpoint"]["VirtualIPs"].as_array().map(Vec::len);
+        if count == Some(1) { Ok(()) } else { Err(made.to_string()) }
+    });
 }
