@@ -16,7 +16,7 @@ use crate::{Answer, Client, ClientError, Consistency};
 
 type Call<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
 
-/// What a rotation did to a service that uses the secret or config.
+/// The effect of a secret or config rotation on one service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RotationEffect {
     /// Its spec got the version.

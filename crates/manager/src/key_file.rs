@@ -39,14 +39,15 @@ impl Core {
         let (Some(own), Some(cluster)) = (self.key_file.get(), state.cluster()) else {
             return Vec::new();
         };
+        let wanted = Some(cluster.meta.version);
         let waits = self.managers().into_iter().map(|(id, _)| async move {
             let confirmed = async {
-                while self.key_file_index_of(id, &own.credentials).await < Some(cluster.meta.version) {
+                while self.key_file_index_of(id, &own.credentials).await < wanted {
                     sleep(POLL_INTERVAL).await;
                 }
             };
             timeout(TIMEOUT, confirmed).await.err()?;
-tracing::warn!(node = %id, "a manager may still need the previous unlock key");
+            tracing::warn!(node = %id, "a manager may still need the previous unlock key");
             let node = state.node(&id)?;
             Some(format!(
                 "manager {} has not confirmed the change of the unlock key: keep any previous key until \

@@ -66,7 +66,7 @@ impl Control {
 }
 
 impl<R: Clone + Send + Sync, O: Clone + Send + Sync> AuditedCall<'_, R, O> {
-    /// False for a call whose effect is no write to the log, such as a dry run. Its outcome is not stored.
+    /// Sets whether the log stores the outcome of the call. A dry run, for example, stores none.
     pub(super) fn replicated(self, is_replicated: bool) -> Self {
         Self { is_replicated, ..self }
     }

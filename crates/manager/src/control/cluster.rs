@@ -81,7 +81,7 @@ impl Control {
         Ok(v1::UpdateClusterResponse { cluster, warnings })
     }
 
-    /// The host's admin gets the key without a quorum too, because the other managers may be locked.
+    /// Reads the unlock key. The local admin needs no quorum, because the other managers may be locked.
     pub(crate) async fn unlock_key(
         &self,
         request: v1::GetUnlockKeyRequest,

@@ -70,8 +70,8 @@ impl Control {
         Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 
-    /// Admits and writes a submission. A plan without changes is proposed too, so that a late attempt does
-    /// nothing.
+    /// Admits and writes a submission. An empty plan is also proposed: it uses up the request id, so the
+    /// state ignores delayed duplicates.
     async fn release(
         &self,
         request: RequestId,

@@ -106,11 +106,11 @@ impl Control {
         done.map_err(|error| self.with_names(&errors::not_proposed(&error)))
     }
 
-    /// Proposes a group of changes for the caller.
+    /// Authorizes a group of changes, and proposes it.
     ///
     /// # Errors
     ///
-    /// The caller may not make the changes, or no manager became leader within 3 s. Nothing was changed.
+    /// The caller lacks permission, or no leader was elected within 3 s. The state is unchanged.
     async fn propose(
         &self,
         request: RequestId,

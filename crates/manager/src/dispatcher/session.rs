@@ -174,8 +174,8 @@ async fn feed(core: &Core, live: &Session, sender: &Sender) {
     loop {
         tokio::select! {
             () = live.about_changed.notified() => {}
-            // A demoted manager gets no more log entries. Close the session of its own node, so that
-            // the node reads its new role from another manager before the next heartbeat.
+            // Replication to a demoted manager stops. Closing the session makes the local agent
+            // reconnect to another manager, which reports the new role.
             () = tokio::time::sleep(OWN_NODE_POLL), if live.node == core.node => {
                 let is_fit = core.is_fit();
                 // A single check may fall into an election.

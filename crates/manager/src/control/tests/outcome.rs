@@ -12,7 +12,7 @@ async fn call_create(control: &Control, id: RequestId) -> Result<(), Status> {
     Api::create_service(control, Request::new(create)).await.map(drop)
 }
 
-/// Deploys the stack `shop`, with one service.
+/// A request to deploy the stack `shop`, with one service.
 fn deploy(id: RequestId) -> v1::DeployStackRequest {
     let mut web = ServiceSpec::try_from(spec("shop_web", 1)).unwrap();
     web.annotations.labels.insert(swarm_types::spec::NAMESPACE_LABEL.to_owned(), "shop".to_owned());
@@ -146,9 +146,10 @@ async fn used_request_id_reveals_no_service_of_another_stack() {
     let rights = Rights { role: Role::Deployer, stacks, ..Rights::admin() };
     let caller = swarm_access::Caller { rights, ..swarm_access::Caller::local_admin() };
 
-    let hidden = Control::local(world.core.clone(), Arc::new(caller)).remove(used, login).await;
-    let shown = control(&world).remove(world.request(), login).await;
+    let as_deployer =
+        Control::local(world.core.clone(), Arc::new(caller)).remove(used, login).await;
+    let as_admin = control(&world).remove(world.request(), login).await;
 
-    assert_eq!(hidden.unwrap().warnings, [""; 0]);
-    assert!(shown.unwrap().warnings.concat().contains("wiki"));
+    assert_eq!(as_deployer.unwrap().warnings, [""; 0]);
+    assert!(as_admin.unwrap().warnings.concat().contains("wiki"));
 }
