@@ -16,7 +16,6 @@ use swarm_manager::Authority;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::text::with_causes;
 use swarm_types::{Node, Timestamp};
-use tonic::Status;
 
 use crate::NodeError;
 use crate::identity::NodeIdentity;
@@ -84,13 +83,7 @@ impl OwnKey {
                     self.show(None)?;
                 }
             }
-            // A session needs a valid certificate. This one is not saved.
-            let is_expired = |it: &NodeCertificate| it.certificate.flaw(Timestamp::now()).is_some();
             if let Some(own) = all.pop() {
-                let own = match is_expired(&own) {
-                    true => signed(own.key, |csr| self.authority.renew(csr))?,
-                    false => own,
-                };
                 self.show(Some(&own))?;
             }
             return Ok(is_settled);
@@ -139,7 +132,7 @@ impl OwnKey {
         sealer: &Sealer,
     ) -> Result<(), String> {
         let key = NodeKey::generate().map_err(|error| with_causes(&error))?;
-        let next = signed(key, |csr| self.authority.sign_manager_key(csr))?;
+        let next = self.sign(key)?;
         let all: Vec<_> = before.into_iter().chain([&next]).collect();
         self.file.save(sealer, &all).map_err(|error| with_causes(&error))?;
         self.make_known(&next).await
@@ -174,7 +167,7 @@ impl OwnKey {
     ) -> Result<(), String> {
         let is_due = is_half_over(&own.certificate) || self.has_other_issuer(&own);
         if is_due {
-            own = signed(own.key, |csr| self.authority.renew(csr))?;
+            own = self.sign(own.key)?;
         }
         if is_due || is_older_left {
             self.file.save(sealer, &[&own]).map_err(|error| with_causes(&error))?;
@@ -196,9 +189,27 @@ impl OwnKey {
         known.trust_root
     }
 
+    /// Presents the key. An expired certificate is renewed in memory only: saving would seal the
+    /// file with the newest store key, and hide that the manager's key is due for replacement.
     fn show(&self, own: Option<&NodeCertificate>) -> Result<(), String> {
-        let presented = self.credentials.show_own(own, &self.root());
+        let renewed = match own {
+            Some(own) if own.certificate.flaw(Timestamp::now()).is_some() => {
+                let key = NodeKey::from_pem(&own.key.to_pem());
+                Some(self.sign(key.map_err(|error| with_causes(&error))?)?)
+            }
+            _ => None,
+        };
+        let presented = self.credentials.show_own(renewed.as_ref().or(own), &self.root());
         presented.map_err(|error| with_causes(&error))
+    }
+
+    /// Signs a certificate even if the replica doesn't know the key, because the replica can only
+    /// catch up once the manager presents it. Managers still refuse a key that was never committed.
+    fn sign(&self, key: NodeKey) -> Result<NodeCertificate, String> {
+        let csr = key.csr().map_err(|error| with_causes(&error))?;
+        let chain = self.authority.sign_manager_key(&csr);
+        let chain = chain.map_err(|refusal| refusal.message().to_owned())?;
+        NodeCertificate::new(chain, key).map_err(|error| with_causes(&error))
     }
 }
 
@@ -217,15 +228,6 @@ fn reseal(
         file.save(sealer, &Vec::from_iter(&stored.certificates))?;
     }
     Ok(Unsealed { is_newest: true, ..stored })
-}
-
-fn signed(
-    key: NodeKey,
-    sign: impl FnOnce(&[u8]) -> Result<String, Status>,
-) -> Result<NodeCertificate, String> {
-    let csr = key.csr().map_err(|error| with_causes(&error))?;
-    let chain = sign(&csr).map_err(|refusal| refusal.message().to_owned())?;
-    NodeCertificate::new(chain, key).map_err(|error| with_causes(&error))
 }
 
 #[cfg(test)]
@@ -283,6 +285,73 @@ mod tests {
         fn stored(&self) -> Vec<NodeCertificate> {
             self.own.file.load(&self.keys.sealer()).unwrap().certificates
         }
+
+        /// Restarts the manager with an unfinished key change and expired certificates. Returns the
+        /// key that the replica knows, and then the next one.
+        fn restart_expired_in_key_change(&mut self) -> [Fingerprint; 2] {
+            let snapshot = self.raft.snapshot();
+            let ca = &snapshot.cluster().unwrap().root_ca;
+            let root = RootCa::from_pem(&ca.cert, &ca.key).unwrap();
+            let current = self.stored().remove(0);
+            let identity = current.certificate.identity;
+            let life = swarm_types::defaults::NODE_CERT_EXPIRY;
+            let signed_at = Timestamp::now().before(life * 2);
+            let [current, next] = [current.key, NodeKey::generate().unwrap()].map(|key| {
+                let chain = root.issue(&key.csr().unwrap(), &identity, life, signed_at).unwrap();
+                NodeCertificate::new(chain, key).unwrap()
+            });
+            self.own.file.save(&self.keys.sealer(), &[&current, &next]).unwrap();
+            self.own.credentials.show_own(Some(&current), &self.own.root()).unwrap();
+            self.own.committed = None;
+            [current.certificate.fingerprint, next.certificate.fingerprint]
+        }
+
+        fn assert_presents_valid(&self, key: Fingerprint) {
+            let presented = self.own.credentials.certificate().unwrap();
+            assert_eq!(presented.fingerprint, key);
+            assert_eq!(presented.flaw(Timestamp::now()), None);
+        }
+    }
+
+    #[tokio::test]
+    async fn expired_keys_are_tried_in_turn_with_valid_certificates() {
+        let mut world = World::new().await;
+        let [current, next] = world.restart_expired_in_key_change();
+        let sealer = world.keys.sealer();
+
+        for key in [next, current] {
+            world.own.follow(&sealer, true, None).await.unwrap();
+            world.assert_presents_valid(key);
+        }
+        world.raft.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn expired_key_is_committed_with_a_valid_certificate() {
+        let mut world = World::new().await;
+        let [current, _] = world.restart_expired_in_key_change();
+        let node = world.node().await;
+        let sealer = world.keys.sealer();
+        // Without a store the commit fails, so the manager stays on the key that it commits with.
+        world.raft.shutdown().await;
+
+        world.own.follow(&sealer, true, Some(&node)).await.unwrap_err();
+
+        world.assert_presents_valid(current);
+    }
+
+    #[tokio::test]
+    async fn expired_key_is_renewed_before_the_replica_has_its_commit() {
+        let mut world = World::new().await;
+        let [_, next] = world.restart_expired_in_key_change();
+        let node = Node { manager_key: next.0.to_vec(), ..world.node().await };
+        let sealer = world.keys.sealer();
+
+        world.own.follow(&sealer, true, Some(&node)).await.unwrap();
+
+        world.assert_presents_valid(next);
+        assert_eq!(world.stored()[0].certificate.flaw(Timestamp::now()), None);
+        world.raft.shutdown().await;
     }
 
     #[tokio::test]
@@ -326,7 +395,7 @@ mod tests {
     async fn interrupted_key_change_ends_without_autolock() {
         let mut world = World::new().await;
         let (sealer, key) = (world.keys.sealer(), NodeKey::generate().unwrap());
-        let next = signed(key, |csr| world.own.authority.sign_manager_key(csr)).unwrap();
+        let next = world.own.sign(key).unwrap();
         world.own.file.save(&sealer, &[&world.stored()[0], &next]).unwrap();
 
         for _ in 0..2 {
