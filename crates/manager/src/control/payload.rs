@@ -180,7 +180,9 @@ impl Control {
         if next.is_none() {
             changes.push(P::CREATE(version, spec));
         }
-        let is_repeated = next == Some(id) && present.version_of().is_none();
+        // `id` may be an older version, for example if two clients rotate at once.
+        let existing = P::FIND(&snapshot, &version);
+        let is_repeated = existing.is_some_and(|it| it.spec().annotations().name == name);
         changes.extend(use_version(&snapshot, name, P::OBJECT(version), is_repeated));
         if let Ok(after) = snapshot.after(&changes)
             && let Some(refusal) =
@@ -259,17 +261,18 @@ fn versions<'s, P: Served>(snapshot: &'s Snapshot, wanted: &P::Spec) -> Vec<Vers
 }
 
 /// The changes that give `version` to all services that use another version of `name`.
-/// A repeated rotation leaves previous specs unchanged, so that a rollback can still undo the first one.
+/// A repeated rotation skips services in an unfinished update or rollback. Both of their specs would
+/// get the version, and no rollback could undo the first rotation.
 fn use_version(
     snapshot: &Snapshot,
     name: &str,
     version: ObjectId,
     is_repeated: bool,
 ) -> Vec<Change> {
-    let users = snapshot.services().filter(|service| match is_repeated {
-        true => service.spec.with_version(name, version).is_some(),
-        false => service.needs_version(name, version),
-    });
+    let users = snapshot
+        .services()
+        .filter(|service| service.needs_version(name, version))
+        .filter(|service| !is_repeated || service.previous_in_use().is_none());
     users.map(|service| Change::UseVersion(service.id, version)).collect()
 }
 

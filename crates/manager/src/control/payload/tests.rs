@@ -1,5 +1,9 @@
 use swarm_proto::v1::control_server::Control as _;
-use swarm_types::SecretId;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::spec::secret::{FileTarget, SecretReference};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::task::TaskRuntime;
+use swarm_types::{SecretId, Service, ServiceId};
 use tonic::{Code, Request};
 
 use super::*;
@@ -57,6 +61,56 @@ async fn a_name_passes_to_the_version_with_the_data() {
     let snapshot = world.core.raft.snapshot();
     let named = |name| snapshot.secret_by_name(name).map(|it| it.id);
     assert_eq!([named("key"), named("key.v2")], [Some(first), Some(two.created())]);
+}
+
+/// Creates a service that uses the secret `key`.
+async fn service_with_secret(world: &mut World, secret: SecretId) -> ServiceId {
+    let mut spec = ServiceSpec::default();
+    "web".clone_into(&mut spec.annotations.name);
+    let TaskRuntime::Container(container) = &mut spec.task.runtime else { panic!("a container") };
+    let target = FileTarget::default();
+    container.secrets.push(SecretReference { id: secret, name: "key".to_owned(), target });
+    let id: ServiceId = world.ids.draw();
+    world.change(Change::CreateService(Box::new(Service::new(id, spec)))).await;
+    id
+}
+
+#[tokio::test]
+async fn repeated_rotation_keeps_the_version_for_the_rollback() {
+    use UpdateState::{Paused, RollbackCompleted, RollbackPaused, RollbackStarted, Updating};
+
+    for state in [Updating, Paused, RollbackStarted, RollbackPaused, RollbackCompleted] {
+        let mut world = World::new().await;
+        let control = Control::new(world.core.clone(), Access::Local);
+        let [create, rotate] = [world.request(), world.request()];
+        let good: SecretId = create.created();
+        let bad: SecretId = rotate.created();
+        control.create_payload::<Secret>(create, Some(spec("key", b"good"))).await.unwrap();
+        let web = service_with_secret(&mut world, good).await;
+        control.rotate_payload::<Secret>(rotate, good, Some(spec("key", b"bad"))).await.unwrap();
+        let status = Box::new(UpdateStatus { state, ..UpdateStatus::swapped() });
+        let change = if matches!(state, Updating | Paused) {
+            Change::SetUpdateStatus(web, status)
+        } else {
+            Change::RollbackService(web, status)
+        };
+        world.change(change).await;
+
+        // The caller may name either version.
+        for id in [bad, good] {
+            let same = Some(spec("key", b"bad"));
+            control.rotate_payload::<Secret>(world.request(), id, same).await.unwrap();
+        }
+
+        let snapshot = world.core.raft.snapshot();
+        let service = snapshot.service(&web).unwrap();
+        let previous = &service.previous.as_ref().unwrap().spec;
+        let versions =
+            [&service.spec, previous].map(|it| it.task.container().unwrap().secrets[0].id);
+        let is_rolling_back = matches!(state, RollbackStarted | RollbackPaused);
+        let expected = if is_rolling_back { [good, bad] } else { [bad, good] };
+        assert_eq!(versions, expected, "{state:?}");
+    }
 }
 
 #[tokio::test]
