@@ -10,7 +10,7 @@ use swarm_types::Change;
 use swarm_types::object::node::NodeDescription;
 use swarm_types::spec::node::NodeRole;
 use testkit::eventually;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_stream::StreamExt;
 use tonic::Code;
 use tonic::transport::Server;
@@ -34,6 +34,8 @@ struct Fake {
     callers: Arc<watch::Sender<usize>>,
     /// Number of lines that it has sent.
     sent: Arc<watch::Sender<u64>>,
+    /// Ends the removal of a volume.
+    volume_removed: Arc<Notify>,
 }
 
 impl Tasks for Fake {
@@ -73,7 +75,9 @@ impl Tasks for Fake {
         &self,
         _: Request<v1::RemoveNodeVolumeRequest>,
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
-        tokio::time::sleep(RESPONSE_TIMEOUT + Duration::from_secs(1)).await;
+        self.callers.send_modify(|callers| *callers += 1);
+        self.volume_removed.notified().await;
+        self.callers.send_modify(|callers| *callers -= 1);
         Ok(Response::new(v1::RemoveLocalVolumeResponse::default()))
     }
 
@@ -204,6 +208,7 @@ struct World {
     session_id: Vec<u8>,
     callers: watch::Receiver<usize>,
     sent: watch::Receiver<u64>,
+    volume_removed: Arc<Notify>,
 }
 
 impl World {
@@ -224,13 +229,14 @@ impl World {
         let first = session.message().await.unwrap().unwrap();
         let fake = Fake::default();
         let (callers, sent) = (fake.callers.subscribe(), fake.sent.subscribe());
+        let volume_removed = fake.volume_removed.clone();
         let session_id = first.session_id;
         serve(channel.clone(), session_id.clone(), fake).await;
         let knows = |seat: &Seat| seat.snapshot().node(&worker)?.session.as_ref().map(|_| ());
         for seat in &many.seats {
             eventually("it knows the session", || knows(seat)).await;
         }
-        Self { many, worker, session, channel, session_id, callers, sent }
+        Self { many, worker, session, channel, session_id, callers, sent, volume_removed }
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
@@ -440,8 +446,12 @@ async fn a_manager_that_is_demoted_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_node_is_named_in_time_and_workers_may_not_ask() {
-    let world = World::new().await;
+async fn silent_node_is_named_in_time_but_a_volume_removal_may_take_longer() {
+    let mut world = World::new().await;
+    let mut remover = world.client(&world.many.seats[0]);
+    let request = world.request(v1::RemoveNodeVolumeRequest::default());
+    let removal = tokio::spawn(async move { remover.remove_volume(request).await });
+    world.called_by(1).await;
     let began = Instant::now();
 
     let mut client = world.client(&world.many.seats[0]);
@@ -449,20 +459,18 @@ async fn a_silent_node_is_named_in_time_and_workers_may_not_ask() {
 
     assert_eq!(silent.code(), Code::DeadlineExceeded);
     assert!(silent.message().contains(world.worker.as_str()) && began.elapsed() < SOON);
-    let worker = world.many.credentials(world.worker, NodeRole::Worker);
-    let mut asking = TasksClient::new(world.many.seats[2].to(&worker));
-    let refused = asking.stats(world.request(v1::StatsRequest::default())).await.unwrap_err();
-    assert_eq!(refused.code(), Code::PermissionDenied);
+    // The removal began first, so it has outlasted the timeout of other calls.
+    world.volume_removed.notify_one();
+    timeout(SOON, removal).await.unwrap().unwrap().unwrap();
     world.many.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn removal_of_a_volume_may_take_longer_than_other_calls() {
+async fn workers_may_not_call_nodes() {
     let world = World::new().await;
-    let mut client = world.client(&world.many.seats[0]);
-
-    let removal = client.remove_volume(world.request(v1::RemoveNodeVolumeRequest::default()));
-
-    timeout(SOON, removal).await.unwrap().unwrap();
+    let worker = world.many.credentials(world.worker, NodeRole::Worker);
+    let mut asking = TasksClient::new(world.many.seats[2].to(&worker));
+    let refused = asking.stats(world.request(v1::StatsRequest::default())).await.unwrap_err();
+    assert_eq!(refused.code(), Code::PermissionDenied);
     world.many.end().await;
 }
