@@ -141,7 +141,7 @@ kinds! {
     StaleCopy "stale_copy" Volume,
     /// A volume has data, and no service mounts it.
     UnusedVolume "unused_volume" Volume,
-    /// The data of a service has several writers that no compose file declares.
+    /// The data of a service has several writers, and is not declared shared.
     SecondWriter "second_writer" Service,
     /// A service has fewer running tasks than it should.
     ShortOfTasks "short_of_tasks" Service,

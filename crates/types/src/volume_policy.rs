@@ -31,6 +31,9 @@ pub const MAX_PAUSE_LABEL: &str = "swarm.volume.max-pause";
 pub const RATE_LIMIT_LABEL: &str = "swarm.volume.rate-limit";
 /// Label that declares a volume to hold plain files, such as uploads, and no database.
 pub const SHARED_LABEL: &str = "swarm.volume.shared";
+/// Label of a service with the paths of its mounts that hold plain files. It is for mounts that can't have
+/// [`SHARED_LABEL`], such as host folders.
+pub const SHARED_FOLDERS_LABEL: &str = "swarm.shared-folders";
 /// The limit of a freeze without [`MAX_PAUSE_LABEL`].
 pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(2);
 

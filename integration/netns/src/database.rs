@@ -77,6 +77,7 @@ impl<'a> Database<'a> {
         let line = format!(
             "service create --detach --name {name} --constraint node.role==worker --restart-delay \
              500ms --entrypoint sh {options} --mount type=bind,source={},target=/witness \
+             --label swarm.shared-folders=/witness \
              {POSTGRES_IMAGE} -c",
             self.witness.display()
         );

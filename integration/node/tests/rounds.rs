@@ -115,7 +115,9 @@ impl<'a> Load<'a> {
         let rows = names.map(|(name, count)| node.running(name, count)).concat();
         let steady = rows.into_iter().map(|row| (row.id.clone(), node.process(&row.id))).collect();
         let mortals = MORTALS.to_string();
-        let flags = ["--mount", &mount, "--env", "TASK={{.Task.ID}}", "--replicas", &mortals];
+        let shared = "--label=swarm.shared-folders=/out";
+        let flags =
+            ["--mount", &mount, shared, "--env", "TASK={{.Task.ID}}", "--replicas", &mortals];
         create("mortal", &flags, &["sh", "-c", MORTAL]);
         Self { node, out, steady, reported: BTreeMap::new(), cut: BTreeSet::new() }
     }

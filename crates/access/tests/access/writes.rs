@@ -189,7 +189,7 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
     let world = World::new();
     let deployment = |name: &str, action, spec| {
         let service = DeployedService {
-            declared_tasks: 0,
+            is_declared: false,
             name: name.to_owned(),
             action,
             spec,

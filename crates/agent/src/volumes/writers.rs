@@ -18,7 +18,8 @@ use crate::store::LocalTask;
 const INTERPRETERS: [&str; 7] = ["java", "node", "perl", "php", "python", "python3", "ruby"];
 
 impl NodeVolumes {
-    /// Waits for the tasks of removed services that write to the same data, as after a rename.
+    /// Waits for the tasks of removed services that write to the same data, as after the rename of a
+    /// service or a project.
     pub(crate) async fn await_removed_writers(
         &self,
         node: &NodeFacts,
@@ -61,36 +62,40 @@ impl NodeVolumes {
         Ok(())
     }
 
-    /// The unfinished tasks of the stack's other services that write to data of `task`, with its name.
+    /// The unfinished tasks of other services that write to data of `task`, with its name.
     async fn other_writers(
         &self,
         node: &NodeFacts,
         task: &Task,
         filter: impl Fn(&LocalTask) -> bool,
     ) -> Vec<(Task, String)> {
-        let stack = task.template.service_annotations.stack();
+        let own = written(task, node).await;
+        if own.is_empty() {
+            return Vec::new();
+        }
         let others: Vec<Task> = (self.tasks.subscribe().borrow().values())
             .filter(|it| filter(it))
             .map(|it| &it.task)
             .filter(|it| it.service() != task.service() && !it.status.state.is_terminal())
-            .filter(|it| it.template.service_annotations.stack() == stack)
             .cloned()
             .collect();
         let mut writers = Vec::new();
         for other in others {
-            let (own, theirs) = (written(task, node).await, written(&other, node).await);
+            let theirs = written(&other, node).await;
             writers.extend(own.intersection(&theirs).map(|data| (other.clone(), data.clone())));
         }
         writers
     }
 }
 
-/// The volumes that are not shared, and the folders of the host, to which a task may write.
+/// The volumes and host folders to which a task may write, unless the user has declared them shared.
 async fn written(task: &Task, node: &NodeFacts) -> BTreeSet<String> {
     let mounts = config::container(task, node).map(|it| it.mounts).unwrap_or_default();
     let mut all = BTreeSet::new();
     for mount in mounts {
         match mount {
+            Mount::Volume { target, .. } | Mount::Bind { target, .. }
+                if task.template.service_annotations.fields.shares_folder(&target) => {}
             Mount::Volume { name, read_only: false, labels, .. } if !name.is_empty() => {
                 let volume = Annotations::of(Kind::Volume, name, labels);
                 // The labels of the mount lack the changes of `volume update`.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use swarm_planner::{
     VolumeState, VolumeStatus, check_disruption, check_orphaned_writer, check_per_node,
-    check_reset, lost_with, missing_repository, scope_change, tied_services, volume_statuses,
+    check_reset, check_volume_writers, lost_with, missing_repository, scope_change, tied_services,
+    volume_statuses,
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -60,7 +61,9 @@ impl Control {
             if scope == VolumeScope::PerNode {
                 check_per_node(snapshot, volume)?;
             }
-            Ok(vec![scope_change(snapshot, volume, scope)])
+            let change = scope_change(snapshot, volume, scope);
+            check_volume_writers(snapshot, volume.name(), &change)?;
+            Ok(vec![change])
         })
         .await
     }

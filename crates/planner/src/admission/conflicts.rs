@@ -113,13 +113,11 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
         review.left_behind.extend(it.effects);
     }
     for it in writers::added(effect, &review.after) {
-        let checked = match &it.way_out {
-            Some(way_out) if !policy.allow_second_writer => Err(format!("{}; {way_out}", it.fact)),
-            _ => Ok(vec![it.warning]),
-        };
+        let is_refused = it.is_same_program && !policy.allow_second_writer;
+        let checked = if is_refused { Err(it.refusal()) } else { Ok(vec![it.warning()]) };
         review.record("service", &it.service, checked);
         review.hazard =
-            Some(Conflict { object: format!("service {}", it.service), message: it.fact });
+            Some(Conflict { object: format!("service {}", it.service), message: it.fact() });
     }
     Ok(review)
 }

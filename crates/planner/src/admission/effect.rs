@@ -38,7 +38,7 @@ impl<'v> Effect<'v> {
     /// The services that a deploy leaves in its stack, although the files do not define them.
     pub(super) fn left_over(&self) -> Vec<&Service> {
         let entries = self.files.iter().filter(|it| !it.is_rollback).flat_map(|it| &it.entries);
-        let undefined = entries.filter(|it| it.declared_tasks == 0);
+        let undefined = entries.filter(|it| !it.is_declared);
         let services = undefined.filter_map(|it| self.after.service_by_name(&it.name));
         services.map(|it| &**it).filter(|it| !is_one_off(it)).collect()
     }

@@ -12,7 +12,7 @@ use swarm_types::{Object, Service, ServiceId};
 use super::Effect;
 use crate::volumes::members::slot_numbers;
 use crate::volumes::mounts::{Mounter, concurrency, users_of};
-use crate::volumes::writers::{Data, is_one_off, is_same_program};
+use crate::volumes::writers::{Data, how_to_mount, is_one_off, is_same_program};
 
 /// Data, and where a container sees it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,7 +100,7 @@ fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bo
         _ if !left.subpath.is_empty() => format!(", with the subpath {}", left.subpath),
         _ if has_subpath_now => ", without a subpath".to_owned(),
         Data::Volume(name) | Data::Unmanaged(name) => {
-            format!(" (in a compose file, give the volume `name: {name}`)")
+            format!(" ({})", how_to_mount(name, old.annotations.stack()))
         }
         Data::Path(_) => ", or stop the service and move the files".to_owned(),
     };

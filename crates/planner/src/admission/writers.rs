@@ -1,49 +1,87 @@
-//! Checks each undeclared writer that a request adds to data that is already in use.
+//! Checks each writer that a request adds to data that is already in use.
 //!
 //! A second instance of the same program is refused, because two servers corrupt a database. Any other writer
-//! gets a warning. Unrelated services often share storage that Swarm does not own, so only the services of
-//! one stack and one program count there.
+//! gets a warning, unless one set of compose files defines all writers. Unrelated services often share storage
+//! that Swarm does not own, so only services of one program count there.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
-use swarm_types::ServiceId;
-use swarm_types::object::folder::HostFolder;
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Service, ServiceId};
 
 use super::Effect;
 use crate::deployment::jobs::is_finished;
-use crate::volumes::folders::Home;
-use crate::volumes::mounts::{Mounter, concurrency, was_created_with_options};
+use crate::volumes::instances::Instances;
+use crate::volumes::mounts::was_created_with_options;
 use crate::volumes::writers::{
-    Data, Writer, WriterIndex, container_host, describe_several, is_declared, is_one_off,
-    is_single, on_foreign_storage, repeats, written,
+    Data, WriterIndex, container_host, describe_several, is_declared, is_one_off, is_single,
+    on_foreign_storage, repeats, second_writer, written,
 };
 
 /// An undeclared writer that a request adds.
 pub(super) struct SecondWriter {
     pub(super) service: String,
-    /// The data and its writers, for a refusal.
-    pub(super) fact: String,
-    /// What to do; `Some` if the writer is probably the same program again.
-    pub(super) way_out: Option<String>,
+    data: Data,
+    /// All writers, such as `service db and service pg`.
+    writers: String,
+    /// What to do.
+    advice: String,
+    /// The writer is probably the same program again.
+    pub(super) is_same_program: bool,
+}
+
+impl SecondWriter {
+    pub(super) fn fact(&self) -> String {
+        format!("{} would have two writers: {}", self.data, self.writers)
+    }
+
+    pub(super) fn refusal(&self) -> String {
+        format!("{}; {}", self.fact(), self.advice)
+    }
+
     /// The sentence for a request that is admitted.
-    pub(super) warning: String,
+    pub(super) fn warning(&self) -> String {
+        format!("{}; {}", second_writer(&self.data, "gets", &self.writers), self.advice)
+    }
 }
 
 /// At most one finding for each volume or path. `after` has the new labels of volumes.
 pub(super) fn added(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
-    let mut grown: BTreeMap<Data, BTreeMap<ServiceId, u64>> = BTreeMap::new();
+    let mut found = BTreeMap::new();
+    for writer in second_instances(effect, after).into_iter().chain(other_services(effect, after)) {
+        found.entry(writer.data.clone()).or_insert(writer);
+    }
+    found.into_values().collect()
+}
+
+/// Replicas, and services of other stacks with the same image.
+fn second_instances(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
+    let earlier = Instances::new(effect.before);
+    let instances = Instances::new(after);
+    let clashes = effect.services().flat_map(|(_, new)| instances.added(&earlier, new));
+    clashes
+        .map(|clash| SecondWriter {
+            service: clash.service.spec.annotations.name.clone(),
+            writers: clash.writers(),
+            advice: clash.advice(after),
+            data: clash.data,
+            is_same_program: true,
+        })
+        .collect()
+}
+
+/// Services that begin to write beside others.
+fn other_services(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
+    let mut joined: BTreeMap<Data, BTreeSet<ServiceId>> = BTreeMap::new();
     let mut stacks = BTreeSet::new();
     for (old, new) in effect.services() {
         let known = old.map(|old| written(after, new.id, old)).unwrap_or_default();
         let has_peers = !new.spec.annotations.stack().is_empty() || is_one_off(new);
         stacks.insert(new.spec.annotations.stack());
-        for (data, tasks) in written(after, new.id, &new.spec) {
-            let before = known.get(&data).copied().unwrap_or(0);
-            if tasks > before && (has_peers || matches!(data, Data::Volume(_))) {
-                grown.entry(data).or_default().insert(new.id, before);
+        for data in written(after, new.id, &new.spec).into_keys() {
+            if !known.contains_key(&data) && (has_peers || matches!(data, Data::Volume(_))) {
+                joined.entry(data).or_default().insert(new.id);
             }
         }
     }
@@ -52,15 +90,16 @@ pub(super) fn added(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> 
         let all = after.services().map(|it| &**it);
         Vec::from_iter(all.filter(|it| stacks.contains(it.spec.annotations.stack())))
     });
-    let (mut index, mut found) = (WriterIndex::new(after), Vec::new());
-    for (data, grown) in &grown {
+    let mut index = WriterIndex::new(after);
+    let mut found = Vec::new();
+    for (data, joined) in &joined {
         let writers = match data {
             Data::Volume(name) | Data::Unmanaged(name) => {
                 index.among(&after.possible_users(name), data)
             }
             Data::Path(_) => index.among(of_stack.as_slice(), data),
         };
-        found.extend(Case { effect, after, data, grown }.judge(writers));
+        found.extend(Case { effect, after, data, joined }.judge(writers));
     }
     found
 }
@@ -70,99 +109,75 @@ struct Case<'a> {
     effect: &'a Effect<'a>,
     after: &'a Snapshot,
     data: &'a Data,
-    /// The services that add writers, each with its number of writers before the request.
-    grown: &'a BTreeMap<ServiceId, u64>,
+    /// The services that begin to write.
+    joined: &'a BTreeSet<ServiceId>,
 }
 
 impl Case<'_> {
-    fn judge(&self, mut writers: Vec<Writer<'_>>) -> Option<SecondWriter> {
-        let (view, data) = (self.after, self.data);
-        if container_host(view, data).is_none() && self.is_declared(&writers) {
+    fn judge(&self, mut writers: Vec<&Service>) -> Option<SecondWriter> {
+        let view = self.after;
+        let data = self.data;
+        if self.is_allowed(&writers) {
             return None;
         }
         let is_owned = match data {
-            Data::Volume(name) if is_single(view, name, &writers) => true,
+            Data::Volume(name) if is_single(view, name, writers.first()?) => true,
             Data::Volume(name) if !was_created_with_options(view, name) => return None,
             _ => false,
         };
-        let is_added = |it: &Writer<'_>| self.grown.contains_key(&it.service.id);
-        writers.retain(|it| is_added(it) || !is_finished(view, it.service));
+        let is_added = |it: &Service| self.joined.contains(&it.id);
+        writers.retain(|it| is_added(it) || !is_finished(view, it));
         let findings = writers.iter().filter(|it| is_added(it)).filter_map(|&new| {
             let rivals = if is_owned { writers.clone() } else { on_foreign_storage(new, &writers) };
             let names = describe_several(view, data, &rivals)?;
-            if container_host(view, data).is_none() && self.is_declared(&rivals) {
+            if self.is_allowed(&rivals) {
                 return None;
             }
-            let share = data.how_to_share(view);
-            let scaled = self.scaled(new).filter(|_| is_owned || is_tied(view, new, data));
-            let way_out = self.left_over(new, &rivals).or_else(|| self.same_command(new, &rivals));
+            let way_out = self.left_over(&rivals).or_else(|| self.same_command(new, &rivals));
+            // The job of `swarm run --like` can't be labeled, so the advice names the service beside it.
+            let labeled =
+                rivals.iter().find(|it| is_one_off(new) && !is_one_off(it)).unwrap_or(&new);
+            let share = data.how_to_share(view, labeled.id, &labeled.spec);
             Some(SecondWriter {
-                service: new.name().to_owned(),
-                fact: format!("{data} would have two writers: {names}"),
-                way_out: way_out.or(scaled).map(|it| format!("{it}; {share}")),
-                warning: format!(
-                    "{data} gets a second writer, which can corrupt a database: {names} write to it; {share}"
-                ),
+                service: new.spec.annotations.name.clone(),
+                data: data.clone(),
+                writers: names,
+                is_same_program: way_out.is_some(),
+                advice: way_out.map_or_else(|| share.clone(), |it| format!("{it}; {share}")),
             })
         });
-        findings.min_by_key(|it| it.way_out.is_none())
+        findings.min_by_key(|it| !it.is_same_program)
     }
 
-    fn is_declared(&self, writers: &[Writer<'_>]) -> bool {
+    /// Whether one set of files declares all writers.
+    fn is_allowed(&self, writers: &[&Service]) -> bool {
+        if container_host(self.after, self.data).is_some() {
+            return false;
+        }
         let Some(files) = &self.effect.files else {
             return is_declared(self.after, self.data, writers);
         };
         writers.iter().all(|writer| {
-            files
-                .entries
-                .iter()
-                .any(|it| it.name == writer.name() && writer.tasks <= it.declared_tasks)
+            files.entries.iter().any(|it| it.is_declared && it.name == writer.spec.annotations.name)
         })
     }
 
-    /// The service begins to write to the data of a left-over service, as after a rename.
-    fn left_over(&self, new: Writer<'_>, rivals: &[Writer<'_>]) -> Option<String> {
+    /// A service begins to write to the data of a left-over service, as after a rename.
+    fn left_over(&self, rivals: &[&Service]) -> Option<String> {
         let left = self.effect.left_over();
-        let other =
-            rivals.iter().find(|it| left.iter().any(|left| left.id == it.service.id))?.name();
-        (self.grown.get(&new.service.id) == Some(&0))
-            .then(|| format!("add --prune to remove {other} first, which is not in the files"))
+        let other = rivals.iter().find(|it| left.iter().any(|left| left.id == it.id))?;
+        let name = &other.spec.annotations.name;
+        Some(format!("add --prune to remove {name} first, which is not in the files"))
     }
 
     /// `swarm run --like` repeats the command of a service that has a task.
-    fn same_command(&self, new: Writer<'_>, rivals: &[Writer<'_>]) -> Option<String> {
+    fn same_command(&self, new: &Service, rivals: &[&Service]) -> Option<String> {
         let has_task =
             |id| self.after.tasks_of_service(&id).any(|it| !it.status.state.is_terminal());
-        let server =
-            rivals.iter().find(|it| repeats(new.service, it.service) && has_task(it.service.id));
-        server.map(|it| {
-            format!(
-                "use a different command from the one that {} runs, or stop that service first",
-                it.name()
-            )
-        })
+        let server = rivals.iter().find(|it| repeats(new, it) && has_task(it.id))?;
+        Some(format!(
+            "use a different command from the one that {} runs, or stop that service first",
+            server.spec.annotations.name
+        ))
     }
-
-    /// A service is scaled from one replica to several, directly or via zero.
-    fn scaled(&self, new: Writer<'_>) -> Option<String> {
-        let old = self.effect.before.service(&new.service.id)?;
-        let had_data = match self.data {
-            Data::Volume(name) => Mounter::of_service(old).has_volume(self.after, name, 1),
-            data => mounts_folder(&old.spec, data),
-        };
-        let was_alone = had_data && concurrency(&old.spec).is_some_and(|tasks| tasks <= 1);
-        (self.effect.files.is_none() && was_alone && new.tasks > 1 && !self.is_declared(&[new]))
-            .then(|| "keep one replica, or declare the replicas in the compose file".to_owned())
-    }
-}
-
-/// Whether the data is a host folder on the one node that gets all tasks of the writer.
-fn is_tied(view: &Snapshot, writer: Writer<'_>, data: &Data) -> bool {
-    let spec = &writer.service.spec;
-    mounts_folder(spec, data) && Home::of_spec(view, spec).is_some()
-}
-
-fn mounts_folder(spec: &ServiceSpec, data: &Data) -> bool {
-    let mut mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
-    mounts.any(|it| HostFolder::of(it).is_some() && Data::untracked(it).as_ref() == Some(data))
 }

@@ -53,7 +53,7 @@ impl<'v> DeployDraft<'v> {
         now: ClusterTime,
     ) -> Result<Self, DeployError> {
         let mut release = Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?);
-        release.declared = declarations::of_files(view, stack);
+        release.declared = declarations::of_files(stack);
         let bound = view.after(&release.objects.changes)?;
         let candidates = stack.services.iter().map(|file| Candidate::of(&release, &bound, file));
         let mut candidates = candidates.collect::<Result<Vec<_>, _>>()?;
@@ -262,7 +262,7 @@ impl<'a> Candidate<'a> {
             failure_action: named.unwrap_or(options.failure_action),
             workload: Workload::Unknown,
             deployer: String::new(),
-            declared_tasks: 0,
+            is_declared: false,
         };
         release.record(entry, self.present);
     }
@@ -399,7 +399,7 @@ fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &Depl
             failure_action: options.failure_action,
             workload: Workload::Unknown,
             deployer: String::new(),
-            declared_tasks: 0,
+            is_declared: false,
         };
         release.record(entry, service);
     }

@@ -39,8 +39,8 @@ pub(crate) struct Release<'v> {
     pub(super) changes: Vec<Change>,
     /// The services that the caller has decided on, by name. Others stay as they are.
     pub(super) services: BTreeMap<String, (DeployedService, ServiceStatus)>,
-    /// [`DeployedService::declared_tasks`] by service.
-    pub(super) declared: BTreeMap<String, u64>,
+    /// The names of the services that the files define.
+    pub(super) declared: BTreeSet<String>,
 }
 
 /// The parts of a new deployment that do not follow from its changes.
@@ -60,7 +60,7 @@ impl<'v> Release<'v> {
             objects,
             changes: Vec::new(),
             services: BTreeMap::new(),
-            declared: BTreeMap::new(),
+            declared: BTreeSet::new(),
         }
     }
 
@@ -91,11 +91,11 @@ impl<'v> Release<'v> {
     }
 
     /// Records what the deployment does with a service. Fills in `before`, `workload`, `deployer` and
-    /// `declared_tasks`.
+    /// `is_declared`.
     pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
         let (mut status, last) = (ServiceStatus::default(), newest(self.view, self.stack));
         entry.workload = self.workload(&entry.name, present);
-        entry.declared_tasks = self.declared.get(&entry.name).copied().unwrap_or(0);
+        entry.is_declared = self.declared.contains(&entry.name);
         let recorded = || self.unfinished(&entry.name, None).map(|(it, _)| &it.deployer);
         entry.deployer =
             present.map(|it| &it.deployer).or_else(recorded).cloned().unwrap_or_default();
@@ -144,7 +144,7 @@ impl<'v> Release<'v> {
             failure_action: FailureAction::Continue,
             workload: Workload::Unknown,
             deployer: String::new(),
-            declared_tasks: 0,
+            is_declared: false,
         };
         self.record(entry, Some(service));
     }
@@ -241,13 +241,13 @@ impl<'v> Release<'v> {
     /// Whether the files declare writers that a user has added by hand. Only a deployment records that.
     fn declares_more_writers(&self) -> bool {
         let (view, last) = (self.view, newest(self.view, self.stack));
-        self.declared.iter().any(|(name, tasks)| {
+        self.declared.iter().any(|name| {
             let Some(service) = view.service_by_name(name) else { return false };
             let recorded = last.and_then(|it| it.service(name)).map(|(entry, _)| entry);
             let data = |spec: &ServiceSpec| {
                 BTreeSet::from_iter(written(view, service.id, spec).into_keys())
             };
-            let known = recorded.filter(|it| it.declared_tasks >= *tasks);
+            let known = recorded.filter(|it| it.is_declared);
             let known = known.and_then(|it| it.spec.as_ref()).map(data).unwrap_or_default();
             last.is_some_and(|it| it.status.state == DeploymentState::Completed)
                 && !data(&service.spec).is_subset(&known)

@@ -115,7 +115,7 @@ pub(crate) fn draft_rollback<'v>(
             failure_action,
             workload: Workload::Unknown,
             deployer: String::new(),
-            declared_tasks: 0,
+            is_declared: false,
         };
         release.record(entry, present);
     }

@@ -1,8 +1,9 @@
 //! Problems with the number of services that use a volume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
+use swarm_types::Service;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
@@ -11,14 +12,24 @@ use super::fault;
 use super::volumes::{key, of_volume};
 use crate::VolumeStatus;
 use crate::deployment::jobs::is_finished;
-use crate::volumes::other_stacks;
+use crate::volumes::instances::Instances;
+use crate::volumes::mounts::{Mounter, concurrency};
 use crate::volumes::writers::{
-    Data, Writer, WriterIndex, container_host, describe_several, is_declared, on_foreign_storage,
-    written,
+    Data, WriterIndex, container_host, describe_several, how_to_mount, is_declared,
+    on_foreign_storage, second_writer,
 };
 
+/// At most one problem for each volume, and for each host folder of a stack.
 pub(super) fn second_writers(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
-    let (mut index, mut all) = (WriterIndex::new(view), Vec::new());
+    let mut all = Vec::new();
+    let instances = Instances::new(view);
+    for clash in view.services().flat_map(|it| instances.clashes(it)) {
+        if !is_finished(view, clash.service) {
+            let advice = clash.advice(view);
+            all.push(problem(view, &clash.data, clash.service, &clash.writers(), advice));
+        }
+    }
+    let mut index = WriterIndex::new(view);
     for volume in statuses.iter().map(|it| &it.volume).filter(|it| it.scope == VolumeScope::Single)
     {
         let data = Data::Volume(volume.name().to_owned());
@@ -26,71 +37,74 @@ pub(super) fn second_writers(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<
         if describe_several(view, &data, &writers).is_none() {
             continue;
         }
-        writers.retain(|it| !is_finished(view, it.service));
-        all.extend(second_writer(view, &key(volume), &volume.stack, &data, &writers));
+        writers.retain(|it| !is_finished(view, it));
+        all.extend(undeclared(view, &data, &writers));
     }
-    for ((stack, data), writers) in untracked_writers(view) {
-        if is_declared(view, &data, &writers) {
-            continue;
+    for ((_, data), writers) in untracked_writers(view) {
+        if !is_declared(view, &data, &writers) {
+            let mut rivals = writers.iter().map(|it| on_foreign_storage(it, &writers));
+            all.extend(rivals.find_map(|it| undeclared(view, &data, &it)));
         }
-        let key = format!("stack/{stack}/{data}");
-        let mut rivals = writers.iter().map(|it| on_foreign_storage(*it, &writers));
-        all.extend(rivals.find_map(|it| second_writer(view, &key, stack, &data, &it)));
     }
-    for service in view.services() {
-        let Some(text) = other_stacks::second_writer(view, service) else { continue };
-        let (name, stack) = (&service.spec.annotations.name, service.spec.annotations.stack());
-        all.push(Problem {
-            severity: Severity::Warning,
-            stack: stack.to_owned(),
-            advice: "stop one of them, or give each its own folder".to_owned(),
-            ..fault(format!("service/{name}/second_writer"), ProblemKind::SecondWriter, name, &text)
-        });
-    }
+    let mut keys = BTreeSet::new();
+    all.retain(|it| keys.insert(it.key.clone()));
     all
 }
 
 /// The writers of host folders and of volumes with options, by stack.
-fn untracked_writers(view: &Snapshot) -> BTreeMap<(&str, Data), Vec<Writer<'_>>> {
-    let mut all = BTreeMap::<_, Vec<_>>::new();
-    for service in view.services().map(|it| &**it) {
+fn untracked_writers(view: &Snapshot) -> BTreeMap<(&str, Data), Vec<&Service>> {
+    let mut all = BTreeMap::<_, Vec<&Service>>::new();
+    for service in view.services() {
         let stack = service.spec.annotations.stack();
-        let mut mounts = service.spec.task.container().into_iter().flat_map(|it| &it.mounts);
+        let writes = Mounter::of_service(service).untracked_writes();
+        let written = BTreeSet::from_iter(writes.map(|(data, _)| data));
         if stack.is_empty()
-            || mounts.all(|it| Data::untracked(it).is_none())
+            || written.is_empty()
+            || concurrency(&service.spec) == Some(0)
             || is_finished(view, service)
         {
             continue;
         }
-        for (data, tasks) in written(view, service.id, &service.spec) {
-            if !matches!(data, Data::Volume(_)) {
-                all.entry((stack, data)).or_default().push(Writer { service, tasks });
-            }
+        for data in written {
+            all.entry((stack, data)).or_default().push(service);
         }
     }
     all
 }
 
-fn second_writer(
-    view: &Snapshot,
-    key: &str,
-    stack: &str,
-    data: &Data,
-    writers: &[Writer<'_>],
-) -> Option<Problem> {
+fn undeclared(view: &Snapshot, data: &Data, writers: &[&Service]) -> Option<Problem> {
     let names = describe_several(view, data, writers)?;
     if container_host(view, data).is_none() && is_declared(view, data, writers) {
         return None;
     }
-    let text =
-        format!("{data} has a second writer, which can corrupt a database: {names} write to it");
-    let service = writers.first()?.name();
-    Some(Problem {
+    let first = writers.first()?;
+    let advice = format!(
+        "stop all but one, or mount it read-only; {}",
+        data.how_to_share(view, first.id, &first.spec)
+    );
+    Some(problem(view, data, first, &names, advice))
+}
+
+fn problem(view: &Snapshot, data: &Data, writer: &Service, names: &str, advice: String) -> Problem {
+    let annotations = &writer.spec.annotations;
+    let tracked = match data {
+        Data::Volume(name) => view.volume_by_name(name),
+        Data::Unmanaged(_) | Data::Path(_) => None,
+    };
+    let stack = tracked.map_or(annotations.stack(), |it| &it.stack);
+    let subject = tracked.map_or_else(|| format!("stack/{stack}/{data}"), |it| key(it));
+    let text = second_writer(data, "has", names);
+    Problem {
         severity: Severity::Warning,
         stack: stack.to_owned(),
-        advice: format!("stop all but one, or mount it read-only; {}", data.how_to_share(view)),
-        ..fault(format!("{key}/second_writer"), ProblemKind::SecondWriter, service, &text)
-    })
+        advice,
+        ..fault(
+            format!("{subject}/second_writer"),
+            ProblemKind::SecondWriter,
+            &annotations.name,
+            &text,
+        )
+    }
 }
 
 pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
@@ -99,8 +113,9 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     (status.services.is_empty() && has_data && !status.copies.is_empty()).then(|| {
         let text = format!("volume {name} has data, and no service mounts it");
         let advice = format!(
-            "mount it again (in a compose file, give the volume `name: {name}`), or remove it if you \
-             do not need it; `swarm volume inspect {name}` shows where it is"
+            "mount it again ({}), or remove it if you do not need it; `swarm volume inspect {name}` \
+             shows where it is",
+            how_to_mount(name, &volume.stack)
         );
         let (key, kind) = (format!("{}/unused_volume", key(volume)), ProblemKind::UnusedVolume);
         Problem { severity: Severity::Warning, ..of_volume(volume, key, kind, &text, &advice) }

@@ -11,6 +11,7 @@ use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
 use swarm_types::{Change, ServiceId, Volume};
 
 use super::group::VolumeGroup;
+use super::instances::check_volume_writers;
 use super::mounts::{Mounter, is_unmanaged, options, was_created_with_options};
 use super::operations::{NO_REPOSITORY, VolumeDecision, auto_failover};
 use super::release::slots_in;
@@ -60,7 +61,9 @@ pub fn update_labels(
     }
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     decision.expect_unchanged(volume);
-    decision.changes.push(Change::SetVolumeLabels(volume.id, labels));
+    let change = Change::SetVolumeLabels(volume.id, labels);
+    check_volume_writers(view, name, &change)?;
+    decision.changes.push(change);
     Ok(decision)
 }
 

@@ -13,6 +13,7 @@ pub(crate) mod folders;
 pub(crate) mod group;
 pub(crate) mod handover;
 pub(crate) mod images;
+pub(crate) mod instances;
 mod labels;
 mod locate;
 pub(crate) mod members;
@@ -28,6 +29,7 @@ pub(crate) mod standby;
 pub(crate) mod writers;
 
 pub use folders::tied_services;
+pub use instances::check_volume_writers;
 pub use labels::{missing_repository, update_labels};
 pub use locate::{VolumeState, VolumeStatus, volume_statuses};
 pub(crate) use operations::auto_failover::fails_over_by_itself;

@@ -180,6 +180,12 @@ impl<'s> Mounter<'s> {
         mounts.iter().find(|mount| mount.target.trim_end_matches('/') == path.trim_end_matches('/'))
     }
 
+    /// The source of a mount with its placeholders filled in; `None` if it depends on the task or its node.
+    pub(crate) fn common_source(&self, mount: &Mount) -> Option<String> {
+        let source = self.tracked_name(mount, 1)?;
+        (self.tracked_name(mount, 2).as_ref() == Some(&source)).then_some(source)
+    }
+
     fn tracked_name(&self, mount: &Mount, slot: u64) -> Option<String> {
         if mount.source.is_empty() {
             let name = || anonymous_name(&self.annotations.name, slot, &mount.target);

@@ -20,6 +20,7 @@ use swarm_types::{
 
 use super::locate::{discover, locate, unavailable};
 use super::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, options, users_of};
+use super::writers::Data;
 use super::{folders, group};
 use crate::bindings::NewBindings;
 use crate::node_names::hostname;
@@ -280,14 +281,20 @@ pub(crate) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
         && crate::schedule::has_units(&[(&spec.task, 1)], &node.description)
 }
 
-/// True if a new task would write to a copy to which an old task writes.
+/// True if a new task would write to a copy or a host folder to which an old task writes.
 pub(crate) fn writes_same_copy(view: &Snapshot, new: &Task, old: &Task) -> bool {
-    let written = |task: &Task| -> BTreeSet<String> {
-        let mounter = Mounter::of_template(&task.template).filter(|_| !old.volumes.is_empty());
-        let mounts = mounter.into_iter().flat_map(|it| it.in_slot(view, task.slot));
-        mounts.filter(|mount| !mount.read_only).map(|mount| mount.name).collect()
+    if new.node != old.node {
+        return false;
+    }
+    let written = |task: &Task| -> BTreeSet<Data> {
+        let Some(mounter) = Mounter::of_template(&task.template) else { return BTreeSet::new() };
+        let volumes =
+            if old.volumes.is_empty() { Vec::new() } else { mounter.in_slot(view, task.slot) };
+        let volumes =
+            volumes.into_iter().filter(|it| !it.read_only).map(|it| Data::Volume(it.name));
+        volumes.chain(mounter.untracked_writes().map(|(data, _)| data)).collect()
     };
-    new.node == old.node && !written(new).is_disjoint(&written(old))
+    !written(new).is_disjoint(&written(old))
 }
 
 fn is_single(volume: &Volume) -> bool {

@@ -18,6 +18,7 @@ use super::mounts::{
 };
 use super::operations::auto_failover;
 use super::placement::{initial_scope, on_different_nodes, suits};
+use super::writers::Data;
 use crate::node_names::hostname;
 use crate::schedule::constraint;
 
@@ -151,6 +152,13 @@ impl Findings {
         last_warned_slot: u64,
     ) -> Self {
         let (mut findings, mounter) = (Self::default(), Mounter::of_spec(id, spec));
+        for (data, _) in mounter
+            .untracked_writes()
+            .filter(|_| starts_first(spec) && concurrency(spec) != Some(0))
+        {
+            let share = data.how_to_share(view, id, spec);
+            findings.warnings.push(format!("{}; {share}", stops_first(&data)));
+        }
         if !mounter.may_have_volumes(view) {
             return findings;
         }
@@ -186,11 +194,7 @@ impl Findings {
                     continue;
                 }
                 if warns && !mount.read_only && starts_first(spec) {
-                    findings.warnings.push(format!(
-                        "on one node the old task stops first, despite the order start-first: volume \
-                         {} must not have two writers",
-                        mount.name
-                    ));
+                    findings.warnings.push(stops_first(&Data::Volume(mount.name.clone())));
                 }
                 findings.errors.extend(name_clash(view, spec, &mount.name));
                 findings.errors.extend(check_scope(&mount.name, scope, &mount.labels).err());
@@ -345,6 +349,13 @@ fn failover_policy<'a>(view: &'a Snapshot, mount: &'a TrackedMount) -> &'a Volum
         .map_or(own, |it| it.policy())
 }
 
+fn stops_first(data: &Data) -> String {
+    format!(
+        "on one node the old task stops first, despite the order start-first: {data} must not have two \
+         writers"
+    )
+}
+
 fn starts_first(spec: &ServiceSpec) -> bool {
     [&spec.update, &spec.rollback]
         .into_iter()
@@ -353,7 +364,7 @@ fn starts_first(spec: &ServiceSpec) -> bool {
 }
 
 /// Why one node cannot run that many tasks of the spec; `None` if it can.
-fn node_limit(spec: &ServiceSpec, tasks: u64) -> Option<String> {
+pub(super) fn node_limit(spec: &ServiceSpec, tasks: u64) -> Option<String> {
     let mut ports = spec.endpoint.ports.iter();
     if let Some(port) = ports.find(|it| it.mode == PublishMode::Host && it.published != 0) {
         return Some(format!("only one of them can publish port {} there", port.published));

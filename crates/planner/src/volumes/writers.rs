@@ -8,17 +8,16 @@ use std::path::PathBuf;
 
 use swarm_state::Snapshot;
 use swarm_types::image::ImageRef;
-use swarm_types::object::deployment::DeployedService;
 use swarm_types::object::folder::HostFolder;
-use swarm_types::object::volume::{VolumeScope, has_compose_rules};
+use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::volume_policy::SHARED_LABEL;
-use swarm_types::{Service, ServiceId};
+use swarm_types::volume_policy::{SHARED_FOLDERS_LABEL, SHARED_LABEL};
+use swarm_types::{Deployment, Service, ServiceId};
 
 use super::members::slot_numbers;
-use super::mounts::{Mounter, TrackedMount, concurrency, is_socket, is_unmanaged};
+use super::mounts::{Mounter, TrackedMount, concurrency, is_socket, is_unmanaged, users_of};
 use super::placement::initial_scope;
 use crate::deployment::declarations::in_force;
 
@@ -52,18 +51,32 @@ impl Data {
         }
     }
 
-    /// How a user allows several writers.
-    pub(crate) fn how_to_share(&self, view: &Snapshot) -> String {
-        let step = match self {
-            Self::Volume(name)
-                if view.volume_by_name(name).is_some_and(|it| it.scope == VolumeScope::Single) =>
-            {
-                format!("run `swarm volume update --label-add {SHARED_LABEL}=true {name}`")
-            }
-            Self::Path(_) => "deploy all writers from one compose file with swarm".to_owned(),
-            _ => format!("give the volume the label {SHARED_LABEL}=true"),
+    /// How a user allows a service to share the data with other writers.
+    pub(crate) fn how_to_share(
+        &self,
+        view: &Snapshot,
+        id: ServiceId,
+        spec: &ServiceSpec,
+    ) -> String {
+        let on_volume = format!("give the volume the label {SHARED_LABEL}=true");
+        let on_service = || {
+            let write = written(view, id, spec).remove(self).unwrap_or_default();
+            let declared = spec.annotations.fields.shared_folders.iter().cloned();
+            let paths = Vec::from_iter(declared.chain(write.targets)).join(",");
+            let name = &spec.annotations.name;
+            format!("give service {name} the label {SHARED_FOLDERS_LABEL}={paths}")
         };
-        format!("if it holds plain files such as uploads, {step}")
+        let step = match self {
+            Self::Volume(name) if view.volume_by_name(name).is_some() => format!(
+                "{on_volume}, in its compose file or with `swarm volume update --label-add \
+                 {SHARED_LABEL}=true {name}`"
+            ),
+            // A compose file can't label an external volume, and the managers don't track this one yet.
+            Self::Volume(name) if view.nodes_reporting(name).next().is_some() => on_service(),
+            Self::Volume(_) | Self::Unmanaged(_) => on_volume,
+            Self::Path(_) => on_service(),
+        };
+        format!("for plain files such as uploads, but never for a database, {step}")
     }
 }
 
@@ -76,9 +89,17 @@ impl fmt::Display for Data {
     }
 }
 
-/// The data to which a spec writes, with the number of tasks that do so at the same time. Shared volumes
-/// are left out.
-pub(crate) fn written(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeMap<Data, u64> {
+/// How a service writes to some data.
+#[derive(Default)]
+pub(crate) struct Write {
+    /// The number of its tasks that write at the same time; 1 for a global service.
+    pub(crate) tasks: u64,
+    /// Where its containers mount the data.
+    pub(crate) targets: BTreeSet<String>,
+}
+
+/// The data to which a spec writes. Data that the user has declared shared is left out.
+pub(crate) fn written(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeMap<Data, Write> {
     written_in(view, id, spec, slot_numbers(view, id, spec, concurrency(spec).unwrap_or(1)))
 }
 
@@ -88,45 +109,64 @@ pub(crate) fn written_in(
     id: ServiceId,
     spec: &ServiceSpec,
     slots: impl IntoIterator<Item = u64>,
-) -> BTreeMap<Data, u64> {
-    let (mounter, tasks) = (Mounter::of_spec(id, spec), concurrency(spec).unwrap_or(1));
-    let is_shared = |mount: &TrackedMount| match view.volume_by_name(&mount.name) {
-        Some(volume) => volume.policy().is_shared,
-        None => mount.fields.policy.is_shared,
+) -> BTreeMap<Data, Write> {
+    let mounter = Mounter::of_spec(id, spec);
+    let tasks = concurrency(spec).unwrap_or(1);
+    let is_shared = |mount: &TrackedMount| {
+        let policy =
+            view.volume_by_name(&mount.name).map_or(&mount.fields.policy, |it| it.policy());
+        policy.is_shared || spec.annotations.fields.shares_folder(&mount.target)
     };
-    let mut all = BTreeMap::new();
+    let mut all = BTreeMap::<Data, Write>::new();
     let has_volumes = mounter.may_have_volumes(view);
     for (index, slot) in slots.into_iter().take_while(|_| has_volumes).enumerate() {
         let known = all.len();
-        let mounts = mounter.in_slot(view, slot).into_iter();
-        let names = mounts.filter(|it| !it.read_only && !is_shared(it)).map(|it| it.name);
-        for name in BTreeSet::from_iter(names) {
-            all.entry(Data::Volume(name)).and_modify(|count| *count = tasks).or_insert(1);
+        let mut in_slot = BTreeMap::<String, BTreeSet<String>>::new();
+        for mount in mounter.in_slot(view, slot) {
+            if !mount.read_only && !is_shared(&mount) {
+                in_slot.entry(mount.name).or_default().insert(mount.target);
+            }
+        }
+        for (name, targets) in in_slot {
+            let write = all.entry(Data::Volume(name));
+            write.and_modify(|it| it.tasks = tasks).or_insert(Write { tasks: 1, targets });
         }
         if index > 0 && all.len() == known {
             break;
         }
     }
-    for mount in spec.task.container().into_iter().flat_map(|it| &it.mounts) {
-        let is_shared = mount.volume.as_ref().is_some_and(|it| it.fields.policy.is_shared);
-        if tasks > 0 && !mount.read_only && !is_shared {
-            all.extend(Data::untracked(mount).map(|data| (data, tasks)));
-        }
+    for (data, mount) in mounter.untracked_writes().filter(|_| tasks > 0) {
+        let write = all.entry(data).or_default();
+        write.tasks = tasks;
+        write.targets.insert(mount.target.clone());
     }
     all
 }
 
-/// A service, and the number of its tasks that write to some data.
-#[derive(Clone, Copy)]
-pub(crate) struct Writer<'v> {
-    pub(crate) service: &'v Service,
-    pub(crate) tasks: u64,
+impl<'s> Mounter<'s> {
+    /// The untracked data to which all slots write, unless the user has declared it shared.
+    pub(crate) fn untracked_writes(self) -> impl Iterator<Item = (Data, &'s Mount)> {
+        let mounts = self.task.container().into_iter().flat_map(|it| &it.mounts);
+        mounts.filter_map(move |mount| {
+            let is_shared = mount.volume.as_ref().is_some_and(|it| it.fields.policy.is_shared)
+                || self.annotations.fields.shares_folder(&mount.target);
+            if mount.read_only || is_shared {
+                return None;
+            }
+            let data = if mount.source.contains("{{") {
+                Data::untracked(&Mount { source: self.common_source(mount)?, ..mount.clone() })
+            } else {
+                Data::untracked(mount)
+            };
+            Some((data?, mount))
+        })
+    }
 }
 
 /// Finds the writers in one state. It reads each spec once.
 pub(crate) struct WriterIndex<'v> {
     view: &'v Snapshot,
-    written: BTreeMap<ServiceId, BTreeMap<Data, u64>>,
+    written: BTreeMap<ServiceId, BTreeMap<Data, Write>>,
 }
 
 impl<'v> WriterIndex<'v> {
@@ -135,66 +175,69 @@ impl<'v> WriterIndex<'v> {
     }
 
     /// The `candidates` that write to the data, sorted by name.
-    pub(crate) fn among(&mut self, candidates: &[&'v Service], data: &Data) -> Vec<Writer<'v>> {
-        let mut writers = Vec::new();
-        for &service in candidates {
+    pub(crate) fn among(&mut self, candidates: &[&'v Service], data: &Data) -> Vec<&'v Service> {
+        let mut writers = candidates.to_vec();
+        writers.retain(|service| {
             let all = self.written.entry(service.id);
-            let all = all.or_insert_with(|| written(self.view, service.id, &service.spec));
-            writers.extend(all.get(data).map(|&tasks| Writer { service, tasks }));
-        }
-        writers.sort_by_key(|it| it.name());
+            all.or_insert_with(|| written(self.view, service.id, &service.spec)).contains_key(data)
+        });
+        writers.sort_by_key(|it| &it.spec.annotations.name);
         writers
     }
 }
 
-impl<'v> Writer<'v> {
-    pub(crate) fn name(self) -> &'v str {
-        &self.service.spec.annotations.name
-    }
-}
-
-/// Whether a volume has the scope `single`, or will get it from its first task.
-pub(crate) fn is_single(view: &Snapshot, name: &str, writers: &[Writer<'_>]) -> bool {
+/// Whether a volume that `user` mounts has the scope `single`, or will get it from its first task.
+pub(crate) fn is_single(view: &Snapshot, name: &str, user: &Service) -> bool {
     let scope = view.volume_by_name(name).map(|it| it.scope).or_else(|| {
-        let users = writers.iter().map(|it| (Mounter::of_service(it.service), &it.service.spec));
-        let mount = users.clone().find_map(|(mounter, _)| mounter.mounts_of(name, 1).pop())?;
+        let mount = Mounter::of_service(user).mounts_of(name, 1).pop()?;
+        let users = users_of(view, name, 1);
+        let users = users.iter().map(|it| (Mounter::of_service(it), &it.spec));
         Some(initial_scope(view, &mount, users, 1))
     });
     scope != Some(VolumeScope::PerNode)
 }
 
 /// Whether one recorded deployment declares all of these writers.
-pub(crate) fn is_declared(view: &Snapshot, data: &Data, writers: &[Writer<'_>]) -> bool {
-    let declares = |entry: &DeployedService, writer: &Writer<'_>| {
-        let writes = |spec: &ServiceSpec| written(view, writer.service.id, spec).contains_key(data);
-        writer.tasks <= entry.declared_tasks
-            && entry
-                .spec
-                .as_ref()
-                .is_some_and(|it| it.task == writer.service.spec.task || writes(it))
+pub(crate) fn is_declared(view: &Snapshot, data: &Data, writers: &[&Service]) -> bool {
+    let declares = |deployment: &Deployment, writer: &Service| {
+        let Some((entry, _)) = deployment.service(&writer.spec.annotations.name) else {
+            return false;
+        };
+        let writes = |spec: &ServiceSpec| {
+            spec.task == writer.spec.task || written(view, writer.id, spec).contains_key(data)
+        };
+        entry.is_declared && entry.spec.as_ref().is_some_and(writes)
     };
-    let stack = writers.first().map_or("", |it| it.service.spec.annotations.stack());
-    in_force(view, stack).into_iter().any(|deployment| {
-        writers
-            .iter()
-            .all(|it| deployment.service(it.name()).is_some_and(|(entry, _)| declares(entry, it)))
-    })
+    let stack = writers.first().map_or("", |it| it.spec.annotations.stack());
+    let deployments = in_force(view, stack);
+    deployments.iter().any(|deployment| writers.iter().all(|it| declares(deployment, it)))
 }
 
-/// Such as `service db and service pg`; `None` unless several processes write.
+/// Such as `service db and service pg`; `None` unless there are several.
 pub(crate) fn describe_several(
     view: &Snapshot,
     data: &Data,
-    writers: &[Writer<'_>],
+    writers: &[&Service],
 ) -> Option<String> {
-    let describe = |it: &Writer<'_>| match it.tasks {
-        1 => format!("service {}", it.name()),
-        tasks => format!("{tasks} tasks of service {}", it.name()),
-    };
-    let mut names = Vec::from_iter(writers.iter().take(MAX_NAMED).map(describe));
-    names.extend((writers.len() > MAX_NAMED).then(|| "further services".to_owned()));
+    let named = writers.iter().take(MAX_NAMED);
+    let mut names = Vec::from_iter(named.map(|it| format!("service {}", it.spec.annotations.name)));
+    names.extend((writers.len() > MAX_NAMED).then(|| "other services".to_owned()));
     names.extend(container_host(view, data).map(|host| format!("a container on {host}")));
-    (names.len() > 1 || writers.iter().any(|it| it.tasks > 1)).then(|| names.join(" and "))
+    (names.len() > 1).then(|| names.join(" and "))
+}
+
+/// The sentence for data that has, or gets, several writers.
+pub(crate) fn second_writer(data: &Data, verb: &str, writers: &str) -> String {
+    format!("{data} {verb} a second writer, which can corrupt a database: {writers} write to it")
+}
+
+/// How a compose file of `stack` mounts an existing volume. A fixed `name:` would give the volume to every
+/// project that is deployed from that file, so it's the advice only if no key yields the name.
+pub(crate) fn how_to_mount(volume: &str, stack: &str) -> String {
+    match volume.strip_prefix(&format!("{stack}_")).filter(|_| !stack.is_empty()) {
+        Some(key) => format!("in the compose file of stack {stack}, call the volume `{key}`"),
+        None => format!("in a compose file, give the volume `name: {volume}`"),
+    }
 }
 
 /// The node on which a container without a service writes to the current copy of a volume.
@@ -212,32 +255,41 @@ pub(crate) fn is_one_off(service: &Service) -> bool {
     service.spec.task.container().is_some_and(|it| it.attached)
 }
 
-/// Both images have one repository, or both are builds, which are named after their service.
-pub(crate) fn is_same_program(one: &Service, other: &Service) -> bool {
-    let repository =
-        |it: &Service| it.spec.image().parse().ok().map(|it: ImageRef| it.repository());
-    let is_built = |it: &Service| {
-        let name = it.spec.annotations.name.to_lowercase().replace('_', "-");
-        repository(it).is_some_and(|it| it.replace('_', "-").ends_with(&name))
-    };
-    repository(one) == repository(other) || (is_built(one) && is_built(other))
+/// Such as `docker.io/library/postgres`; `None` for an invalid image.
+pub(crate) fn repository(image: &str) -> Option<String> {
+    image.parse().ok().map(|it: ImageRef| it.repository())
 }
 
-/// `new`, and the writers that conflict with it on storage that Swarm does not own.
-pub(crate) fn on_foreign_storage<'v>(new: Writer<'v>, writers: &[Writer<'v>]) -> Vec<Writer<'v>> {
-    let annotations = &new.service.spec.annotations;
-    let counts = |other: &Service| match is_one_off(new.service) {
-        true => repeats(new.service, other),
-        false => concurrency(&other.spec) == Some(1) && is_same_program(new.service, other),
+/// Whether the image is named after its service, as builds are.
+pub(crate) fn is_build(service: &Service) -> bool {
+    let annotations = &service.spec.annotations;
+    let name = annotations.name.to_lowercase().replace('_', "-");
+    // With `--images-from`, only the name in the files is the service's own.
+    let image = annotations.fields.file_image.as_deref().unwrap_or(service.spec.image());
+    repository(image).is_some_and(|it| it.replace('_', "-").ends_with(&name))
+}
+
+/// Whether two services of a stack have one repository, or both are builds, as after a rename.
+pub(crate) fn is_same_program(one: &Service, other: &Service) -> bool {
+    repository(one.spec.image()) == repository(other.spec.image())
+        || is_build(one) && is_build(other)
+}
+
+/// `new`, and the writers of its stack that conflict with it on storage that Swarm does not own.
+pub(crate) fn on_foreign_storage<'v>(
+    new: &'v Service,
+    writers: &[&'v Service],
+) -> Vec<&'v Service> {
+    let conflicts = |other: &Service| {
+        if is_one_off(new) {
+            repeats(new, other)
+        } else {
+            concurrency(&other.spec) == Some(1) && is_same_program(new, other)
+        }
     };
-    let others = writers.iter().copied().filter(|it| {
-        it.service.id != new.service.id
-            && it.service.spec.annotations.stack() == annotations.stack()
-            && counts(it.service)
-    });
-    // With Docker's rules, replicas spread over the nodes, and users mount shared storage for that.
-    let tasks = if has_compose_rules(annotations) { new.tasks } else { 1 };
-    others.chain([Writer { tasks, ..new }]).collect()
+    let stack = new.spec.annotations.stack();
+    let others = writers.iter().copied().filter(|it| it.id != new.id);
+    others.filter(|it| it.spec.annotations.stack() == stack && conflicts(it)).chain([new]).collect()
 }
 
 /// Whether `job` was created by `swarm run --like`, and has the command of `server`. The node also compares

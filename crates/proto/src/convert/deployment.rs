@@ -49,7 +49,7 @@ mirror!(DeployedService {
     failure_action: word,
     workload: word,
     deployer: same,
-    declared_tasks: same,
+    is_declared: same,
 });
 mirror!(VersionChange { name: same, before: need, after: need });
 mirror!(DeploymentStatus { state: word, services: list, progress: same, failures: list }

@@ -6,6 +6,7 @@
 mod table;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use self::table::Fault;
@@ -73,6 +74,8 @@ pub struct LabelFields {
     pub readiness: Option<ReadinessCheck>,
     /// No path of the service travels with the release as an [archive](crate::archive).
     pub keeps_binds: bool,
+    /// The container paths whose mounts hold plain files, so that they may have other writers too.
+    pub shared_folders: Vec<String>,
     /// The volumes of the service have the rules of Docker Compose.
     pub compose_volumes: bool,
     /// Constraints that count as satisfied on a node, without blanks.
@@ -81,6 +84,14 @@ pub struct LabelFields {
     pub scope: Option<VolumeScope>,
     /// Backups and standby copies of a volume.
     pub policy: VolumePolicy,
+}
+
+impl LabelFields {
+    /// Whether the service declares that its mount at this container path is shared.
+    #[must_use]
+    pub fn shares_folder(&self, target: &str) -> bool {
+        self.shared_folders.iter().any(|it| Path::new(it) == Path::new(target))
+    }
 }
 
 /// A kind of object that has labels.

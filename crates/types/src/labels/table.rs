@@ -379,6 +379,18 @@ pub const LABELS: &[Label] = &[
         set: |it, _, text| set(&mut it.keeps_binds, text.parse().ok()),
     },
     Label {
+        key: policy::SHARED_FOLDERS_LABEL,
+        kinds: &[Service, Container],
+        value: "a list of absolute paths in the container, such as /app/uploads",
+        field: "shared_folders",
+        effect: "The mounts at these paths hold plain files, so any number of tasks may write to them.",
+        set: |it, _, text| {
+            let paths = text.split(',').map(|path| spec::mount::clean_target(path.trim()));
+            it.shared_folders.extend(paths.collect::<Option<Vec<_>>>().ok_or(Fault::Value)?);
+            Ok(())
+        },
+    },
+    Label {
         key: container_api::LABEL,
         kinds: &[Service, Container, PlainContainer],
         value: "read or deploy",

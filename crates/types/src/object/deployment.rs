@@ -98,8 +98,8 @@ pub struct DeployedService {
     pub workload: Workload,
     /// Its [`crate::Service::deployer`] before the deployment, for a rollback that creates it again.
     pub deployer: String,
-    /// How many of its tasks the files let share a volume; 0 if the files do not define it.
-    pub declared_tasks: u64,
+    /// The files define it, so it may write to the same data as their other services.
+    pub is_declared: bool,
 }
 
 /// Whether the tasks of a service are meant to end. A restart policy alone does not tell: in compose

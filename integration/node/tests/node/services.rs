@@ -131,7 +131,7 @@ fn a_start_first_update_waits_for_health() {
     let node = Node::ready();
     let shared = node.dir().join("shared");
     fs::create_dir(&shared).unwrap();
-    let bind = format!("type=bind,source={},target=/shared", shared.display());
+    let bind = format!("type=bind,source={},target=/shared,readonly", shared.display());
     let flags = [
         &["--update-order", "start-first", "--update-monitor", "100ms", "--mount", &bind][..],
         &["--health-cmd", "test -z \"$NEW\" -o -f /shared/well", "--health-interval", "100ms"],

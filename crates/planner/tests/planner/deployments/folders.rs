@@ -7,11 +7,11 @@ use swarm_types::spec::Driver;
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::node::Availability;
 
-use super::writers::{has_problem, verdict};
+use super::instances::project;
 use super::*;
 
 /// A cluster with the hosts n0, n1 and n2.
-fn cluster() -> (Rig, [NodeId; 3]) {
+pub(super) fn cluster() -> (Rig, [NodeId; 3]) {
     let mut rig = Rig::new(0);
     let nodes = ["n0", "n1", "n2"].map(|name| join(&mut rig, name));
     (rig, nodes)
@@ -39,7 +39,7 @@ fn db(name: &str, host: &str) -> StackServiceSpec {
     it
 }
 
-fn on(node: NodeId) -> DeployOptions {
+pub(super) fn on(node: NodeId) -> DeployOptions {
     DeployOptions { prune: true, node: Some(node), ..DeployOptions::default() }
 }
 
@@ -117,6 +117,7 @@ fn move_to_any_node_frees_only_replicas_with_constraints() {
     let refusal = rig.plan(&stack([freed.clone()]), on(nodes[0])).err().unwrap().to_string();
     assert!(refusal.contains("needs one node"), "{refusal}");
     freed.spec.mode = ServiceMode::Replicated { replicas: 2 };
+    freed.spec.task.placement.max_replicas = 1;
 
     let warnings = up(&mut rig, &stack([freed]), nodes[0]);
 
@@ -208,61 +209,15 @@ fn backup_labels_are_refused_on_volumes_that_swarm_cannot_save() {
 }
 
 #[test]
-fn scale_adds_no_undeclared_writer_to_a_tied_folder() {
-    for (is_device, declared, is_docker, expected) in [
-        (false, 1, false, "refused"),
-        (true, 1, false, "refused"),
-        (false, 1, true, "warned"),
-        (true, 1, true, "warned"),
-        (false, 2, false, "silent"),
-    ] {
-        let ((mut rig, nodes), mut it) = (cluster(), db("db", ""));
-        if is_device {
-            let options = [("type", "none"), ("o", "bind"), ("device", "/srv/pg")];
-            let options = options.map(|(key, value)| (key.into(), value.into())).into();
-            let driver = Some(Driver { name: "local".to_owned(), options });
-            let mount = &mut container(&mut it.spec).mounts[0];
-            (mount.kind, mount.source) = (MountKind::Volume, "pg".to_owned());
-            mount.volume = Some(VolumeOptions { driver, ..VolumeOptions::default() });
-        }
-        it.spec.mode = ServiceMode::Replicated { replicas: declared };
-        up(&mut rig, &stack([it]), nodes[0]);
-        rig.update("db", |it| it.mode = ServiceMode::Replicated { replicas: 1 });
-        let (view, stored) = (&rig.world.view(), rig.service("db"));
-        let spec =
-            ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..stored.spec.clone() };
-        let policy =
-            &ConflictPolicy { allow_second_writer: is_docker, ..ConflictPolicy::default() };
-        let cx = AdmissionContext { view, caller: &rig.caller, policy, now: rig.world.now };
-        let scale = Submission::UpdateService(stored.id, stored.meta.spec_version, spec);
-
-        let plan = admit(cx, scale, &mut rig.ids);
-
-        assert_eq!(verdict(&plan), expected, "{is_device} {declared}");
-        plan.iter().for_each(|it| rig.propose(it));
-        assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), expected == "warned");
-    }
-}
-
-#[test]
-fn folder_of_another_stack_is_named() {
-    for (node, image, is_second) in [(0, "db:2", true), (0, "dump:1", false), (1, "db:1", false)] {
+fn folder_of_another_stack_on_another_node_is_named() {
+    for node in [0, 1] {
         let (mut rig, nodes) = cluster();
         up(&mut rig, &stack([db("db", "")]), nodes[0]);
-        let mut it = db("other", "");
-        container(&mut it.spec).image = image.to_owned();
-        let mut labels = it.spec.annotations.labels.clone();
-        labels.insert(NAMESPACE_LABEL.to_owned(), "t".to_owned());
-        it.spec.annotations = Annotations::of(Kind::Service, "other".to_owned(), labels);
-        let files = StackSpec { name: "t".to_owned(), ..stack([it]) };
 
-        let plan = rig.plan(&files, on(nodes[node])).unwrap();
-        rig.propose(&plan);
+        let plan = rig.plan(&project("t", "dump:1", "/srv/pg"), on(nodes[node])).unwrap();
 
         let warnings = plan.warnings.join("\n");
-        assert_eq!(warnings.contains("second writer"), is_second, "{warnings}");
         assert_eq!(warnings.contains("stack s in /srv/pg on n0"), node == 1, "{warnings}");
-        assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), is_second);
     }
 }
 

@@ -10,6 +10,7 @@ mod failures;
 mod folders;
 mod images;
 mod migrations;
+mod instances;
 mod plans;
 mod references;
 mod refusals;

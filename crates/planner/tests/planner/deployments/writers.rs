@@ -130,49 +130,9 @@ pub(super) fn verdict(plan: &Result<DeployPlan, Rejection>) -> &'static str {
 }
 
 #[test]
-fn scale_is_judged_by_the_declaration_and_the_client() {
-    for (source, is_shared, [declared, from, to], is_docker, expected) in [
-        ("pg", false, [1, 1, 2], false, "refused"),
-        ("pg", false, [1, 0, 2], false, "refused"),
-        ("pg", false, [1, 1, 2], true, "warned"),
-        ("pg", false, [2, 2, 3], false, "warned"),
-        ("pg", false, [2, 1, 2], false, "silent"),
-        ("pg", false, [1, 0, 1], false, "silent"),
-        ("pg", true, [1, 1, 2], false, "silent"),
-        ("pg:ro", false, [1, 1, 2], false, "silent"),
-        ("pg{{.Task.Slot}}", false, [1, 1, 2], false, "silent"),
-    ] {
-        let (mut rig, mut db) = (Rig::new(1), writer("db", "db:1", source));
-        let labels = [("scope", "single".to_owned()), ("shared", is_shared.to_string())];
-        let labels = labels.map(|(key, value)| (format!("swarm.volume.{key}"), value)).into();
-        container(&mut db.spec).mounts[0].volume =
-            Some(VolumeOptions { labels, ..VolumeOptions::default() });
-        db.spec.mode = ServiceMode::Replicated { replicas: declared };
-        rig.deploy(&stack([db]));
-        rig.update("db", |spec| spec.mode = ServiceMode::Replicated { replicas: from });
-        let (view, stored) = (&rig.world.view(), rig.service("db"));
-        let spec =
-            ServiceSpec { mode: ServiceMode::Replicated { replicas: to }, ..stored.spec.clone() };
-        let policy =
-            &ConflictPolicy { allow_second_writer: is_docker, ..ConflictPolicy::default() };
-        let cx = AdmissionContext { view, caller: &rig.caller, policy, now: rig.world.now };
-
-        let plan = admit(
-            cx,
-            Submission::UpdateService(stored.id, stored.meta.spec_version, spec),
-            &mut rig.ids,
-        );
-
-        assert_eq!(verdict(&plan), expected, "{source}: {declared}, {from}, {to}");
-        plan.iter().for_each(|it| rig.propose(it));
-        assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), expected == "warned");
-    }
-}
-
-#[test]
-fn new_service_is_refused_only_as_a_run_of_the_same_command() {
+fn new_service_is_refused_as_a_second_server() {
     for (source, attached, args, expected) in [
-        ("pg", false, None, "warned"),
+        ("pg", false, None, "refused"),
         ("pg", true, None, "refused"),
         ("pg", true, Some("psql"), "warned"),
         ("/nfs/pg", true, None, "refused"),
@@ -183,8 +143,10 @@ fn new_service_is_refused_only_as_a_run_of_the_same_command() {
             container(&mut db.spec).mounts[0].kind = MountKind::Bind;
         }
         let (mode, task) = (MIGRATION_MODES[1], db.spec.task.clone());
-        let mut job =
-            ServiceSpec { annotations: annotations("job"), mode, task, ..ServiceSpec::default() };
+        // A service of `service create` belongs to no stack.
+        let name = Annotations { name: "job".to_owned(), ..Annotations::default() };
+        let annotations = if attached { annotations("job") } else { name };
+        let mut job = ServiceSpec { annotations, mode, task, ..ServiceSpec::default() };
         job.task.restart.condition = RestartCondition::None;
         container(&mut job).attached = attached;
         container(&mut job).args.extend(args.map(str::to_owned));
@@ -315,7 +277,7 @@ fn deployment_declares_a_writer_only_for_the_data_in_its_files() {
 fn refusal_says_how_to_share_the_data() {
     for (kind, source, expected) in [
         (MountKind::Volume, "pg", "`swarm volume update --label-add swarm.volume.shared=true pg`"),
-        (MountKind::Bind, "/srv/pg", "deploy all writers from one compose file"),
+        (MountKind::Bind, "/srv/pg", "the label swarm.shared-folders=/data"),
     ] {
         let [before, after] = ["db", "new"].map(|name| {
             let mut it = writer(name, "db:1", source);

@@ -129,7 +129,7 @@ fields! {
     }
     Provenance { commit, subject, message }
     Commit { id, is_dirty }
-    DeployedService { name, action, spec, before, keeps_scale, failure_action, workload, deployer, declared_tasks }
+    DeployedService { name, action, spec, before, keeps_scale, failure_action, workload, deployer, is_declared }
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible, watch }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::{Batch, Event, Snapshot};
-use swarm_types::object::volume::has_compose_rules;
+use swarm_types::object::volume::{VolumeScope, has_compose_rules};
 use swarm_types::spec::mount::MountKind::{Bind, Volume};
 use swarm_types::{NodeId, Object, ServiceId, Task, TaskId};
 
@@ -14,7 +14,8 @@ use crate::fleet::volumes::Ledger;
 #[derive(Default)]
 pub(super) struct History {
     started: BTreeMap<TaskId, Task>,
-    /// A volume and two services that a file or a warning has let share it. For replicas, the names are equal.
+    /// A volume and two services that a file or a warning has let share it. For replicas, the names are equal:
+    /// only the warning of Docker's API excuses them.
     declared: BTreeSet<[String; 3]>,
     /// The services of the file that was deployed last.
     defined: BTreeSet<String>,
@@ -62,7 +63,7 @@ impl Guarantees {
             for (name, own) in release {
                 let Some(volume) = &own.volume else { continue };
                 let sharing = release.iter().filter(|(_, it)| it.volume == own.volume);
-                let sharing = sharing.filter(|(it, _)| *it != name || own.replicas > Some(1));
+                let sharing = sharing.filter(|(it, _)| *it != name);
                 self.data
                     .declared
                     .extend(sharing.map(|(it, _)| [volume, name, it].map(String::clone)));
@@ -138,6 +139,10 @@ impl Guarantees {
         let volume = mounted(tasks[0].spec(), Volume);
         let names = tasks.map(|it| it.template.service_annotations.name.as_str());
         if self.data.declared.contains(&[volume.unwrap(), names[0], names[1]].map(str::to_owned)) {
+            return;
+        }
+        let scope = view.volume_by_name(volume.unwrap()).map(|it| it.scope);
+        if names[0] == names[1] && scope == Some(VolumeScope::PerNode) {
             return;
         }
         let is_outdated = |task: &&Task| {

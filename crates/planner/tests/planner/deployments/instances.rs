@@ -1,0 +1,313 @@
+//! Replicas and second stacks write to the same data only if the user has declared it shared.
+
+use swarm_planner::{check_volume_writers, scope_change, update_labels};
+use swarm_types::NodeId;
+use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL, SCOPE_LABEL, VolumeScope};
+use swarm_types::problem::ProblemKind;
+use swarm_types::spec::Driver;
+use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
+use swarm_types::spec::service::UpdateOrder;
+use swarm_types::spec::stack::IMAGE_LABEL;
+use swarm_types::volume_policy::{SHARED_FOLDERS_LABEL, SHARED_LABEL};
+
+use super::folders::{cluster, on};
+use super::writers::{has_problem, verdict, writer};
+use super::*;
+
+/// The service `db` of a project under the rules of `swarm up`. `mount` is the source of its mount at `/data`,
+/// in which `STACK` is the project's name, and then options that are separated by spaces.
+pub(super) fn project(name: &str, image: &str, mount: &str) -> StackSpec {
+    let mut words = mount.split(' ');
+    let source = words.next().unwrap().replace("STACK", name);
+    let image = image.replace("STACK", name);
+    let mut db = writer(&format!("{name}_db"), &image, &source);
+    let labels = [(NAMESPACE_LABEL, name), (RULES_LABEL, COMPOSE_RULES), (IMAGE_LABEL, &image)];
+    db.spec.annotations.labels = labels.map(|(key, value)| (key.into(), value.into())).into();
+    if source.starts_with('/') {
+        first_mount(&mut db.spec).kind = MountKind::Bind;
+    }
+    words.for_each(|word| set(&mut db.spec, word));
+    StackSpec { name: name.to_owned(), ..stack([db]) }
+}
+
+fn first_mount(spec: &mut ServiceSpec) -> &mut Mount {
+    &mut container(spec).mounts[0]
+}
+
+fn volume(spec: &mut ServiceSpec) -> &mut VolumeOptions {
+    first_mount(spec).volume.get_or_insert_default()
+}
+
+fn set(spec: &mut ServiceSpec, option: &str) {
+    let (key, value) = option.split_once('=').unwrap_or((option, "true"));
+    let value = value.to_owned();
+    match key {
+        "ro" => first_mount(spec).read_only = true,
+        "shared" => drop(volume(spec).labels.insert(SHARED_LABEL.into(), value)),
+        "scope" => drop(volume(spec).labels.insert(SCOPE_LABEL.into(), value)),
+        "subpath" => volume(spec).subpath = value,
+        "folders" => drop(spec.annotations.labels.insert(SHARED_FOLDERS_LABEL.into(), value)),
+        "docker-rules" => drop(spec.annotations.labels.remove(RULES_LABEL)),
+        "host" => spec.task.placement.constraints.push(format!("node.hostname{value}")),
+        "per-host" => spec.task.placement.max_replicas = value.parse().unwrap(),
+        "replicas" => spec.mode = ServiceMode::Replicated { replicas: value.parse().unwrap() },
+        "global" => spec.mode = ServiceMode::Global,
+        "start-first" => spec.update.as_mut().unwrap().order = UpdateOrder::StartFirst,
+        "job" => {
+            let tasks = value.parse().unwrap();
+            spec.mode =
+                ServiceMode::ReplicatedJob { max_concurrent: tasks, total_completions: tasks };
+            spec.task.restart.condition = RestartCondition::None;
+            spec.update = None;
+            spec.rollback = None;
+        }
+        "device" | "nfs" => {
+            let options = match value.split_once(':') {
+                Some((host, path)) => ["nfs".into(), format!("addr={host}"), format!(":{path}")],
+                None => ["none".into(), "bind".into(), value],
+            };
+            let options =
+                ["type", "o", "device"].map(String::from).into_iter().zip(options).collect();
+            volume(spec).driver = Some(Driver { name: "local".to_owned(), options });
+        }
+        _ => panic!("unknown option {option}"),
+    }
+}
+
+/// Three hosts, and the project `s` after `swarm up` on the first one.
+fn running(image: &str, mount: &str) -> (Rig, [NodeId; 3]) {
+    let (mut rig, nodes) = cluster();
+    rig.submit(&project("s", image, mount), on(nodes[0]));
+    assert_eq!(rig.finish(), DeploymentState::Completed, "{mount}");
+    (rig, nodes)
+}
+
+/// Admits an update of `s_db` as Docker's API does.
+fn update_by_docker(rig: &mut Rig, option: &str) -> Result<DeployPlan, Rejection> {
+    let stored = rig.service("s_db");
+    let mut spec = stored.spec.clone();
+    set(&mut spec, option);
+    let policy = &ConflictPolicy { allow_second_writer: true, ..ConflictPolicy::default() };
+    let view = &rig.world.view();
+    let cx = AdmissionContext { view, caller: &rig.caller, policy, now: rig.world.now };
+    admit(cx, Submission::UpdateService(stored.id, stored.meta.spec_version, spec), &mut rig.ids)
+}
+
+#[test]
+fn replicas_need_a_declaration_in_every_kind_of_request() {
+    for (mount, is_refused) in [
+        ("pg", true),
+        ("pg shared=false", true),
+        ("pg scope=single docker-rules", true),
+        ("{{.Service.Name}}", true),
+        ("/srv/pg", true),
+        ("/srv/pg docker-rules", true),
+        ("/srv/pg host===n1", true),
+        ("/srv/pg host=!=n1 per-host=2", true),
+        ("/srv/pg folders=/other", true),
+        ("/srv/{{.Service.Name}}", true),
+        ("pg device=/srv/pg", true),
+        ("pg nfs=nas:/pg per-host=1 docker-rules", true),
+        ("pg shared", false),
+        ("pg folders=/data", false),
+        ("pg ro", false),
+        ("pg scope=per-node", false),
+        ("pg{{.Task.Slot}}", false),
+        ("", false),
+        ("/srv/pg folders=/other,/data/", false),
+        ("/srv/pg ro", false),
+        ("/srv/pg{{.Task.Slot}}", false),
+        ("/srv/pg host=!=n2 per-host=1", false),
+        ("/var/run", false),
+        ("/srv/agent.sock", false),
+        ("pg device=/srv/pg shared", false),
+        ("pg nfs=nas:/pg shared", false),
+    ] {
+        let expected = if is_refused { "refused" } else { "silent" };
+        let two = project("s", "db:1", &format!("{mount} replicas=2"));
+        let job = project("s", "db:1", &format!("{mount} job=2"));
+        let (mut empty, nodes) = cluster();
+        let create = Submission::CreateService(empty.ids.draw(), two.services[0].spec.clone());
+        let (mut rig, _) = running("db:1", mount);
+
+        let answers = [
+            ("first deploy", empty.plan(&two, on(nodes[0]))),
+            ("job", empty.plan(&job, on(nodes[0]))),
+            ("create", empty.admit(create)),
+            ("edit", rig.plan(&two, DeployOptions::default())),
+            ("scale", rig.plan_update("s_db", |it| set(it, "replicas=2"))),
+        ];
+        let by_docker = update_by_docker(&mut rig, "replicas=2");
+
+        for (request, answer) in answers {
+            assert_eq!(verdict(&answer), expected, "{request}: {mount}");
+        }
+        assert_eq!(verdict(&by_docker), if is_refused { "warned" } else { "silent" }, "{mount}");
+        rig.propose(&by_docker.unwrap());
+        assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), is_refused, "{mount}");
+    }
+}
+
+#[test]
+fn existing_replicas_may_shrink_or_stay_but_not_grow_or_return() {
+    let (mut rig, _) = running("db:1", "pg");
+    let plan = update_by_docker(&mut rig, "replicas=3").unwrap();
+    rig.propose(&plan);
+
+    for (replicas, expected) in [(4, "refused"), (3, "silent"), (2, "silent")] {
+        let plan = rig.plan_update("s_db", |spec| {
+            set(spec, &format!("replicas={replicas}"));
+            container(spec).image = "db:2".to_owned();
+        });
+        assert_eq!(verdict(&plan), expected, "{replicas}");
+    }
+    rig.update("s_db", |it| set(it, "replicas=1"));
+    let stored = rig.service("s_db");
+    let rollback = rig.admit(Submission::RollBackService(stored.id, stored.meta.spec_version));
+    assert_eq!(verdict(&rollback), "refused");
+}
+
+#[test]
+fn declaration_cannot_be_withdrawn_under_running_replicas() {
+    for (declared, plain) in [
+        ("pg shared", "pg"),
+        ("pg ro", "pg"),
+        ("pg scope=per-node", "pg scope=single"),
+        ("/srv/pg folders=/data", "/srv/pg"),
+    ] {
+        let (mut rig, nodes) = running("db:1", &format!("{declared} replicas=2"));
+
+        let two = rig.plan(&project("s", "db:1", &format!("{plain} replicas=2")), on(nodes[0]));
+        let one = rig.plan(&project("s", "db:1", plain), on(nodes[0]));
+
+        assert_eq!([verdict(&two), verdict(&one)], ["refused", "silent"], "{declared}");
+    }
+}
+
+#[test]
+fn volume_update_leaves_no_undeclared_replicas() {
+    for (replicas, is_refused) in [(2, true), (1, false)] {
+        let view = running("db:1", &format!("pg shared replicas={replicas}")).0.world.view();
+        let volume = view.volume_by_name("pg").unwrap();
+        let unshared = update_labels(&view, volume, &[].into(), &[SHARED_LABEL.to_owned()]);
+        assert_eq!(unshared.is_err_and(|it| it.contains("two writers")), is_refused);
+
+        let view =
+            running("db:1", &format!("pg scope=per-node replicas={replicas}")).0.world.view();
+        let change = scope_change(&view, view.volume_by_name("pg").unwrap(), VolumeScope::Single);
+        assert_eq!(check_volume_writers(&view, "pg", &change).is_err(), is_refused);
+    }
+}
+
+#[test]
+fn second_stack_may_not_run_the_same_image_on_the_same_files() {
+    // The second column is `=` if both projects come from the same files.
+    for (first, second, images, node, expected) in [
+        ("pg", "=", ["db:1", "db:1"], 0, "refused"),
+        ("pg", "=", ["db:1", "docker.io/library/db:2"], 1, "refused"),
+        ("pg", "=", ["STACK-db", "STACK-db"], 0, "refused"),
+        ("pg docker-rules", "=", ["db:1", "db:1"], 0, "refused"),
+        ("pg subpath=a", "pg", ["db:1", "db:1"], 0, "refused"),
+        ("/srv/pg", "=", ["db:1", "db:1"], 0, "refused"),
+        ("/srv/pg", "=", ["STACK-db", "STACK-db"], 0, "refused"),
+        ("/srv/pg", "/srv/pg/data", ["db:1", "db:1"], 0, "refused"),
+        ("/srv/pg host===n1", "=", ["db:1", "db:1"], 0, "refused"),
+        ("/srv/pg docker-rules", "=", ["db:1", "db:1"], 1, "refused"),
+        ("/srv/pg", "/srv/pg global", ["db:1", "db:1"], 1, "refused"),
+        ("/srv/pg", "own device=/srv/pg", ["db:1", "db:1"], 0, "refused"),
+        ("STACK_pg device=/srv/pg", "=", ["db:1", "db:1"], 0, "refused"),
+        ("STACK_pg nfs=nas:/pg", "=", ["db:1", "db:1"], 1, "refused"),
+        ("pg", "=", ["db:1", "backup:1"], 0, "warned"),
+        ("pg subpath=a", "pg subpath=b", ["db:1", "db:1"], 0, "warned"),
+        ("STACK_pg", "=", ["db:1", "db:1"], 0, "silent"),
+        ("pg shared", "=", ["db:1", "db:1"], 0, "silent"),
+        ("pg scope=per-node", "=", ["db:1", "db:1"], 0, "silent"),
+        ("pg", "pg ro", ["db:1", "db:1"], 0, "silent"),
+        ("pg job=1", "=", ["init:ends", "init:ends"], 0, "silent"),
+        ("/srv/pg", "=", ["db:1", "db:1"], 1, "silent"),
+        ("/srv/pg", "=", ["db:1", "backup:1"], 0, "silent"),
+        ("/srv/pg", "/srv/pg2", ["db:1", "db:1"], 0, "silent"),
+        ("/srv/pg folders=/data", "=", ["db:1", "db:1"], 0, "silent"),
+        ("/srv/pg host===n1", "/srv/pg host===n2", ["db:1", "db:1"], 0, "silent"),
+        ("STACK_pg nfs=nas:/pg", "STACK_pg nfs=other:/pg", ["db:1", "db:1"], 0, "silent"),
+    ] {
+        let (mut rig, nodes) = running(images[0], first);
+        let second = if second == "=" { first } else { second };
+
+        let plan = rig.plan(&project("t", images[1], second), on(nodes[node]));
+
+        assert_eq!(verdict(&plan), expected, "{first}, {second}, {images:?}");
+        plan.iter().for_each(|it| rig.propose(it));
+        assert_eq!(has_problem(&rig, ProblemKind::SecondWriter), expected == "warned", "{second}");
+    }
+}
+
+#[test]
+fn later_change_does_not_bring_two_stacks_together() {
+    let same: fn(&mut ServiceSpec) = |it| container(it).image = "db:2".to_owned();
+    let writes: fn(&mut ServiceSpec) = |it| first_mount(it).read_only = false;
+    let starts: fn(&mut ServiceSpec) = |it| set(it, "replicas=1");
+    for source in ["pg", "/srv/pg"] {
+        for (image, option, edit) in [
+            ("backup:1", "replicas=1", same),
+            ("db:1", "ro", writes),
+            ("db:1", "replicas=0", starts),
+        ] {
+            let (mut rig, nodes) = running("db:1", source);
+            rig.submit(&project("t", image, &format!("{source} {option}")), on(nodes[0]));
+
+            assert_eq!(verdict(&rig.plan_update("t_db", edit)), "refused", "{source} {option}");
+        }
+    }
+}
+
+#[test]
+fn stopped_server_does_not_start_again_beside_another_stack() {
+    let (mut rig, nodes) = running("db:ends", "pg job=1");
+    rig.submit(&project("t", "db:1", "pg"), on(nodes[0]));
+
+    let again = DeployOptions { run_ended: true, ..on(nodes[0]) };
+    let plan = rig.plan(&project("s", "db:ends", "pg job=1"), again);
+
+    assert_eq!(verdict(&plan), "refused");
+}
+
+#[test]
+fn refusal_offers_both_ways_out() {
+    for (mount, declaration) in [
+        ("pg", "`swarm volume update --label-add swarm.volume.shared=true pg`"),
+        ("pg device=/srv/pg", "give the volume the label swarm.volume.shared=true"),
+        ("/srv/pg", "give service s_db the label swarm.shared-folders=/data"),
+        ("/srv/pg folders=/cache", "the label swarm.shared-folders=/cache,/data"),
+    ] {
+        let (mut rig, _) = running("db:1", mount);
+
+        let error = rig.plan_update("s_db", |it| set(it, "replicas=2")).unwrap_err().to_string();
+
+        for part in ["{{.Task.Slot}}", "never for a database", declaration] {
+            assert!(error.contains(part), "{error}");
+        }
+    }
+}
+
+#[test]
+fn start_first_update_overlaps_only_on_a_shared_folder() {
+    for (mount, most_running) in
+        [("/srv/pg", 1), ("pg device=/srv/pg", 1), ("/srv/pg ro", 2), ("/srv/pg folders=/data", 2)]
+    {
+        let (mut rig, nodes) = running("db:1", mount);
+
+        let plan = rig.submit(&project("s", "db:2", &format!("{mount} start-first")), on(nodes[0]));
+        let mut most = 0;
+        for _ in 0..30 {
+            rig.pass(1);
+            let view = rig.world.view();
+            most =
+                most.max(view.tasks().filter(|it| it.status.state == TaskState::Running).count());
+        }
+
+        assert_eq!(most, most_running, "{mount}");
+        assert_eq!(rig.started("db:2").len(), 1);
+        assert_eq!(plan.warnings.concat().contains("stops first"), most_running == 1, "{mount}");
+    }
+}
