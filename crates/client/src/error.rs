@@ -2,8 +2,8 @@
 
 use std::io::ErrorKind;
 
-use strsim::damerau_levenshtein;
 use swarm_proto::{DecodeError, RefusalCode};
+use swarm_types::text::nearest_name;
 use tonic::{Code, Status};
 
 /// Why a call failed.
@@ -115,16 +115,7 @@ impl ClientError {
         name: &str,
         existing: impl Iterator<Item = impl AsRef<str>>,
     ) -> Self {
-        let wanted = name.to_lowercase();
-        // One wrong letter in a name of three to five letters.
-        let most = wanted.chars().count() / 3;
-        let near = existing.filter_map(|it| {
-            let distance = damerau_levenshtein(&wanted, &it.as_ref().to_lowercase());
-            (distance <= most && !it.as_ref().is_empty())
-                .then(|| (distance, it.as_ref().to_owned()))
-        });
-        let similar = near.min().map(|(_, name)| name);
-        Self::NotFound { kind, name: name.to_owned(), similar }
+        Self::NotFound { kind, name: name.to_owned(), similar: nearest_name(name, existing) }
     }
 
     /// The same error without a similar name. Commands that delete must not suggest another object.

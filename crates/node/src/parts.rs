@@ -190,8 +190,11 @@ impl Parts {
             matches!(state, AgentState::Connected { node: Some(node), .. }
                 if node.status.state == NodeState::Ready)
         };
-        let waited = timeout(READY_DEADLINE, state.wait_for(ready)).await;
-        if matches!(waited, Ok(Ok(_))) {
+        let is_ready = matches!(timeout(READY_DEADLINE, state.wait_for(ready)).await, Ok(Ok(_)));
+        if is_ready {
+            // The next command may be a deploy that needs one of this node's volumes. The call has a
+            // deadline, and the agent retries a report that fails.
+            let _ = self.view.parts.volumes.report().await;
             return Ok(());
         }
         let state = match &*self.agent.state().borrow() {

@@ -134,7 +134,8 @@ def collect(project, label):
             labels = container["Config"]["Labels"]
             service = labels.get("com.docker.swarm.service.name", "").removeprefix(project["name"] + "_")
             service = service or labels["com.docker.compose.service"]
-            if container["State"]["Status"] != "created" and service not in found:
+            is_first = labels.get("com.docker.compose.container-number", "1") == "1"
+            if container["State"]["Status"] != "created" and service not in found and is_first:
                 report = run("docker", "logs", container["Id"], check=False)
                 if "end of report" in report:
                     found[service] = (container, report)
@@ -176,6 +177,19 @@ def by_swarm(project, files):
         until(lambda: containers("--all") and "the stack's containers stay")
 
 
+def starts_without_volumes(project, files):
+    """Complains unless both programs refuse the project while its external volumes are missing."""
+    existing = run("docker", "volume", "ls", "--quiet").split()
+    missing = [it["name"] for it in project.get("volumes", {}).values() if it.get("external") and it["name"] not in existing]
+    for words in (["docker", "compose", *files, "up"], [SWARM, "up", *files, "--resolve-image", "never"]) if missing else []:
+        try:
+            run(*words, "--detach")
+            yield f"{words[0]} starts without its external volumes"
+        except Failed as error:
+            if not any(re.search(rf"external volume \"?{re.escape(name)}\b", str(error)) for name in missing):
+                yield f"{words[0]} names no missing external volume: {error}"
+
+
 def unmet(folder, facts):
     """The lines of the file `expected` that these facts do not meet."""
     file = folder / "expected"
@@ -195,11 +209,11 @@ def compare(folder, shows):
     image = f"stand-in:{project['name']}"
     make_image(image, project["services"])
     write_override(image, project["services"])
+    problems, results = list(starts_without_volumes(project, [*files, "-f", str(OVERRIDE)])), {}
     for kind, options in (("volume", []), ("network", ["--driver", "overlay", "--attachable"])):
         for it in project.get(kind + "s", {}).values():
             if it.get("external"):
                 run("docker", kind, "create", *options, it["name"], check=False)
-    problems, results = [], {}
     for way, start in (("docker compose", by_compose), ("swarm up", by_swarm)):
         try:
             results[way] = start(project, [*files, "-f", str(OVERRIDE)])

@@ -41,6 +41,8 @@ pub struct Stack {
     pub secrets: Vec<Object<SecretSpec>>,
     /// All configs, including unused ones.
     pub configs: Vec<Object<ConfigSpec>>,
+    /// Names of the volumes that the stack doesn't create.
+    pub external_volumes: Vec<String>,
     /// Services by name.
     pub services: Vec<StackService>,
     /// Names of services that the chosen profiles leave out.
@@ -84,6 +86,7 @@ impl Stack {
             configs: self.configs.into_iter().filter_map(Object::own).collect(),
             services: self.services.iter().map(service).collect(),
             inactive_services: self.disabled.into_iter().collect(),
+            external_volumes: self.external_volumes,
             ..StackSpec::default()
         }
     }
@@ -257,11 +260,13 @@ pub(crate) fn stack(
         .collect::<Read<_>>()?;
     let used: BTreeSet<&str> =
         services.iter().flat_map(|it| &it.networks).map(|it| it.network.as_str()).collect();
+    let external = config.volumes.iter().filter(|(_, it)| it.external);
     Ok(Stack {
         name: name.to_owned(),
         networks: objects::networks(config, &used, &namespace)?,
         secrets: objects::secrets(config, &namespace, host)?,
         configs: objects::configs(config, &namespace, host)?,
+        external_volumes: external.map(|(key, it)| namespace.name(&it.name, key)).collect(),
         warnings: warnings::warnings(config),
         services,
         disabled: disabled.iter().map(|key| namespace.name("", key)).collect(),

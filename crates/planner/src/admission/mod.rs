@@ -49,8 +49,8 @@ pub use spec::{Submitted, admit_spec};
 
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
-    DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, draft_rollback, images,
-    is_revival, update_status,
+    DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, draft_rollback,
+    external_volumes, images, is_revival, update_status,
 };
 use crate::rollback_target::{revive_service, update_service};
 use crate::volumes::images::order_again;
@@ -156,9 +156,10 @@ fn plan(
                     "only admins may use --move-without-data".to_owned(),
                 ));
             }
-            let warnings = images::resolve(cx.view, &mut stack)?;
+            let mut warnings = images::resolve(cx.view, &mut stack)?;
             let draft = DeployDraft::new(cx.view, (&stack, &options), ids, cx.now)?;
             screen(cx, &draft.changes())?;
+            warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);
             let mut plan = draft.finish(origin, cx.policy)?;
             plan.warnings.extend(warnings);
             return check_deployment(cx, plan);

@@ -112,6 +112,7 @@ fn stack(
         configs,
         services,
         inactive_services,
+        external_volumes,
         images_from,
         provenance,
     } = stack;
@@ -127,9 +128,14 @@ fn stack(
              characters"
         )));
     }
-    for count in
-        [networks.len(), secrets.len(), configs.len(), services.len(), inactive_services.len()]
-    {
+    for count in [
+        networks.len(),
+        secrets.len(),
+        configs.len(),
+        services.len(),
+        inactive_services.len(),
+        external_volumes.len(),
+    ] {
         sizes::check_count("", count)
             .map_err(|fault| invalid(format!("stack is too large: a section{fault}")))?;
     }

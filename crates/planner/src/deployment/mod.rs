@@ -13,6 +13,7 @@ mod data_effects;
 pub(crate) mod declarations;
 mod deploy;
 pub(crate) mod drive;
+pub(crate) mod external_volumes;
 mod folders;
 mod health;
 pub(crate) mod images;

@@ -111,6 +111,7 @@ mirror!(StackSpec {
     configs: list,
     services: list,
     inactive_services: same,
+    external_volumes: same,
     images_from: same,
     provenance: filled,
 });

@@ -39,6 +39,8 @@ pub struct StackSpec {
     /// Names of services that the files define, and that a profile or `swarm up SERVICE` leaves out. A
     /// prune leaves them.
     pub inactive_services: Vec<String>,
+    /// The names of the volumes that the files call external. One that a service mounts should exist.
+    pub external_volumes: Vec<String>,
     /// The stack whose images the services get; empty for none.
     pub images_from: String,
     /// The commit of the files, and the author's message.

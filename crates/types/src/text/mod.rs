@@ -9,11 +9,13 @@ mod column;
 mod decimal;
 mod duration;
 pub mod grammar;
+mod nearest;
 
 pub use amount::{binary_size, decimal_size, parse_bytes, parse_cpus};
 pub use causes::{causes, with_causes};
 pub use column::{ellipsis, natural_cmp, short_id};
 pub use duration::{format_duration, human_duration, parse_duration};
+pub use nearest::nearest_name;
 
 /// Why a text is not an amount.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

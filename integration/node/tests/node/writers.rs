@@ -53,6 +53,52 @@ fn renamed_service_needs_prune_and_never_overlaps_its_predecessor() {
 }
 
 #[test]
+fn replicas_and_second_projects_need_a_declaration() {
+    let node = node();
+    fs::write(node.dir().join("fixed.yaml"), "volumes: {data: {name: fixed}}").unwrap();
+    let up = |stack: &str, services: &str| {
+        deploy(&node, services, &format!("up -p {stack} -f compose.yaml -f fixed.yaml"))
+    };
+    for (stack, mount) in [("a", "data:/data"), ("b", "./folder:/data")] {
+        let db = server("db", mount);
+        let replicas = db.replace("deploy: {", "deploy: {replicas: 2, ");
+        let start_first = db.replace("update_config: {", "update_config: {order: start-first, ");
+        let log = || node.inside(&format!("{stack}_db.1"), "cat /data/log").ok().to_owned();
+        let _ = up(stack, &db).ok();
+
+        for ran in [up(stack, &replicas), up("staging", &db)] {
+            assert!(ran.refusal().contains("would have two writers"), "{ran}");
+        }
+        let _ = up(stack, &start_first.replace("image:", "environment: [T=99], image:")).ok();
+        assert_eq!(log(), "start\nstart", "{mount}");
+
+        let declared = replicas.replace("image:", "labels: {swarm.shared-folders: /data}, image:");
+        let _ = up(stack, &declared).ok();
+        assert!(log().contains("second"), "the test notices a second writer");
+    }
+    assert_eq!(node.swarm(&["service", "ls", "-q"]).ok().lines().count(), 2);
+}
+
+#[test]
+fn up_refuses_a_mistyped_external_volume_and_finds_one_from_before_the_cluster() {
+    let node = node();
+    let up = |name: &str| {
+        let text = format!("volumes: {{data: {{external: true, name: {name}}}}}");
+        fs::write(node.dir().join("external.yaml"), text).unwrap();
+        deploy(&node, &server("db", "data:/data"), "up -p s -f compose.yaml -f external.yaml")
+    };
+    let _ = node.swarm(&["leave", "--force"]).ok();
+    let _ = node.swarm(&["volume", "create", "pgdata"]).ok();
+    let _ = node.swarm(&["init"]).ok();
+
+    let mistyped = up("pgdta");
+    let _ = up("pgdata").ok();
+
+    assert!(mistyped.refusal().contains("did you mean pgdata?"), "{mistyped}");
+    assert_eq!(node.swarm(&["volume", "ls", "-q"]).ok(), "pgdata");
+}
+
+#[test]
 fn run_like_refuses_the_command_of_a_running_writer() {
     let node = node();
     let reader = format!(
@@ -118,12 +164,11 @@ fn renamed_service_goes_on_with_its_anonymous_volume_by_the_advised_name() {
         || node.swarm(&["doctor"]).to_string().contains("s_db.1.data has data, and no service");
 
     let ran = deploy(&node, &server("pg", "/data"), "up -p s --prune");
-    assert!(ran.to_string().contains("`name: s_db.1.data`") && is_listed(), "{ran}");
+    assert!(ran.to_string().contains("call the volume `db.1.data`") && is_listed(), "{ran}");
 
-    let other = node.dir().join("named.yaml");
-    fs::write(other, "volumes: {data: {name: s_db.1.data}}").unwrap();
-    let _ =
-        deploy(&node, &server("pg", "data:/data"), "up -p s -f compose.yaml -f named.yaml").ok();
+    fs::write(node.dir().join("named.yaml"), "volumes: {db.1.data: }").unwrap();
+    let renamed = server("pg", "db.1.data:/data");
+    let _ = deploy(&node, &renamed, "up -p s -f compose.yaml -f named.yaml").ok();
     assert_eq!(node.inside("s_pg", "cat /data/log").ok(), "start\nstart");
     assert!(!is_listed());
 }

@@ -215,6 +215,8 @@ pub(super) async fn released(ports: &[Port], client: &Client) -> anyhow::Result<
 /// Treats the external objects that the script or an earlier stack will create as objects of this stack.
 /// The dry run would otherwise refuse them as missing.
 async fn assume_created(stack: &mut Stack, found: &Import, client: &Client) -> anyhow::Result<()> {
+    // The import copies the volumes later, and has its own check for them.
+    stack.external_volumes.clear();
     let objects = &found.objects;
     let present = client.networks(Consistency::Linearizable).await?.value;
     let missing = |name: &str| present.iter().all(|it| it.spec.annotations.name != name);

@@ -1,0 +1,77 @@
+//! Checks that the volumes which a compose file calls `external` exist. A node would create a missing one
+//! empty, so a mistyped name would start a database without its data.
+
+use std::collections::BTreeSet;
+
+use swarm_access::Caller;
+use swarm_state::Snapshot;
+use swarm_types::ServiceId;
+use swarm_types::names::has_stack_prefix;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::stack::StackSpec;
+use swarm_types::text::nearest_name;
+
+use super::DeployError;
+use crate::volumes::members::slot_numbers;
+use crate::volumes::mounts::{Mounter, concurrency};
+
+/// Refuses a missing volume under Compose's rules. Docker's `stack deploy` creates it, so under those rules
+/// it gets a warning. A node that is down counts with its last report.
+pub(crate) fn check(
+    view: &Snapshot,
+    stack: &StackSpec,
+    caller: &Caller,
+) -> Result<Vec<String>, DeployError> {
+    let mut warnings = BTreeSet::new();
+    for spec in stack.services.iter().map(|it| &it.spec) {
+        let Some(name) = first_missing(view, spec, &stack.external_volumes) else { continue };
+        let hint = suggestion(view, &name, &stack.name, caller)
+            .map(|it| format!("; did you mean {it}?"))
+            .unwrap_or_default();
+        if spec.annotations.fields.compose_volumes {
+            return Err(DeployError::Conflict {
+                object: format!("service {}", spec.annotations.name),
+                message: format!(
+                    "external volume {name} doesn't exist on any node: correct its name, or create \
+                     it with `swarm volume create {name}`{hint}"
+                ),
+            });
+        }
+        warnings.insert(format!(
+            "external volume {name} doesn't exist on any node, so it starts empty{hint}"
+        ));
+    }
+    Ok(warnings.into_iter().collect())
+}
+
+fn first_missing(view: &Snapshot, spec: &ServiceSpec, external: &[String]) -> Option<String> {
+    let id = view.service_by_name(&spec.annotations.name).map_or(ServiceId::MIN, |it| it.id);
+    let mounter = Mounter::of_spec(id, spec);
+    let mounts = mounter.volume_mounts().filter(|it| external.contains(&it.source));
+    let targets = BTreeSet::from_iter(mounts.map(|it| &it.target));
+    if targets.is_empty() {
+        return None;
+    }
+    let slots =
+        concurrency(spec).map_or_else(|| vec![0], |it| slot_numbers(view, id, spec, it.max(1)));
+    let volumes = slots.into_iter().flat_map(|slot| mounter.of_spec_in(slot));
+    volumes.filter(|it| targets.contains(&it.target)).map(|it| it.name).find(|name| {
+        view.volume_by_name(name).is_none() && view.nodes_reporting(name).next().is_none()
+    })
+}
+
+/// The existing volume that the user probably means. A deployer only learns the names of its own stack.
+fn suggestion(view: &Snapshot, wanted: &str, stack: &str, caller: &Caller) -> Option<String> {
+    let tracked = view.volumes().filter(|it| caller.is_admin() || it.stack == stack);
+    let reported = view.nodes().flat_map(|it| &it.volumes).filter(|_| caller.is_admin());
+    let names = tracked.map(|it| it.name()).chain(reported.map(|it| it.name.as_str()));
+    let names = BTreeSet::from_iter(names);
+    // Compose puts the project's name before a volume that isn't external, and users forget that prefix.
+    let prefixed = || {
+        let is_prefixed =
+            |name: &str| name.strip_suffix(wanted).is_some_and(|prefix| prefix.ends_with('_'));
+        let candidates = names.iter().filter(|it| is_prefixed(it));
+        candidates.min_by_key(|it| !has_stack_prefix(it, stack)).map(|it| (*it).to_owned())
+    };
+    nearest_name(wanted, names.iter()).or_else(prefixed)
+}
