@@ -85,6 +85,19 @@ fn services_that_wait_for_each_other_hand_their_volumes_over() {
 }
 
 #[test]
+fn new_writer_waits_while_a_slow_update_keeps_the_former_one() {
+    let mut rig = Rig::with_disk();
+    rig.deploy(&stack([writer("app", "app:1", "other"), writer("db", "db:1", "pg")]));
+
+    let handover = stack([writer("app", "app:2", "pg"), writer("db", "db:missing", "new")]);
+    rig.submit(&handover, DeployOptions::default());
+    rig.pass(20);
+
+    assert!(rig.started("app:2").is_empty());
+    assert!(rig.newest().services.iter().any(|it| it.waits_for == "db"), "{:#?}", rig.newest());
+}
+
+#[test]
 fn host_folder_is_guarded_between_services_of_one_program() {
     for (images, source, is_refused) in [
         (["pg:1", "pg:2"], "/srv/data", true),
