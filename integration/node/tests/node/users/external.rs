@@ -41,10 +41,11 @@ fn objects_made_by_hand_outlive_their_stack() {
     let _ = run(&format!("docker network create -d overlay {LABEL} s_docker")).ok();
     let _ = dora.with_input("secret rotate s_hand -", "new").ok();
 
+    // `stack deploy` creates the external volume, which `up` requires.
     for (deploy, remove) in [
+        ("stack deploy --prune -c compose.yaml s", "docker stack rm s"),
         ("up --prune -p s", "down -p s"),
         ("docker stack deploy --prune --resolve-image=never -c compose.yaml s", "stack rm s"),
-        ("stack deploy --prune -c compose.yaml s", "docker stack rm s"),
     ] {
         let _ = run(deploy).ok();
         let _ = run(remove).ok();
