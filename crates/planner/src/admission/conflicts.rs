@@ -112,7 +112,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
         review.warnings.push(it.warning);
         review.left_behind.extend(it.effects);
     }
-    for it in writers::added(effect, &review.after) {
+    for it in writers::added(effect, &review.after, &review.changes) {
         let is_refused = it.is_same_program && !policy.allow_second_writer;
         let checked = if is_refused { Err(it.refusal()) } else { Ok(vec![it.warning()]) };
         review.record("service", &it.service, checked);

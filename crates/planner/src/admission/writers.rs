@@ -8,7 +8,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
-use swarm_types::{Service, ServiceId};
+use swarm_types::{Change, Service, ServiceId};
 
 use super::Effect;
 use crate::deployment::jobs::is_finished;
@@ -46,21 +46,38 @@ impl SecondWriter {
     }
 }
 
-/// At most one finding for each volume or path. `after` has the new labels of volumes.
-pub(super) fn added(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
+/// At most one finding for each volume or path. `after` includes `volume_changes`, which follow from the specs.
+pub(super) fn added(
+    effect: &Effect<'_>,
+    after: &Snapshot,
+    volume_changes: &[Change],
+) -> Vec<SecondWriter> {
     let mut found = BTreeMap::new();
-    for writer in second_instances(effect, after).into_iter().chain(other_services(effect, after)) {
+    let instances = second_instances(effect, after, volume_changes);
+    for writer in instances.into_iter().chain(other_services(effect, after)) {
         found.entry(writer.data.clone()).or_insert(writer);
     }
     found.into_values().collect()
 }
 
 /// Replicas, and services of other stacks with the same image.
-fn second_instances(effect: &Effect<'_>, after: &Snapshot) -> Vec<SecondWriter> {
+fn second_instances(
+    effect: &Effect<'_>,
+    after: &Snapshot,
+    volume_changes: &[Change],
+) -> Vec<SecondWriter> {
     let earlier = Instances::new(effect.before);
     let instances = Instances::new(after);
-    let clashes = effect.services().flat_map(|(_, new)| instances.added(&earlier, new));
-    clashes
+    let of_specs = effect.services().flat_map(|(_, new)| instances.added(&earlier, new));
+    // A new label also applies to the other services that mount the volume.
+    let volumes = volume_changes.iter().filter_map(|change| match change {
+        Change::SetVolumeLabels(id, _) | Change::SetVolumeScope { volume: id, .. } => {
+            after.volume(id)
+        }
+        _ => None,
+    });
+    of_specs
+        .chain(volumes.flat_map(|it| instances.added_on(&earlier, it.name())))
         .map(|clash| SecondWriter {
             service: clash.service.spec.annotations.name.clone(),
             writers: clash.writers(),

@@ -29,11 +29,15 @@ pub(crate) fn check(
             .map(|it| format!("; did you mean {it}?"))
             .unwrap_or_default();
         if spec.annotations.fields.compose_volumes {
+            let remedy = if caller.is_admin() {
+                format!("create it with `swarm volume create {name}`")
+            } else {
+                "remove `external: true` to start with an empty one".to_owned()
+            };
             return Err(DeployError::Conflict {
                 object: format!("service {}", spec.annotations.name),
                 message: format!(
-                    "external volume {name} doesn't exist on any node: correct its name, or create \
-                     it with `swarm volume create {name}`{hint}"
+                    "external volume {name} doesn't exist on any node: correct its name, or {remedy}{hint}"
                 ),
             });
         }

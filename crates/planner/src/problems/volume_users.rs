@@ -13,10 +13,10 @@ use super::volumes::{key, of_volume};
 use crate::VolumeStatus;
 use crate::deployment::jobs::is_finished;
 use crate::volumes::instances::Instances;
-use crate::volumes::mounts::{Mounter, concurrency};
+use crate::volumes::mounts::Mounter;
 use crate::volumes::writers::{
     Data, WriterIndex, container_host, describe_several, how_to_mount, is_declared,
-    on_foreign_storage, second_writer,
+    on_foreign_storage, second_writer, written,
 };
 
 /// At most one problem for each volume, and for each host folder of a stack.
@@ -56,17 +56,16 @@ fn untracked_writers(view: &Snapshot) -> BTreeMap<(&str, Data), Vec<&Service>> {
     let mut all = BTreeMap::<_, Vec<&Service>>::new();
     for service in view.services() {
         let stack = service.spec.annotations.stack();
-        let writes = Mounter::of_service(service).untracked_writes();
-        let written = BTreeSet::from_iter(writes.map(|(data, _)| data));
         if stack.is_empty()
-            || written.is_empty()
-            || concurrency(&service.spec) == Some(0)
+            || Mounter::of_service(service).untracked_writes(1).next().is_none()
             || is_finished(view, service)
         {
             continue;
         }
-        for data in written {
-            all.entry((stack, data)).or_default().push(service);
+        for data in written(view, service.id, &service.spec).into_keys() {
+            if !matches!(data, Data::Volume(_)) {
+                all.entry((stack, data)).or_default().push(service);
+            }
         }
     }
     all

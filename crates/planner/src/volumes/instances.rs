@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use swarm_state::Snapshot;
 use swarm_types::object::folder::HostFolder;
 use swarm_types::spec::mount::Mount;
+use swarm_types::volume_names::SLOT;
 use swarm_types::{Change, Node, Service};
 
 use super::folders::Home;
-use super::mounts::{Mounter, was_created_with_options};
+use super::mounts::{Mounter, driver_option, users_of, was_created_with_options};
 use super::review::node_limit;
 use super::writers::{Data, Write, is_build, is_one_off, is_single, repository, written};
 use crate::deployment::jobs::is_finished;
@@ -48,24 +49,32 @@ impl Clash<'_> {
 
     /// How to give the data a single writer, and how to declare it shared.
     pub(crate) fn advice(&self, view: &Snapshot) -> String {
-        let stack = self.service.spec.annotations.stack();
-        let separate = match (&self.rival, &self.data) {
-            (Rival::Replicas(_), _) => {
-                "keep one replica, or give each replica a new volume of its \
-                own, with {{.Task.Slot}} in the name"
-                    .to_owned()
+        let spec = &self.service.spec;
+        let separate = match self.rival {
+            Rival::Replicas(_) => {
+                let place = match self.data {
+                    Data::Unmanaged(_) => "name and the device",
+                    Data::Volume(_) | Data::Path(_) => "name",
+                };
+                format!(
+                    "keep one replica, mount it with `:ro` if they only read it, or give each \
+                     replica a new volume with {SLOT} in the {place}"
+                )
             }
-            (Rival::Service(_), data) => {
-                let owner = if stack.is_empty() { "service" } else { "stack" };
-                let place = match data {
+            Rival::Service(other) => {
+                let is_same = repository(spec.image()) == repository(other.spec.image());
+                let program =
+                    if is_same { "the same image" } else { "a build of the same service" };
+                let owner = if spec.annotations.stack().is_empty() { "service" } else { "stack" };
+                let place = match self.data {
                     Data::Volume(_) => "a volume with another name",
                     Data::Unmanaged(_) => "a volume with another name and device",
                     Data::Path(_) => "another folder",
                 };
-                format!("both run the same image, so give this {owner} {place}")
+                format!("both run {program}, so give this {owner} {place}")
             }
         };
-        format!("{separate}; {}", self.data.how_to_share(view, self.service.id, &self.service.spec))
+        format!("{separate}; {}", self.data.how_to_share(view, self.service.id, spec))
     }
 
     /// Whether `earlier` is the same clash with at least as many writers.
@@ -99,53 +108,62 @@ impl Program {
 /// The files behind a mount. Volumes with different names can have the same files, and two subpaths of one
 /// volume have different ones.
 struct Location {
-    root: Root,
+    /// `None` for a bind mount.
+    volume: Option<String>,
+    /// `None` if the mount has no options. Those of an external volume are only known to its node.
+    device: Option<Device>,
+    subpath: PathBuf,
+}
+
+struct Device {
+    /// `None` for the task's node. The address of a file server is empty if the path contains it.
+    server: Option<String>,
+    /// With the subpath.
     path: PathBuf,
 }
 
-#[derive(PartialEq, Eq)]
-enum Root {
-    Volume(String),
-    /// The file system of the task's node.
-    Host,
-    /// A file server. The address is empty if the path contains it.
-    Server(String),
-}
-
 impl Location {
-    /// `mount` is `None` for a volume that only the image declares.
-    fn of(data: &Data, mount: Option<&Mount>) -> Self {
-        let options = mount.and_then(|it| it.volume.as_ref());
-        let subpath = options.map_or("", |it| it.subpath.as_str());
-        let option = |key| options?.driver.as_ref()?.options.get(key).map(String::as_str);
-        // A placeholder gives each volume its own device.
-        let device = option("device").filter(|it| !it.contains("{{"));
-        let (root, base) = match (data, device) {
-            (Data::Path(path), _) => (Root::Host, path.as_path()),
-            (_, Some(device)) if mount.and_then(HostFolder::of).is_some() => {
-                (Root::Host, Path::new(device))
-            }
-            (_, Some(device)) => {
-                let mut settings = option("o").unwrap_or_default().split(',');
-                let address = settings.find_map(|it| it.strip_prefix("addr="));
-                (Root::Server(address.unwrap_or_default().to_owned()), Path::new(device))
-            }
-            (Data::Volume(name) | Data::Unmanaged(name), None) => {
-                (Root::Volume(name.clone()), Path::new("/"))
+    fn of(mounter: &Mounter<'_>, data: &Data, target: &str, slot: u64) -> Self {
+        let mount = mounter.mount_at(target);
+        let subpath = mount.and_then(|it| it.volume.as_ref()).map_or("", |it| it.subpath.as_str());
+        let of_options = |mount: &Mount| {
+            let path = mounter.fill(driver_option(mount, "device")?, slot)?;
+            let mut settings = driver_option(mount, "o").unwrap_or_default().split(',');
+            let address = settings.find_map(|it| it.strip_prefix("addr=")).unwrap_or_default();
+            let server = HostFolder::of(mount).is_none().then(|| address.to_owned());
+            Some(Device { server, path: Path::new(&path).join(subpath) })
+        };
+        let (volume, device) = match data {
+            Data::Path(path) => (None, Some(Device { server: None, path: path.clone() })),
+            Data::Volume(name) | Data::Unmanaged(name) => {
+                (Some(name.clone()), mount.and_then(of_options))
             }
         };
-        Self { root, path: base.join(subpath) }
+        Self { volume, device, subpath: subpath.into() }
+    }
+
+    fn all(service: &Service, data: &Data, write: &Write) -> Vec<Self> {
+        let mounter = Mounter::of_service(service);
+        write.targets.iter().map(|target| Self::of(&mounter, data, target, write.slot)).collect()
+    }
+
+    /// Whether each node has its own files here.
+    fn is_on_host(&self) -> bool {
+        self.device.as_ref().is_some_and(|it| it.server.is_none())
     }
 
     fn overlaps(&self, other: &Self) -> bool {
-        self.root == other.root
-            && (self.path.starts_with(&other.path) || other.path.starts_with(&self.path))
+        let nested = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
+        let is_same_device =
+            self.device.as_ref().zip(other.device.as_ref()).is_some_and(|(own, theirs)| {
+                own.server == theirs.server && nested(&own.path, &theirs.path)
+            });
+        // A node keeps the options with which a volume was first created.
+        let is_same_volume = self.volume.is_some()
+            && self.volume == other.volume
+            && nested(&self.subpath, &other.subpath);
+        is_same_device || is_same_volume
     }
-}
-
-fn locations(service: &Service, data: &Data, write: &Write) -> Vec<Location> {
-    let mounter = Mounter::of_service(service);
-    write.targets.iter().map(|target| Location::of(data, mounter.mount_at(target))).collect()
 }
 
 /// A service, and the files to which it writes.
@@ -157,9 +175,28 @@ struct Writer<'v> {
 impl<'v> Writer<'v> {
     fn of(view: &Snapshot, service: &'v Service) -> Self {
         let all = written(view, service.id, &service.spec);
-        let locations = all.iter().flat_map(|(data, write)| locations(service, data, write));
-        Self { service, locations: locations.collect() }
+        let current = all.iter().flat_map(|(data, write)| Location::all(service, data, write));
+        Self { service, locations: current.chain(outdated_locations(view, service)).collect() }
     }
+}
+
+/// The untracked files of the tasks that a slow or paused update hasn't replaced. A tracked volume needs no
+/// such check, because its [new writer waits](super::handover) for those tasks.
+fn outdated_locations(view: &Snapshot, service: &Service) -> Vec<Location> {
+    let mut locations = Vec::new();
+    for task in view.tasks_of_service(&service.id) {
+        if task.may_run()
+            && task.spec_version() != service.meta.spec_version
+            && let Some(mounter) = Mounter::of_template(&task.template)
+        {
+            for (data, mount) in mounter.untracked_writes(task.slot) {
+                if !service.spec.annotations.fields.shares_folder(&mount.target) {
+                    locations.push(Location::of(&mounter, &data, &mount.target, task.slot));
+                }
+            }
+        }
+    }
+    locations
 }
 
 /// Finds the clashes in one state.
@@ -188,6 +225,13 @@ impl<'v> Instances<'v> {
         clashes
     }
 
+    /// The same for all services that mount a volume, after a change of its labels or its scope.
+    pub(crate) fn added_on(&self, before: &Instances<'_>, volume: &str) -> Vec<Clash<'v>> {
+        let users = self.view.possible_users(volume).into_iter();
+        let running = users.filter(|it| !is_finished(self.view, it));
+        running.flat_map(|it| self.added(before, it)).collect()
+    }
+
     /// The clashes that the service has when it runs.
     pub(crate) fn clashes(&self, service: &'v Service) -> Vec<Clash<'v>> {
         let mut clashes = Vec::new();
@@ -195,25 +239,33 @@ impl<'v> Instances<'v> {
             return clashes;
         }
         for (data, write) in written(self.view, service.id, &service.spec) {
-            if !self.has_one_copy(service, &data) {
-                continue;
-            }
-            let locations = locations(service, &data, &write);
-            let is_on_own_host = locations.iter().all(|it| it.root == Root::Host)
+            let locations = Location::all(service, &data, &write);
+            let has_own_host = locations.iter().all(Location::is_on_host)
                 && node_limit(&service.spec, 2).is_some();
-            let replicas =
-                (write.tasks > 1 && !is_on_own_host).then_some(Rival::Replicas(write.tasks));
             let others = self.in_other_stacks(service, &data, &locations);
-            let rivals = others.into_iter().map(Rival::Service).chain(replicas);
-            clashes.extend(rivals.map(|rival| Clash { service, data: data.clone(), rival }));
+            let mut rivals = Vec::from_iter(others.into_iter().map(Rival::Service));
+            if write.tasks > 1 && !has_own_host {
+                rivals.push(Rival::Replicas(write.tasks));
+            }
+            if !rivals.is_empty() && !self.is_per_node(service, &data, write.slot) {
+                let clash = |rival| Clash { service, data: data.clone(), rival };
+                clashes.extend(rivals.into_iter().map(clash));
+            }
         }
         clashes
     }
 
-    /// False for a volume of which each node has its own copy.
-    fn has_one_copy(&self, service: &Service, data: &Data) -> bool {
-        let Data::Volume(name) = data else { return true };
-        is_single(self.view, name, service) || was_created_with_options(self.view, name)
+    /// Whether the data is a volume of which each node should have its own copy.
+    fn is_per_node(&self, service: &Service, data: &Data, slot: u64) -> bool {
+        let view = self.view;
+        let Data::Volume(name) = data else { return false };
+        // Under Compose's rules, a backup agent on each node must not turn off the check for a database.
+        let mounter = Mounter::of_service(service);
+        let is_accidental = mounter.has_compose_rules()
+            && !mounter.is_global
+            && mounter.mounts_of(name, slot).iter().all(|it| it.fields.scope.is_none())
+            && users_of(view, name, slot).iter().any(|it| it.spec.mode.is_global());
+        !is_accidental && !is_single(view, name, service) && !was_created_with_options(view, name)
     }
 
     /// The services of other stacks that run the program of `service` on one of these locations.
@@ -232,32 +284,38 @@ impl<'v> Instances<'v> {
             other.spec.annotations.stack() != service.spec.annotations.stack() && !is_one_off(other)
         };
         let is_rival = |other: &Writer<'_>| {
-            let mut common =
-                own.iter().filter(|it| other.locations.iter().any(|at| at.overlaps(it)));
-            is_foreign(other.service)
-                && common
-                    .any(|it| it.root != Root::Host || may_share_node(view, service, other.service))
+            let is_same = |one: &Location, theirs: &Location| {
+                one.overlaps(theirs)
+                    && (!one.is_on_host() && !theirs.is_on_host()
+                        || may_share_node(view, service, other.service))
+            };
+            own.iter().any(|one| other.locations.iter().any(|theirs| is_same(one, theirs)))
                 && !is_finished(view, other.service)
         };
-        if let Data::Volume(name) = data {
-            let mut users = view.possible_users(name);
-            users.retain(|other| {
+        let mut rivals = Vec::new();
+        if let Data::Volume(name) | Data::Unmanaged(name) = data {
+            rivals.extend(view.possible_users(name).into_iter().filter(|other| {
                 is_foreign(other)
                     && Program::of(other).iter().any(|it| programs.contains(it))
                     && is_rival(&Writer::of(view, other))
-            });
-            return users;
+            }));
         }
-        let index = self.untracked.get_or_init(|| untracked_writers(view));
-        let writers = programs.iter().filter_map(|it| index.get(it)).flatten();
-        writers.filter(|it| is_rival(it)).map(|it| it.service).collect()
+        if own.iter().any(|it| it.device.is_some()) {
+            let index = self.untracked.get_or_init(|| untracked_writers(view));
+            let writers = programs.iter().filter_map(|it| index.get(it)).flatten();
+            let found = writers.filter(|it| is_foreign(it.service) && is_rival(it));
+            rivals.extend(found.map(|it| it.service));
+        }
+        rivals
     }
 }
 
 fn untracked_writers(view: &Snapshot) -> BTreeMap<Program, Vec<Writer<'_>>> {
     let mut index = BTreeMap::<_, Vec<_>>::new();
     for service in view.services() {
-        if Mounter::of_service(service).untracked_writes().next().is_some() {
+        if Mounter::of_service(service).untracked_writes(1).next().is_some()
+            || !outdated_locations(view, service).is_empty()
+        {
             for program in Program::of(service) {
                 index.entry(program).or_default().push(Writer::of(view, service));
             }
@@ -289,10 +347,7 @@ fn may_share_node(view: &Snapshot, one: &Service, other: &Service) -> bool {
 /// A message for the user that names the writers.
 pub fn check_volume_writers(view: &Snapshot, volume: &str, change: &Change) -> Result<(), String> {
     let after = view.after(std::slice::from_ref(change)).map_err(|it| it.to_string())?;
-    let earlier = Instances::new(view);
-    let instances = Instances::new(&after);
-    let users = after.possible_users(volume).into_iter().filter(|it| !is_finished(&after, it));
-    match users.flat_map(|it| instances.added(&earlier, it)).next() {
+    match Instances::new(&after).added_on(&Instances::new(view), volume).first() {
         Some(clash) => Err(format!(
             "{} would have two writers: {}; stop all but one of them first",
             clash.data,

@@ -180,10 +180,24 @@ impl<'s> Mounter<'s> {
         mounts.iter().find(|mount| mount.target.trim_end_matches('/') == path.trim_end_matches('/'))
     }
 
-    /// The source of a mount with its placeholders filled in; `None` if it depends on the task or its node.
-    pub(crate) fn common_source(&self, mount: &Mount) -> Option<String> {
-        let source = self.tracked_name(mount, 1)?;
-        (self.tracked_name(mount, 2).as_ref() == Some(&source)).then_some(source)
+    /// A text of the spec with the placeholders of the service and the slot filled in. Those of the node
+    /// stay, because all tasks on one node get the same value. `None` if each task gets another text.
+    pub(crate) fn fill(&self, text: &str, slot: u64) -> Option<String> {
+        let by_slot = text.replace(SLOT, &slot.to_string());
+        if !by_slot.contains("{{") && (!self.is_global || by_slot == text) {
+            return Some(by_slot);
+        }
+        let fill = |sample: &str| {
+            let values = Placeholders {
+                node_id: "{{.Node.ID}}".to_owned(),
+                node_hostname: "{{.Node.Hostname}}".to_owned(),
+                node_os: "{{.Node.Platform.OS}}".to_owned(),
+                node_architecture: "{{.Node.Platform.Architecture}}".to_owned(),
+                ..self.placeholders(slot, sample)
+            };
+            values.fill(text).ok()
+        };
+        fill("a").filter(|filled| Some(filled) == fill("b").as_ref())
     }
 
     fn tracked_name(&self, mount: &Mount, slot: u64) -> Option<String> {
@@ -266,6 +280,11 @@ pub(crate) fn users_of<'v>(view: &'v Snapshot, name: &str, slot: u64) -> Vec<&'v
 
 pub(crate) fn is_anonymous(mount: &Mount) -> bool {
     mount.kind == MountKind::Volume && mount.source.is_empty() && !is_unmanaged(mount)
+}
+
+/// An option of a volume's driver, such as `device`.
+pub(crate) fn driver_option<'m>(mount: &'m Mount, key: &str) -> Option<&'m str> {
+    mount.volume.as_ref()?.driver.as_ref()?.options.get(key).map(String::as_str)
 }
 
 pub(crate) fn is_unmanaged(mount: &Mount) -> bool {

@@ -292,7 +292,7 @@ pub(crate) fn writes_same_copy(view: &Snapshot, new: &Task, old: &Task) -> bool 
             if old.volumes.is_empty() { Vec::new() } else { mounter.in_slot(view, task.slot) };
         let volumes =
             volumes.into_iter().filter(|it| !it.read_only).map(|it| Data::Volume(it.name));
-        volumes.chain(mounter.untracked_writes().map(|(data, _)| data)).collect()
+        volumes.chain(mounter.untracked_writes(task.slot).map(|(data, _)| data)).collect()
     };
     !written(new).is_disjoint(&written(old))
 }

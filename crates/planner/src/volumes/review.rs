@@ -15,6 +15,7 @@ use super::locate::{discover, locate};
 use super::members::{needs_one_copy, slot_numbers};
 use super::mounts::{
     Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, users_of,
+    was_created_with_options,
 };
 use super::operations::auto_failover;
 use super::placement::{initial_scope, on_different_nodes, suits};
@@ -153,7 +154,7 @@ impl Findings {
     ) -> Self {
         let (mut findings, mounter) = (Self::default(), Mounter::of_spec(id, spec));
         for (data, _) in mounter
-            .untracked_writes()
+            .untracked_writes(1)
             .filter(|_| starts_first(spec) && concurrency(spec) != Some(0))
         {
             let share = data.how_to_share(view, id, spec);
@@ -208,6 +209,7 @@ impl Findings {
                     VolumeScope::PerNode if is_of_member(view, &mounter, spec, &mount.name) => {
                         findings.errors.push(needs_one_copy(&mount.name));
                     }
+                    VolumeScope::PerNode if was_created_with_options(view, &mount.name) => {}
                     VolumeScope::PerNode => findings.per_node(&mounter, mount),
                 }
             }
@@ -244,7 +246,7 @@ impl Findings {
         if !mounter.is_global && mount.fields.scope.is_none() {
             self.warnings.push(format!(
                 "volume {} has a separate copy on each node, and a task on a new node starts with \
-                 an empty one: for one copy, give the volume the label {SCOPE_LABEL}=single",
+                 an empty one; tasks on one node share a copy, which can corrupt a database: for one copy, give the volume the label {SCOPE_LABEL}=single",
                 mount.name
             ));
         }

@@ -17,7 +17,9 @@ use swarm_types::volume_policy::{SHARED_FOLDERS_LABEL, SHARED_LABEL};
 use swarm_types::{Deployment, Service, ServiceId};
 
 use super::members::slot_numbers;
-use super::mounts::{Mounter, TrackedMount, concurrency, is_socket, is_unmanaged, users_of};
+use super::mounts::{
+    Mounter, TrackedMount, concurrency, driver_option, is_socket, is_unmanaged, users_of,
+};
 use super::placement::initial_scope;
 use crate::deployment::declarations::in_force;
 
@@ -36,17 +38,22 @@ pub(crate) enum Data {
 }
 
 impl Data {
-    /// The untracked data that a mount names.
+    /// The untracked data that a mount without placeholders names.
     pub(crate) fn untracked(mount: &Mount) -> Option<Self> {
-        let source = &mount.source;
-        let driver = mount.volume.as_ref().and_then(|it| it.driver.as_ref());
-        let is_tmpfs = driver.and_then(|it| it.options.get("type")).is_some_and(|it| it == "tmpfs");
+        Self::at(mount, &mount.source).filter(|_| !mount.source.contains("{{"))
+    }
+
+    /// The untracked data of a mount whose placeholders give it this source.
+    fn at(mount: &Mount, source: &str) -> Option<Self> {
+        if source.is_empty() || driver_option(mount, "type") == Some("tmpfs") {
+            return None;
+        }
         match mount.kind {
-            _ if source.is_empty() || source.contains("{{") || is_tmpfs => None,
             MountKind::Bind if !is_socket(source) => {
-                HostFolder::of(mount).map(|it| Self::Path(it.path.into()))
+                let folder = HostFolder::of(&Mount { source: source.to_owned(), ..mount.clone() });
+                folder.map(|it| Self::Path(it.path.into()))
             }
-            MountKind::Volume if is_unmanaged(mount) => Some(Self::Unmanaged(source.clone())),
+            MountKind::Volume if is_unmanaged(mount) => Some(Self::Unmanaged(source.to_owned())),
             _ => None,
         }
     }
@@ -94,6 +101,8 @@ impl fmt::Display for Data {
 pub(crate) struct Write {
     /// The number of its tasks that write at the same time; 1 for a global service.
     pub(crate) tasks: u64,
+    /// The first slot that writes.
+    pub(crate) slot: u64,
     /// Where its containers mount the data.
     pub(crate) targets: BTreeSet<String>,
 }
@@ -103,7 +112,7 @@ pub(crate) fn written(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTr
     written_in(view, id, spec, slot_numbers(view, id, spec, concurrency(spec).unwrap_or(1)))
 }
 
-/// As [`written`], with only the tracked volumes of these slots.
+/// As [`written`], with only the data of these slots.
 pub(crate) fn written_in(
     view: &Snapshot,
     id: ServiceId,
@@ -119,46 +128,47 @@ pub(crate) fn written_in(
     };
     let mut all = BTreeMap::<Data, Write>::new();
     let has_volumes = mounter.may_have_volumes(view);
-    for (index, slot) in slots.into_iter().take_while(|_| has_volumes).enumerate() {
-        let known = all.len();
-        let mut in_slot = BTreeMap::<String, BTreeSet<String>>::new();
-        for mount in mounter.in_slot(view, slot) {
-            if !mount.read_only && !is_shared(&mount) {
-                in_slot.entry(mount.name).or_default().insert(mount.target);
-            }
+    for (index, slot) in slots.into_iter().enumerate() {
+        let mut in_slot = BTreeMap::<Data, BTreeSet<String>>::new();
+        let tracked = if has_volumes { mounter.in_slot(view, slot) } else { Vec::new() };
+        for mount in tracked.into_iter().filter(|it| !it.read_only && !is_shared(it)) {
+            in_slot.entry(Data::Volume(mount.name)).or_default().insert(mount.target);
         }
-        for (name, targets) in in_slot {
-            let write = all.entry(Data::Volume(name));
-            write.and_modify(|it| it.tasks = tasks).or_insert(Write { tasks: 1, targets });
+        for (data, mount) in mounter.untracked_writes(slot) {
+            in_slot.entry(data).or_default().insert(mount.target.clone());
+        }
+        let known = all.len();
+        for (data, targets) in in_slot {
+            let first = Write { tasks: 1, slot, targets };
+            all.entry(data).and_modify(|it| it.tasks = tasks).or_insert(first);
         }
         if index > 0 && all.len() == known {
             break;
         }
     }
-    for (data, mount) in mounter.untracked_writes().filter(|_| tasks > 0) {
-        let write = all.entry(data).or_default();
-        write.tasks = tasks;
-        write.targets.insert(mount.target.clone());
-    }
     all
 }
 
 impl<'s> Mounter<'s> {
-    /// The untracked data to which all slots write, unless the user has declared it shared.
-    pub(crate) fn untracked_writes(self) -> impl Iterator<Item = (Data, &'s Mount)> {
+    /// The untracked data to which a slot writes, unless the user has declared it shared.
+    pub(crate) fn untracked_writes(self, slot: u64) -> impl Iterator<Item = (Data, &'s Mount)> {
         let mounts = self.task.container().into_iter().flat_map(|it| &it.mounts);
-        mounts.filter_map(move |mount| {
+        let untracked = mounts.filter(|it| it.kind == MountKind::Bind || is_unmanaged(it));
+        untracked.filter_map(move |mount| {
             let is_shared = mount.volume.as_ref().is_some_and(|it| it.fields.policy.is_shared)
                 || self.annotations.fields.shares_folder(&mount.target);
             if mount.read_only || is_shared {
                 return None;
             }
-            let data = if mount.source.contains("{{") {
-                Data::untracked(&Mount { source: self.common_source(mount)?, ..mount.clone() })
+            // Volumes with different names and one device are the same data.
+            let has_one_device =
+                driver_option(mount, "device").is_some_and(|it| !it.contains(".Task"));
+            let source = if has_one_device && mount.source.contains(".Task") {
+                mount.source.clone()
             } else {
-                Data::untracked(mount)
+                self.fill(&mount.source, slot)?
             };
-            Some((data?, mount))
+            Some((Data::at(mount, &source)?, mount))
         })
     }
 }

@@ -9,12 +9,13 @@ use super::instances::project;
 use super::*;
 
 fn external(mount: &str) -> StackSpec {
-    let name = mount.split(' ').next().unwrap().to_owned();
+    let name = mount.split(' ').next().expect("a source").to_owned();
     StackSpec { external_volumes: vec![name, "unused".to_owned()], ..project("s", "db:1", mount) }
 }
 
 fn report(rig: &mut Rig, node: NodeId, names: &[&str]) {
-    let session = rig.world.view().node(&node).unwrap().session.as_ref().unwrap().id;
+    let session =
+        rig.world.view().node(&node).and_then(|it| it.session.clone()).expect("a session").id;
     let volume = |name: &&str| ReportedVolume { name: (*name).to_owned(), ..Default::default() };
     let volumes = names.iter().map(volume).collect();
     rig.world.change(Change::ReportVolumes { node, session, volumes });
@@ -62,7 +63,7 @@ fn deployer_learns_no_name_of_another_stack() {
 
     let error = as_deployer(rig).plan(&external("s_pgdata"), DeployOptions::default()).unwrap_err();
 
-    assert!(error.to_string().ends_with("`swarm volume create s_pgdata`"), "{error}");
+    assert!(error.to_string().ends_with("to start with an empty one"), "{error}");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use super::*;
 /// in which `STACK` is the project's name, and then options that are separated by spaces.
 pub(super) fn project(name: &str, image: &str, mount: &str) -> StackSpec {
     let mut words = mount.split(' ');
-    let source = words.next().unwrap().replace("STACK", name);
+    let source = words.next().expect("a source").replace("STACK", name);
     let image = image.replace("STACK", name);
     let mut db = writer(&format!("{name}_db"), &image, &source);
     let labels = [(NAMESPACE_LABEL, name), (RULES_LABEL, COMPOSE_RULES), (IMAGE_LABEL, &image)];
@@ -49,12 +49,16 @@ fn set(spec: &mut ServiceSpec, option: &str) {
         "folders" => drop(spec.annotations.labels.insert(SHARED_FOLDERS_LABEL.into(), value)),
         "docker-rules" => drop(spec.annotations.labels.remove(RULES_LABEL)),
         "host" => spec.task.placement.constraints.push(format!("node.hostname{value}")),
-        "per-host" => spec.task.placement.max_replicas = value.parse().unwrap(),
-        "replicas" => spec.mode = ServiceMode::Replicated { replicas: value.parse().unwrap() },
+        "per-host" => spec.task.placement.max_replicas = value.parse().expect("a number"),
+        "replicas" => {
+            spec.mode = ServiceMode::Replicated { replicas: value.parse().expect("a number") }
+        }
         "global" => spec.mode = ServiceMode::Global,
-        "start-first" => spec.update.as_mut().unwrap().order = UpdateOrder::StartFirst,
+        "start-first" => {
+            spec.update.as_mut().expect("an update config").order = UpdateOrder::StartFirst
+        }
         "job" => {
-            let tasks = value.parse().unwrap();
+            let tasks = value.parse().expect("a number");
             spec.mode =
                 ServiceMode::ReplicatedJob { max_concurrent: tasks, total_completions: tasks };
             spec.task.restart.condition = RestartCondition::None;
@@ -106,7 +110,10 @@ fn replicas_need_a_declaration_in_every_kind_of_request() {
         ("/srv/pg host=!=n1 per-host=2", true),
         ("/srv/pg folders=/other", true),
         ("/srv/{{.Service.Name}}", true),
+        ("/srv/{{.Node.Hostname}}", true),
         ("pg device=/srv/pg", true),
+        ("pg{{.Task.Slot}} device=/srv/pg", true),
+        ("pg device=/srv/pg{{.Task.Slot}}", true),
         ("pg nfs=nas:/pg per-host=1 docker-rules", true),
         ("pg shared", false),
         ("pg folders=/data", false),
@@ -117,6 +124,8 @@ fn replicas_need_a_declaration_in_every_kind_of_request() {
         ("/srv/pg folders=/other,/data/", false),
         ("/srv/pg ro", false),
         ("/srv/pg{{.Task.Slot}}", false),
+        ("/srv/{{.Task.ID}}", false),
+        ("pg{{.Task.Slot}} device=/srv/pg{{.Task.Slot}}", false),
         ("/srv/pg host=!=n2 per-host=1", false),
         ("/var/run", false),
         ("/srv/agent.sock", false),
@@ -210,6 +219,9 @@ fn second_stack_may_not_run_the_same_image_on_the_same_files() {
         ("pg subpath=a", "pg", ["db:1", "db:1"], 0, "refused"),
         ("/srv/pg", "=", ["db:1", "db:1"], 0, "refused"),
         ("/srv/pg", "=", ["STACK-db", "STACK-db"], 0, "refused"),
+        ("/srv/pg{{.Task.Slot}} replicas=2", "=", ["db:1", "db:1"], 0, "refused"),
+        ("STACK{{.Task.Slot}} device=/srv/{{.Task.Slot}}", "=", ["db:1", "db:1"], 0, "refused"),
+        ("pg device=/srv/pg", "pg", ["db:1", "db:1"], 0, "refused"),
         ("/srv/pg", "/srv/pg/data", ["db:1", "db:1"], 0, "refused"),
         ("/srv/pg host===n1", "=", ["db:1", "db:1"], 0, "refused"),
         ("/srv/pg docker-rules", "=", ["db:1", "db:1"], 1, "refused"),
@@ -226,6 +238,7 @@ fn second_stack_may_not_run_the_same_image_on_the_same_files() {
         ("pg job=1", "=", ["init:ends", "init:ends"], 0, "silent"),
         ("/srv/pg", "=", ["db:1", "db:1"], 1, "silent"),
         ("/srv/pg", "=", ["db:1", "backup:1"], 0, "silent"),
+        ("/srv/{{.Service.Name}}", "=", ["db:1", "db:1"], 0, "silent"),
         ("/srv/pg", "/srv/pg2", ["db:1", "db:1"], 0, "silent"),
         ("/srv/pg folders=/data", "=", ["db:1", "db:1"], 0, "silent"),
         ("/srv/pg host===n1", "/srv/pg host===n2", ["db:1", "db:1"], 0, "silent"),
@@ -259,6 +272,37 @@ fn later_change_does_not_bring_two_stacks_together() {
             assert_eq!(verdict(&rig.plan_update("t_db", edit)), "refused", "{source} {option}");
         }
     }
+}
+
+#[test]
+fn task_that_an_update_has_not_replaced_still_counts() {
+    let (mut rig, nodes) = running("db:1", "/srv/pg");
+    rig.submit(&project("s", "db:missing", "/srv/new"), on(nodes[0]));
+    rig.pass(5);
+
+    let plan = rig.plan(&project("t", "db:1", "/srv/pg"), on(nodes[0]));
+
+    assert_eq!(verdict(&plan), "refused");
+}
+
+#[test]
+fn declaration_cannot_be_withdrawn_under_the_replicas_of_another_stack() {
+    let (mut rig, nodes) = running("app:1", "pg shared");
+    rig.submit(&project("t", "web:1", "pg replicas=2"), on(nodes[0]));
+
+    let plan = rig.plan(&project("s", "app:1", "pg shared=false"), on(nodes[0]));
+
+    assert_eq!(verdict(&plan), "refused");
+}
+
+#[test]
+fn global_reader_does_not_allow_replicas() {
+    let mut files = project("s", "db:1", "pg replicas=2");
+    let mut agent = project("s", "backup:1", "pg ro global").services.remove(0);
+    agent.spec.annotations.name = "s_agent".to_owned();
+    files.services.push(agent);
+
+    assert_eq!(verdict(&cluster().0.plan(&files, DeployOptions::default())), "refused");
 }
 
 #[test]

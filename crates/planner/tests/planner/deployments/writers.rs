@@ -94,7 +94,11 @@ fn new_writer_waits_while_a_slow_update_keeps_the_former_one() {
     rig.pass(20);
 
     assert!(rig.started("app:2").is_empty());
-    assert!(rig.newest().services.iter().any(|it| it.waits_for == "db"), "{:#?}", rig.newest());
+    assert!(
+        rig.newest().services.iter().any(|it| it.waits_for.contains("service db")),
+        "{:#?}",
+        rig.newest()
+    );
 }
 
 #[test]
