@@ -44,6 +44,17 @@ pub enum Error {
         /// The container.
         id: String,
     },
+    /// Copies of the container's volumes kept it frozen for longer than a call waits.
+    #[error(
+        "container {id} is still frozen for a copy of its volumes after {} s: try again",
+        .waited.as_secs()
+    )]
+    Frozen {
+        /// The container.
+        id: String,
+        /// How long the call waited for the thaw.
+        waited: Duration,
+    },
     /// The container ran before; a container runs once. Remove it and make another.
     #[error("container {id} ran already")]
     AlreadyRan {

@@ -99,5 +99,6 @@ pub use registry::{Auth, BuilderRegistries, RegistryError};
 pub use runtime::Runtime;
 pub use signal::{Signal, UnknownSignal};
 pub use stats::{BlockCounter, Counters, HostLoad, InterfaceCounters, Stats, Traffic};
+pub use volumes::activity::FreezeTurn;
 pub use volumes::clear::remove as remove_tree;
 pub use volumes::{NewVolume, StagingDir, Volume, VolumeSize};

@@ -1,16 +1,16 @@
 //! Freezes containers for a limited time.
 //!
 //! A watchdog process does both the freeze and the thaw. So the limit holds even if the daemon is
-//! killed or stalls at any point. Freezes of one container take turns.
+//! killed or stalls at any point. A [`FreezeGate`] decides when a freeze may begin.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use futures::future::BoxFuture;
 use tokio::process::{ChildStdin, Command};
-use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 
 use crate::cgroup::{Cgroup, Control};
@@ -30,12 +30,21 @@ thaw "$@"
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const THAW_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The exclusive right to freeze the writers. It is dropped after the thaw, even on cancellation.
+pub type Turn = Arc<dyn Send + Sync>;
+
+/// Makes freezes take turns with each other, and with work that needs thawed writers.
+pub trait FreezeGate: Sync {
+    /// Waits until the writers may be frozen for at most `limit`.
+    fn turn(&self, limit: Duration) -> BoxFuture<'_, Turn>;
+}
+
 /// Freezes the writers, runs `work` and thaws them. Returns the result and the pause.
 ///
 /// A writer that is already frozen stays frozen. If no writer runs, there is no limit and the
 /// pause is zero. Dropping the future thaws the writers.
 ///
-/// Waits until no other call freezes one of the writers. That time does not count as pause.
+/// First waits for a turn at `gate`. That time does not count as pause.
 ///
 /// # Errors
 ///
@@ -44,27 +53,16 @@ const THAW_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn frozen<T>(
     writers: &Writers,
     limit: Duration,
+    gate: &dyn FreezeGate,
     work: impl Future<Output = Result<T, Error>> + Send,
 ) -> Result<(T, Duration), Error> {
-    frozen_with_events(writers, limit, &|_| (), work).await
-}
-
-/// Like [`frozen`]. `on_pause` gets `true` before the freeze and `false` after the thaw.
-pub(crate) async fn frozen_with_events<T>(
-    writers: &Writers,
-    limit: Duration,
-    on_pause: &(dyn Fn(bool) + Sync),
-    work: impl Future<Output = Result<T, Error>> + Send,
-) -> Result<(T, Duration), Error> {
+    let turn = gate.turn(limit).await;
     let cgroups = writers.cgroups()?;
-    let locks = lock(&cgroups).await;
-    on_pause(true);
-    let _resume = Resume(on_pause);
     if cgroups.is_empty() {
         return Ok((work.await?, Duration::ZERO));
     }
     let start = Instant::now();
-    let watchdog = Watchdog::spawn(&cgroups, limit, Arc::clone(&locks))?;
+    let watchdog = Watchdog::spawn(&cgroups, limit, Arc::clone(&turn))?;
     let guarded = async {
         while !all_frozen(&cgroups)? {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -76,47 +74,6 @@ pub(crate) async fn frozen_with_events<T>(
     watchdog.thaw().await;
     let value = result.map_err(|_| Error::PauseExceeded { limit })??;
     Ok((value, start.elapsed()))
-}
-
-/// Waits until no writer is frozen, and blocks new freezes until the result is dropped.
-///
-/// # Errors
-///
-/// Fails if a writer has no cgroup of its own.
-pub async fn delay_freezes(writers: &Writers) -> Result<Box<dyn Send>, Error> {
-    let cgroups = writers.cgroups()?;
-    Ok(Box::new(lock(&cgroups).await))
-}
-
-/// The exclusive right to freeze some cgroups.
-type Locks = Arc<Vec<OwnedMutexGuard<()>>>;
-
-/// Locks in sorted order, so that two calls cannot deadlock.
-async fn lock(cgroups: &BTreeSet<Cgroup>) -> Locks {
-    let mut guards = Vec::new();
-    for cgroup in cgroups {
-        guards.push(mutex_of(cgroup).lock_owned().await);
-    }
-    Arc::new(guards)
-}
-
-fn mutex_of(cgroup: &Cgroup) -> Arc<Mutex<()>> {
-    static MUTEXES: std::sync::Mutex<BTreeMap<Cgroup, Weak<Mutex<()>>>> =
-        std::sync::Mutex::new(BTreeMap::new());
-    let mut mutexes = MUTEXES.lock().unwrap_or_else(PoisonError::into_inner);
-    mutexes.retain(|_, mutex| mutex.strong_count() > 0);
-    let mutex = mutexes.get(cgroup).and_then(Weak::upgrade).unwrap_or_default();
-    mutexes.insert(cgroup.clone(), Arc::downgrade(&mutex));
-    mutex
-}
-
-/// Reports the end of a pause when dropped.
-struct Resume<'a>(&'a (dyn Fn(bool) + Sync));
-
-impl Drop for Resume<'_> {
-    fn drop(&mut self) {
-        (self.0)(false);
-    }
 }
 
 fn all_frozen(cgroups: &BTreeSet<Cgroup>) -> Result<bool, Error> {
@@ -132,7 +89,7 @@ struct Watchdog {
 }
 
 impl Watchdog {
-    fn spawn(cgroups: &BTreeSet<Cgroup>, limit: Duration, locks: Locks) -> Result<Self, Error> {
+    fn spawn(cgroups: &BTreeSet<Cgroup>, limit: Duration, turn: Turn) -> Result<Self, Error> {
         let mut command = Command::new(sandbox::find("setsid")?);
         // For `timeout`, 0 means no limit.
         let seconds = format!("{:.3}", limit.as_secs_f64().max(0.001));
@@ -151,7 +108,7 @@ impl Watchdog {
         let input = child.stdin.take();
         // The watchdog of a cancelled call thaws late, which must not end the next freeze.
         let exit = tokio::spawn(async move {
-            let _locks = locks;
+            let _turn = turn;
             child.wait().await
         });
         Ok(Self { input, exit, controls })

@@ -28,7 +28,7 @@ mod space;
 pub use cgroup::Writers;
 pub use changes::Checkpoint;
 pub use error::Error;
-pub use freeze::{delay_freezes, frozen};
+pub use freeze::{FreezeGate, Turn, frozen};
 pub use mirror::{Baseline, Mirror};
 pub use progress::Progress;
 pub use rsync::{Destination, Folder, Pass, receive};

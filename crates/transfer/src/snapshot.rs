@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 
-use crate::freeze::frozen_with_events;
+use crate::freeze::{FreezeGate, frozen};
 use crate::process::{DISK_TIMEOUT, Process, within};
 use crate::sandbox::Sandbox;
 use crate::{Baseline, Checkpoint, Error, Folder, Mirror, Progress, Usage, Writers};
@@ -21,7 +21,7 @@ const MAX_PRECOPIES: usize = 3;
 /// Copies each source to its target, all as of one moment, and returns the pause of the writers.
 ///
 /// `folders` are pairs of a source and an existing, empty target on the same file system.
-/// `on_pause` gets `true` before a freeze and `false` after the thaw, even on cancellation.
+/// Each freeze waits for its turn at `gate`.
 ///
 /// # Errors
 ///
@@ -32,10 +32,10 @@ pub async fn snapshot(
     writers: &Writers,
     limit: Duration,
     progress: &Progress,
-    on_pause: &(dyn Fn(bool) + Sync),
+    gate: &dyn FreezeGate,
 ) -> Result<Duration, Error> {
     let Some((_, target)) = folders.first() else { return Ok(Duration::ZERO) };
-    let pause = Pause { writers, limit, on_pause };
+    let pause = Pause { writers, limit, gate };
     let mut needed = Usage::default();
     for (source, _) in folders {
         let usage = usage(source).await?;
@@ -58,7 +58,7 @@ pub async fn snapshot(
         Mirror::new(source.clone(), target, baseline.clone(), None, progress.clone())
     };
     let mut mirrors: Vec<Mirror> = folders.iter().map(mirror).collect();
-    Ok(replicate(&mut mirrors, writers, limit, on_pause).await?.1)
+    Ok(replicate(&mut mirrors, writers, limit, gate).await?.1)
 }
 
 async fn clone_all(folders: &[(PathBuf, PathBuf)], pause: &Pause<'_>) -> Result<Duration, Error> {
@@ -74,7 +74,7 @@ async fn clone_all(folders: &[(PathBuf, PathBuf)], pause: &Pause<'_>) -> Result<
 }
 
 /// Syncs all mirrors to the same point in time: copies while the writers run, then freezes them for the rest.
-/// Returns the checkpoint of each mirror, and the pause. `on_pause` is as in [`snapshot`].
+/// Returns the checkpoint of each mirror, and the pause. `gate` is as in [`snapshot`].
 ///
 /// # Errors
 ///
@@ -83,9 +83,9 @@ pub async fn replicate(
     mirrors: &mut [Mirror],
     writers: &Writers,
     limit: Duration,
-    on_pause: &(dyn Fn(bool) + Sync),
+    gate: &dyn FreezeGate,
 ) -> Result<(Vec<Checkpoint>, Duration), Error> {
-    let pause = Pause { writers, limit, on_pause };
+    let pause = Pause { writers, limit, gate };
     if writers.0.is_empty() {
         join_all(mirrors.iter().map(Mirror::wait_for_margin)).await;
     }
@@ -130,7 +130,7 @@ async fn clone(source: &Path, target: &Path) -> Result<(), Error> {
 struct Pause<'a> {
     writers: &'a Writers,
     limit: Duration,
-    on_pause: &'a (dyn Fn(bool) + Sync),
+    gate: &'a dyn FreezeGate,
 }
 
 impl Pause<'_> {
@@ -138,6 +138,6 @@ impl Pause<'_> {
         &self,
         work: impl Future<Output = Result<T, Error>> + Send,
     ) -> Result<(T, Duration), Error> {
-        frozen_with_events(self.writers, self.limit, self.on_pause, work).await
+        frozen(self.writers, self.limit, self.gate, work).await
     }
 }

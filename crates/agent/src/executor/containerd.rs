@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
@@ -377,16 +377,14 @@ impl Executor for Containerd {
 
     async fn probe(&self, task: TaskId, command: &[String], limit: Duration) -> Probed {
         let config = ExecConfig { args: command.to_vec(), ..ExecConfig::default() };
-        let (start, frozen) = (Instant::now(), self.runtime.frozen_time(task.as_str()));
         let probe = match self.runtime.probe(task.as_str(), &config, limit).await {
             Ok(probe) => probe,
             Err(error) => return Probed::Unasked { why: read("probe", error).in_full() },
         };
-        let frozen = self.runtime.frozen_time(task.as_str()).saturating_sub(frozen);
         let output = String::from_utf8_lossy(&probe.output).into_owned();
         match probe.end {
             ProbeEnd::Exited(0) => Probed::Passed { output },
-            ref end if is_due_to_freeze(end, frozen, start.elapsed()) => {
+            _ if is_due_to_freeze(probe.frozen, probe.elapsed) => {
                 Probed::Unasked { why: "the container was frozen for a copy of its volumes".into() }
             }
             ProbeEnd::Exited(code) => {
@@ -456,13 +454,10 @@ pub(super) fn exit(exit: swarm_runtime::Exit, out_of_memory: Option<OomCause>) -
     Exit { code: i32::try_from(exit.code).unwrap_or(i32::MAX), at, out_of_memory }
 }
 
-/// Whether a freeze explains the failure of a health check that took `elapsed`. runc starts no process in
-/// a frozen container, however short the freeze is. Other failures need a long freeze, so that frequent
-/// copies cannot mask a hang.
-fn is_due_to_freeze(end: &ProbeEnd, frozen: Duration, elapsed: Duration) -> bool {
-    /// Exit code of a check whose process did not start.
-    const NOT_STARTED: u32 = 126;
-    frozen >= elapsed / 2 || !frozen.is_zero() && matches!(end, ProbeEnd::Exited(NOT_STARTED))
+/// Whether a freeze explains the failure of a health check that took `elapsed`. Only a long freeze does, so
+/// that frequent copies cannot mask a hang.
+fn is_due_to_freeze(frozen: Duration, elapsed: Duration) -> bool {
+    frozen >= elapsed / 2
 }
 
 #[cfg(test)]

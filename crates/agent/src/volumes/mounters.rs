@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use swarm_runtime::{Error, Runtime, StagingDir, Status};
-use swarm_transfer::{Progress, Writers};
+use swarm_transfer::{FreezeGate, Progress, Turn, Writers};
 
 use super::CopyFailure;
 
@@ -49,12 +51,6 @@ impl Mounters {
         Writers(self.running().map(|(_, pid)| pid).collect())
     }
 
-    /// Records the start (`true`) or the end of a freeze, for the health checks.
-    pub(super) fn note_freeze(&self, is_frozen: bool) {
-        let ids: Vec<String> = self.running().map(|(id, _)| id.clone()).collect();
-        self.runtime.note_freeze(&ids, is_frozen);
-    }
-
     /// Fails if a container has started since this value was read, because it may have written.
     pub(super) async fn check_no_start(&self) -> Result<(), CopyFailure> {
         if self.has_new_start().await? { Err(CopyFailure(STARTED.to_owned())) } else { Ok(()) }
@@ -75,6 +71,13 @@ impl Mounters {
         let now = Self::of(&self.runtime, self.volumes.clone()).await?;
         let is_new = now.running().any(|process| self.running().all(|known| known != process));
         Ok(is_new || starts(&self.runtime, &self.volumes) != self.starts)
+    }
+}
+
+impl FreezeGate for Mounters {
+    fn turn(&self, limit: Duration) -> BoxFuture<'_, Turn> {
+        let ids = self.running().map(|(id, _)| id.clone()).collect();
+        Box::pin(async move { Arc::new(self.runtime.freeze_turn(ids, limit).await) as Turn })
     }
 }
 
@@ -109,8 +112,7 @@ impl LocalSnapshot {
             }
             let mounters = Mounters::of(runtime, names.clone()).await?;
             let (writers, progress) = (mounters.writers(), Progress::default());
-            let on_pause = |is_frozen| mounters.note_freeze(is_frozen);
-            let pause = swarm_transfer::snapshot(&pairs, &writers, max_pause, &progress, &on_pause);
+            let pause = swarm_transfer::snapshot(&pairs, &writers, max_pause, &progress, &mounters);
             let (pause, taken_at) = (pause.await, Instant::now());
             if !mounters.needs_retry(&mut attempts).await? {
                 let folders = pairs.into_iter().map(|(_, copy)| copy).collect();

@@ -569,7 +569,7 @@ fn refused(error: &Error) -> Status {
         Error::NoProcess { .. } => Status::failed_precondition(text),
         Error::BadConfig { .. } => Status::invalid_argument(text),
         Error::Unavailable { .. } => Status::unavailable(text),
-        Error::TimedOut { .. } => Status::deadline_exceeded(text),
+        Error::TimedOut { .. } | Error::Frozen { .. } => Status::deadline_exceeded(text),
         _ => Status::internal(text),
     }
 }

@@ -62,6 +62,8 @@ impl Runtime {
     /// [`Error::Containerd`] when it does not run.
     pub fn pause<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
+            // Otherwise the thaw after a copy would end this pause.
+            let _thawed = self.await_thaw(id).await?;
             let request = PauseTaskRequest { container_id: id.into() };
             rpc("pause", RPC_TIMEOUT, self.link.tasks().pause(request)).await.map(drop)
         })
@@ -74,6 +76,8 @@ impl Runtime {
     /// [`Error::Containerd`] when they are not paused.
     pub fn resume<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
+            // A copy relies on a paused container staying frozen.
+            let _thawed = self.await_thaw(id).await?;
             let request = ResumeTaskRequest { container_id: id.into() };
             rpc("resume", RPC_TIMEOUT, self.link.tasks().resume(request)).await.map(drop)
         })

@@ -28,6 +28,7 @@ impl Runtime {
         cgroup: &'a CgroupSettings,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
+            let _thawed = self.await_thaw(id).await?;
             let _turn = self.lives.lock(id).await;
             let record = self.container(id).await?;
             let mut spec = list::spec(&record)?;

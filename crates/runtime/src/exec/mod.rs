@@ -90,20 +90,25 @@ pub enum Rights {
 
 impl Runtime {
     /// Runs a command in a running container. Dropping the result kills the command.
+    /// While a copy of its volumes freezes the container, the command waits for the thaw.
     ///
     /// # Errors
     ///
     /// [`Error::NoProcess`] when the container does not run. [`Error::NotExecuted`] when the
-    /// command does not exist or cannot be executed.
+    /// command does not exist or cannot be executed. [`Error::Frozen`] when the thaw is overdue.
     pub fn exec<'a>(
         &'a self,
         id: &'a str,
         config: &'a ExecConfig,
     ) -> BoxFuture<'a, Result<Exec, Error>> {
-        Box::pin(cgroup_lock::ahead_of(self.start_exec(id, config)))
+        Box::pin(async move {
+            let _thawed = self.await_thaw(id).await?;
+            cgroup_lock::ahead_of(self.start_exec(id, config)).await
+        })
     }
 
     /// As [`Self::exec`], for a command that no user waits for: it takes less CPU time and starts later.
+    /// The caller must hold the result of [`Self::await_thaw`].
     async fn start_exec(&self, id: &str, config: &ExecConfig) -> Result<Exec, Error> {
         check_id(id)?;
         let (status, record) = self.status_and_record(id).await?;

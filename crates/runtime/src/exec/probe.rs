@@ -1,6 +1,6 @@
 //! Runs a command to completion and returns its result, as for a health check.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 
@@ -17,6 +17,10 @@ pub struct Probe {
     pub end: ProbeEnd,
     /// The first 4096 bytes of its output and error.
     pub output: Vec<u8>,
+    /// How long it took, without the wait for a thaw before its start.
+    pub elapsed: Duration,
+    /// The part of `elapsed` in which copies of its volumes froze the container.
+    pub frozen: Duration,
 }
 
 /// How a probe ended.
@@ -30,7 +34,7 @@ pub enum ProbeEnd {
 
 impl Runtime {
     /// Runs a command and waits for its end, for at most `max_wait` after its start. Its input is
-    /// always empty. Dropping the call kills the command.
+    /// always empty. Dropping the call kills the command. It waits for a thaw as [`Self::exec`] does.
     ///
     /// # Errors
     ///
@@ -41,32 +45,24 @@ impl Runtime {
         config: &'a ExecConfig,
         max_wait: Duration,
     ) -> BoxFuture<'a, Result<Probe, Error>> {
-        self.probe_with_guard(id, config, max_wait, ())
-    }
-
-    /// As [`Self::probe`], and drops `guard` when the command has started.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Self::probe`].
-    pub fn probe_with_guard<'a>(
-        &'a self,
-        id: &'a str,
-        config: &'a ExecConfig,
-        max_wait: Duration,
-        guard: impl Send + 'a,
-    ) -> BoxFuture<'a, Result<Probe, Error>> {
         Box::pin(async move {
             let config = ExecConfig { stdin: super::Stdin::Empty, ..config.clone() };
+            let thawed = self.await_thaw(id).await?;
+            let start = Instant::now();
+            let frozen_before = self.frozen_time(id);
+            let result = |end, output| {
+                let frozen = self.frozen_time(id).saturating_sub(frozen_before);
+                Probe { end, output, elapsed: start.elapsed(), frozen }
+            };
             let mut exec = match self.start_exec(id, &config).await {
                 Err(Error::NotExecuted { code, why, .. }) => {
                     let output =
                         why.into_bytes().into_iter().take(MAX_PROBE_OUTPUT_BYTES).collect();
-                    return Ok(Probe { end: ProbeEnd::Exited(code), output });
+                    return Ok(result(ProbeEnd::Exited(code), output));
                 }
                 started => started?,
             };
-            drop(guard);
+            drop(thawed);
             let mut output = Vec::new();
             let ended = tokio::time::timeout(max_wait, async {
                 loop {
@@ -86,7 +82,7 @@ impl Runtime {
                     ProbeEnd::TimedOut
                 }
             };
-            Ok(Probe { end, output })
+            Ok(result(end, output))
         })
     }
 }

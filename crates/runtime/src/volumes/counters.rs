@@ -1,7 +1,10 @@
 //! The starts of containers on each volume, and the freezes of each container.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use tokio::sync::RwLock;
 
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
@@ -11,16 +14,20 @@ pub(crate) struct Activity {
     pub(super) freezes: HashMap<String, Freezes>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Freezes {
+    /// A freeze holds it exclusively. Calls that need a thawed container share it.
+    pub(super) gate: Arc<RwLock<()>>,
+    /// The longest time limit of these freezes.
+    pub(super) limit: Duration,
     /// Sum of the freezes that have ended.
     pub(super) total: Duration,
-    pub(super) is_frozen: bool,
-    pub(super) changed_at: Instant,
+    pub(super) frozen_since: Option<Instant>,
+    pub(super) thawed_at: Option<Instant>,
 }
 
 impl Freezes {
     pub(super) fn until_now(&self) -> Duration {
-        self.total + if self.is_frozen { self.changed_at.elapsed() } else { Duration::ZERO }
+        self.total + self.frozen_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 }

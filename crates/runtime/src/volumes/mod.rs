@@ -19,7 +19,7 @@
 //! prevents its removal while a container is created with it. If the server of a volume does not
 //! answer, the caller keeps the lock, and delays only others that need the same volume.
 
-mod activity;
+pub(crate) mod activity;
 mod checkpoint;
 pub(crate) mod clear;
 mod copies;

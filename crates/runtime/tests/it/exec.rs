@@ -67,6 +67,46 @@ fn runs(marker: &str) -> bool {
 }
 
 #[tokio::test]
+async fn calls_wait_for_the_end_of_a_freeze_but_not_of_a_pause() {
+    let world = world().await;
+    let runtime = &world.runtime;
+    let config = sh("echo thawed");
+    let freeze = || runtime.freeze_turn(["host".to_owned()].into(), TIMEOUT);
+    let moment = Duration::from_millis(500);
+
+    let turn = freeze().await;
+    let mut calls = Box::pin(futures::future::join(
+        run(&world, &config),
+        runtime.probe("host", &config, TIMEOUT),
+    ));
+    assert!(timeout(moment, &mut calls).await.is_err());
+    assert!(timeout(moment, runtime.pause("host")).await.is_err());
+    assert!(timeout(moment, freeze()).await.is_err());
+    assert!(!world.options.exec_dir.join("host").exists());
+    drop(turn);
+
+    let ((output, _, code), probe) = calls.await;
+    assert_eq!((output.as_str(), code), ("thawed\n", 0));
+    let probe = probe.unwrap();
+    assert_eq!((probe.output.as_slice(), probe.frozen), (&b"thawed\n"[..], Duration::ZERO));
+    runtime.pause("host").await.unwrap();
+    assert!(matches!(runtime.exec("host", &config).await, Err(Error::NoProcess { .. })));
+    runtime.resume("host").await.unwrap();
+}
+
+#[tokio::test]
+async fn exec_gives_up_when_the_thaw_is_overdue() {
+    let world = world().await;
+    let _turn = world.runtime.freeze_turn(["host".to_owned()].into(), Duration::from_secs(2)).await;
+
+    tokio::time::pause();
+    let refused = world.runtime.exec("host", &sh("true")).await.unwrap_err();
+    tokio::time::resume();
+
+    assert!(matches!(refused, Error::Frozen { waited, .. } if waited.as_secs() == 32), "{refused}");
+}
+
+#[tokio::test]
 async fn exec_returns_output_and_exit_code() {
     let world = world().await;
 

@@ -2,10 +2,19 @@ use std::future::pending;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use swarm_transfer::{Error, Writers, delay_freezes, frozen};
+use swarm_transfer::{Error, Writers};
 use testkit::eventually;
 
-use crate::fixture::{Container, DEADLINE, child_argument, child_process, freezers};
+use crate::fixture::{Container, DEADLINE, Gate, child_argument, child_process, freezers};
+
+/// A freeze that need not wait for its turn.
+async fn frozen<T>(
+    writers: &Writers,
+    limit: Duration,
+    work: impl Future<Output = Result<T, Error>> + Send,
+) -> Result<(T, Duration), Error> {
+    swarm_transfer::frozen(writers, limit, &Gate::default(), work).await
+}
 
 #[tokio::test]
 async fn frozen_writers_return_to_their_previous_state() {
@@ -58,11 +67,13 @@ async fn frozen_with_early_thaw_fails() {
 }
 
 #[tokio::test]
-async fn frozen_waits_while_freezes_are_delayed() {
+async fn frozen_waits_for_its_turn() {
     for container in freezers().into_iter().map(Container::idle) {
         let writers = container.writers();
-        let guard = delay_freezes(&writers).await.unwrap();
-        let mut freeze = Box::pin(frozen(&writers, DEADLINE, async { Ok(()) }));
+        let gate = Gate::default();
+        let guard = gate.0.lock().await;
+        let mut freeze =
+            Box::pin(swarm_transfer::frozen(&writers, DEADLINE, &gate, async { Ok(()) }));
 
         let early = tokio::time::timeout(Duration::from_millis(200), &mut freeze).await;
 
@@ -90,13 +101,14 @@ async fn frozen_when_dropped_thaws() {
 async fn frozen_during_other_freeze_waits_without_using_its_limit() {
     let [shared, other] = [freezers()[0]; 2].map(Container::idle);
     let (writers, limit) = (shared.writers(), Duration::from_secs(1));
-    let first = frozen::<()>(&writers, DEADLINE, async {
+    let gate = Gate::default();
+    let first = swarm_transfer::frozen::<()>(&writers, DEADLINE, &gate, async {
         frozen(&other.writers(), DEADLINE, async { Ok(()) }).await.unwrap();
         pending().await
     });
     let second = async {
         eventually("the container is frozen", || shared.is_frozen()).await;
-        frozen(&writers, limit, async { Ok(shared.is_frozen()) }).await
+        swarm_transfer::frozen(&writers, limit, &gate, async { Ok(shared.is_frozen()) }).await
     };
     let start = std::time::Instant::now();
 

@@ -10,7 +10,7 @@ use swarm_transfer::{Baseline, Destination, Error, Folder, Mirror, Pass, Progres
 use testkit::eventually;
 use tokio::io::DuplexStream;
 
-use crate::fixture::{Container, Disk, Folders, child_argument, child_process, freezers, sh};
+use crate::fixture::{Container, Disk, Folders, Gate, child_argument, child_process, freezers, sh};
 
 const NO_WRITERS: &Writers = &Writers(Vec::new());
 
@@ -110,7 +110,9 @@ async fn replicate_of_fresh_files_without_writers_reads_them_once() {
         Mirror::new(folders.source.clone(), target, Baseline::Unknown, None, progress.clone());
     let mut mirrors = [mirror.with_ctime_margin(Duration::from_millis(500))];
 
-    swarm_transfer::replicate(&mut mirrors, NO_WRITERS, Duration::ZERO, &|_| ()).await.unwrap();
+    swarm_transfer::replicate(&mut mirrors, NO_WRITERS, Duration::ZERO, &Gate::default())
+        .await
+        .unwrap();
 
     folders.assert_equal();
     assert_eq!(progress.bytes(), 1 << 20);

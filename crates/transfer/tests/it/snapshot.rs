@@ -1,11 +1,10 @@
 use std::fs;
 use std::process::Command;
-use std::sync::Mutex;
 
 use swarm_transfer::{Error, Progress, Usage, Writers, check_space, snapshot, usage};
 use testkit::eventually;
 
-use crate::fixture::{Container, DEADLINE, Disk, Folders, freezers, sh};
+use crate::fixture::{Container, DEADLINE, Disk, Folders, Gate, freezers, sh};
 
 fn pairs<const N: usize>(all: [&Folders; N]) -> [(std::path::PathBuf, std::path::PathBuf); N] {
     all.map(|folders| (folders.source.clone(), folders.target.clone()))
@@ -25,16 +24,16 @@ async fn snapshot_of_two_folders_is_of_one_moment() {
             fs::read(second.source.join("n")).is_ok_and(|n| !n.is_empty())
         })
         .await;
-        let (events, progress) = (Mutex::new(Vec::new()), Progress::default());
-        let on_pause = |is_paused| events.lock().unwrap().push((is_paused, writer.is_frozen()));
+        let progress = Progress::default();
+        let gate = Gate::default();
 
         let folders = pairs([&first, &second]);
-        snapshot(&folders, &writer.writers(), DEADLINE, &progress, &on_pause).await.unwrap();
+        snapshot(&folders, &writer.writers(), DEADLINE, &progress, &gate).await.unwrap();
 
         let read = |folders: &Folders| fs::read_to_string(folders.target.join("n")).unwrap();
         let [ahead, behind] = [&first, &second].map(|one| read(one).trim().parse::<u64>().unwrap());
         assert!(ahead == behind || ahead == behind + 1, "{ahead} {behind}");
-        assert_eq!(*events.lock().unwrap(), [(true, false), (false, false)]);
+        assert!(gate.0.try_lock().is_ok() && !writer.is_frozen());
         assert!(progress.bytes() > 0);
     }
 }
@@ -47,7 +46,8 @@ async fn snapshot_with_reflinks_keeps_all_attributes() {
     let pairs = pairs([&folders]);
 
     let task = async move {
-        snapshot(&pairs, &Writers::default(), DEADLINE, &Progress::default(), &|_| {}).await
+        snapshot(&pairs, &Writers::default(), DEADLINE, &Progress::default(), &Gate::default())
+            .await
     };
     tokio::spawn(task).await.unwrap().unwrap();
 
@@ -61,7 +61,10 @@ async fn snapshot_without_space_fails_before_the_pause() {
     sh(&folders.source, "head -c 3M /dev/urandom > data");
     let (pairs, writers) = (pairs([&folders]), Writers::default());
 
-    let result = snapshot(&pairs, &writers, DEADLINE, &Progress::default(), &|_| panic!()).await;
+    // A freeze would wait forever.
+    let gate = Gate::default();
+    let _closed = gate.0.lock().await;
+    let result = snapshot(&pairs, &writers, DEADLINE, &Progress::default(), &gate).await;
 
     let expected = "not enough disk space: 515 MiB needed, 1 MiB free";
     assert_eq!(result.unwrap_err().to_string(), expected);

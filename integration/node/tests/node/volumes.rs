@@ -102,3 +102,39 @@ fn a_volume_keeps_its_files_and_stays_while_a_service_has_it() {
     assert_eq!(node.swarm(&["volume", "rm", "data"]).ok(), "data");
     assert!(!file.exists());
 }
+
+#[test]
+fn commands_succeed_while_exports_freeze_their_container() {
+    let node = Node::ready();
+    let mount = ["--network", "host", "--mount", "type=volume,source=data,target=/data"];
+    node.serve("db", &mount, &["sh", "-c", "echo row >/data/table; exec sleep 100000"]);
+    let _ = node.running("db", 1);
+    let task = node.docker("ps -q", &[]).ok().to_owned();
+    let _ = node
+        .docker(
+            "run -d --name plain --network host -v data:/data:ro busybox:test sleep 100000",
+            &[],
+        )
+        .ok();
+    let read = |line: &str| node.swarm(&Vec::from_iter(line.split(' ')));
+    let docker = |line: &str| node.docker(line, &[]);
+
+    std::thread::scope(|scope| {
+        let exports = scope.spawn(|| {
+            for _ in 0..20 {
+                // On a busy machine an export can exceed its pause limit.
+                let export = read("volume export data").to_string();
+                assert!(export.contains("table") || export.contains("pause limit"), "{export}");
+            }
+        });
+        while !exports.is_finished() {
+            assert_eq!(read("exec db cat /data/table").ok(), "row");
+            assert_eq!(docker(&format!("exec {task} cat /data/table")).ok(), "row");
+            assert!(docker("cp plain:/data/table -").ok().contains("row"));
+            let _ = docker("pause plain").ok();
+            assert!(docker("exec plain true").refusal().contains("is paused"));
+            let _ = docker("unpause plain").ok();
+            assert_eq!(docker("exec plain cat /data/table").ok(), "row");
+        }
+    });
+}

@@ -298,15 +298,9 @@ async fn task_gets_the_present_build_of_a_pulled_tag_and_keeps_a_local_image() {
 }
 
 #[test]
-fn short_freeze_excuses_only_a_check_that_could_not_start() {
-    for (end, frozen, expected) in [
-        (ProbeEnd::Exited(126), 1, true),
-        (ProbeEnd::Exited(126), 0, false),
-        (ProbeEnd::Exited(1), 1, false),
-        (ProbeEnd::TimedOut, 1, false),
-        (ProbeEnd::TimedOut, 600, true),
-    ] {
+fn only_a_long_freeze_excuses_a_failed_check() {
+    for (frozen, expected) in [(0, false), (1, false), (600, true)] {
         let [frozen, elapsed] = [frozen, 1000].map(Duration::from_millis);
-        assert_eq!(is_due_to_freeze(&end, frozen, elapsed), expected, "{end:?} {frozen:?}");
+        assert_eq!(is_due_to_freeze(frozen, elapsed), expected, "{frozen:?}");
     }
 }

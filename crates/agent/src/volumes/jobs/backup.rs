@@ -14,7 +14,7 @@ use swarm_types::{IdSource, OperationId, Task, TaskId, Volume};
 
 use super::job::{Job, done, policy};
 use crate::volumes::CopyFailure;
-use crate::volumes::mounters::{LocalSnapshot, Mounters};
+use crate::volumes::mounters::LocalSnapshot;
 
 /// How long the command before a backup may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
@@ -158,11 +158,7 @@ async fn run_command(job: &Job, volume: &Volume, policy: &VolumePolicy) -> Resul
     let task = command_task(&tasks, volume.name(), policy.service.as_deref())?;
     let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
     let config = ExecConfig { args, ..ExecConfig::default() };
-    // No command starts in a container that a standby round or an export has frozen.
-    let writers = Mounters::of(job.runtime(), vec![volume.name().to_owned()]).await?.writers();
-    let thawed = swarm_transfer::delay_freezes(&writers).await?;
-    let probe =
-        job.runtime().probe_with_guard(task.as_str(), &config, COMMAND_TIMEOUT, thawed).await?;
+    let probe = job.runtime().probe(task.as_str(), &config, COMMAND_TIMEOUT).await?;
     let end = match probe.end {
         ProbeEnd::Exited(0) => return Ok(()),
         ProbeEnd::Exited(code) => format!("ended with exit code {code}"),

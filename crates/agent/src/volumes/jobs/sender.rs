@@ -125,8 +125,8 @@ pub(super) async fn update_standby(job: &Job) -> Result<PhaseResult, CopyFailure
     let mut attempts = 0;
     let (copied, copied_at) = loop {
         let mounters = Mounters::of(job.runtime(), names.clone()).await?;
-        let (writers, on_pause) = (mounters.writers(), |it| mounters.note_freeze(it));
-        let copied = swarm_transfer::replicate(&mut mirrors, &writers, max_pause, &on_pause).await;
+        let writers = mounters.writers();
+        let copied = swarm_transfer::replicate(&mut mirrors, &writers, max_pause, &mounters).await;
         let copied = (copied, Instant::now());
         if !mounters.needs_retry(&mut attempts).await? {
             break copied;
