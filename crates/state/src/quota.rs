@@ -163,6 +163,7 @@ fn usage(tables: &Tables, cluster: &Cluster, scope: Scope<'_>, counts_tasks: boo
             |it| it.memory_bytes,
         ),
         stop_seconds: specs.values().flatten().map(|it| stop_seconds(it)).max().unwrap_or(0),
+        routes: of_services(&|spec| spec.annotations.fields.routes.len() as u64),
     }
 }
 

@@ -42,6 +42,7 @@ mirror!(StackQuota {
     cpu_percent: same,
     memory_percent: same,
     stop_seconds: same,
+    routes: same,
 });
 mirror!(ClusterSpec {
     annotations: need,

@@ -25,6 +25,8 @@ pub struct StackQuota {
     pub memory_percent: u64,
     /// The longest stop of a task: its shutdown delay and its grace period.
     pub stop_seconds: u64,
+    /// HTTPS addresses of the services, including redirected names.
+    pub routes: u64,
 }
 
 /// Without a setting, `apply` uses these values. So they change only with a new level.
@@ -42,13 +44,14 @@ impl Default for StackQuota {
             cpu_percent: 75,
             memory_percent: 75,
             stop_seconds: 600,
+            routes: 500,
         }
     }
 }
 
 impl StackQuota {
     /// Each amount with its name in `--stack-quota`.
-    pub const fn amounts_mut(&mut self) -> [(&'static str, &mut u64); 11] {
+    pub const fn amounts_mut(&mut self) -> [(&'static str, &mut u64); 12] {
         let Self {
             services,
             tasks,
@@ -61,6 +64,7 @@ impl StackQuota {
             cpu_percent,
             memory_percent,
             stop_seconds,
+            routes,
         } = self;
         [
             ("services", services),
@@ -74,12 +78,13 @@ impl StackQuota {
             ("cpu-percent", cpu_percent),
             ("memory-percent", memory_percent),
             ("stop-seconds", stop_seconds),
+            ("routes", routes),
         ]
     }
 
     /// As [`Self::amounts_mut`].
     #[must_use]
-    pub fn amounts(mut self) -> [(&'static str, u64); 11] {
+    pub fn amounts(mut self) -> [(&'static str, u64); 12] {
         self.amounts_mut().map(|(name, amount)| (name, *amount))
     }
 }

@@ -228,6 +228,27 @@ fn quota_refuses_only_growth_and_an_admin_can_raise_it() {
     rig.update("s_web", |it| scale(it, 2001));
 }
 
+fn route(spec: &mut ServiceSpec, addresses: &str) {
+    label(spec, "swarm.https", addresses);
+    label(spec, "swarm.https.port", "80");
+}
+
+#[test]
+fn quota_counts_paths_host_names_and_redirects_as_routes() {
+    let mut rig = as_deployer(cluster());
+    rig.caller.rights.hostnames = ["*.s.internal".to_owned()].into();
+    set_cluster(&mut rig, |it| it.stack_quota.routes = 2);
+    rig.deploy(&web(|it| route(it, "a.s.internal a.s.internal/api")));
+
+    let redirected: Edit = |it| {
+        route(it, "b.s.internal c.s.internal/api");
+        label(it, "swarm.https.redirect", "d.s.internal");
+    };
+
+    assert_refused(submit_each_way(&mut rig, redirected), "--stack-quota routes=");
+    assert_refused([create(&mut rig, |it| route(it, "b.s.internal"))], "routes=3");
+}
+
 #[test]
 fn quota_counts_unused_volumes_and_what_a_rollback_restores() {
     let mut rig = as_deployer(cluster());

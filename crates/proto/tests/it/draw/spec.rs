@@ -97,7 +97,7 @@ fields! {
     FileTarget { name, uid, gid, mode }
     StackQuota {
         services, tasks, volumes, files, megabytes, networks, addresses, pool_percent, cpu_percent,
-        memory_percent, stop_seconds
+        memory_percent, stop_seconds, routes
     }
     ClusterSpec {
         annotations, task_history_limit, raft, heartbeat_period, node_stop_grace,
