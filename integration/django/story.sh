@@ -112,7 +112,8 @@ END
 without_lost_requests() {
     rm -f "$dir/stop"
     until [ -e "$dir/stop" ]; do
-        curl --output /dev/null --write-out '%{http_code}\n' "https://$PRODUCTION/orders" || true
+        curl --write-out '%{http_code}' "https://$PRODUCTION/orders" |
+            jq -rs 'if .[0] | objects | has("orders") then .[1] else empty end' | grep . || echo "no orders"
         sleep 0.2
     done >"$dir/codes" &
     "$@"

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::service::UpdateStatus;
-use swarm_types::proxy::{FOLDER, NAME, RELAY, TARGET_PORTS, is_name};
+use swarm_types::proxy::{DIAL_TIMEOUT, FOLDER, NAME, RELAY, TARGET_PORTS, is_name};
 use swarm_types::route::{LABEL, PROXY_PORTS};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::cluster::HttpsConfig;
@@ -32,6 +32,9 @@ const USER: &str = "65534:65534";
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// How long open requests may take after the proxy has closed its ports.
 const STOP_GRACE: Duration = Duration::from_secs(10);
+/// Linux closes a connection after about 25 s without an acknowledgment. Traefik reuses connections to tasks,
+/// so with the default of 15, a request to a node that has vanished would hang for 15 minutes.
+const TCP_RETRIES: u8 = 6;
 
 /// Creates, updates or removes the proxy. Every round calls this: it reads only a few objects.
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
@@ -93,6 +96,7 @@ fn service_spec(https: &HttpsConfig, network: NetworkId) -> ServiceSpec {
         user: USER.to_owned(),
         read_only: true,
         capability_drop: vec!["ALL".to_owned()],
+        sysctls: [("net.ipv4.tcp_retries2".to_owned(), TCP_RETRIES.to_string())].into(),
         ..ContainerSpec::default()
     };
     container.privileges.no_new_privileges = true;
@@ -172,6 +176,7 @@ fn entry_points(https: &HttpsConfig) -> Vec<String> {
 /// Traefik's settings that do not depend on routes. As variables, they work with any image that has
 /// `traefik` on its `PATH`.
 fn static_configuration() -> Vec<String> {
+    let dial_timeout = format!("{}ms", DIAL_TIMEOUT.as_millis());
     let settings = [
         // Only the router of the health path leads to this handler.
         ("PING_MANUALROUTING", "true"),
@@ -179,7 +184,7 @@ fn static_configuration() -> Vec<String> {
         // With the default of 2 s, a stopping task would get requests for that long.
         ("PROVIDERS_PROVIDERSTHROTTLEDURATION", "100ms"),
         // A request for a task on a dead node goes to another task after this time.
-        ("SERVERSTRANSPORT_FORWARDINGTIMEOUTS_DIALTIMEOUT", "3s"),
+        ("SERVERSTRANSPORT_FORWARDINGTIMEOUTS_DIALTIMEOUT", &dial_timeout),
         ("GLOBAL_CHECKNEWVERSION", "false"),
         ("LOG_LEVEL", "WARN"),
         ("LOG_NOCOLOR", "true"),

@@ -12,7 +12,9 @@ use crate::Template;
 pub const NAME: &str = "swarm-proxy";
 /// The ports in the container for [`PROXY_PORTS`](crate::route::PROXY_PORTS). They need no capability.
 pub const TARGET_PORTS: [u16; 2] = [8000, 8443];
-/// Maximum time during which the proxy starts retries of one request.
+/// How long the proxy waits for a task to accept a connection.
+pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time that the proxy spends trying to connect to the only task of a service.
 pub const RETRY_TIME: Duration = Duration::from_secs(5);
 /// The address of the entry point `relay`, on the loopback of the proxy's namespace. Traefik sends a
 /// request there to reach the present tasks of a service.

@@ -25,7 +25,9 @@ shows() {
     grep -aqiE "$1" "$dir/answer" || { echo "no '$1' for ${*:2}: $(cat "$dir/answer")" >&2 && false; }
 }
 
-answers() { shows "^HTTP/\S+ $1" "${@:2}"; }
+# answers STATUS URL OPTION...: a 200 must also have a body.
+answers() { shows "^HTTP/\S+ $1" "${@:2}" && { [ "$1" != 200 ] || sed '1,/^$/d' "$dir/answer" | grep . >/dev/null; }; }
+
 answer_lacks() { ! grep -aiE "$1" "$dir/answer" || die "the answer has '$1'"; }
 
 # says TEXT ARGUMENT...: fails unless the output of `swarm` has the text. Its exit code stays in $code.
@@ -137,7 +139,7 @@ start_load() {
     rm -f "$dir/stop-load" "$dir/load"
     {
         while [ ! -e "$dir/stop-load" ]; do
-            { request "$1" -d body -w '\nresult %{http_code} %{time_total}\n' || true; } >>"$dir/load" &
+            { request "$1" -d body -w '\nresult %{http_code} %{time_total} %{size_download}\n' || true; } >>"$dir/load" &
             sleep 0.1
         done
         wait
@@ -145,11 +147,11 @@ start_load() {
     load=$!
 }
 
-# Fails unless each request of `start_load` got 200.
+# Fails unless each request of `start_load` got 200 with the whole page of mirror.py.
 stop_load() {
     touch "$dir/stop-load"
     wait "$load"
-    awk '$1 == "result" { all++; failed += $2 != 200; if ($3 > max) max = $3 } END {
+    awk '$1 == "result" { all++; failed += $2 != 200 || $4 < 2000; if ($3 > max) max = $3 } END {
         printf "%d requests, %d failed; the longest took %.1f s\n", all, failed, max; exit failed || !all }' "$dir/load" >&2
 }
 

@@ -162,7 +162,7 @@ case_bad_release() {
     cat "$dir/output" >&2
     printed "$LIMIT=5% is exceeded"
     printed 'failed and was rolled back'
-    [ "$(visit m1 'store.internal/?[1-9]' | sort -u)" = 200 ] || die "the earlier release does not answer"
+    [ "$(visit m1 'store.internal/?[1-9]' -w '%{http_code} %{size_download}\n' | sort -u)" = "200 4" ] || die "the earlier release does not answer"
     echo "https_bad_release_rolled_back $took s"
     [ $took -le 30 ] || die "the rollback ended after more than 30 s"
     stop_visitors

@@ -103,7 +103,7 @@ def load(host, address, stop):
         connection.request("POST", "/", b"body")
         answer = connection.getresponse()
         body = answer.read()
-        assert answer.status == 200, (time.ctime(), answer.status, body)
+        assert answer.status == 200 and body, (time.ctime(), answer.status, body)
         tasks.append(body.split()[0])
     print(f"{len(tasks)} requests to {len(set(tasks))} tasks; none failed", file=sys.stderr)
 

@@ -48,7 +48,7 @@ case_protocols() {
     on m1 --quiet service update --label-add swarm.https=echo.internal,more.internal echo >/dev/null
     served more.internal
     "$SWARM" dev kill --name "$NAME" m2
-    get m2 more.internal >/dev/null
+    has_page m2 more.internal
     NO_PROXY='*' "$SWARM" dev start --name "$NAME" m2
     on m1 --quiet service update --label-add swarm.https=echo.internal,last.internal echo >/dev/null
     served last.internal
@@ -85,6 +85,12 @@ has_one_task() { [ "$(on m1 service ps "$1" --format '{{.CurrentState}}' | grep 
 rate() {
     h2load --h1 --clients 16 --duration 2 --connect-to "${address[m1]}:$2" "https://$1/health" >"$dir/rate"
     grep -q ' 0 failed, 0 errored' "$dir/rate" || die "$(cat "$dir/rate")"
+    # h2load shows no bodies, but counts their bytes. Responses in flight at the end can add some.
+    awk -v size="$(curl -sSfk --connect-to "::${address[m1]}:$2" "https://$1/health" | wc -c)" '
+        /^requests:/ { succeeded = $8 }
+        /^traffic:/ { gsub(/[()]/, "", $(NF - 1)); bytes = $(NF - 1) + 0 }
+        END { exit !(size > 0 && succeeded > 0 && bytes >= size * succeeded) }' "$dir/rate" ||
+        die "responses lack their body: $(cat "$dir/rate")"
     awk '/^finished/ { print $4 }' "$dir/rate"
 }
 

@@ -37,7 +37,11 @@ impl Counters {
         };
         let is_timed = !matches!(label("protocol")?, "websocket" | "sse");
         let mut counts = RequestCounts::default();
-        let code: u16 = label("code")?.parse().ok()?;
+        let code = match label("code")?.parse().ok()? {
+            // Traefik writes no status if the client gives up while the proxy still tries to connect.
+            0 if label("protocol")? == "http" => ABANDONED,
+            code => code,
+        };
         match part {
             "bucket" if code == ABANDONED && label("le")? == ABANDON_BUCKET => {
                 self.impatient = count(value)?
@@ -131,6 +135,18 @@ mod tests {
 
         assert_eq!(new["a"].tally, Tally { requests: 7, errors: 7 });
         assert_eq!(new["b"].tally, Tally { requests: 3, errors: 0 });
+    }
+
+    #[test]
+    fn request_without_a_status_is_not_a_success() {
+        let mut now = Counters::default();
+        let labels = r#"code="0",protocol="http",router="a-http@file",service="s@file""#;
+        now.read(&format!(r#"{HISTOGRAM}bucket{{{labels},le="2.5"}} 2"#));
+        now.read(&format!("{HISTOGRAM}count{{{labels}}} 5"));
+
+        let new = now.since(&Counters::default(), |_| false);
+
+        assert_eq!(new["a"].tally, Tally { requests: 3, errors: 3 });
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use swarm_proto::v1;
-use swarm_types::proxy::{PATH_HEADER, RELAY, RETRY_TIME};
+use swarm_types::proxy::{PATH_HEADER, RELAY};
 
 use super::{gaps, responder};
 
@@ -67,12 +67,18 @@ pub(super) fn relay_target(name: &str) -> Value {
     json!({"headers": {"customRequestHeaders": {TARGET_HEADER: name}}})
 }
 
-/// Traefik repeats only requests that it could not send. The attempts cover about 3 s in which a task
-/// has crashed and is still listed. An attempt at an address that is gone takes 3 s, and further ones
-/// help only if there are other tasks.
+/// Traefik repeats only requests that it could not send, and each attempt takes up to
+/// [`DIAL_TIMEOUT`](swarm_types::proxy::DIAL_TIMEOUT).
+///
+/// Only the number of attempts may limit the time. If the middleware's `timeout` expires during an
+/// attempt, Traefik 3.7 discards that attempt's error and answers 200 with an empty body.
 pub(super) fn retry(tasks: usize) -> Value {
-    let timeout = format!("{}s", if tasks > 1 { RETRY_TIME.as_secs() } else { 3 });
-    json!({"retry": {"attempts": 20, "initialInterval": "100ms", "timeout": timeout}})
+    if tasks > 1 {
+        // Concurrent requests share the round robin, so a retry can pick the dead task again.
+        json!({"retry": {"attempts": 12, "initialInterval": "100ms"}})
+    } else {
+        json!({"retry": {"attempts": 3, "initialInterval": "500ms"}})
+    }
 }
 
 /// Compression would hold back the events of a stream.
