@@ -1,5 +1,6 @@
 //! Says for each route whether the proxy serves it, and why not.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -19,11 +20,26 @@ struct Blocker {
     is_stuck: bool,
 }
 
+/// The part of the status that all routes of a service share. Computing it reads every task and user.
+struct ServiceStatus {
+    port: Result<u16, UnknownPort>,
+    runs: bool,
+    rejection: Option<String>,
+    login: Option<Blocker>,
+}
+
 /// The state of every route, sorted by host name and path. `now` is the time of the wall clock.
 #[must_use]
 pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
     let proxy = proxy_blocker(view);
+    let mut services = BTreeMap::new();
     let statuses = view.routes().map(|(service, route)| {
+        let shared = services.entry(service.id).or_insert_with(|| ServiceStatus {
+            port: port(view, service, &route),
+            runs: runs(view, service),
+            rejection: rejection(view, service),
+            login: login_blocker(view, service),
+        });
         let certificate = view.certificate_by_name(route.host.as_str());
         let issued = certificate.and_then(|it| it.issued.as_ref());
         let last_error = certificate.and_then(|it| it.error()).unwrap_or_default().to_owned();
@@ -35,20 +51,20 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
             error: last_error.clone(),
             is_stuck: is_retried_late && !last_error.is_empty(),
         });
-        let port = port(view, service, &route);
+        let port = shared.port.clone();
         let no_port = port.as_ref().err().map(|error| Blocker {
             waits_for: "a port",
             error: error.to_string(),
             is_stuck: true,
         });
-        let idle = (!runs(view, service)).then(|| Blocker {
+        let idle = (!shared.runs).then(|| Blocker {
             waits_for: RouteStatus::NO_TASK,
             error: last_error.clone(),
             is_stuck: false,
         });
-        let rejected = idle.clone().zip(rejection(view, service));
+        let rejected = idle.clone().zip(shared.rejection.clone());
         let rejected = rejected.map(|(idle, error)| Blocker { error, ..idle });
-        let login = route.redirect_to.is_none().then(|| login_blocker(view, service)).flatten();
+        let login = shared.login.clone().filter(|_| route.redirect_to.is_none());
         let blocker =
             no_port.or(login).or(rejected).or_else(|| proxy.clone()).or(uncertified).or(idle);
         let Blocker { waits_for, error, is_stuck } =

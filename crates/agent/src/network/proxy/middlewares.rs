@@ -27,15 +27,19 @@ pub(super) fn basic_auth(users: &[u8]) -> Value {
     json!({"basicAuth": {"users": users, "realm": "restricted", "removeHeader": true}})
 }
 
-/// Asks the service with the id `service` through the relay, which balances among its tasks.
-pub(super) fn forward_auth(auth: &v1::ForwardAuth, service: &str, host: &str) -> [Value; 3] {
+/// Addresses the request of [`forward_auth`] to the service with the id `service`.
+pub(super) fn auth_target(service: &str, host: &str) -> Value {
     // An auth service decides by these headers, and a client can forge them through a trusted proxy.
     // So they are cleared, and Traefik sets them from the request.
-    let headers = json!({
+    json!({"headers": {"customRequestHeaders": {
         TARGET_HEADER: format!("{service}-http"),
         "X-Forwarded-Host": if host.starts_with('*') { "" } else { host },
         "X-Forwarded-Method": "", "X-Forwarded-Prefix": "", "X-Forwarded-Uri": "",
-    });
+    }}})
+}
+
+/// Asks the [`auth_target`] through the relay, which balances among its tasks.
+pub(super) fn forward_auth(auth: &v1::ForwardAuth) -> Value {
     let mut settings = json!({
         "address": format!("http://{RELAY}{}", auth.path), "trustForwardHeader": true,
         "preserveLocationHeader": true, "maxResponseBodySize": MAX_AUTH_ANSWER,
@@ -45,11 +49,7 @@ pub(super) fn forward_auth(auth: &v1::ForwardAuth, service: &str, host: &str) ->
         let names = auth.headers.join("|").replace('-', "[^a-z0-9]");
         settings["authResponseHeadersRegex"] = format!("(?i)^({names})$").into();
     }
-    [
-        json!({"headers": {"customRequestHeaders": headers}}),
-        json!({"forwardAuth": settings}),
-        relay_target(""),
-    ]
+    json!({"forwardAuth": settings})
 }
 
 /// Holds a request until the service with this id has a task.
@@ -79,6 +79,12 @@ pub(super) fn retry(tasks: usize) -> Value {
     } else {
         json!({"retry": {"attempts": 3, "initialInterval": "500ms"}})
     }
+}
+
+/// Answers every request with 404. Traefik has no middleware for a fixed response, so this one allows only
+/// an address that no client can have.
+pub(super) fn not_found() -> Value {
+    json!({"ipAllowList": {"sourceRange": ["255.255.255.255/32"], "rejectStatusCode": 404}})
 }
 
 /// Compression would hold back the events of a stream.

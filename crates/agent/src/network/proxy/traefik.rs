@@ -1,5 +1,8 @@
 //! Renders Traefik's dynamic configuration. Pure.
 //!
+//! Text and work are linear in the number of routes: a router only names the middlewares and the balancer
+//! of its service, which are rendered once.
+//!
 //! The planner's static configuration defines the entry points `http`, `https` and `relay`. See
 //! <https://doc.traefik.io/traefik/reference/routing-configuration/other-providers/file/>.
 
@@ -25,7 +28,9 @@ const FORWARDED: &str = r#"HeaderRegexp("X-Forwarded-For", ".")"#;
 const OFFLOADED: &str = r#"HeaderRegexp("X-Forwarded-Proto", "(?i)^(https|wss)$")"#;
 /// Traefik uses one protocol per service, so gRPC needs a second service.
 const SCHEMES: [&str; 2] = ["http", "h2c"];
-/// An exact name wins against a wildcard with the longest path.
+/// A reserved name wins against a wildcard with the longest path.
+const RESERVED_PRIORITY: usize = 5_000;
+/// The routes of an exact name win against its reservation.
 const EXACT_PRIORITY: usize = 10_000;
 /// Challenges and the health path win against all routes.
 const TOP_PRIORITY: usize = 20_000;
@@ -38,13 +43,29 @@ pub(super) fn render(
 ) -> String {
     let mut http = Http::default();
     http.add_own_routers(&config.health_path);
-    let (backends, mut targets) = (backends(network), BTreeMap::new());
+    for (index, host) in config.reserved_hosts.iter().enumerate() {
+        http.reserve_host(index, host, &config.trusted_proxies);
+    }
+    let mut logins = BTreeMap::new();
+    for (secret, users) in &config.users {
+        logins.insert(secret, http.add_middleware(middlewares::basic_auth(&users.value)));
+    }
+    let backends = backends(network);
+    let mut targets = BTreeMap::new();
     for service in &config.services {
+        let options = service.options.clone().unwrap_or_default();
+        let login = options.basic_auth.as_ref().map(|secret| logins.get(secret));
+        let is_closed = service.is_closed || login == Some(None);
         let id = String::from_utf8_lossy(&service.id).into_owned();
-        let tasks =
-            backends.get(&*id).filter(|_| !service.is_closed).map_or(&[][..], Vec::as_slice);
-        let target =
-            Target { id, service, options: service.options.clone().unwrap_or_default(), tasks };
+        let tasks = backends.get(&*id).filter(|_| !is_closed).map_or(&[][..], Vec::as_slice);
+        let target = Target {
+            id,
+            auth_service: String::from_utf8_lossy(&service.auth_service).into_owned(),
+            is_closed,
+            is_sticky: options.sticky,
+            options: http.add_options(&options, login.flatten(), &config.trusted_proxies),
+            tasks,
+        };
         http.add_service(&target);
         targets.insert(&service.id, target);
     }
@@ -78,8 +99,11 @@ pub(super) fn route_name(router: &str) -> &str {
 /// A service with routes.
 struct Target<'c> {
     id: String,
-    service: &'c v1::ProxyService,
-    options: v1::RouteOptions,
+    /// The id of the service for forward auth.
+    auth_service: String,
+    is_closed: bool,
+    is_sticky: bool,
+    options: OptionMiddlewares,
     /// Empty if its routes are closed. Their routers stay, or a shorter path would get the requests.
     tasks: &'c [SocketAddrV4],
 }
@@ -92,49 +116,29 @@ impl Target<'_> {
 
     /// Whether requests wait for a task, and then pass the relay.
     fn is_awaited(&self) -> bool {
-        self.tasks.is_empty() && !self.service.is_closed
+        self.tasks.is_empty() && !self.is_closed
     }
 
     /// The last middlewares before the tasks.
     fn delivery(&self, scheme: &str) -> Vec<Value> {
-        match self.is_awaited() {
-            true => vec![
-                middlewares::relay_target(&self.name(scheme)),
-                middlewares::await_task(&self.id),
-            ],
-            false => vec![middlewares::retry(self.tasks.len())],
+        if self.is_awaited() {
+            vec![middlewares::relay_target(&self.name(scheme)), middlewares::await_task(&self.id)]
+        } else {
+            vec![middlewares::retry(self.tasks.len())]
         }
     }
+}
 
-    /// All middlewares of a router. `proxies` are the trusted ones, or empty for direct clients.
-    fn chain(&self, route: &v1::ProxyRoute, scheme: &str, proxies: &[String]) -> Vec<Value> {
-        let (options, mut chain) = (&self.options, Vec::new());
-        if route.has_access_log {
-            chain.extend(middlewares::log_path());
-        }
-        if !options.headers.is_empty() {
-            chain.push(json!({"headers": {"customResponseHeaders": options.headers}}));
-        }
-        if !route.redirect_to.is_empty() {
-            chain.push(middlewares::redirect(&route.redirect_to));
-        }
-        if !options.allow.is_empty() {
-            chain.push(middlewares::allow(&options.allow, proxies));
-        }
-        if !self.service.is_closed {
-            if options.basic_auth.is_some() {
-                let users = self.service.users.as_ref().map_or(&[][..], |it| it.value.as_slice());
-                chain.push(middlewares::basic_auth(users));
-            }
-            if let Some(auth) = &options.forward_auth {
-                let service = String::from_utf8_lossy(&self.service.auth_service);
-                chain.extend(middlewares::forward_auth(auth, &service, &route.host));
-            }
-        }
-        chain.extend(options.compress.then(middlewares::compress));
-        chain.extend(self.delivery(scheme));
-        chain
-    }
+/// The names of the middlewares for a service's options, which all of its routers share.
+struct OptionMiddlewares {
+    headers: Option<String>,
+    /// The allow list for direct clients.
+    allow: Option<String>,
+    /// The allow list for requests that a trusted proxy has forwarded.
+    allow_forwarded: Option<String>,
+    basic_auth: Option<String>,
+    forward_auth: Option<String>,
+    compress: Option<String>,
 }
 
 /// The section `http` of the file.
@@ -154,26 +158,102 @@ struct Router<'r> {
 }
 
 impl Http {
-    fn add_router(&mut self, name: String, router: Router<'_>, chain: Vec<Value>) {
+    fn add_router(&mut self, name: String, router: Router<'_>, chain: Vec<String>) {
         let Router { entry_point, rule, priority, service } = router;
         let mut router = json!({"entryPoints": [entry_point], "rule": rule, "priority": priority, "service": service});
         if entry_point == "https" {
             router["tls"] = json!({});
         }
         if !chain.is_empty() {
-            router["middlewares"] = chain.into_iter().map(|it| self.add_middleware(it)).collect();
+            router["middlewares"] = chain.into();
         }
         self.routers.insert(name, router);
     }
 
-    /// Adds a middleware and returns its name. The name is a hash, so routers with the same user list share
-    /// one entry.
+    /// Adds a middleware and returns its name. The name is a hash, so equal middlewares share one entry.
     fn add_middleware(&mut self, middleware: Value) -> String {
         let digest = Sha256::digest(middleware.to_string());
         let name =
             format!("m{:x}", digest.iter().fold(0_u128, |low, it| (low << 8) | u128::from(*it)));
         self.middlewares.insert(name.clone(), middleware);
         name
+    }
+
+    fn add_middlewares(&mut self, middlewares: impl IntoIterator<Item = Value>) -> Vec<String> {
+        middlewares.into_iter().map(|it| self.add_middleware(it)).collect()
+    }
+
+    /// `login` is the middleware with the users of `options.basic_auth`.
+    fn add_options(
+        &mut self,
+        options: &v1::RouteOptions,
+        login: Option<&String>,
+        proxies: &[String],
+    ) -> OptionMiddlewares {
+        let mut add = |middleware| self.add_middleware(middleware);
+        let has_allow_list = !options.allow.is_empty();
+        OptionMiddlewares {
+            headers: (!options.headers.is_empty())
+                .then(|| add(json!({"headers": {"customResponseHeaders": options.headers}}))),
+            allow: has_allow_list.then(|| add(middlewares::allow(&options.allow, &[]))),
+            allow_forwarded: has_allow_list
+                .then(|| add(middlewares::allow(&options.allow, proxies))),
+            basic_auth: login.cloned(),
+            forward_auth: options
+                .forward_auth
+                .as_ref()
+                .map(middlewares::forward_auth)
+                .map(&mut add),
+            compress: options.compress.then(|| add(middlewares::compress())),
+        }
+    }
+
+    /// Adds the middlewares that depend on the route, and returns all that its router passes.
+    fn add_chain(
+        &mut self,
+        route: &v1::ProxyRoute,
+        target: &Target<'_>,
+        scheme: &str,
+        allow: Option<&String>,
+    ) -> Vec<String> {
+        let options = &target.options;
+        let mut chain = Vec::new();
+        if route.has_access_log {
+            chain.extend(self.add_middlewares(middlewares::log_path()));
+        }
+        chain.extend(options.headers.clone());
+        if !route.redirect_to.is_empty() {
+            chain.push(self.add_middleware(middlewares::redirect(&route.redirect_to)));
+        }
+        chain.extend(allow.cloned());
+        if !target.is_closed {
+            chain.extend(options.basic_auth.clone());
+            if let Some(forward_auth) = &options.forward_auth {
+                let auth_target = middlewares::auth_target(&target.auth_service, &route.host);
+                chain.push(self.add_middleware(auth_target));
+                chain.push(forward_auth.clone());
+                chain.push(self.add_middleware(middlewares::relay_target("")));
+            }
+        }
+        chain.extend(options.compress.clone());
+        chain.extend(self.add_middlewares(target.delivery(scheme)));
+        chain
+    }
+
+    /// Answers 404 for the paths of `host` that have no route, so that no wildcard gets them.
+    fn reserve_host(&mut self, index: usize, host: &str, proxies: &[String]) {
+        let not_found = self.add_middleware(middlewares::not_found());
+        let mut add = |entry_point, rule| {
+            let router =
+                Router { entry_point, rule, priority: RESERVED_PRIORITY, service: "noop@internal" };
+            let name = format!("reserved-{index}-{entry_point}");
+            self.add_router(name, router, vec![not_found.clone()]);
+        };
+        let rule = format!("Host({})", quoted(host));
+        if !proxies.is_empty() {
+            add("http", format!("{rule} && {OFFLOADED}"));
+        }
+        add("https", rule);
     }
 
     fn add_own_routers(&mut self, health_path: &str) {
@@ -188,7 +268,8 @@ impl Http {
         let redirect = Router { entry_point, rule, priority: 1, service: "noop@internal" };
         let to_https =
             json!({"redirectScheme": {"scheme": "https", "port": "443", "permanent": true}});
-        self.add_router("redirect".to_owned(), redirect, vec![to_https]);
+        let chain = self.add_middlewares([to_https]);
+        self.add_router("redirect".to_owned(), redirect, chain);
 
         if !health_path.is_empty() {
             for entry_point in ["http", "https"] {
@@ -206,7 +287,7 @@ impl Http {
                 true => balancer(scheme, &[RELAY]),
                 false => balancer(scheme, target.tasks),
             };
-            if target.options.sticky && !target.tasks.is_empty() {
+            if target.is_sticky && !target.tasks.is_empty() {
                 service["loadBalancer"]["sticky"] = json!({"cookie": {
                     "name": format!("swarm-{}", target.name(scheme)),
                     "secure": true, "httpOnly": true, "sameSite": "lax",
@@ -216,6 +297,7 @@ impl Http {
             let rule = format!("Header({}, {})", quoted(TARGET_HEADER), quoted(&name));
             let router = Router { entry_point: "relay", rule, priority: 1, service: &name };
             let chain = [vec![middlewares::relay_target("")], target.delivery(scheme)].concat();
+            let chain = self.add_middlewares(chain);
             self.add_router(format!("relay-{name}"), router, chain);
             self.services.insert(name, service);
         }
@@ -235,8 +317,11 @@ impl Http {
                 let of_conditions =
                     2 * usize::from(grpc.is_some()) + usize::from(condition.is_some());
                 let priority = of_host + 4 * route.path.len() + of_conditions;
-                let chain =
-                    target.chain(route, scheme, if condition.is_some() { proxies } else { &[] });
+                let allow = match condition {
+                    Some(_) => &target.options.allow_forwarded,
+                    None => &target.options.allow,
+                };
+                let chain = self.add_chain(route, target, scheme, allow.as_ref());
                 let router = Router { entry_point, rule, priority, service };
                 let name = format!("{}-{scheme}{suffix}", route.name);
                 self.add_router(name.clone(), router, chain);
@@ -247,7 +332,7 @@ impl Http {
             add("", "https", None);
             if !proxies.is_empty() {
                 add("-offloaded", "http", Some(OFFLOADED));
-                if !target.options.allow.is_empty() {
+                if target.options.allow.is_some() {
                     add("-forwarded", "https", Some(FORWARDED));
                 }
             }
@@ -267,13 +352,13 @@ pub(super) fn backends(network: &ClusterNetwork) -> BTreeMap<&str, Vec<SocketAdd
 }
 
 fn rule(route: &v1::ProxyRoute) -> String {
-    let (mut terms, path) = (vec![format!("Host({})", quoted(&route.host))], &route.path);
-    terms.extend(route.except_hosts.iter().map(|host| format!("!Host({})", quoted(host))));
-    if !path.is_empty() {
-        let (exact, below) = (quoted(path), quoted(&format!("{path}/")));
-        terms.push(format!("(Path({exact}) || PathPrefix({below}))"));
+    let host = format!("Host({})", quoted(&route.host));
+    if route.path.is_empty() {
+        return host;
     }
-    terms.join(" && ")
+    let exact = quoted(&route.path);
+    let below = quoted(&format!("{}/", route.path));
+    format!("{host} && (Path({exact}) || PathPrefix({below}))")
 }
 
 /// An argument in a rule. Rules have the syntax of Go, which reads the strings of JSON.
@@ -293,83 +378,4 @@ fn pair(chain: &str, key: &[u8]) -> Value {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The service `web` has tasks that serve, that stop, and whose port is unknown.
-    fn network() -> ClusterNetwork {
-        let task = |serving: bool, ports: &[u16]| {
-            let port = |port: &u16| json!({"protocol": "tcp", "target": port, "published": 0});
-            json!({
-                "node_addr": "192.0.2.1", "task": "t", "service": "web", "names": [],
-                "running": true, "awaits_health": false,
-                "serving": serving, "ports": Value::from_iter(ports.iter().map(port)),
-            })
-        };
-        let network = json!({
-            "id": "n", "name": "swarm-proxy", "vni": 1, "subnet": "10.0.0.0/20",
-            "gateway": "10.0.0.1", "mtu": 1450, "internal": false, "ingress": false, "services": {},
-            "encrypted": false, "ipv6": false, "data_path": {"addr": "192.0.2.1", "port": 4789},
-            "endpoints": {
-                "10.0.0.2": task(true, &[80]), "10.0.0.3": task(false, &[80]),
-                "10.0.0.4": task(true, &[]), "10.0.0.5": task(true, &[8080]),
-            },
-        });
-        serde_json::from_str(&network.to_string()).unwrap()
-    }
-
-    fn rendered(routes: &[(&str, &str, &str)]) -> (String, Value) {
-        let route = |(at, (host, path, service)): (usize, &(&str, &str, &str))| v1::ProxyRoute {
-            name: at.to_string(),
-            host: (*host).to_owned(),
-            path: (*path).to_owned(),
-            service: service.as_bytes().to_vec(),
-            ..Default::default()
-        };
-        let service = |id: &str| v1::ProxyService { id: id.into(), ..Default::default() };
-        let services = vec![service("web"), service("idle")];
-        let routes = routes.iter().enumerate().map(route).collect();
-        let text = render(
-            &v1::ProxyConfig { routes, services, ..Default::default() },
-            &network(),
-            &KeyPair::default(),
-        );
-        let file = serde_json::from_str(&text).unwrap();
-        (text, file)
-    }
-
-    #[test]
-    fn route_leads_to_the_serving_tasks_with_a_known_port() {
-        let (_, file) = rendered(&[("a.example", "", "web"), ("b.example", "", "idle")]);
-
-        for (router, expected) in [
-            ("0-http", json!([{"url": "http://10.0.0.2:80"}, {"url": "http://10.0.0.5:8080"}])),
-            ("0-h2c", json!([{"url": "h2c://10.0.0.2:80"}, {"url": "h2c://10.0.0.5:8080"}])),
-            ("1-http", json!([{"url": format!("http://{RELAY}")}])),
-        ] {
-            let service = file["http"]["routers"][router]["service"].as_str().unwrap();
-            assert_eq!(file["http"]["services"][service]["loadBalancer"]["servers"], expected);
-        }
-    }
-
-    #[test]
-    fn longer_path_wins_also_against_grpc_of_a_shorter_one() {
-        let (_, file) = rendered(&[("a.example", "/a", "web"), ("a.example", "/ab", "idle")]);
-
-        let routers = &file["http"]["routers"];
-        let order = ["0-http", "0-h2c", "1-http", "1-h2c"];
-        let priorities = order.map(|name| routers[name]["priority"].as_u64().unwrap());
-        assert!(priorities.is_sorted_by(|a, b| a < b), "{priorities:?}");
-        let expected = r#"Host("a.example") && (Path("/a") || PathPrefix("/a/"))"#;
-        assert_eq!(routers["0-http"]["rule"], expected);
-    }
-
-    #[test]
-    fn text_of_a_route_is_neither_a_rule_nor_a_template() {
-        let (text, file) = rendered(&[(r#"a") || Host("{{{ env }}"#, "", "web")]);
-
-        assert!(!text.contains("{{"), "{text}");
-        let expected = r#"Host("a\") || Host(\"{{{ env }}")"#;
-        assert_eq!(file["http"]["routers"]["0-http"]["rule"], expected);
-    }
-}
+mod tests;

@@ -1,5 +1,7 @@
 //! Keys and certificates that need no other server.
 
+use std::collections::BTreeSet;
+
 use swarm_crypto::https;
 use swarm_state::Snapshot;
 use swarm_types::object::certificate::{AcmeAccount, Issued};
@@ -131,13 +133,16 @@ pub(super) fn foreign_name(snapshot: &Snapshot, host: &str, issued: &Issued) -> 
     let host: HostName = host.parse().ok()?;
     let stack = stack_of(snapshot, &host)?;
     let names = selecting_names(issued);
-    let covered = names.clone().filter_map(|name| name.strip_prefix("*.")).flat_map(|domain| {
-        snapshot.certificates().filter_map(move |other| {
-            let (host, served) = (other.host(), other.issued.as_ref()?);
-            let is_covered = host.split_once('.')?.1 == domain && served.pair != issued.pair;
-            let has_exact_name = !host.starts_with('*') && served.names.iter().any(|it| it == host);
-            (is_covered && !has_exact_name).then_some(host)
-        })
+    let domains = BTreeSet::from_iter(names.clone().filter_map(|name| name.strip_prefix("*.")));
+    let others = (!domains.is_empty()).then(|| snapshot.certificates()).into_iter().flatten();
+    let covered = others.filter_map(|other| {
+        let host = other.host();
+        let served = other.issued.as_ref()?;
+        if !domains.contains(host.split_once('.')?.1) || served.pair == issued.pair {
+            return None;
+        }
+        let has_exact_name = !host.starts_with('*') && served.names.iter().any(|it| it == host);
+        (!has_exact_name).then_some(host)
     });
     // An admin's wildcard wins over a deployer's, which then has a foreign name itself.
     let is_admins =
