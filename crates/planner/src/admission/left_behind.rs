@@ -46,7 +46,14 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
         };
         let is_left = |it: &Mounted| !stays(it) || has_mount(old, it) && !has_mount(&new.spec, it);
         let before = mounted(view, new.id, old, slots(old));
-        let left = stored(view, new.id, old).into_iter().filter(is_left);
+        // A reader loses nothing of its own while another service mounts the volume.
+        let is_only_read = |it: &Mounted| {
+            let Data::Volume(name) = &it.data else { return false };
+            mounts(old).iter().any(|mount| mount.read_only && Path::new(&mount.target) == it.target)
+                && users_of(&effect.after, name, 1).iter().any(|user| user.id != new.id)
+        };
+        let left =
+            stored(view, new.id, old).into_iter().filter(|it| is_left(it) && !is_only_read(it));
         found.extend(left.map(|it| {
             let mut added = now.difference(&before);
             if let Some(moved) = added.find(|to| to.data == it.data && to.subpath == it.subpath) {

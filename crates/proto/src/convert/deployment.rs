@@ -11,7 +11,7 @@ use swarm_types::spec::stack::{DeployOptions, StackNetwork, StackServiceSpec, St
 use crate::codec::{mirror, words};
 
 words! {
-    DataEffectKind { Interrupted, StartsEmpty, LeftBehind }
+    DataEffectKind { Interrupted, StartsEmpty, LeftBehind, Unprotected }
     Workload { Unknown, Server, OneShot }
     DeployAction { Keep, Await, Create, Update, Remove }
     DeploymentState { Running, Completed, RollingBack, RolledBack, Failed, Superseded }

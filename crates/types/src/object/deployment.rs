@@ -178,6 +178,9 @@ pub enum DataEffectKind {
     StartsEmpty,
     /// The service no longer finds the data.
     LeftBehind,
+    /// A volume loses its backup schedule, its standby copy or a similar option, which
+    /// [`DataEffect::data`] names too.
+    Unprotected,
 }
 
 /// The name of a secret or config passed from one version to another.

@@ -136,3 +136,58 @@ fn terminal_asks_before_data_is_harmed_and_again_after_another_change() {
     write(&node, "2", "4", "other");
     let _ = swarm(&node, "up").ok();
 }
+
+#[test]
+fn loss_needs_yes_without_a_terminal() {
+    let node = Node::ready();
+    let write = |keys: &str, labels: &str| {
+        let text = format!(
+            "services: {{db: {{{COMMON}, network_mode: none, {keys}}}}}
+volumes: {{data: {{labels: {{{labels}}}}}, other: }}"
+        );
+        fs::write(node.dir().join("compose.yaml"), text).unwrap();
+    };
+    let mounted = "volumes: ['data:/data']";
+    let backup = "swarm.backup.schedule: '@daily'";
+    let standby = "swarm.volume.standby: 5m";
+    let both = format!("swarm.volume.scope: single, {backup}, {standby}");
+    for (deploy, stack) in [("up -p a", "a"), ("stack deploy -c compose.yaml b", "b")] {
+        let service = format!("{stack}_db");
+        let state = || {
+            let labels = swarm(&node, &format!("volume inspect {stack}_data")).ok().to_owned();
+            let options = ["swarm.backup.schedule", "swarm.volume.standby"];
+            (node.running(&service, 1).remove(0).id, options.map(|it| labels.contains(it)))
+        };
+        write(mounted, &both);
+        let _ = swarm(&node, deploy).ok();
+        let _ = node.inside(&service, "echo row >/data/rows").ok();
+        write(&format!("{mounted}, environment: [KEY=2]"), &both);
+        assert!(swarm(&node, deploy).stderr.contains("interrupts"));
+        assert_eq!(key(&node, &service), "2");
+        let before = state();
+        assert_eq!(before.1, [true, true]);
+
+        for (keys, labels, loss) in [
+            ("volumes: ['other:/data']", &*both, "leaves behind "),
+            ("volumes: ['data:/other']", &both, "leaves behind "),
+            ("", &both, "leaves behind "),
+            (mounted, standby, "drops          backup schedule of"),
+            (mounted, backup, "drops          standby copy of"),
+        ] {
+            write(keys, labels);
+
+            let ran = swarm(&node, &format!("{deploy} --quiet"));
+
+            assert!(ran.code == Some(1) && ran.stderr.contains("add --yes"), "{ran}");
+            assert!(ran.stderr.contains(&format!("  {loss} volume {stack}_data\n")), "{ran}");
+            assert_eq!(state(), before, "{ran}");
+        }
+        let _ = swarm(&node, &format!("{deploy} --yes")).ok();
+        assert_eq!(node.inside(&service, "cat /data/rows").ok(), "row");
+
+        let _ = swarm(&node, &format!("stack rm {stack}")).ok();
+        write("volumes: ['other:/data']", "");
+        let ran = swarm(&node, deploy);
+        assert!(ran.code == Some(1) && ran.stderr.contains("leaves behind"), "{ran}");
+    }
+}

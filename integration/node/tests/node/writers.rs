@@ -131,7 +131,7 @@ fn run_like_refuses_the_command_of_a_running_writer() {
 fn volume_rm_names_the_ended_task_that_holds_the_volume() {
     let node = node();
     for mount in ["data:/data", "./folder:/data"] {
-        let _ = deploy(&node, &server("db", mount), "up -p s").ok();
+        let _ = deploy(&node, &server("db", mount), "up -p s --yes").ok();
     }
 
     let ran = node.swarm(&["volume", "rm", "s_data"]);
@@ -163,12 +163,12 @@ fn renamed_service_goes_on_with_its_anonymous_volume_by_the_advised_name() {
     let is_listed =
         || node.swarm(&["doctor"]).to_string().contains("s_db.1.data has data, and no service");
 
-    let ran = deploy(&node, &server("pg", "/data"), "up -p s --prune");
+    let ran = deploy(&node, &server("pg", "/data"), "up -p s --prune --yes");
     assert!(ran.to_string().contains("call the volume `db.1.data`") && is_listed(), "{ran}");
 
     fs::write(node.dir().join("named.yaml"), "volumes: {db.1.data: }").unwrap();
     let renamed = server("pg", "db.1.data:/data");
-    let _ = deploy(&node, &renamed, "up -p s -f compose.yaml -f named.yaml").ok();
+    let _ = deploy(&node, &renamed, "up -p s -y -f compose.yaml -f named.yaml").ok();
     assert_eq!(node.inside("s_pg", "cat /data/log").ok(), "start\nstart");
     assert!(!is_listed());
 }

@@ -1,6 +1,9 @@
 //! What a plan says about data, and deploys of some services of a stack.
 
-use swarm_types::object::deployment::DataEffectKind::{self, Interrupted, LeftBehind, StartsEmpty};
+use swarm_types::object::deployment::DataEffectKind::{
+    self, Interrupted, LeftBehind, StartsEmpty, Unprotected,
+};
+use swarm_types::spec::mount::VolumeOptions;
 
 use super::writers::writer;
 use super::*;
@@ -39,6 +42,7 @@ fn plan_names_interrupted_writers_new_volumes_and_data_that_stays_behind() {
     for (case, next, expected) in [
         ("no change", files(db("db:1", "pg"), "r:1"), vec![]),
         ("a reader restarts", files(db("db:1", "pg"), "r:2"), vec![]),
+        ("a reader leaves", stack([db("db:1", "pg"), service("reader", "r:1")]), vec![]),
         (
             "in place",
             edited(|it| drop(it.annotations.labels.insert("a".into(), "b".into()))),
@@ -63,6 +67,65 @@ fn plan_names_interrupted_writers_new_volumes_and_data_that_stays_behind() {
         let of_db = plan.data_effects.iter().filter(|it| it.service == "db" || case != "pruned");
         assert_eq!(Vec::from_iter(of_db.map(|it| (it.kind, it.data.as_str()))), expected, "{case}");
     }
+}
+
+fn planned_data(rig: &mut Rig, files: &StackSpec, kind: DataEffectKind) -> Vec<String> {
+    let plan = rig.plan(files, DeployOptions::default()).expect("the stack is allowed");
+    plan.data_effects.into_iter().filter(|it| it.kind == kind).map(|it| it.data).collect()
+}
+
+#[test]
+fn plan_names_each_protection_that_a_volume_loses() {
+    let all = [
+        ("swarm.volume.scope", "single"),
+        ("swarm.backup.schedule", "@daily"),
+        ("swarm.backup.keep", "monthly=12"),
+        ("swarm.backup.before", "dump"),
+        ("swarm.volume.standby", "5m"),
+        ("swarm.volume.auto-failover", "15m"),
+    ];
+    let without = |dropped: &[&str]| {
+        let kept = all.iter().filter(|(key, _)| dropped.iter().all(|it| !key.contains(it)));
+        let labels = kept.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let mut db = writer("db", "db:1", "pg");
+        container(&mut db.spec).mounts[0].volume =
+            Some(VolumeOptions { labels, ..VolumeOptions::default() });
+        stack([db])
+    };
+    let mut rig = Rig::with_disk();
+    rig.deploy(&without(&[]));
+
+    for (dropped, expected) in [
+        (&[][..], &[][..]),
+        (&["backup"], &["backup schedule"]),
+        (&["keep"], &["backup retention"]),
+        (&["before"], &["pre-backup command"]),
+        (&["failover"], &["automatic failover"]),
+        (&["swarm"], &["backup schedule", "standby copy"]),
+    ] {
+        let expected = Vec::from_iter(expected.iter().map(|it| format!("{it} of volume pg")));
+        assert_eq!(planned_data(&mut rig, &without(dropped), Unprotected), expected);
+    }
+}
+
+#[test]
+fn service_that_is_created_again_leaves_its_former_volume_behind() {
+    let db = |source| stack([writer("db", "db:1", source)]);
+    let down = |rig: &mut Rig| {
+        rig.world.change(Change::RemoveService(rig.service("db").id));
+        rig.pass(10);
+    };
+    let mut rig = Rig::with_disk();
+    rig.deploy(&db("pg"));
+    down(&mut rig);
+
+    assert_eq!(planned_data(&mut rig, &db("pg"), LeftBehind), [""; 0]);
+    assert_eq!(planned_data(&mut rig, &db("new"), LeftBehind), ["volume pg"]);
+    assert_eq!(planned_data(&mut rig, &stack([service("db", "db:1")]), LeftBehind), ["volume pg"]);
+
+    rig.deploy(&db("new"));
+    down(&mut rig);
+    assert_eq!(planned_data(&mut rig, &db("new"), LeftBehind), [""; 0]);
 }
 
 #[test]

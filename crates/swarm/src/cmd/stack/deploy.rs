@@ -110,7 +110,7 @@ pub(crate) async fn submit(
     for _ in 0..MAX_PLANS {
         let plan = Plan::of(stack, options, client).await?;
         let mode = plan.confirm(&stack.name, args, client, out).await?;
-        if let Some(mut outcome) = write(stack, options, mode, timeout, client, out).await? {
+        if let Some(mut outcome) = write(stack, options, &plan, mode, timeout, client, out).await? {
             outcome.warnings.retain(|it| !plan.outcome.warnings.contains(it));
             print_changes(&outcome, out);
             return Ok(outcome);
@@ -120,11 +120,13 @@ pub(crate) async fn submit(
     anyhow::bail!("nothing was deployed: stack {} keeps changing; try again", stack.name)
 }
 
-/// Returns `None` if the stack no longer has the version of `mode`. The managers reject the write while
-/// an earlier migration runs, so this function retries until the progress deadline.
+/// Returns `None` if the stack no longer has the version of `mode`, or if the `confirmed` plan has missed
+/// a loss. The managers reject the write while an earlier migration runs, so this function retries until
+/// the progress deadline.
 async fn write(
     stack: &StackSpec,
     options: &DeployOptions,
+    confirmed: &Plan,
     mode: WriteMode,
     timeout: Timeout,
     client: &Client,
@@ -132,7 +134,7 @@ async fn write(
 ) -> anyhow::Result<Option<DeployOutcome>> {
     let (started, deadline) = (Instant::now(), options.progress_deadline);
     let limit = format_duration(deadline);
-    let mut is_blocked = false;
+    let mut is_blocked = confirmed.outcome.blocked_by.is_some();
     loop {
         // Each refused write takes a log entry, so the wait polls with dry runs.
         let mode = if is_blocked { WriteMode::DryRun } else { mode };
@@ -143,6 +145,7 @@ async fn write(
             Err(error) if error.refusal_code() == Some(RefusalCode::Blocked) => {
                 Some(error.to_string())
             }
+            Ok(plan) if is_blocked && confirmed.misses_loss_of(&plan) => return Ok(None),
             Ok(plan) if is_blocked => plan.blocked_by,
             other => return Ok(Some(other?)),
         };

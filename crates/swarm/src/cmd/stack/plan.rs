@@ -1,10 +1,10 @@
-//! The plan of a deploy: the managers' dry run in a few lines, and a confirmation prompt if data is at risk.
+//! The plan of a deploy: the managers' dry run in a few lines, and its confirmation if data is at risk.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
 use swarm_client::{Client, DeployOutcome, WriteMode};
-use swarm_types::object::deployment::{DataEffectKind, DeployAction, PlannedObject};
+use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, PlannedObject};
 use swarm_types::provenance::{BUILD_LABEL, COMMIT_LABEL};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
@@ -26,7 +26,8 @@ pub(crate) struct PlanArgs {
     /// Change nothing, and print the plan; exit code 2 if anything would change
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Do not ask before the deploy interrupts a database or leaves data behind
+    /// Do not ask. Without a terminal, a deploy needs this to leave data behind, or to drop a backup
+    /// schedule or standby copy
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -82,7 +83,7 @@ impl Plan {
     ///
     /// # Errors
     ///
-    /// The user has not agreed.
+    /// The user has not agreed. Without a terminal, a plan with a loss needs `--yes`.
     pub(super) async fn confirm(
         &self,
         stack: &str,
@@ -92,11 +93,15 @@ impl Plan {
     ) -> anyhow::Result<WriteMode> {
         let may_ask = !args.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
         let question = self.question().filter(|_| may_ask);
-        if self.is_change() && (question.is_some() || !out.quiet()) {
+        let refusal = self.refusal().filter(|_| !args.yes && !may_ask);
+        if self.is_change() && (question.is_some() || refusal.is_some() || !out.quiet()) {
             let lines = self.summary(stack, &[], args.values, client).await?;
             lines.iter().for_each(|line| out.warn(line));
         }
         out.warn_once(&self.outcome.warnings);
+        if let Some(refusal) = refusal {
+            anyhow::bail!(refusal);
+        }
         if let Some(question) = question {
             let is_agreed = prompt::agreed(format_args!("{question} Continue? [y/N] "), out)?;
             anyhow::ensure!(is_agreed, "nothing was deployed: the plan was not confirmed");
@@ -109,14 +114,49 @@ impl Plan {
         })
     }
 
-    fn question(&self) -> Option<&'static str> {
-        let has = |kind| self.outcome.data_effects.iter().any(|it| it.kind == kind);
-        match (has(DataEffectKind::Interrupted), has(DataEffectKind::LeftBehind)) {
-            (true, true) => Some("This deploy stops a service with data, and leaves data behind."),
-            (true, false) => Some("This deploy stops a service with data."),
-            (false, true) => Some("This deploy leaves data behind."),
-            (false, false) => None,
-        }
+    /// Whether a later dry run of the same request has a loss that this plan lacks.
+    pub(super) fn misses_loss_of(&self, later: &DeployOutcome) -> bool {
+        let is_loss = |it: &&DataEffect| {
+            matches!(it.kind, DataEffectKind::LeftBehind | DataEffectKind::Unprotected)
+        };
+        later.data_effects.iter().filter(is_loss).any(|it| !self.outcome.data_effects.contains(it))
+    }
+
+    fn question(&self) -> Option<String> {
+        let interrupts = !self.data(DataEffectKind::Interrupted).is_empty();
+        let interruption = interrupts.then(|| "stops a service with data".to_owned());
+        let harms = Vec::from_iter(interruption.into_iter().chain(self.losses()));
+        (!harms.is_empty()).then(|| format!("This deploy {}.", harms.join(", and ")))
+    }
+
+    /// The error for a plan that nobody can confirm. An interruption alone is an ordinary update.
+    fn refusal(&self) -> Option<String> {
+        let losses = self.losses();
+        (!losses.is_empty()).then(|| {
+            format!(
+                "nothing was deployed: this deploy {}; check that no compose file or variable is \
+                 missing, and add --yes if you want that",
+                losses.join(", and ")
+            )
+        })
+    }
+
+    fn losses(&self) -> Vec<String> {
+        let left = self.data(DataEffectKind::LeftBehind);
+        let dropped = self.data(DataEffectKind::Unprotected);
+        let left = (!left.is_empty()).then(|| format!("leaves the data in {} behind", list(left)));
+        let dropped = (!dropped.is_empty()).then(|| format!("drops the {}", list(dropped)));
+        left.into_iter().chain(dropped).collect()
+    }
+
+    /// The data with this effect, as the plan names it.
+    fn data(&self, kind: DataEffectKind) -> Vec<String> {
+        let effects = self.outcome.data_effects.iter().filter(|it| it.kind == kind);
+        let texts = effects.map(|it| match kind {
+            DataEffectKind::Interrupted => format!("{} (writes to {})", it.service, it.data),
+            _ => it.data.clone(),
+        });
+        Vec::from_iter(BTreeSet::from_iter(texts))
     }
 
     /// Each verb with its objects.
@@ -129,14 +169,6 @@ impl Plan {
         let named = |is_chosen: &dyn Fn(&PlannedObject) -> bool| {
             objects().filter(|it| is_chosen(it)).map(|it| it.name.clone()).collect()
         };
-        let data = |kind| {
-            let effects = self.outcome.data_effects.iter().filter(move |it| it.kind == kind);
-            let texts = effects.map(|it| match kind {
-                DataEffectKind::Interrupted => format!("{} (writes to {})", it.service, it.data),
-                DataEffectKind::StartsEmpty | DataEffectKind::LeftBehind => it.data.clone(),
-            });
-            Vec::from_iter(BTreeSet::from_iter(texts))
-        };
         let changes = objects().filter_map(|it| self.change(it, values));
         let mut effects = vec![("creates", titled(DeployAction::Create))];
         effects.extend(changes.map(|line| ("changes", vec![line])));
@@ -146,9 +178,10 @@ impl Plan {
             ("restarts", objects().filter_map(restart).collect()),
             ("waits for", named(&|it| it.action == DeployAction::Await)),
             ("blocked", self.outcome.blocked_by.iter().cloned().collect()),
-            ("interrupts", data(DataEffectKind::Interrupted)),
-            ("starts empty", data(DataEffectKind::StartsEmpty)),
-            ("leaves behind", data(DataEffectKind::LeftBehind)),
+            ("interrupts", self.data(DataEffectKind::Interrupted)),
+            ("starts empty", self.data(DataEffectKind::StartsEmpty)),
+            ("leaves behind", self.data(DataEffectKind::LeftBehind)),
+            ("drops", self.data(DataEffectKind::Unprotected)),
         ]);
         effects
     }
@@ -237,7 +270,6 @@ fn list(mut names: Vec<String>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::object::deployment::DataEffect;
     use swarm_types::spec::service::ServiceMode;
     use swarm_types::spec::task::TaskRuntime;
 

@@ -146,7 +146,7 @@ fn loads_move_no_tag(manager: &Node, dora: &Laptop<'_>, vic: &Laptop<'_>) {
     fs::write(at("built.yaml"), BUILT).unwrap();
     fs::write(at("Dockerfile"), "FROM busybox:test").unwrap();
     for up in ["up --build", "up"] {
-        let _ = dora.swarm(&format!("{up} --file built.yaml --project-name blog")).ok();
+        let _ = dora.swarm(&format!("{up} -y --file built.yaml --project-name blog")).ok();
         assert!(dora.swarm("exec blog_app env").ok().contains("BUILT_BY=dora"), "{up}");
     }
     assert_eq!(tagged(), before);
