@@ -3,6 +3,8 @@
 //! So every node runs the same build. An update to a tag that was pushed again changes the spec,
 //! and the tasks are replaced. The tag stays in the name for the user.
 
+mod moved_tag;
+
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -29,6 +31,8 @@ pub struct ResolvedImage {
     pub digest: String,
     /// Platforms of the image, with the names from the registry; empty if unknown.
     pub platforms: Vec<Platform>,
+    /// The entries of the index, or the only manifest; empty if unknown.
+    pub manifests: Vec<v1::PlatformManifest>,
     /// Media type of the document with the digest; empty if unknown.
     pub media_type: String,
     /// Bytes of that document; 0 if unknown.
@@ -94,6 +98,7 @@ impl Client {
             Ok(ResolvedImage {
                 digest: answer.digest,
                 platforms,
+                manifests: answer.manifests,
                 media_type: answer.media_type,
                 size_bytes: answer.size_bytes,
                 is_loaded: answer.is_loaded,
@@ -134,19 +139,7 @@ impl Client {
                 return Ok(None);
             }
             match self.resolve_image(&image.to_string(), auth).await {
-                Ok(ResolvedImage { digest, platforms, is_loaded, worker, .. }) => {
-                    set(spec, pinned(&image, &digest), schedulable(platforms));
-                    if is_loaded || !worker.is_empty() {
-                        return Ok((!worker.is_empty()).then(|| format!(
-                            "image {image} was not found in a registry: the service gets the build of node {worker}"
-                        )));
-                    }
-                    let is_missing = self.lacks_login(spec, &image, auth).await?;
-                    Ok(is_missing.then(|| format!(
-                        "image {image} needs a login, and no credentials are sent to the nodes: \
-                         run the command again with --with-registry-auth"
-                    )))
-                }
+                Ok(resolved) => self.pin_resolved(spec, &image, resolved, auth).await,
                 Err(ClientError::Refused(status)) => {
                     let rows = self.services(Consistency::Linearizable).await?.value;
                     let services = Vec::from_iter(rows.iter().map(|row| &row.service.spec));
@@ -187,6 +180,30 @@ impl Client {
             let call = store.list_copies(v1::ListCopiesRequest {});
             Ok(self.call_once(call, RESOLVE_DEADLINE).await?.images)
         })
+    }
+
+    /// Gives `spec` the result of a lookup. Returns a warning if the nodes may not get that image.
+    async fn pin_resolved(
+        &self,
+        spec: &mut ServiceSpec,
+        image: &ImageRef,
+        resolved: ResolvedImage,
+        auth: &Sensitive,
+    ) -> Result<Option<String>, ClientError> {
+        let ResolvedImage { digest, platforms, is_loaded, worker, .. } = resolved;
+        set(spec, pinned(image, &digest), schedulable(platforms));
+        if is_loaded || !worker.is_empty() {
+            return Ok((!worker.is_empty()).then(|| format!(
+                "image {image} was not found in a registry: the service gets the build of node {worker}"
+            )));
+        }
+        let is_missing = self.lacks_login(spec, image, auth).await?;
+        Ok(is_missing.then(|| {
+            format!(
+                "image {image} needs a login, and no credentials are sent to the nodes: \
+                 run the command again with --with-registry-auth"
+            )
+        }))
     }
 
     /// True if the registry has shown the image only because of `auth`, and the nodes get no login.

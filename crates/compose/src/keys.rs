@@ -49,7 +49,7 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
                  scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal sysctls \
                  tmpfs tty ulimits user userns_mode volumes volumes_from working_dir",
             ),
-            (Honoured, "gpus runtime"),
+            (Honoured, "gpus pull_policy runtime"),
             (Ignored("use labels"), "annotations"),
             (Ignored("`swarm service logs` shows the output"), "attach"),
             (Ignored("disk I/O limits are not supported"), "blkio_config"),
@@ -63,10 +63,7 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
             (Ignored("addresses are chosen"), "mac_address"),
             (Ignored("cgroup v2 has no such setting"), "mem_swappiness"),
             (Ignored("use oom_score_adj"), "oom_kill_disable"),
-            (
-                Ignored("see `swarm up --resolve-image` and `--build`"),
-                "pull_policy pull_refresh_after",
-            ),
+            (Ignored("`swarm up --pull` takes a newer image"), "pull_refresh_after"),
             (Ignored("the size of a container's filesystem cannot be limited"), "storage_opt"),
             (Unsupported("it is for Windows"), "credential_spec"),
             (Unsupported("name devices in the key devices"), "device_cgroup_rules"),

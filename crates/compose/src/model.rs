@@ -126,6 +126,7 @@ model! {
         privileged: bool,
         /// The service exists only while one of them is chosen.
         profiles: Vec<String>,
+        pull_policy: String,
         read_only: bool,
         restart: String,
         runtime: String,

@@ -135,9 +135,13 @@ impl Images for Store {
         }
         let answer = resolved.map_err(|error| refused(&error))?.map(|resolved| {
             let platforms = resolved.platforms.iter().map(Into::into).collect();
+            let manifests = resolved.manifests.into_iter().map(|(platform, digest)| {
+                v1::PlatformManifest { platform: platform.as_ref().map(Into::into), digest }
+            });
             v1::ResolveResponse {
                 digest: resolved.digest,
                 platforms,
+                manifests: manifests.collect(),
                 media_type: resolved.media_type,
                 size_bytes: resolved.size,
                 ..v1::ResolveResponse::default()

@@ -201,7 +201,7 @@ impl Image {
     }
 }
 
-fn descriptor(media_type: &str, bytes: &[u8]) -> Value {
+pub(crate) fn descriptor(media_type: &str, bytes: &[u8]) -> Value {
     json!({
         "mediaType": media_type,
         "digest": format!("sha256:{}", digest(bytes)),

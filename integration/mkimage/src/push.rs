@@ -4,11 +4,14 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::image::digest;
+use serde_json::json;
+
+use crate::image::{descriptor, digest};
 use crate::{Error, Image};
 
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
 impl Image {
     /// Pushes as `<host>/<repository>:<tag>`; `host` is `ADDRESS:PORT`.
@@ -30,6 +33,29 @@ impl Image {
         }
         send(host, "PUT", &format!("/v2/{repository}/manifests/{tag}"), MANIFEST, manifest)?;
         Ok(())
+    }
+
+    /// Pushes an index with an image for each architecture, such as `arm64`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::push`].
+    pub fn push_index(
+        images: &[(&str, Self)],
+        host: &str,
+        repository: &str,
+        tag: &str,
+    ) -> Result<(), Error> {
+        let mut manifests = Vec::new();
+        for (architecture, image) in images {
+            image.push(host, repository, &image.digest())?;
+            let mut entry = descriptor(MANIFEST, image.parts().0);
+            entry["platform"] = json!({ "os": "linux", "architecture": architecture });
+            manifests.push(entry);
+        }
+        let index = json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": manifests });
+        let path = format!("/v2/{repository}/manifests/{tag}");
+        send(host, "PUT", &path, INDEX, &serde_json::to_vec(&index)?).map(drop)
     }
 }
 

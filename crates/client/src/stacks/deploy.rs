@@ -84,15 +84,17 @@ impl Client {
     ) -> BoxFuture<'a, Result<(StackSpec, Vec<String>), ClientError>> {
         Box::pin(async move {
             let mut spec = stack.into_spec(&mut IdSource::system());
-            let present = match images.resolve {
-                ResolveImage::Always => Vec::new(),
-                _ => self.stack_services(&spec.name).await?,
-            };
+            let compares_tags = spec.services.iter().any(|it| it.tag_lookup.is_some());
+            let may_keep = compares_tags || images.resolve != ResolveImage::Always;
+            let rows = if may_keep { self.stack_services(&spec.name).await? } else { Vec::new() };
+            let stored = Vec::from_iter(rows.iter().map(|row| &row.service.spec));
+            let known =
+                if compares_tags { self.known_images(&spec, &stored).await? } else { Vec::new() };
             let mut lookups = Vec::new();
             for service in &mut spec.services {
                 let name = &service.spec.annotations.name;
-                let stored = present.iter().find(|row| super::name(row) == name);
-                lookups.push(self.pin(service, stored.map(|it| &it.service.spec), images));
+                let own = stored.iter().copied().find(|it| it.annotations.name == *name);
+                lookups.push(self.pin(service, own, &known, images));
             }
             // An unresponsive registry costs 3 s.
             let pinned: Vec<_> =
@@ -157,6 +159,7 @@ impl Client {
         &'a self,
         service: &'a mut StackServiceSpec,
         stored: Option<&'a ServiceSpec>,
+        known: &'a [String],
         images: &'a ImageLookup,
     ) -> BoxFuture<'a, Result<Option<String>, ClientError>> {
         Box::pin(async move {
@@ -170,6 +173,9 @@ impl Client {
             }
             if service.keeps_image {
                 return Ok(None);
+            }
+            if service.tag_lookup.is_some() {
+                return self.look_up_tag(service, known, &login).await;
             }
             self.pin_image(spec, stored, images.resolve, &login).await
         })

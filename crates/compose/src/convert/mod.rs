@@ -17,7 +17,7 @@ use swarm_types::spec::secret::{
     ConfigReference, ConfigSpec, FileTarget, SecretReference, SecretSpec,
 };
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::spec::stack::{StackNetwork, StackServiceSpec, StackSpec};
+use swarm_types::spec::stack::{StackNetwork, StackServiceSpec, StackSpec, TagLookup};
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
 use swarm_types::{ConfigId, IdSource, NetworkId, SecretId};
 
@@ -78,6 +78,7 @@ impl Stack {
             keeps_image: it.keeps_image,
             names_failure_action: it.names_failure_action,
             move_to: String::new(),
+            tag_lookup: it.tag_lookup.clone(),
         };
         StackSpec {
             name: self.name,
@@ -125,6 +126,10 @@ pub struct StackService {
     pub keeps_scale: bool,
     /// As [`StackServiceSpec::keeps_image`]. The files alone never set it.
     pub keeps_image: bool,
+    /// The files say `pull_policy: always`.
+    pub always_pulls: bool,
+    /// As [`StackServiceSpec::tag_lookup`]. The files alone never set it.
+    pub tag_lookup: Option<TagLookup>,
     /// The files name a `failure_action` for updates.
     pub names_failure_action: bool,
 }

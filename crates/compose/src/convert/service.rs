@@ -86,6 +86,8 @@ pub(super) fn service(
     check_shared_network(service, &spec, &path)?;
     Ok(StackService {
         keeps_image: false,
+        always_pulls: service.pull_policy == "always",
+        tag_lookup: None,
         spec,
         networks: networks(key, service, config, namespace, &path)?,
         secrets: references(&service.secrets, &config.secrets, "secret", namespace, &path)?,

@@ -68,5 +68,18 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     if !deprecated.is_empty() {
         warnings.push(format!("Ignoring deprecated options:\n\n{}", deprecated.join("\n")));
     }
+    warnings.extend(config.services.iter().filter_map(|(key, it)| pull_policy(key, it)));
     warnings
+}
+
+/// The warning for a `pull_policy` that works like `missing`.
+fn pull_policy(key: &str, service: &Service) -> Option<String> {
+    let policy = service.pull_policy.as_str();
+    let advice = match policy {
+        "" | "always" | "missing" | "if_not_present" => return None,
+        "never" => "a node pulls an image that no node has loaded or built",
+        "build" => "`swarm up --build` builds the image again",
+        _ => "`swarm up --pull` takes a newer image",
+    };
+    Some(format!("services.{key}.pull_policy: `{policy}` works like `missing`; {advice}"))
 }

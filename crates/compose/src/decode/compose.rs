@@ -18,12 +18,25 @@ pub(super) fn keys(from: &mut Fields, to: &mut Service) -> Read<()> {
         None if item.value == "-1" => Ok(-1),
         None => item.parse(grammar::bytes),
     })?;
+    to.pull_policy = from.read("pull_policy", pull_policy)?;
     limits(from, to)?;
     if let Some(count) = from.maybe("scale", Item::number)? {
         to.deploy.replicas.get_or_insert(count);
     }
     to.deploy.placement.constraints.extend(from.read("platform", platform)?);
     Ok(())
+}
+
+fn pull_policy(item: Item) -> Read<String> {
+    const POLICIES: [&str; 8] =
+        ["always", "missing", "if_not_present", "never", "build", "daily", "weekly", "refresh"];
+    item.parse(|text| {
+        if POLICIES.contains(&text) || text.starts_with("every_") {
+            Ok(text.to_owned())
+        } else {
+            Err(format!("one of {}, every_DURATION", POLICIES.join(", ")).into())
+        }
+    })
 }
 
 fn limits(from: &mut Fields, to: &mut Service) -> Read<()> {

@@ -12,7 +12,7 @@ use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
 
 use super::view::drifted_services;
-use super::{DeployError, is_undone, service_of, services_of};
+use super::{DeployError, is_undone, moved_tags, service_of, services_of};
 use crate::stack::newest;
 
 /// Completes the images of a stack whose specs are validated. Returns warnings.
@@ -39,8 +39,12 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<Stri
         });
     }
     for (file, source) in stack.services.iter_mut().zip(sources) {
-        source.into_iter().for_each(|source| file.spec.take_image(source));
+        if let Some(source) = source {
+            file.spec.take_image(source);
+            file.tag_lookup = None;
+        }
     }
+    warnings.extend(moved_tags::resolve(view, stack)?);
     Ok(warnings)
 }
 
@@ -119,7 +123,10 @@ fn promoted<'v>(
 
 /// The spec of a service in the release that its stack runs. A rollback leaves the newer spec of a job in
 /// place, so the revisions have the released one. `None` for a job that only a rejected release had.
-fn released_spec<'v>(view: &'v Snapshot, service: &'v Service) -> Option<&'v ServiceSpec> {
+pub(super) fn released_spec<'v>(
+    view: &'v Snapshot,
+    service: &'v Service,
+) -> Option<&'v ServiceSpec> {
     let (present, name) = (&service.spec, &service.spec.annotations.name);
     let all = Vec::from_iter(view.deployments_of(present.annotations.stack()));
     let Some(last) = all.last() else { return Some(present) };
@@ -160,15 +167,24 @@ fn released_spec<'v>(view: &'v Snapshot, service: &'v Service) -> Option<&'v Ser
 
 /// Deployers choose the images of services without host access. Such an image must not get host access,
 /// unless the request names its digest.
-fn may_take(view: &Snapshot, stack: &StackSpec, spec: &ServiceSpec, source: &ServiceSpec) -> bool {
-    let stored = |name: &str| view.service_by_name(name).map(|it| &it.spec);
-    let requested = |name: &str| {
-        let mut specs = stack.services.iter().map(|it| &it.spec);
-        specs.find(|it| it.annotations.name == name).or_else(|| stored(name))
-    };
-    !has_host_access(spec, requested)
-        || has_host_access(source, stored)
+pub(super) fn may_take(
+    view: &Snapshot,
+    stack: &StackSpec,
+    spec: &ServiceSpec,
+    source: &ServiceSpec,
+) -> bool {
+    !gets_host_access(view, stack, spec)
+        || has_host_access(source, |name| view.service_by_name(name).map(|it| &it.spec))
         || digest(spec) == digest(source)
+}
+
+/// Whether a requested spec has host access after the deploy.
+pub(super) fn gets_host_access(view: &Snapshot, stack: &StackSpec, spec: &ServiceSpec) -> bool {
+    has_host_access(spec, |name| {
+        let mut specs = stack.services.iter().map(|it| &it.spec);
+        let requested = specs.find(|it| it.annotations.name == name);
+        requested.or_else(|| view.service_by_name(name).map(|it| &it.spec))
+    })
 }
 
 /// A sidecar has the host access of its primaries, which `find` finds by name.

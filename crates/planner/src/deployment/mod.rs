@@ -19,6 +19,7 @@ mod health;
 pub(crate) mod images;
 pub(crate) mod jobs;
 mod later_changes;
+mod moved_tags;
 mod objects;
 mod partial;
 mod previous;

@@ -6,7 +6,9 @@ use swarm_types::object::deployment::{
     ServiceStatus, ServiceView, VersionChange, Workload,
 };
 use swarm_types::provenance::{Commit, Provenance};
-use swarm_types::spec::stack::{DeployOptions, StackNetwork, StackServiceSpec, StackSpec};
+use swarm_types::spec::stack::{
+    DeployOptions, EarlierImage, StackNetwork, StackServiceSpec, StackSpec, TagLookup,
+};
 
 use crate::codec::{mirror, words};
 
@@ -121,8 +123,11 @@ mirror!(StackServiceSpec {
     keeps_scale: same,
     keeps_image: same,
     names_failure_action: same,
-    move_to: same
+    move_to: same,
+    tag_lookup: maybe
 });
+mirror!(TagLookup { pulls: same, earlier: list });
+mirror!(EarlierImage { digest: same, changed_platforms: list });
 mirror!(DeployOptions {
     prune: same,
     run_ended: same,

@@ -65,7 +65,14 @@ mirror!(ImageGuard {
     inherited: list,
     removed: same,
 });
-mirror!(FolderTie { stack: same, service: same, node: id, hostname: same, folders: list });
+mirror!(FolderTie {
+    stack: same,
+    service: same,
+    node: id,
+    hostname: same,
+    folders: list,
+    image: same
+});
 mirror!(HostFolder { path: same, target: same, is_writable: same });
 
 impl From<&CurrentCopy> for v1::CurrentCopy {

@@ -34,6 +34,8 @@ pub struct Resolved {
     pub digest: String,
     /// Platforms of the image in the registry's words; empty when the registry does not say.
     pub platforms: Vec<Platform>,
+    /// The digest of each manifest, with its platform, which is `None` if it may run on any.
+    pub manifests: Vec<(Option<Platform>, String)>,
     /// Media type of the document with the digest; empty when the registry does not have it.
     pub media_type: String,
     /// Bytes of that document; 0 when the registry does not have it.
@@ -174,9 +176,11 @@ impl Runtime {
             let (digest, media_type) = (found.digest.clone(), found.media_type.clone());
             let size = found.bytes.len() as u64;
             // The platforms are optional: callers can use the digest alone.
-            let platforms = timeout_at(deadline, pull::platforms(&remote, found)).await;
-            let platforms = platforms.ok().and_then(Result::ok).unwrap_or_default();
-            Ok(Some(Resolved { digest, platforms, media_type, size }))
+            let manifests = timeout_at(deadline, pull::manifests(&remote, found)).await;
+            let manifests = manifests.ok().and_then(Result::ok).unwrap_or_default();
+            let platforms: Option<Vec<_>> = manifests.iter().map(|it| it.0.clone()).collect();
+            let platforms = platforms.unwrap_or_default();
+            Ok(Some(Resolved { digest, platforms, manifests, media_type, size }))
         })
     }
 }

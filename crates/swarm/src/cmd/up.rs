@@ -28,6 +28,7 @@ use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceMode, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
+use self::compose_flags::Pull;
 use super::service::wait::Wait;
 use super::stack::files::{self, ProjectArgs};
 use super::stack::provenance::Message;
@@ -39,10 +40,13 @@ use crate::output::Printer;
 const HTTP: [u16; 9] = [80, 3000, 4200, 5000, 8000, 8080, 8081, 8888, 9090];
 /// The same with TLS.
 const HTTPS: [u16; 2] = [443, 8443];
+const RESOLVE_IMAGE_HELP: &str = "Look up the digests of images as `swarm stack deploy` does: always, \
+     changed (only for changed images) or never [default: as Compose does, see --pull]";
 
 #[derive(clap::Args, Debug)]
 // In Compose, `-V` renews anonymous volumes. Here it would print the version and exit with 0.
 #[command(disable_version_flag = true, mut_arg("timeout", super::waiting::needs_unit))]
+#[command(mut_arg("resolve_image", |arg| arg.help(RESOLVE_IMAGE_HELP)))]
 pub(crate) struct Up {
     #[command(flatten)]
     project: ProjectArgs,
@@ -123,13 +127,17 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
         ..args.on_failure.options()
     };
     let builds = images::choose(&mut stack, builds, &args.builds, client, out).await?;
+    if args.images.resolve_image.is_none() {
+        images::request_tag_lookups(&mut stack, &builds, args.compose.pull);
+    }
     if args.plan.dry_run {
         return plan::dry_run(stack, &builds, &options, &args, client, out).await;
     }
     let provenance = args.message.provenance(&environment.folder, out).await;
     if !builds.is_empty() {
         plan::check_before_build(&stack, &options, &args, client).await?;
-        let (no_cache, pull) = (args.builds.no_cache, args.compose.pull.is_some());
+        let no_cache = args.builds.no_cache;
+        let pull = args.compose.pull == Some(Pull::Always);
         let inputs =
             build::Inputs { project: &project, host: &environment, declared, no_cache, pull };
         build::all(&mut stack, &builds, &inputs, client, out).await?;

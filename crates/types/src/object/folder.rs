@@ -74,6 +74,8 @@ pub struct FolderTie {
     pub hostname: String,
     /// The folders of the last task, and then writable ones of earlier tasks.
     pub folders: Vec<HostFolder>,
+    /// The image of the last task. `swarm up` returns to it after `swarm down`.
+    pub image: String,
 }
 
 /// A mounted path that other nodes do not have.
@@ -130,6 +132,8 @@ pub struct FolderUse<'s> {
     pub stack: &'s str,
     /// The name of the service.
     pub service: &'s str,
+    /// Its image.
+    pub image: &'s str,
     /// Its placement constraints.
     pub constraints: &'s [String],
     /// At least one folder. Writable ones come first.
@@ -171,7 +175,8 @@ impl<'s> FolderUse<'s> {
         let needs_tie = !container.attached
             && (!is_placed || is_only_writer || container.mounts.iter().any(is_device));
         let (stack, service) = (service.stack(), service.name.as_str());
-        Some(Self { stack, service, constraints, folders, is_placed, needs_tie })
+        let image = container.image.as_str();
+        Some(Self { stack, service, image, constraints, folders, is_placed, needs_tie })
     }
 
     /// The service's folder that must be on one node with `others`. A user who chooses nodes has put the
@@ -200,6 +205,7 @@ impl<'s> FolderUse<'s> {
             node,
             hostname: hostname.to_owned(),
             folders: self.folders.clone(),
+            image: self.image.to_owned(),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::network::NetworkSpec;
 use super::secret::{ConfigSpec, SecretSpec};
 use super::service::{FailureAction, ServiceSpec};
+use super::task::Platform;
 use crate::provenance::Provenance;
 use crate::{NetworkId, NodeId, defaults};
 
@@ -72,6 +73,27 @@ pub struct StackServiceSpec {
     pub names_failure_action: bool,
     /// The node to which the service goes without the data in its host folders; empty if it stays.
     pub move_to: String,
+    /// `Some` if the image is a tag in a registry, and the service keeps its digest when that tag moves.
+    /// The spec has the tag's current digest, unless the lookup failed.
+    pub tag_lookup: Option<TagLookup>,
+}
+
+/// What the managers need to choose between a tag's current digest and the one that the stack has.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TagLookup {
+    /// The user asked for the current digest, with `--pull` or `pull_policy: always`.
+    pub pulls: bool,
+    /// The stack's other digests for this tag, as far as the registry still has them.
+    pub earlier: Vec<EarlierImage>,
+}
+
+/// An image that a tag pointed to before it moved.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct EarlierImage {
+    /// Its digest.
+    pub digest: String,
+    /// The platforms for which the tag now has another manifest, as the registry names them.
+    pub changed_platforms: Vec<Platform>,
 }
 
 /// Options of a deploy.

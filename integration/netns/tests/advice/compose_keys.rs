@@ -29,13 +29,12 @@ fn advice_for_develop_deploys_a_change() {
 }
 
 #[test]
-fn advice_for_pull_policy_deploys_the_image_of_the_node() {
+fn advice_for_pull_policy_deploys_a_change() {
     let node = Node::ready();
-    let warned = on(&node, &format!("up {}", project(&node, "hello", "pull_policy: never")));
-    let changed = project(&node, "changed", "pull_policy: never");
+    let warned = on(&node, &format!("up {}", project(&node, "hello", "pull_policy: daily")));
+    let changed = project(&node, "changed", "pull_policy: daily");
 
-    let up = advised(&warned, "--resolve-image", &[]);
-    let _ = on(&node, &format!("{up} never {changed}")).ok();
+    let _ = on(&node, &format!("{} {changed}", advised(&warned, "--pull", &[]))).ok();
 
     repeat(|| on(&node, "service logs shop_web"), |ran| ran.stdout.contains("changed"));
 }

@@ -12,6 +12,7 @@ mod folders;
 mod images;
 mod instances;
 mod migrations;
+mod moved_tags;
 mod plans;
 mod references;
 mod refusals;

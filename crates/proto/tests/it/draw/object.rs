@@ -99,7 +99,7 @@ fields! {
     }
     RunResult { iteration, outcome, ended_at, failures, succeeded_at }
     Gap { after, until }
-    FolderTie { stack, service, node, hostname, folders }
+    FolderTie { stack, service, node, hostname, folders, image }
     HostFolder { path, target, is_writable }
     Task {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,

@@ -60,21 +60,20 @@ pub(in crate::image) async fn current(
     sorted(remote.manifest_once(which(image)?).await?)
 }
 
-/// Platforms of an image; empty if one of its entries may run on any platform.
-pub(in crate::image) async fn platforms(
+/// The digest of each manifest of an image, with its platform; `None` if it may run on any platform.
+pub(in crate::image) async fn manifests(
     remote: &Remote,
     document: Document,
-) -> Result<Vec<Platform>, RegistryError> {
+) -> Result<Vec<(Option<Platform>, String)>, RegistryError> {
     if INDEXES.contains(&document.media_type.as_str()) {
         let entries = entries(&document)?.into_iter();
-        let named = entries.map(|entry| entry.platform.map(|it| (it.os, it.architecture)));
-        let named: Option<Vec<_>> = named.collect();
-        let platform = |(os, architecture)| Platform { architecture, os };
-        return Ok(named.unwrap_or_default().into_iter().map(platform).collect());
+        let named = entries.map(|it| (it.platform.map(archive::Platform::for_spec), it.digest));
+        return Ok(named.collect());
     }
+    let digest = document.digest.clone();
     let ImageDocument { os, architecture, .. } =
-        manifest(remote, document.digest.clone(), document).await?.config;
-    Ok(vec![Platform { architecture, os }])
+        manifest(remote, digest.clone(), document).await?.config;
+    Ok(vec![(Some(Platform { architecture, os }), digest)])
 }
 
 fn which(image: &ImageRef) -> Result<&str, RegistryError> {

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use swarm_client::{Client, DeployOutcome, RefusalCode, ResolveImage, WriteMode};
+use swarm_client::{Client, DeployOutcome, RefusalCode, WriteMode};
 use swarm_compose::Stack;
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::spec::service::FailureAction;
@@ -195,7 +195,7 @@ pub(crate) async fn dry_run(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let images = Images { with_registry_auth: true, resolve_image: ResolveImage::Always };
+    let images = Images { with_registry_auth: true, resolve_image: None };
     let stack = prepare(stack, &images, client, out).await?;
     let outcome = client.deploy_stack(&stack, &DeployOptions::default(), WriteMode::DryRun).await?;
     out.warn_once(&outcome.warnings);

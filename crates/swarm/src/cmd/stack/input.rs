@@ -45,9 +45,9 @@ pub(crate) struct Images {
     #[arg(long)]
     pub(super) with_registry_auth: bool,
     /// When to look up the digests of images in their registries: always, changed (only for changed
-    /// images) or never
-    #[arg(long, value_name = "WHEN", default_value = "always")]
-    pub(super) resolve_image: ResolveImage,
+    /// images) or never [default: always]
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) resolve_image: Option<ResolveImage>,
 }
 
 impl Files {
@@ -82,7 +82,7 @@ pub(crate) async fn prepare(
 ) -> anyhow::Result<StackSpec> {
     stack.warnings.iter().for_each(|warning| out.warn(warning));
     let lookup = ImageLookup {
-        resolve: images.resolve_image,
+        resolve: images.resolve_image.unwrap_or_default(),
         logins: logins(&stack, images, out).await?,
         with_registry_auth: images.with_registry_auth,
     };
@@ -123,7 +123,7 @@ async fn logins(
     images: &Images,
     out: &mut Printer,
 ) -> anyhow::Result<BTreeMap<String, Sensitive>> {
-    if images.resolve_image == ResolveImage::Never && !images.with_registry_auth {
+    if images.resolve_image == Some(ResolveImage::Never) && !images.with_registry_auth {
         return Ok(BTreeMap::new());
     }
     let names = stack.services.iter().filter_map(|it| it.spec.task.container());

@@ -13,10 +13,18 @@ pub(super) struct ComposeFlags {
     /// The same as --timeout, in seconds; 0 means no limit
     #[arg(long, value_name = "SECONDS", conflicts_with = "timeout")]
     wait_timeout: Option<u32>,
-    /// Ask the registries for newer images, also for the base images of builds. The only policy is `always`
+    /// Take newer images from the registries, also as base images of builds (always), or keep the images
+    /// that the stack has (missing) [default: each service's `pull_policy`]
     #[arg(long, value_name = "POLICY", conflicts_with = "resolve_image", value_parser = pull_policy)]
     #[arg(num_args = 0..=1, default_missing_value = "always")]
-    pub(super) pull: Option<()>,
+    pub(super) pull: Option<Pull>,
+}
+
+/// A value of `--pull`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Pull {
+    Always,
+    Missing,
 }
 
 impl ComposeFlags {
@@ -31,12 +39,14 @@ impl ComposeFlags {
     }
 }
 
-fn pull_policy(text: &str) -> Result<(), &'static str> {
+fn pull_policy(text: &str) -> Result<Pull, &'static str> {
     match text {
-        "always" => Ok(()),
-        _ => Err("only `always` is supported, because nodes pull each image that they lack; \
-                  --resolve-image changed keeps the digests of unchanged images; before the name of a \
-                  service, write --pull=always"),
+        "always" => Ok(Pull::Always),
+        "missing" => Ok(Pull::Missing),
+        _ => Err(
+            "only `always` and `missing` are supported, because nodes pull each image that they \
+                  lack; before the name of a service, write --pull=always",
+        ),
     }
 }
 

@@ -13,8 +13,10 @@ use swarm_compose::{Build, Stack};
 use swarm_types::image::ImageRef;
 use swarm_types::provenance::{BUILD_LABEL, Commit};
 use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::stack::TagLookup;
 use swarm_types::spec::task::TaskRuntime;
 
+use super::compose_flags::Pull;
 use crate::cmd::stack::{self, provenance};
 use crate::credentials;
 use crate::output::Printer;
@@ -113,6 +115,27 @@ pub(super) async fn choose(
         }
     }
     Ok(missing)
+}
+
+/// Applies Compose's rule to the images that may come from a registry: a service keeps its digest when the
+/// tag moves. As in Compose, `--pull` overrides `pull_policy`, and one service's pull counts for all
+/// services with that tag.
+pub(super) fn request_tag_lookups(stack: &mut Stack, builds: &[Build], pull: Option<Pull>) {
+    let tag = |spec: &ServiceSpec| {
+        let image = spec.image().parse::<ImageRef>().ok()?;
+        image.tagged_name().filter(|_| image.digest().is_none())
+    };
+    let pulling =
+        stack.services.iter().filter(|it| pull.map_or(it.always_pulls, |it| it == Pull::Always));
+    let pulled = Vec::from_iter(pulling.filter_map(|it| tag(&it.spec)));
+    for service in stack.services.iter_mut().filter(|it| !it.keeps_image) {
+        if builds.iter().all(|it| it.image != service.spec.image())
+            && let Some(tag) = tag(&service.spec)
+        {
+            let pulls = pulled.contains(&tag);
+            service.tag_lookup = Some(TagLookup { pulls, earlier: Vec::new() });
+        }
+    }
 }
 
 /// Compares the commit of a service's image with its checkout. Two dirty trees of one commit count as equal.

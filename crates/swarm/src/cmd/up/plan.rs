@@ -24,6 +24,7 @@ pub(super) async fn check_before_build(
 ) -> anyhow::Result<()> {
     let rows = client.stack_services(&stack.name).await?;
     let mut stack = stack.clone().into_spec(&mut IdSource::system());
+    stack.services.iter_mut().for_each(|it| it.tag_lookup = None);
     // A deployer may leave a service with host access as it is, and an image without its digest would
     // count as a change.
     for spec in stack.services.iter_mut().filter(|it| !it.keeps_image).map(|it| &mut it.spec) {
