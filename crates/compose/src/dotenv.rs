@@ -1,4 +1,7 @@
 //! Files with variables, as Compose reads them: `.env`, and those that `env_file` names.
+//!
+//! A value is often a password that a database already has, so Compose's oddities are kept.
+//! `integration/docker/published/env_files.py` compares both programs on generated files.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +16,7 @@ use crate::{ComposeError, Dialect};
 ///
 /// # Errors
 ///
-/// Names the line that has no key, an open quote, or a malformed variable.
+/// Names the line that has an invalid key, an open quote, or a malformed variable.
 pub fn dotenv(
     mut variables: BTreeMap<String, String>,
     file: &str,
@@ -39,62 +42,132 @@ pub fn dotenv(
             rest = rest.split_once('\n').map_or("", |(_, after)| after);
             continue;
         }
-        let end = rest.find(['=', ':', '\n']).unwrap_or(rest.len());
-        let (key, after) = rest.split_at(end);
-        let key = key.trim().trim_start_matches("export ").trim();
-        if key.is_empty() || key.contains(char::is_whitespace) {
-            return Err(fail(line, "expected KEY=VALUE"));
-        }
+        let (key, after) = key(rest).map_err(|reason| fail(line, reason))?;
         let Some(after) = after.strip_prefix(['=', ':']) else {
             variables.extend(lookup(key).map(|value| (key.to_owned(), value)));
             rest = after;
             continue;
         };
-        let (value, after, is_literal) =
-            value(after).ok_or_else(|| fail(line, "a quote is not closed"))?;
+        let (value, after) = value(after).ok_or_else(|| fail(line, "a quote is not closed"))?;
         let known = |name: &str| lookup(name).or_else(|| variables.get(name).cloned());
-        let value = if is_literal {
-            Ok(value)
-        } else {
+        let value = match value {
+            Value::Literal(text) => text,
             // No warning names an unset variable here: the name may be a part of a password.
-            interpolate::text(&value, &mut Variables::new(&known, Dialect::Compose))
+            Value::Template(text) => {
+                interpolate::text(&text, &mut Variables::new(&known, Dialect::Compose))
+                    .map_err(|reason| fail(line, &reason))?
+            }
         };
-        variables.insert(key.to_owned(), value.map_err(|reason| fail(line, &reason))?);
+        // Compose accepts a line such as `=====`, but no process can have a variable without a name.
+        if !key.is_empty() {
+            variables.insert(key.to_owned(), value);
+        }
         rest = after;
     }
 }
 
-/// Returns the value, the rest of the text, and whether dollar signs are literal.
-fn value(text: &str) -> Option<(String, &str, bool)> {
-    let text = text.trim_start_matches([' ', '\t']);
-    let behind = |text: &'_ str| text.find('\n').unwrap_or(text.len());
-    if let Some(inside) = text.strip_prefix('\'') {
-        let (value, after) = inside.split_once('\'')?;
-        return Some((value.to_owned(), &after[behind(after)..], true));
+enum Value {
+    Literal(String),
+    /// Its variables still have to be substituted.
+    Template(String),
+}
+
+/// Whether Compose skips this character around a key and before a value.
+const fn is_blank(letter: char) -> bool {
+    matches!(letter, ' ' | '\t' | '\x0b' | '\x0c' | '\r' | '\u{85}' | '\u{a0}')
+}
+
+/// Splits a statement after its key. The error doesn't quote the text, which may be a password.
+fn key(statement: &str) -> Result<(&str, &str), &'static str> {
+    let is_separated = |rest: &&str| rest.starts_with(|it: char| it.is_ascii_whitespace());
+    let statement = statement.strip_prefix("export").filter(is_separated).unwrap_or(statement);
+    let end = statement.find(['=', ':', '\n']).unwrap_or(statement.len());
+    let (key, after) = statement.split_at(end);
+    let key = key.trim_matches(is_blank);
+    if key.contains(' ') {
+        return Err("expected KEY=VALUE, with no space in the key");
     }
-    let Some(inside) = text.strip_prefix('"') else {
-        let (line, after) = text.split_at(behind(text));
-        let line = line.find(" #").map_or(line, |comment| &line[..comment]);
-        return Some((line.trim_end().to_owned(), after, false));
-    };
-    let (mut value, mut letters) = (String::new(), inside.char_indices());
-    while let Some((at, letter)) = letters.next() {
-        match letter {
-            '"' => {
-                let after = &inside[at + 1..];
-                return Some((value, &after[behind(after)..], false));
+    if !key.chars().all(|it| it.is_alphanumeric() || is_blank(it) || "_.-[]".contains(it)) {
+        return Err("expected KEY=VALUE, with only letters, digits and _.-[] in the key");
+    }
+    Ok((key, after))
+}
+
+/// Returns the value and the rest of the text, or `None` if a quote is not closed.
+///
+/// The next statement may begin right after a closing quote.
+fn value(text: &str) -> Option<(Value, &str)> {
+    let text = text.trim_start_matches(is_blank);
+    if let Some(inside) = text.strip_prefix('\'') {
+        let (value, after) = quoted(inside, '\'')?;
+        return Some((Value::Literal(value), after));
+    }
+    if let Some(inside) = text.strip_prefix('"') {
+        let (value, after) = quoted(inside, '"')?;
+        return Some((Value::Template(unescaped(&value)), after));
+    }
+    let (line, after) = text.split_once('\n').unwrap_or((text, ""));
+    let line = line.split_once(" #").map_or(line, |(before, _comment)| before);
+    Some((Value::Template(line.trim_end().to_owned()), after))
+}
+
+/// Splits a text at its closing quote. Removes only the backslashes that escape that quote.
+fn quoted(inside: &str, quote: char) -> Option<(String, &str)> {
+    let mut value = String::new();
+    let mut letters = inside.chars();
+    loop {
+        match letters.next()? {
+            letter if letter == quote => return Some((value, letters.as_str())),
+            '\\' => {
+                let escaped = letters.next()?;
+                if escaped != quote {
+                    value.push('\\');
+                }
+                value.push(escaped);
             }
-            '\\' => match letters.next()?.1 {
-                'n' => value.push('\n'),
-                't' => value.push('\t'),
-                'r' => value.push('\r'),
-                '$' => value.push_str("$$"),
-                other => value.push(other),
-            },
-            other => value.push(other),
+            letter => value.push(letter),
         }
     }
-    None
+}
+
+/// Replaces the escape sequences of a value in double quotes. Other backslashes stay.
+fn unescaped(text: &str) -> String {
+    let mut value = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once('\\') {
+        value.push_str(before);
+        let mut letters = after.chars();
+        let letter = letters.next();
+        rest = letters.as_str();
+        match letter {
+            Some('a') => value.push('\x07'),
+            Some('b') => value.push('\x08'),
+            Some('f') => value.push('\x0c'),
+            Some('n') => value.push('\n'),
+            Some('r') => value.push('\r'),
+            Some('t') => value.push('\t'),
+            Some('v') => value.push('\x0b'),
+            Some('$') => value.push_str("$$"),
+            Some('\\') | None => value.push('\\'),
+            Some('0') => match octal(rest) {
+                Some((letter, after)) => {
+                    value.push(letter);
+                    rest = after;
+                }
+                // Compose drops the zero of an invalid sequence.
+                None => value.push('\\'),
+            },
+            Some(other) => value.extend(['\\', other]),
+        }
+    }
+    value + rest
+}
+
+/// Reads a character that is written as three octal digits.
+fn octal(text: &str) -> Option<(char, &str)> {
+    let (digits, after) = text.split_at_checked(3)?;
+    let code = u8::from_str_radix(digits, 8).ok().filter(|_| !digits.starts_with('+'))?;
+    Some((code.into(), after))
 }
 
 #[cfg(test)]
@@ -102,29 +175,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_as_compose_does() {
-        let text = "# c\nexport A=1\nNONE\nHOST\nY: 2\n\nB = two words  # c\nC='$A \"x\"'\nD=\"$A\\n\\$A\nend\" # c\nE=${A}${HOST}\nF=\nG\n";
-        let lookup = |name: &str| (name == "HOST").then(|| "h".to_owned());
-
-        let read = dotenv(BTreeMap::new(), ".env", text.as_bytes(), &lookup).unwrap();
-
-        let expected = [
-            ("A", "1"),
-            ("B", "two words"),
-            ("C", "$A \"x\""),
-            ("D", "1\n$A\nend"),
-            ("E", "1h"),
-            ("F", ""),
-            ("HOST", "h"),
-            ("Y", "2"),
-        ];
-        let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        assert_eq!(read, expected.into());
-    }
-
-    #[test]
     fn errors_name_the_line() {
-        for (text, line) in [("A=1\n=2", 2), ("A=1\nB='x", 2), ("A B=1", 1), ("\n\nA=${", 3)] {
+        for (text, line) in [("A=1\nB!=2", 2), ("A=1\nB='x", 2), ("A B=1", 1), ("\n\nA=${", 3)] {
             let error = dotenv(BTreeMap::new(), ".env", text.as_bytes(), &|_| None).unwrap_err();
             assert_eq!(error.position, Some((line, 1)), "{text:?}: {error}");
         }

@@ -81,7 +81,11 @@ fn expand(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<Str
             out.push('$');
             rest = after;
         } else if let Some(after) = after.strip_prefix('{') {
-            let end = closing(after).ok_or(Error::Malformed)?;
+            let end = match variables.dialect {
+                Dialect::Stack => closing(after),
+                Dialect::Compose => closing_in_compose(after),
+            };
+            let end = end.ok_or(Error::Malformed)?;
             out.push_str(&braced(&after[..end], variables, depth)?);
             rest = &after[end + 1..];
         } else {
@@ -150,6 +154,28 @@ fn closing(text: &str) -> Option<usize> {
         last = letter;
     }
     None
+}
+
+/// Like [`closing`], but by Compose's rules, which let a default such as `{"a": 1}` contain braces.
+///
+/// Compose ignores the character after each `{`, and searches only the current line. If the braces
+/// don't balance, the line's last one closes the variable.
+fn closing_in_compose(text: &str) -> Option<usize> {
+    let line = text.split('\n').next()?;
+    let mut depth = 0usize;
+    let mut letters = line.char_indices();
+    while let Some((at, letter)) = letters.next() {
+        match letter {
+            '{' => {
+                depth += 1;
+                letters.next();
+            }
+            '}' if depth == 0 => return Some(at),
+            '}' => depth -= 1,
+            _ => {}
+        }
+    }
+    line.rfind('}')
 }
 
 #[cfg(test)]

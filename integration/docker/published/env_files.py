@@ -1,0 +1,194 @@
+"""Compares the variables that `docker compose config` and `swarm up` read from generated files.
+
+A case is a project with one service and no replicas. Both programs must give the service the same
+variables, or both must refuse the project. Both must also warn about the same unset variables in a compose file.
+"""
+
+import json
+import os
+import random
+import re
+import subprocess
+import sys
+import tempfile
+from dataclasses import dataclass, field
+from pathlib import Path
+
+SWARM = os.environ["SWARM"]
+COMPOSE = os.environ.get("ENV_FILES_COMPOSE", "docker compose").split()
+SEED = int(os.environ.get("ENV_FILES_SEED", "1"))
+CASES = int(os.environ.get("ENV_FILES_CASES", "80"))
+SHELL = {"HOST": "h", "BLANK": "", "DOLLAR": "$HOST\\n", "K3": "from the shell"}
+KEYS = [f"K{number}" for number in range(12)]
+
+TEXTS = ["a", "p4", "ss", "7", "é", " ", "  ", "\t", "#", " #", "=", ":", "-", "{", "}", "`", "%", "\u00a0"]
+ESCAPES = ["\\" + it for it in [*"censtux$\\\"' #é", "0", "01", "0101", "0351", "0400", "0189", "x41", "u0041", "101"]]
+VARIABLES = [
+    "$HOST", "${HOST}", "$K1", "${K2}", "${K3}", "$NONE", "$DOLLAR", "$$", "$$HOST", "$ ", "$1", "$(date)", "$é",
+    "${NONE:-d}", "${BLANK:-d}", "${BLANK-d}", "${HOST:-d}", "${HOST:+x}", "${BLANK:+x}", "${BLANK+x}", "${NONE+x}",
+    "${HOST:?m}", "${BLANK?m}", "${NONE:-$HOST}", "${NONE:-${K1:-z}}", "${NONE:-a-b?c+d}", "${NONE:-$$}",
+    "${NONE:-{a}}", "${HOST:-{a}}", "${HOST:-{a:{b:1}}}", "${HOST:+{{a}}}",
+]
+CONTROLS = ["\\a", "\\b", "\\f", "\\r", "\\v", "\\0033"]
+# Most files with one of these are refused, which hides their other lines. So only short files have them.
+HAZARDS = ['"', "'", "\\", "\n", "\r", "$", "${", "${}", "${1}", "${HOST", "${HOST!}", "${HOST:}", "${NONE:?m}",
+           "${BLANK:?}", "${NONE:-{}}", "${HOST:-{}", "${NONE:-a\nb}", *CONTROLS]
+ODD_KEYS = ["a.b", "a-b", "a[0]", "é", "1A", "A B", "A\tB", "A!", "A/B", "A$", '"A"', "export", "exportA", "HOST"]
+ODD_ENDS = ["x\n", "!\n", " K9=next\n", "#c\n", '"x"\n', " a b\n"]
+
+
+@dataclass
+class Case:
+    """The files of a project, the keys of its service, and the options of both commands."""
+
+    files: dict
+    service: dict
+    options: list = field(default_factory=list)
+
+
+def text(draw, hazards):
+    kinds = [TEXTS, TEXTS, ESCAPES, VARIABLES] + [HAZARDS] * hazards
+    return "".join(draw.choice(draw.choice(kinds)) for _ in range(draw.randint(0, 5)))
+
+
+def statement(draw, key, hazards):
+    quote = draw.choice(["", '"', '"', "'"])
+    value = text(draw, hazards)
+    if quote and draw.random() < 0.1:
+        value += "\n" + text(draw, hazards)
+    start = draw.choice(["", "", "", " ", "\t", "export ", "export\t ", "\n", "# it's a comment\n", "HOST\n", "NONE\n"])
+    separator = draw.choice(["=", "=", "=", " = ", "=\t", ":", ": "])
+    end = draw.choice(["\n", "\n", "\r\n", " \n", " # comment\n", "\t# comment\n"] + ODD_ENDS * hazards)
+    return f"{start}{key}{separator}{quote}{value}{quote}{end}"
+
+
+def env_file(draw, hazards):
+    keys = draw.choices(KEYS * 3 + ODD_KEYS, k=2) if hazards else draw.choices(KEYS, k=12)
+    content = draw.choice(["", "", "", "\ufeff"]) + "".join(statement(draw, key, hazards) for key in keys)
+    return content + draw.choice(["", "LAST=no line end", 'LAST="no line end"', "# no line end"])
+
+
+def as_env_file(*contents):
+    files = {f"{number}.env": content for number, content in enumerate(contents)}
+    return Case(files, {"env_file": list(files), "environment": {"OWN": "own", "K11": "own"}})
+
+
+def showing_variables():
+    return {"environment": {key: f"${{{key}-unset}}" for key in [*KEYS, "LAST", "HOST"]}}
+
+
+def as_dotenv(content):
+    return Case({".env": content}, showing_variables())
+
+
+def as_options(*contents):
+    files = {f"{number}.env": content for number, content in enumerate(contents)}
+    return Case(files, showing_variables(), [word for name in files for word in ("--env-file", name)])
+
+
+def as_compose_file(*values):
+    return Case({}, {"environment": {f"V{number}": value for number, value in enumerate(values)}})
+
+
+def generated(draw):
+    hazards = draw.randint(0, 1)
+    first, second = env_file(draw, hazards), env_file(draw, 0)
+    values = [text(draw, hazards) for _ in range(2 if hazards else 20)]
+    forms = [as_env_file(first), as_env_file(first, second), as_dotenv(first), as_options(first, second), as_compose_file(*values)]
+    return draw.choice(forms)
+
+
+EXAMPLES = [
+    *(form(content) for form in (as_env_file, as_dotenv, as_options) for content in ['K1="p4\\ss"\n', "K1='it\\'s'\n"]),
+    as_env_file("".join(f'D{n}="a{it}z"\nS{n}=\'a{it}z\'\nU{n}=a{it}z\n' for n, it in enumerate(ESCAPES + VARIABLES))),
+    *(as_env_file(f'K1="a{it}z"\n') for it in CONTROLS),
+    as_compose_file(*VARIABLES),
+    as_compose_file("${NONE:-} ${NONE-1} ${NONE+1} $$NONE $BLANK"),
+    as_compose_file("${OTHER:-$NONE}"),
+]
+
+# Swarm's result where it differs on purpose. docs/reference/compose.md lists these for users.
+DELIBERATE = [
+    # Compose makes a variable without a name of these lines, with which no container starts.
+    (as_env_file("=====\nK1=a\n"), {"K1": "a"}),
+    (as_env_file("HOST"), {"HOST": "h"}),
+    # Compose 5 lets an env file use the service's `environment`. Compose 2.26 doesn't.
+    (as_env_file("K1=$OWN\n"), {"K1": "own"}),
+    # Compose 2.26 also expands a default that it doesn't use. Compose 5 doesn't.
+    (as_env_file("K1=${HOST:-${NONE:?}}\n"), {"K1": "h"}),
+]
+
+
+def run(words, folder):
+    ran = subprocess.run(words, cwd=folder, env=os.environ | SHELL, capture_output=True, timeout=180)
+    return ran.returncode, ran.stdout.decode(), ran.stderr.decode()
+
+
+def by_compose(case, folder):
+    """The variables, or None if the project is refused, and the messages."""
+    code, output, messages = run([*COMPOSE, "-p", "env", *case.options, "config", "--format", "json"], folder)
+    if code:
+        return None, messages
+    variables = json.loads(output)["services"]["app"].get("environment", {})
+    # The output is a compose file, so its dollar signs are doubled.
+    return {key: value.replace("$$", "$") for key, value in variables.items()}, messages
+
+
+def by_swarm(case, folder):
+    code, _, messages = run([SWARM, "up", "-p", "env", *case.options, "--quiet", "--resolve-image", "never"], folder)
+    if code:
+        return None, messages
+    _, output, _ = run([SWARM, "service", "inspect", "env_app"], folder)
+    variables = json.loads(output)[0]["Spec"]["TaskTemplate"]["ContainerSpec"].get("Env", [])
+    return dict(it.split("=", 1) for it in variables), messages
+
+
+def refuses_control_character(expected, messages):
+    """Another deliberate difference: no spec may have one, apart from tabs and line ends. Swarm must name the right one."""
+    texts = " ".join(f"{key}={value}" for key, value in expected.items()).replace("\r\n", "")
+    names = {"\\r" if it == "\r" else f"\\u{{{ord(it):x}}}" for it in texts if it < " " and it not in "\t\n"}
+    return any(f"control character '{name}'" in messages for name in names)
+
+
+def differences(case, deliberate=None):
+    with tempfile.TemporaryDirectory() as folder:
+        service = {"image": "none:1", "network_mode": "none", "deploy": {"replicas": 0}, **case.service}
+        for name, content in {**case.files, "compose.yaml": json.dumps({"services": {"app": service}})}.items():
+            Path(folder, name).write_bytes(content.encode())
+        expected, compose_messages = by_compose(case, folder)
+        found, swarm_messages = by_swarm(case, folder)
+    if deliberate is not None:
+        expected = case.service["environment"] | deliberate
+    if expected and found is None and refuses_control_character(expected, swarm_messages):
+        return [], False
+    if expected is None or found is None:
+        lines = [] if expected == found else [f"only one program refuses: {(swarm_messages if found is None else compose_messages)!r}"]
+        return lines, False
+    keys = sorted(key for key in {*expected, *found} if expected.get(key) != found.get(key))
+    lines = [f"{key!r}: expected {expected.get(key)!r}, Swarm has {found.get(key)!r}" for key in keys]
+    # Swarm names no unset variable of an env file: the name may be a part of a password.
+    if not case.files:
+        by_name = set(re.findall(r'The \\?"(\w+)\\?" variable is not set', compose_messages))
+        if by_name != set(re.findall(r"variable (\w+) is not set", swarm_messages)):
+            lines.append(f"other warnings: {compose_messages!r}, {swarm_messages!r}")
+    return lines, True
+
+
+def main():
+    draw = random.Random(SEED)
+    cases = [(case, None) for case in EXAMPLES + [generated(draw) for _ in range(CASES)]] + DELIBERATE
+    failed = accepted = 0
+    for case, deliberate in cases:
+        lines, is_accepted = differences(case, deliberate)
+        accepted += is_accepted
+        if lines:
+            failed += 1
+            print(case, *lines, sep="\n    ")
+    print(f"seed {SEED}: {len(cases)} projects, {accepted} accepted by both programs, {failed} with differences")
+    if accepted * 2 < len(cases):
+        sys.exit("most projects were refused, so few values were compared")
+    sys.exit(1 if failed else 0)
+
+
+if __name__ == "__main__":
+    main()
