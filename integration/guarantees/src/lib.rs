@@ -78,8 +78,8 @@ pub struct Found {
     pub rows: Rows,
     /// The image that wrote last; 0 for a new store.
     pub image: u32,
-    /// Another process held the lock.
-    pub has_writer: bool,
+    /// The ids of the other witnesses that had it open.
+    pub writers: Vec<usize>,
 }
 
 /// A message of a witness. All but the first begin with its id.

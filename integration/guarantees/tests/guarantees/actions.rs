@@ -3,6 +3,9 @@
 //! `{a|b}` is one of its parts. `{name}` is a variable of `Operator::variable`, with one value for the
 //! whole action. An action is skipped if a variable has no value, such as `{volume}` in a stack
 //! without one. `{on-host}`, `{by-up}` and `{by-swarm}` are only such conditions on the user.
+//!
+//! The step `UNDO` takes back the `set` steps of its action. `STAGING` before a command runs it for a
+//! second project on the same files.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -10,17 +13,28 @@ use std::process::Command;
 use crate::operator::draw;
 use crate::script::Step;
 
-/// A user keeps to one of these. Most use `swarm up`.
+/// A user keeps to one of these. Most use `swarm up`. `--yes` must not lift any refusal that protects data.
 pub(crate) const DEPLOYS: [&str; 5] = [
+    "swarm up --yes --progress-deadline 20s",
+    "swarm up --yes --progress-deadline 20s",
     "swarm up --progress-deadline 20s",
-    "swarm up --progress-deadline 20s",
-    "swarm up --progress-deadline 20s",
-    "swarm stack deploy -c compose.yaml --progress-deadline 20s STACK",
+    "swarm stack deploy --yes -c compose.yaml --progress-deadline 20s STACK",
     "interrupt=30000ms docker stack deploy -c compose.yaml --detach=false STACK",
 ];
 
 /// Creates a service without tasks.
 pub(crate) const CREATE_IDLE: &str = "swarm service create --detach --replicas 0 --network none -e MODE=serve --label com.docker.stack.namespace=STACK";
+
+/// Edits that decide who writes which data. Each user has some of them.
+pub(crate) const DATA_ACTIONS: &[&str] = &[
+    "set {service} replicas={1|2|2|3}; {deploy}",
+    "set {service} replicas={1|2|3} shared={|true|true}; {deploy}",
+    "set {service} mount={any-mount} volume={|fixed}; {deploy}",
+    "set {service} mount=disk{n} volume=external; swarm volume create --label com.docker.stack.namespace=STACK STACK_disk{n}; {deploy}",
+    "set {service} mount={any-mount} volume=external; {deploy}; UNDO; {deploy}",
+    "STAGING {deploy}; {deploy}; STAGING swarm stack rm STACK",
+    "swarm stack rm STACK; STAGING {deploy}; {deploy}; STAGING swarm stack rm STACK; {deploy}",
+];
 
 pub(crate) const STACK_ACTIONS: &[&str] = &[
     // Edits of the files.
@@ -29,7 +43,7 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "{by-up}{deploy} --env-file /dev/null --wait {|--remove-orphans}",
     "set {service} value={n}; {deploy-without-build}",
     "set {service} secret={n}; {deploy}",
-    "{by-swarm}set {service} value={n}; {deploy} --dry-run {|--show-values}; {deploy} --yes",
+    "{by-swarm}set {service} value={n}; {deploy} --dry-run {|--show-values}; {deploy}",
     "{by-up}set other{n}; {deploy}; set other{n} value={n}; set {service} value={n}; {deploy} {|--prune|--no-deps} {service}; swarm stack rollback --progress-deadline 20s STACK; remove other{n}; {deploy} --prune",
     "{by-up}set {service} bind={file|folder}; {deploy}; set {service} secret={n} value={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK; set {service} bind=",
     "{on-host}set live{n} bind={file|folder} label=swarm.bind.live=true; {deploy}; remove live{n}; {deploy} --prune",
@@ -39,17 +53,15 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "set worker{n} mode={serve|slow}; {deploy}",
     "remove {removable}; {deploy} {|--prune}",
     "rename {service} app{n}; {deploy} {|--prune}; {deploy} --prune",
-    "set {stateful} mount=disk{n}; {deploy}",
     "{on-host}{deploy} --move-without-data {in-folder}=m1",
-    "set {stateless} port={port}; {deploy}",
-    "set {stateless} replicas={1|2|3}; {deploy}",
+    "set {service} port={port}; {deploy}",
     "set {service} restart={any|on-failure} attempts={|1|3} order={stop-first|start-first} check={|10s}; {deploy}",
     "set {service} readiness={|200ms|1s}; {deploy}",
     "set {service} network=net{n}; {deploy}",
     "set {service} label=swarm.https.{max-error-rate=5%|watch=10s|access-log=true}; {deploy}; set {service} label=",
     "set {service} label={misspelled}=20s; {deploy}; set {service} label=",
     "{by-swarm}set migrate restart=none mode={complete|complete|crash} value={n}; set {service} value={n}; {deploy}; set migrate mode=complete",
-    "{on-host}set {stateless} build={copy|bind} source={n}; {deploy-without-build} --build {|--no-cache}",
+    "{on-host}set {service} build={copy|bind} source={n}; {deploy-without-build} --build {|--no-cache}",
     "set {built} source={n}; {deploy}",
     "{on-host}set built{n} build=copy; {deploy-without-build} {|--no-build}; {deploy-without-build} --message m{n}",
     "set {built} source={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK; set {built} value={n}; {deploy-without-build}",

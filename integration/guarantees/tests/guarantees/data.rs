@@ -1,7 +1,7 @@
 //! G1 to G3: compares what each witness found in its store with what earlier ones acknowledged.
 //!
-//! The checks are pure. A command can excuse a loss, a second writer or an older image, but only by
-//! asking for it or by a warning in its output. Where Docker's client drops it, `doctor` must have it.
+//! The checks are pure. A command can excuse a loss or an older image, but only by asking for it or by
+//! a warning in its output.
 
 mod failover;
 
@@ -38,11 +38,28 @@ pub(crate) fn check(witnesses: &[Witness], events: &[Event], of_drills: &[usize]
             let events = &events[..events.partition_point(|it| it.start < witness.started)];
             ledger.check_rows(witness, found, events)?;
             if !is_folder(store) {
-                check_writer(witness, found, events)?;
                 check_image(witness, found, events)?;
             }
             ledger.previous = Some(witness);
         }
+    }
+    Ok(())
+}
+
+/// `swarm up` must not start a task on an external volume that nobody has created: its name is mistyped,
+/// and the data is elsewhere. `events` are those of both projects on the files.
+pub(crate) fn check_external(witness: &Witness, events: &[&Event]) -> Verdict {
+    let store = &witness.release.store;
+    let mut earlier = events.iter().filter(|it| it.start < witness.started && !it.is_refused);
+    let expects = |it: &Event| it.name == "up" && it.project.is_external(store);
+    // As in Docker, `stack deploy` creates a missing external volume.
+    let may_create = |it: &Event| {
+        let mounts = it.is_deploy() && it.project.writers(store).next().is_some();
+        (mounts && !expects(it)) || (it.name == "volume create" && it.command.has(store))
+    };
+    if earlier.clone().any(|it| expects(it)) && !earlier.any(|it| may_create(it)) {
+        let evidence = format!("witness {} runs on {store}, which nobody created", witness.id);
+        return Err(Violation::new("G1/external-volume-created", evidence));
     }
     Ok(())
 }
@@ -150,52 +167,9 @@ fn saved_rows(store: &str, restore: Instant, events: &[Event]) -> Rows {
     common.unwrap_or_default()
 }
 
-fn check_writer(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
-    let store = &witness.release.store;
-    let declared = |event: &Event| -> usize {
-        let services = event.project.services.iter();
-        let writers = services.filter(|it| event.project.release(it.0).store == *store);
-        writers.map(|it| it.1["replicas"].parse::<usize>().unwrap()).sum()
-    };
-    let is_announced = |it: &Event| {
-        let has_warned = it.output.lines().any(|it| it.contains(store) && it.contains("writer"))
-            || is_listed(it, store);
-        let shares = it.command.has("swarm.volume.shared=true") && it.command.has(store);
-        // The warning of a one-off command excuses no later writer.
-        let is_over = it.name == "run" && it.code.is_some() && it.end < witness.started;
-        !it.is_refused && !is_over && (has_warned || shares || (it.is_deploy() && declared(it) > 1))
-    };
-    if !found.has_writer || events.iter().any(is_announced) {
-        return Ok(());
-    }
-    let adds_writers = |it: &&Event| {
-        it.is_deploy()
-            || ["run", "service scale", "service create", "service rollback", "stack rollback"]
-                .contains(&&*it.name)
-    };
-    let violation =
-        Violation::new("G2/second-writer", format!("witness {} on {store}", witness.id));
-    // A command that did not wait may take effect during a later one.
-    let mut suspects = events.iter().rev().filter(adds_writers).filter(|it| !it.is_refused);
-    let suspects = suspects.next().into_iter().chain(suspects.take_while(|it| !it.has_succeeded()));
-    Err(suspects.fold(violation, |violation, it| violation.tag(&it.tag())))
-}
-
-/// Whether `doctor` has named a service as a second writer whose warning the client has dropped.
-fn is_listed(event: &Event, store: &str) -> bool {
-    let report = Vec::from_iter(event.doctor.split_whitespace()).join(" ");
-    let entry = report.split_once(&format!("volume {store} has a second writer"));
-    entry.and_then(|it| it.1.split_once("write to it")).is_some_and(|(writers, _)| {
-        event.created_in_silence().any(|it| writers.contains(&format!("service {it} ")))
-    })
-}
-
 fn check_image(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
     let (store, image) = (&witness.release.store, witness.release.image);
-    let shares = |it: &Event| {
-        !it.is_refused && it.command.has("swarm.volume.shared=true") && it.command.has(store)
-    };
-    if found.image <= image || events.iter().any(shares) {
+    if found.image <= image || events.iter().any(|it| it.shares(store)) {
         return Ok(());
     }
     let service = format!("{}_{}", witness.release.stack, witness.release.service);

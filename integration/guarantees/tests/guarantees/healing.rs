@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use guarantees::Mode;
 
+use crate::checkout::Checkout;
 use crate::hosts::Hosts;
 use crate::project::{MIGRATION, is_folder};
 use crate::script::{StackAction, Step};
-use crate::stack::Stack;
 use crate::violation::{Verdict, Violation};
 use crate::within;
 
@@ -23,11 +23,15 @@ const MAJORITY_SERVES: &str = "majority-serves";
 /// A violation, and the names under which `doctor` may report it.
 type Unhealed = (Violation, Vec<String>);
 
-pub(crate) fn check(hosts: &Hosts, stack: &mut Stack) -> Verdict {
-    let (name, start) = (stack.project.name.clone(), Instant::now());
+pub(crate) fn check(hosts: &Hosts, checkout: &mut Checkout) -> Verdict {
+    checkout.stack_names().iter().try_for_each(|name| check_stack(hosts, checkout, name))
+}
+
+fn check_stack(hosts: &Hosts, checkout: &mut Checkout, name: &str) -> Verdict {
+    let start = Instant::now();
     let mut followed = Vec::new();
     while let Err((violation, subjects)) =
-        within(HEALING_TIMEOUT, || check_services(hosts, &name, start))
+        within(HEALING_TIMEOUT, || check_services(hosts, name, start))
     {
         let (doctor, tasks) =
             (hosts.admin("doctor"), hosts.admin(&format!("stack ps --no-trunc {name}")));
@@ -54,7 +58,7 @@ pub(crate) fn check(hosts: &Hosts, stack: &mut Stack) -> Verdict {
         let fix =
             fixes.find(|it| !followed.contains(it)).ok_or(Violation { check, ..violation })?;
         let step = Step::parse(&format!("interrupt=60000ms swarm {fix}"));
-        stack.act(hosts, &StackAction::Run(step.command().unwrap().clone()))?;
+        checkout.act(hosts, name, &StackAction::Run(step.command().unwrap().clone()))?;
         followed.push(fix);
     }
     Ok(())

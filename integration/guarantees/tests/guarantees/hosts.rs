@@ -18,7 +18,7 @@ use nix::sched::{CloneFlags, unshare};
 use node_test::{Ran, program};
 
 use crate::isolation::BAIT;
-use crate::project::Project;
+use crate::project::{Project, exports, folder_of};
 use crate::script::{Command, Script, Shape};
 use crate::service::Service;
 use crate::witnesses::{Witness, Witnesses};
@@ -132,7 +132,7 @@ impl Hosts {
         let managers = self.addresses.keys().map(String::as_str).filter(|it| it.starts_with('m'));
         for host in managers.chain([LAPTOP]) {
             for (name, content) in project.files() {
-                let path = PathBuf::from(self.file(host)).join(&project.name).join(name);
+                let path = PathBuf::from(self.file(host)).join(project.folder()).join(name);
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, content).unwrap();
             }
@@ -141,6 +141,8 @@ impl Hosts {
 
     /// Runs a command in the folder of a stack. An interrupted command has no exit code.
     pub(crate) fn run(&self, stack: &str, command: &Command) -> Ran {
+        let variables = exports(stack);
+        let stack = folder_of(stack);
         let (manager, words) = (&command.manager, command.words.join(" "));
         let limit = command.interrupt.unwrap_or(COMMAND_TIMEOUT);
         let left = self.deadline.map_or(limit, |it| it - Instant::now() + Duration::from_secs(1));
@@ -162,7 +164,7 @@ impl Hosts {
                 ),
             ),
         };
-        let mut ran = self.shell(host, stack, &format!("{login}\n{limited}"));
+        let mut ran = self.shell(host, stack, &format!("{variables}\n{login}\n{limited}"));
         ran.code = ran.code.filter(|it| !TIMED_OUT.contains(it));
         ran
     }
@@ -213,6 +215,12 @@ impl Hosts {
         let ran = self.admin(&format!("service inspect {}", names.join(" ")));
         let objects: Vec<_> = serde_json::from_str(&ran.stdout).map_err(|_| ran)?;
         Ok(objects.into_iter().map(Service).collect())
+    }
+
+    /// The volumes of which each node has its own copy.
+    pub(crate) fn per_node_volumes(&self) -> Vec<String> {
+        let listed = self.admin("volume ls --format {{.Scope}}:{{.Name}}").stdout;
+        listed.lines().filter_map(|it| it.strip_prefix("per-node:")).map(String::from).collect()
     }
 
     /// The witnesses of a stack that serve on nodes without a fault.

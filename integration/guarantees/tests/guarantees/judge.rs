@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use crate::checkout::Checkout;
 use crate::hosts::Hosts;
 use crate::script::{Action, ClusterAction, Script, StackAction, Step};
-use crate::stack::Stack;
 use crate::violation::{Verdict, Violation};
 use crate::{faults, healing};
 
@@ -46,13 +46,13 @@ struct Run<'a> {
 /// Ends with `heal`. Starts no step after the deadline.
 pub(crate) fn run(script: &Script, deadline: Option<Instant>) -> Outcome {
     let names: BTreeSet<_> = script.steps.iter().filter_map(Step::stack).collect();
-    let mut stacks: Vec<_> = names.into_iter().map(Stack::new).collect();
+    let mut stacks: Vec<_> = names.into_iter().map(Checkout::new).collect();
     let run = Run { script, findings: Mutex::default(), steps: AtomicUsize::new(0), deadline };
     // The mount namespace of the hosts ends with this thread.
     let ended = thread::scope(|scope| scope.spawn(|| run.all_steps(&mut stacks)).join());
     let verdict = ended.map_err(|_| Violation::new("judge/panicked", "see the message above"));
     run.note(verdict, None, script.steps.len());
-    let events = stacks.iter().flat_map(|it| &it.events);
+    let events = stacks.iter().flat_map(Checkout::events);
     Outcome {
         findings: run.findings.into_inner().unwrap(),
         steps: run.steps.into_inner(),
@@ -62,7 +62,7 @@ pub(crate) fn run(script: &Script, deadline: Option<Instant>) -> Outcome {
 }
 
 /// Runs `work` at once for all stacks that have not ended.
-fn each(stacks: &mut [Stack], work: impl Fn(&mut Stack) + Sync) {
+fn each(stacks: &mut [Checkout], work: impl Fn(&mut Checkout) + Sync) {
     thread::scope(|scope| {
         for stack in stacks.iter_mut().filter(|it| !it.has_ended) {
             scope.spawn(|| work(stack));
@@ -71,7 +71,7 @@ fn each(stacks: &mut [Stack], work: impl Fn(&mut Stack) + Sync) {
 }
 
 impl Run<'_> {
-    fn all_steps(&self, stacks: &mut [Stack]) {
+    fn all_steps(&self, stacks: &mut [Checkout]) {
         let (mut hosts, last, mut first) =
             (Hosts::start(self.script, self.deadline), Step::parse("heal"), 0);
         for (position, step) in self.script.steps.iter().chain([&last]).enumerate() {
@@ -103,14 +103,14 @@ impl Run<'_> {
         is_in_time
     }
 
-    fn stack_steps(&self, hosts: &Hosts, stack: &mut Stack, first: usize, end: usize) {
+    fn stack_steps(&self, hosts: &Hosts, stack: &mut Checkout, first: usize, end: usize) {
         for (position, step) in self.script.steps[..end].iter().enumerate().skip(first) {
             if let Action::Stack(name, action) = &step.action
-                && *name == stack.project.name
+                && step.stack() == Some(stack.folder.as_str())
                 && !stack.has_ended
                 && self.begin(step)
             {
-                self.note(stack.act(hosts, action), Some(stack), position);
+                self.note(stack.act(hosts, name, action), Some(stack), position);
             }
         }
     }
@@ -118,7 +118,7 @@ impl Run<'_> {
     fn cluster_step(
         &self,
         hosts: &mut Hosts,
-        stacks: &mut [Stack],
+        stacks: &mut [Checkout],
         action: &ClusterAction,
         position: usize,
     ) -> Verdict {
@@ -128,7 +128,7 @@ impl Run<'_> {
                 ClusterAction::Fault(..) | ClusterAction::RestoreState | ClusterAction::Rejoin(_)
             )
         {
-            stacks.iter_mut().for_each(Stack::disturb);
+            stacks.iter_mut().for_each(Checkout::disturb);
         }
         match action {
             ClusterAction::Fault(fault, node) => faults::strike(hosts, *fault, node),
@@ -139,12 +139,12 @@ impl Run<'_> {
                 let saved: Vec<_> = stacks
                     .iter()
                     .filter(|it| !it.has_ended)
-                    .filter_map(Stack::just_saved)
+                    .filter_map(Checkout::just_saved)
                     .collect();
                 faults::drill(hosts, &saved, *is_isolated)?;
             }
             ClusterAction::Run(command) => {
-                Stack::new("").act(hosts, &StackAction::Run(command.clone()))?
+                Checkout::new("").act(hosts, "", &StackAction::Run(command.clone()))?
             }
             ClusterAction::Heal => {
                 faults::heal(hosts)?;
@@ -158,13 +158,13 @@ impl Run<'_> {
     }
 
     /// Records a violation, and ends its stack.
-    fn note(&self, verdict: Verdict, stack: Option<&mut Stack>, position: usize) {
+    fn note(&self, verdict: Verdict, stack: Option<&mut Checkout>, position: usize) {
         let Err(violation) = verdict else { return };
         let is_restored = self.script.steps[..position].iter().any(|it| it.line == "restore-state");
         let violation = violation.tag_if(is_restored, "restore-state");
         let stack = stack.map(|stack| {
             stack.has_ended = true;
-            stack.project.name.clone()
+            stack.folder.clone()
         });
         println!("{}| VIOLATION {violation}", stack.as_deref().unwrap_or_default());
         let steps = self.steps.load(Ordering::Relaxed);

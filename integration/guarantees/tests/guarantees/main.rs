@@ -1,12 +1,13 @@
 //! The judge of `docs/concepts/guarantees.md`. `README.md` says how to run and extend it.
 //!
 //! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
-//! [`data`], [`releases`], [`isolation`] and [`healing`]. They read only the output of commands and the reports of
-//! the [`witnesses`].
+//! [`data`], [`writers`], [`releases`], [`isolation`] and [`healing`]. They read only the output of
+//! commands and the reports of the [`witnesses`].
 
 #![cfg(test)]
 
 mod actions;
+mod checkout;
 mod data;
 mod faults;
 mod healing;
@@ -24,6 +25,7 @@ mod shrink;
 mod stack;
 mod violation;
 mod witnesses;
+mod writers;
 
 use std::collections::BTreeSet;
 use std::fs;

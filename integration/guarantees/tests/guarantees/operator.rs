@@ -9,8 +9,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::actions::{CLUSTER_ACTIONS, CREATE_IDLE, DEPLOYS, STACK_ACTIONS};
-use crate::project::{MIGRATION, Project, Service, image_number, is_folder};
+use crate::actions::{CLUSTER_ACTIONS, CREATE_IDLE, DATA_ACTIONS, DEPLOYS, STACK_ACTIONS};
+use crate::project::{MIGRATION, Project, STAGING, Service, image_number, is_folder, replicas};
 use crate::releases::MISSPELLED_LABELS;
 use crate::script::{Action, Script, Shape, StackAction, Step};
 
@@ -72,14 +72,16 @@ impl Operator {
     }
 
     fn user(&mut self, name: &str) -> User {
+        let mut actions: Vec<_> = STACK_ACTIONS.sample(&mut self.random, 7).copied().collect();
+        actions.extend(DATA_ACTIONS.sample(&mut self.random, 2));
         let mut user = User {
             project: Project::new(name),
-            actions: STACK_ACTIONS.sample(&mut self.random, 8).copied().collect(),
+            actions,
             deploy: DEPLOYS.choose(&mut self.random).unwrap(),
             is_deployer: self.random.random_ratio(1, 4),
         };
         let policy = "restart={any|on-failure} mode={serve|exit-zero}";
-        self.act(&mut user, &format!("set db mount=data {policy}"));
+        self.act(&mut user, &format!("set db mount=data volume={{|fixed}} {policy}"));
         self.act(
             &mut user,
             &format!("set web port={{port}} replicas={{1|2}} check={{|10s}} {policy}"),
@@ -105,16 +107,52 @@ impl Operator {
         let text = self.expand(action, |operator, name| {
             drawn.entry(name.to_owned()).or_insert_with(|| operator.variable(user, name)).clone()
         })?;
-        let stack = user.project.name.clone();
-        for line in text.replace("STACK", &stack).split("; ") {
-            let is_command = line.contains("swarm ") || line.contains("docker ");
-            let options = if is_command { self.options(user) } else { String::new() };
-            self.push(&format!("{stack}: {options}{line}"));
-            if let Action::Stack(_, StackAction::Edit(edit)) = &self.script.steps.last()?.action {
-                user.project.edit(edit);
+        let before = user.project.clone();
+        for line in text.split("; ") {
+            if line == "UNDO" {
+                self.undo(user, &before);
+            } else {
+                self.step(user, line);
+            }
+        }
+        // Otherwise, each later deploy of these files would be refused.
+        for (name, service) in user.project.services.clone() {
+            let store = user.project.release(&name).store;
+            if replicas(&service) > 1 && !store.is_empty() && !user.project.shares(&store) {
+                self.step(user, &format!("set {name} replicas=1"));
             }
         }
         Some(())
+    }
+
+    fn step(&mut self, user: &mut User, line: &str) {
+        let mut stack = user.project.name.clone();
+        let mut line = line.to_owned();
+        if let Some(command) = line.strip_prefix("STAGING ") {
+            stack += STAGING;
+            // A deployer has no rights on the second project.
+            let manager = self.random.random_range(1..=self.script.shape.managers);
+            line = format!("via=m{manager} {}", command.replace("swarm up", "swarm up -p STACK"));
+        } else if line.contains("swarm ") || line.contains("docker ") {
+            line = self.options(user) + &line;
+        }
+        let step = Step::parse(&format!("{stack}: {}", line.replace("STACK", &stack)));
+        if let Action::Stack(_, StackAction::Edit(edit)) = &step.action {
+            user.project.edit(edit);
+        }
+        self.script.steps.push(step);
+    }
+
+    /// Gives each service the settings that it had `before`.
+    fn undo(&mut self, user: &mut User, before: &Project) {
+        for (name, service) in &before.services {
+            let current = &user.project.services[name];
+            let changed = service.iter().filter(|(key, value)| current[*key] != **value);
+            let settings: Vec<_> = changed.map(|(key, value)| format!("{key}={value}")).collect();
+            if !settings.is_empty() {
+                self.step(user, &format!("set {name} {}", settings.join(" ")));
+            }
+        }
     }
 
     /// Who runs a command, where, and how.
@@ -160,12 +198,16 @@ impl Operator {
         let newest = services.values().map(|it| image_number(&it["image"])).max().unwrap_or(1);
         Some(match name {
             "service" => service(&|_| true)?,
-            "stateless" => service(&|it| it["mount"].is_empty())?,
-            "stateful" => service(&|it| !it["mount"].is_empty())?,
             "in-folder" => service(&|it| is_folder(&it["mount"]))?,
             "built" => service(&|it| !it["build"].is_empty())?,
             "removable" => service(&|_| services.len() > 2)?,
             "volume" => user.project.release(&service(&has_volume)?).store,
+            "any-mount" => {
+                let mut mounts =
+                    vec!["data".to_owned(), "dtaa".to_owned(), format!("disk{serial}")];
+                mounts.extend(self.variable(user, "on-host").map(|_| "./files".to_owned()));
+                mounts.choose(&mut self.random)?.clone()
+            }
             "image" => format!("witness:{}", NEWEST_IMAGE.min(newest + 1)),
             "create-idle" => CREATE_IDLE.into(),
             "create-members" => crate::members::CREATE.into(),
@@ -190,6 +232,7 @@ impl Operator {
 fn a_seed_gives_one_script_that_parses_again() {
     for seed in 0..20 {
         let text = draw(seed).to_string();
+        println!("# seed {seed}\n{text}");
 
         assert_eq!(draw(seed).to_string(), text);
         assert_eq!(Script::parse(&text).to_string(), text);

@@ -6,7 +6,7 @@ use guarantees::{Mode, PORT, Release};
 use serde_json::{Value, json};
 
 /// The keys of `set`, with their defaults.
-const DEFAULTS: [(&str, &str); 20] = [
+const DEFAULTS: [(&str, &str); 22] = [
     ("image", "witness:1"),
     ("mode", "serve"),
     ("value", "1"),
@@ -19,6 +19,8 @@ const DEFAULTS: [(&str, &str); 20] = [
     ("build", ""),
     ("bind", ""),
     ("mount", ""),
+    ("volume", ""),
+    ("shared", ""),
     ("port", ""),
     ("attempts", ""),
     ("check", ""),
@@ -31,6 +33,11 @@ const DEFAULTS: [(&str, &str); 20] = [
 
 /// All other services wait until the service of this name has completed.
 pub(crate) const MIGRATION: &str = "migrate";
+
+/// Ends the name of the second project on a folder's files.
+pub(crate) const STAGING: &str = "-staging";
+/// Precedes the published ports of the second project, so that no port conflict hides a data conflict.
+const STAGING_PORT_PREFIX: &str = "1";
 
 #[derive(Clone, Debug)]
 pub(crate) enum Edit {
@@ -54,11 +61,37 @@ pub(crate) fn image_number(name: &str) -> u32 {
     name.rsplit(':').next().unwrap().parse().unwrap()
 }
 
+pub(crate) fn replicas(service: &Service) -> usize {
+    service["replicas"].parse().unwrap()
+}
+
 pub(crate) fn is_folder(store: &str) -> bool {
     store.starts_with("./")
 }
 
+/// The folder with the files of a stack.
+pub(crate) fn folder_of(stack: &str) -> &str {
+    stack.strip_suffix(STAGING).unwrap_or(stack)
+}
+
+/// The shell line that sets the compose file's variables for a stack.
+pub(crate) fn exports(stack: &str) -> String {
+    if stack.ends_with(STAGING) {
+        format!("export PROJECT={stack} PORT_PREFIX={STAGING_PORT_PREFIX}")
+    } else {
+        String::new()
+    }
+}
+
 impl Project {
+    pub(crate) fn folder(&self) -> &str {
+        folder_of(&self.name)
+    }
+
+    pub(crate) fn is_staging(&self) -> bool {
+        self.name.ends_with(STAGING)
+    }
+
     pub(crate) fn new(name: &str) -> Self {
         Self { name: name.into(), services: BTreeMap::new() }
     }
@@ -84,42 +117,79 @@ impl Project {
 
     /// What the witnesses of a service must report after a build and a deploy.
     pub(crate) fn release(&self, name: &str) -> Release {
-        let (stack, service) = (&self.name, &self.services[name]);
+        let folder = self.folder();
+        let service = &self.services[name];
         Release {
-            stack: stack.clone(),
+            stack: self.name.clone(),
             service: name.into(),
             image: image_number(&service["image"]),
             source: match &*service["build"] {
                 "" => String::new(),
-                _ => format!("{stack}-{name}-{}", service["source"]),
+                _ => format!("{folder}-{name}-{}", service["source"]),
             },
             value: service["value"].clone(),
-            secret: format!("{stack}-{}", service["secret"]),
-            store: match &service["mount"] {
-                mount if mount.is_empty() || is_folder(mount) => mount.clone(),
-                volume => format!("{stack}_{volume}"),
-            },
+            secret: format!("{folder}-{}", service["secret"]),
+            store: self.store(&service["mount"], &self.name),
             mode: Mode::parse(&service["mode"]).expect("a mode of the witness"),
         }
     }
 
-    /// The content of each file, by its path in the folder.
+    /// The folder or volume behind a value of `mount`, in the project with this name.
+    fn store(&self, mount: &str, project: &str) -> String {
+        if mount.is_empty() || is_folder(mount) {
+            return mount.into();
+        }
+        let has_fixed_name = self.mounting(mount).any(|it| !it["volume"].is_empty());
+        let prefix = if has_fixed_name { self.folder() } else { project };
+        format!("{prefix}_{mount}")
+    }
+
+    fn mounting(&self, mount: &str) -> impl Iterator<Item = &Service> {
+        self.services.values().filter(move |it| it["mount"] == mount)
+    }
+
+    /// The services that mount a store.
+    pub(crate) fn writers(&self, store: &str) -> impl Iterator<Item = &Service> {
+        self.services.values().filter(move |it| self.store(&it["mount"], &self.name) == store)
+    }
+
+    /// Whether a service has several replicas on a store.
+    pub(crate) fn replicates(&self, store: &str) -> bool {
+        self.writers(store).any(|it| replicas(it) > 1)
+    }
+
+    pub(crate) fn is_external(&self, store: &str) -> bool {
+        !is_folder(store) && self.writers(store).any(|it| it["volume"] == "external")
+    }
+
+    /// Whether the files declare a store shared. They cannot label an external volume.
+    pub(crate) fn shares(&self, store: &str) -> bool {
+        !self.is_external(store) && self.writers(store).any(|it| it["shared"] == "true")
+    }
+
+    pub(crate) fn port(&self, service: &str) -> Option<u16> {
+        let port: u16 = self.services[service]["port"].parse().ok()?;
+        let prefix = if self.is_staging() { STAGING_PORT_PREFIX } else { "" };
+        format!("{prefix}{port}").parse().ok()
+    }
+
+    /// The content of each file, by its path in the folder. Both projects have the same files.
     pub(crate) fn files(&self) -> BTreeMap<String, String> {
         let mut compose = json!({"services": {}});
         let mut files =
-            BTreeMap::from([("external.secret".into(), format!("{}-external", self.name))]);
+            BTreeMap::from([("external.secret".into(), format!("{}-external", self.folder()))]);
         for (name, service) in &self.services {
             let release = self.release(name);
             compose["services"][name] = self.service_json(service, &release);
             compose["networks"][&service["network"]] = json!({});
             compose["secrets"][name] = match &*service["secret"] {
-                "external" => json!({"external": true, "name": format!("{}_external", self.name)}),
+                "external" => {
+                    json!({"external": true, "name": format!("{}_external", self.folder())})
+                }
                 _ => json!({"file": format!("{name}.secret")}),
             };
             if !release.store.is_empty() && !is_folder(&release.store) {
-                // On a busy machine, the default limit would fail copies without any fault.
-                compose["volumes"][&service["mount"]]["labels"] =
-                    json!({"swarm.volume.max-pause": "30s"});
+                compose["volumes"][&service["mount"]] = self.volume_json(&service["mount"]);
             }
             files.insert(format!("{name}.keys/key"), release.secret.clone());
             files.insert(format!("{name}.secret"), release.secret);
@@ -137,14 +207,31 @@ impl Project {
         files
     }
 
+    fn volume_json(&self, mount: &str) -> Value {
+        let store = self.store(mount, &self.name);
+        if self.is_external(&store) {
+            return json!({"external": true, "name": store});
+        }
+        // On a busy machine, the default limit would fail copies without any fault.
+        let mut json = json!({"labels": {"swarm.volume.max-pause": "30s"}});
+        if self.shares(&store) {
+            json["labels"]["swarm.volume.shared"] = json!("true");
+        }
+        if self.mounting(mount).any(|it| it["volume"] == "fixed") {
+            json["name"] = json!(store);
+        }
+        json
+    }
+
     fn service_json(&self, service: &Service, release: &Release) -> Value {
         let name = &release.service;
+        let project = format!("${{PROJECT:-{}}}", self.folder());
         let number = |key: &str| service[key].parse::<u32>().unwrap();
         let update = json!({"order": service["order"], "monitor": "2s"});
         let mut json = json!({
             "environment": {
-                "PROJECT": self.name, "SERVICE": name, "VALUE": release.value,
-                "STORE": release.store, "MODE": release.mode,
+                "PROJECT": project, "SERVICE": name, "VALUE": release.value,
+                "STORE": self.store(&service["mount"], &project), "MODE": release.mode,
             },
             "secrets": [{"source": name, "target": "key"}],
             "networks": [service["network"]],
@@ -160,12 +247,12 @@ impl Project {
                 "image" if service["build"].is_empty() => json["image"] = json!(value),
                 "build" => json["build"] = json!(name),
                 "mount" => json["volumes"] = json!([format!("{value}:/data")]),
-                "port" => json["ports"] = json!([format!("{value}:{PORT}")]),
+                "port" => json["ports"] = json!([format!("${{PORT_PREFIX:-}}{value}:{PORT}")]),
                 "attempts" => json["deploy"]["restart_policy"]["max_attempts"] = json!(number(key)),
                 "constraint" => json["deploy"]["placement"]["constraints"] = json!([value]),
                 "label" => json["deploy"]["labels"] = json!([value]),
                 "route" => {
-                    let address = format!("swarm.https={}.internal", self.name);
+                    let address = format!("swarm.https={project}.internal");
                     json["deploy"]["labels"] = json!([address, hostile_route_label(value)]);
                 }
                 "excess" => add_excess(&mut json, value),
@@ -177,6 +264,9 @@ impl Project {
                 }
                 _ => {}
             }
+        }
+        if is_folder(&release.store) && self.shares(&release.store) {
+            add_label(&mut json, "swarm.shared-folders=/data");
         }
         add_readiness(&mut json, &service["readiness"]);
         bind_secret(&mut json, name, &service["bind"]);
@@ -192,9 +282,13 @@ fn add_readiness(service: &mut Value, interval: &str) {
     if interval.is_empty() {
         return;
     }
+    add_label(service, &format!("swarm.readiness.command=wget -qO /dev/null 127.0.0.1:{PORT}"));
+    add_label(service, &format!("swarm.readiness.interval={interval}"));
+}
+
+fn add_label(service: &mut Value, label: &str) {
     let mut labels = service["deploy"]["labels"].as_array().cloned().unwrap_or_default();
-    labels.push(json!(format!("swarm.readiness.command=wget -qO /dev/null 127.0.0.1:{PORT}")));
-    labels.push(json!(format!("swarm.readiness.interval={interval}")));
+    labels.push(json!(label));
     service["deploy"]["labels"] = labels.into();
 }
 

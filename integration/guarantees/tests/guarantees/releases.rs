@@ -215,11 +215,8 @@ impl Claim<'_> {
         // Without a health check, Swarm cannot know on which port a task must listen.
         let must_answer = wanted.mode.is_healthy()
             || (wanted.mode == Mode::OtherPort && !service["check"].is_empty());
-        service["port"]
-            .parse()
-            .ok()
-            .filter(|_| must_answer)
-            .map_or(Ok(()), |it| self.check_port(name, it))
+        let port = self.event.project.port(name).filter(|_| must_answer);
+        port.map_or(Ok(()), |it| self.check_port(name, it))
     }
 
     fn check_deploy(&self) -> Verdict {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::project::{Edit, Project};
+use crate::project::{Edit, Project, folder_of};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
@@ -127,9 +127,10 @@ impl Step {
         Self { line: words.join(" "), action: action.unwrap_or_else(|| panic!("bad step: {line}")) }
     }
 
+    /// For a step of a second project, the stack whose files it uses.
     pub(crate) fn stack(&self) -> Option<&str> {
         match &self.action {
-            Action::Stack(name, _) => Some(name),
+            Action::Stack(name, _) => Some(folder_of(name)),
             Action::Cluster(_) => None,
         }
     }

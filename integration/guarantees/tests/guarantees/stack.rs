@@ -11,7 +11,7 @@ use crate::project::Project;
 use crate::script::{Command, StackAction};
 use crate::violation::{Verdict, Violation};
 use crate::witnesses::Witness;
-use crate::{data, isolation, members, releases, within};
+use crate::{isolation, members, releases, within};
 
 /// Output of a command that has switched a volume or continued a deployment. The history lacks both.
 const SIGNS_OF_WORK: [&str; 3] = [" is now ", " tasks run\n", "\nRevision "];
@@ -106,6 +106,12 @@ impl Event {
             && !has_promised_all
     }
 
+    /// It has labeled this volume as shared, or has deployed files that declare the store shared.
+    pub(crate) fn shares(&self, store: &str) -> bool {
+        let has_labeled = self.command.has("swarm.volume.shared=true") && self.command.has(store);
+        !self.is_refused && (has_labeled || (self.is_deploy() && self.project.shares(store)))
+    }
+
     /// The services that `docker stack deploy` has created. That client drops their warnings.
     pub(crate) fn created_in_silence(&self) -> impl Iterator<Item = &str> {
         let lines = self.output.lines().filter(|_| self.tag() == "docker stack deploy");
@@ -125,8 +131,6 @@ impl Event {
 pub(crate) struct Stack {
     pub(crate) project: Project,
     pub(crate) events: Vec<Event>,
-    /// A violation keeps it from further steps.
-    pub(crate) has_ended: bool,
     /// The index of the first event after the last fault or crash.
     calm_since: usize,
     /// The witnesses that a completed deploy left. Only this stack or a fault may stop them.
@@ -137,14 +141,7 @@ pub(crate) struct Stack {
 impl Stack {
     pub(crate) fn new(name: &str) -> Self {
         let (events, undisturbed) = Default::default();
-        Self {
-            project: Project::new(name),
-            events,
-            has_ended: false,
-            calm_since: 0,
-            undisturbed,
-            visitors: None,
-        }
+        Self { project: Project::new(name), events, calm_since: 0, undisturbed, visitors: None }
     }
 
     /// Notes that tasks may end or change without a command of this stack.
@@ -177,17 +174,13 @@ impl Stack {
                 let server = (hosts.addresses["m1"], *port).into();
                 self.visitors = Some(Load::start(vec![(hosts.cluster.netns("m1"), server)]));
             }
-            StackAction::Run(command) => {
-                self.check(hosts)?;
-                self.run(hosts, command)?;
-            }
+            StackAction::Run(command) => self.run(hosts, command)?,
         }
         Ok(())
     }
 
-    /// The checks that hold at any time.
+    /// Checks that nothing has stopped the stack's tasks or failed its visitors.
     pub(crate) fn check(&self, hosts: &Hosts) -> Verdict {
-        self.check_data(hosts)?;
         if let Some(visitors) = &self.visitors {
             node_test::until("visitors get answers", || {
                 (visitors.served() > 0).then_some(()).ok_or_else(String::new)
@@ -200,16 +193,6 @@ impl Stack {
                 .first()
                 .map_or(Ok(()), |it| Err(Violation::new("G7/stopped-unasked", format!("{it:?}"))))
         })
-    }
-
-    fn check_data(&self, hosts: &Hosts) -> Verdict {
-        let name = &self.project.name;
-        let elsewhere = hosts.witnesses.select(|it| it.release.stack == *name && !hosts.runs(it));
-        data::check(
-            &hosts.history(name),
-            &self.events,
-            &Vec::from_iter(elsewhere.iter().map(|it| it.id)),
-        )
     }
 
     /// The volume that the last command has saved.
@@ -231,8 +214,6 @@ impl Stack {
         let first = self.events.len();
         self.events.extend(events);
         for event in &self.events[first..] {
-            // The cause is more useful than its effects on the release.
-            self.check_data(hosts)?;
             isolation::check(hosts, event, &self.events[..first])?;
             members::check(&hosts.history(&name), event, &self.events[..first])?;
             check_expected(event)?;
@@ -284,7 +265,8 @@ impl Stack {
             let count = |history: &str| history.matches(&deploy).count();
             event.is_refused = earlier_changes.is_none_or(|it| count(&changes()) <= count(&it));
         }
-        if event.created_in_silence().next().is_some() && !self.events.is_empty() {
+        let is_first = self.events.is_empty() && !self.project.is_staging();
+        if event.created_in_silence().next().is_some() && !is_first {
             event.doctor = hosts.admin("doctor").stdout;
         }
         let (line, seconds) = (command.words.join(" "), (event.end - event.start).as_secs_f32());

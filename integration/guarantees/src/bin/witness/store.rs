@@ -10,22 +10,28 @@ use nix::fcntl::{Flock, FlockArg};
 
 const ROWS: &str = "/data/rows";
 const IMAGE: &str = "/data/image";
+/// Has a file for each witness, named by its id and locked while that witness runs.
+const WRITERS: &str = "/data/writers";
 
 const START_POSTGRES: &str = "start-postgres >&2 & \
     timeout 120 sh -c 'until pg_isready -q; do sleep 0.2; done' && \
     psql -qAt -c 'CREATE TABLE IF NOT EXISTS rows (writer int)' -c 'TABLE rows'";
 
-/// An open store. A second writer goes on without the lock, as PostgreSQL does in another container.
+/// An open store. A second writer does not stop for the first, just as PostgreSQL doesn't in another container.
 pub(crate) struct Store {
     id: usize,
     has_postgres: bool,
-    _lock: Option<Flock<File>>,
+    _lock: Flock<File>,
 }
 
 impl Store {
     /// Reads the store, and marks it as written by this image.
     pub(crate) fn open(id: usize, image: u32) -> io::Result<(Self, Found)> {
-        let lock = Flock::lock(File::open("/data")?, FlockArg::LockExclusiveNonblock).ok();
+        fs::create_dir_all(WRITERS)?;
+        let own = File::create(format!("{WRITERS}/{id}"))?;
+        let lock = Flock::lock(own, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
+        // After taking the lock, so that one of two simultaneous writers sees the other.
+        let writers = other_writers(id)?;
         let last_image = fs::read_to_string(IMAGE).unwrap_or_default().parse().unwrap_or(0);
         fs::write(IMAGE, image.to_string())?;
         let has_postgres = Path::new("/usr/bin/start-postgres").exists();
@@ -40,7 +46,7 @@ impl Store {
         for writer in lines.lines().filter_map(|line| line.parse().ok()) {
             *rows.entry(writer).or_default() += 1;
         }
-        let found = Found { rows, image: last_image, has_writer: lock.is_none() };
+        let found = Found { rows, image: last_image, writers };
         Ok((Self { id, has_postgres, _lock: lock }, found))
     }
 
@@ -66,6 +72,19 @@ impl Drop for Store {
             let _ = shell("pg_ctl stop");
         }
     }
+}
+
+fn other_writers(own_id: usize) -> io::Result<Vec<usize>> {
+    let mut writers = Vec::new();
+    for entry in fs::read_dir(WRITERS)? {
+        let entry = entry?;
+        let id: usize = entry.file_name().to_string_lossy().parse().map_err(io::Error::other)?;
+        let file = File::open(entry.path())?;
+        if id != own_id && Flock::lock(file, FlockArg::LockSharedNonblock).is_err() {
+            writers.push(id);
+        }
+    }
+    Ok(writers)
 }
 
 fn shell(script: &str) -> io::Result<String> {

@@ -28,7 +28,7 @@ fn verdict(history: &[&str]) -> &'static str {
         let mut witness = Witness::new(release, [0; 4].into(), &witnesses);
         let rows = step.split(' ').filter_map(|it| it.parse().ok()).enumerate().collect();
         let image = 1 + u32::from(step.contains("newer"));
-        witness.found = Some(Found { rows, image, has_writer: step.contains("locked") });
+        witness.found = Some(Found { rows, image, writers: Vec::new() });
         witness.acknowledged = 5;
         witnesses.push(witness);
     }
@@ -39,7 +39,7 @@ fn verdict(history: &[&str]) -> &'static str {
 fn only_an_order_or_a_warning_excuses_a_finding() {
     let (backup, restore) = ("swarm volume backup s_v -> 0", "swarm volume restore s_v -> 0");
     let upgrade = "swarm service update --image witness:2 s_db -> 0";
-    let cases: [(&[&str], &str); 14] = [
+    let cases: [(&[&str], &str); 11] = [
         (&["finds 5"], "holds"),
         (&["finds 4"], "G1/rows-lost"),
         (&["finds 5 0 1"], "G3/foreign-rows"),
@@ -49,33 +49,12 @@ fn only_an_order_or_a_warning_excuses_a_finding() {
         (&["swarm volume reset s_other -> 0", "finds"], "G1/rows-lost"),
         (&[backup, restore, "finds 5"], "holds"),
         (&[backup, restore, "finds 4"], "G3/backup-incomplete"),
-        (&["finds 5 locked"], "G2/second-writer"),
-        (&["swarm up -> 0 a second writer on s_v", "finds 6 locked"], "holds"),
-        (&["swarm up -> 1 a second writer on s_v", "finds 6 locked"], "G2/second-writer"),
         (&[upgrade, "finds 6 newer"], "G2/older-image"),
         (&[upgrade, "swarm service rollback s_db -> 0", "finds 7 newer"], "holds"),
     ];
 
     for (history, expected) in cases {
         assert_eq!(verdict(&[&["finds"], history].concat()), expected, "{history:?}");
-    }
-}
-
-#[test]
-fn doctor_replaces_only_the_warning_that_docker_drops() {
-    let listed = "volume s_v has a second writer: service s_db and service\n  s_pg write to it";
-    for (client, output, doctor, expected) in [
-        ("docker", "Creating service s_pg", listed, true),
-        ("docker", "Creating service s_pg", "", false),
-        ("docker", "Creating service s_web", listed, false),
-        ("docker", "Updating service s_pg", listed, false),
-        ("swarm", "Creating service s_pg", listed, false),
-    ] {
-        let step = Step::parse(&format!("s: {client} stack deploy -c compose.yaml s"));
-        let mut event = Event::begin(step.command().unwrap(), &Project::new("s"), Vec::new());
-        (event.output, event.doctor) = (output.into(), doctor.into());
-
-        assert_eq!(is_listed(&event, "s_v"), expected, "{client}: {output}");
     }
 }
 
@@ -95,7 +74,7 @@ fn automatic_failover_excuses_only_the_last_rows_of_an_ended_writer() {
             Event::begin(step.command().unwrap(), &Project::new("s"), Vec::new())
         });
         let at = |seconds| events[1].start + std::time::Duration::from_secs(seconds);
-        let found = |rows| Some(Found { rows, image: 0, has_writer: false });
+        let found = |rows| Some(Found { rows, ..Found::default() });
         let release = Release { store: "s_v".into(), ..Release::default() };
         let mut old = Witness::new(release.clone(), [1_u8; 4].into(), &[]);
         (old.found, old.acknowledged) = (found(Rows::new()), 9);
