@@ -29,7 +29,7 @@ OMITTED = "..."
 COMMAND_TIMEOUT = 600
 # Parts of the output that differ between runs: ids, commits, addresses, nodes, tasks, dates, durations and sizes.
 VARIABLE = re.compile(
-    r"""\b[0-9a-z]{25}\b | \b[0-9a-z]{12}\b | \b[0-9a-f]{7}\b | \b\d+(\.\d+){3}\b | \bm[123]\b | (?<=[a-z]\.)\d\b
+    r"""\b[0-9a-z]{25}\b | \b[0-9a-z]{12}\b | \b[0-9a-f]{7,8}\b | \b\d+(\.\d+){3}\b | \bm[123]\b | (?<=[a-z]\.)\d\b
     | \d{4}-\d\d-\d\d\ [\d:]+ | ([Ll]ess\ than\ a|[Aa]bout\ an?|\d+)\ (second|minute|hour)s? | \b[\d.]+(m?s|[kM]?B)\b""",
     re.VERBOSE,
 )

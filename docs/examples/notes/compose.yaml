@@ -16,7 +16,7 @@ services:
     secrets: [db_password]
     volumes: ["data:/var/lib/postgresql/data"]
 volumes:
-  data:                             # copied each minute to a second host, which can take over
-    labels: {swarm.volume.standby: 1m, swarm.volume.auto-failover: 5m}
+  data:                             # backed up every night
+    labels: {swarm.backup.schedule: "0 3 * * *"}
 secrets:
   db_password: {environment: DB_PASSWORD}

@@ -57,6 +57,7 @@ pub(crate) struct Reset {
 #[derive(clap::Args, Debug)]
 #[command(group(clap::ArgGroup::new("change").required(true).multiple(true)))]
 #[command(after_help = "No task restarts.
+Each backup and standby round freezes a busy database for about 1.2 s per GB, and fails from about 2 GB.
 
 Labels:
   swarm.backup.schedule    Cron line of the backups, such as '0 3 * * *'

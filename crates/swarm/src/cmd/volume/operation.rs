@@ -46,6 +46,8 @@ pub(crate) struct Move {
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Volumes that a task mounts together are saved at the same moment.
+The tasks are frozen for about 1.2 s per GB of a busy database, so a backup fails from about 2 GB.
+For a larger one, save only a dump: see swarm.backup.path in `swarm volume update --help`.
 
 Examples:
   swarm volume backup pg
