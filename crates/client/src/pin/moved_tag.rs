@@ -55,7 +55,7 @@ impl Client {
                     return not_resolved(&image, &status).map(Some);
                 }
                 return Ok(Some(format!(
-                    "cannot look up image {image}: {}; the stack keeps its present digest",
+                    "cannot look up image {image}: {}; the stack keeps its current digest",
                     status.message()
                 )));
             }
@@ -73,7 +73,14 @@ impl Client {
             }
             service.tag_lookup = Some(TagLookup { pulls, earlier });
         }
-        self.pin_resolved(&mut service.spec, &image, current, auth).await
+        let not_pulled = (pulls && current.is_loaded).then(|| {
+            format!(
+                "image {image} was not pulled, because this node has loaded or built an image of that \
+                 name; to use the registry's, run `swarm image rm {image}` there"
+            )
+        });
+        let warning = self.pin_resolved(&mut service.spec, &image, current, auth).await?;
+        Ok(warning.or(not_pulled))
     }
 }
 

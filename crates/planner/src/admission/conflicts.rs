@@ -108,7 +108,9 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
     for (name, checked) in route_auth::closed_routes(effect.before, &effect.after) {
         review.record("service", name, checked.map(|warning| vec![warning]));
     }
-    for it in unmounted.into_iter().chain(left_behind::of_undefined_services(effect)) {
+    let undefined = left_behind::of_undefined_services(effect);
+    let recreated = left_behind::of_recreated_services(effect);
+    for it in unmounted.into_iter().chain(undefined).chain(recreated) {
         review.warnings.push(it.warning);
         review.left_behind.extend(it.effects);
     }

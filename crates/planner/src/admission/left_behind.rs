@@ -5,13 +5,15 @@ use std::path::{Path, PathBuf};
 
 use swarm_state::{Event, Snapshot};
 use swarm_types::object::deployment::{DataEffect, DataEffectKind};
+use swarm_types::object::folder::HostFolder;
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, Service, ServiceId};
 
 use super::Effect;
+use crate::deployment::{data_effects, services_of};
 use crate::volumes::members::slot_numbers;
-use crate::volumes::mounts::{Mounter, concurrency, users_of};
+use crate::volumes::mounts::{Mounter, concurrency, is_socket, users_of};
 use crate::volumes::writers::{Data, how_to_mount, is_one_off, is_same_program};
 
 /// Data, and where a container sees it.
@@ -52,8 +54,14 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
             mounts(old).iter().any(|mount| mount.read_only && Path::new(&mount.target) == it.target)
                 && users_of(&effect.after, name, 1).iter().any(|user| user.id != new.id)
         };
-        let left =
-            stored(view, new.id, old).into_iter().filter(|it| is_left(it) && !is_only_read(it));
+        // With `:ro`, `swarm up` bundles the files of a path with the release, as a secret.
+        let is_bundled = |it: &Mounted| {
+            let mut secrets = new.spec.task.container().into_iter().flat_map(|it| &it.secrets);
+            matches!(it.data, Data::Path(_))
+                && secrets.any(|secret| Path::new(&secret.target.name) == it.target)
+        };
+        let left = stored(view, new.id, old).into_iter();
+        let left = left.filter(|it| is_left(it) && !is_only_read(it) && !is_bundled(it));
         found.extend(left.map(|it| {
             let mut added = now.difference(&before);
             if let Some(moved) = added.find(|to| to.data == it.data && to.subpath == it.subpath) {
@@ -101,6 +109,69 @@ pub(super) fn of_undefined_services(effect: &Effect<'_>) -> Vec<LeftData> {
     found
 }
 
+/// The data that the new services of a deploy had before they were removed, as by `swarm down`.
+pub(super) fn of_recreated_services(effect: &Effect<'_>) -> Vec<LeftData> {
+    let created = effect.services().filter(|(old, _)| old.is_none() && effect.files.is_some());
+    let mut found = Vec::new();
+    for (_, service) in created {
+        let annotations = &service.spec.annotations;
+        for data in former_data(effect, service) {
+            let advice = match &data {
+                Data::Volume(name) | Data::Unmanaged(name) => format!(
+                    " ({}); if you don't need it, run `swarm volume rm {name}`",
+                    how_to_mount(name, annotations.stack())
+                ),
+                Data::Path(_) => String::new(),
+            };
+            let service = annotations.name.clone();
+            let warning = format!(
+                "the data in {data} stays behind: service {service} had it before it was removed; to \
+                 keep using that data, mount it again{advice}"
+            );
+            let kind = DataEffectKind::LeftBehind;
+            let effects = vec![DataEffect { kind, service, data: data.to_string() }];
+            found.push(LeftData { effects, warning });
+        }
+    }
+    found
+}
+
+/// The data that a service of this name once had, and to which nothing writes now. If the service finds data
+/// in all of its mounts, it has left the rest in an earlier deploy.
+fn former_data(effect: &Effect<'_>, service: &Service) -> Vec<Data> {
+    let view = effect.before;
+    let name = &service.spec.annotations.name;
+    let stack = service.spec.annotations.stack();
+    let former_volumes = view.volumes().filter(|volume| {
+        volume.copy.has_data()
+            && volume.images.iter().any(|it| it.service == *name)
+            && users_of(&effect.after, volume.name(), volume.slot).is_empty()
+    });
+    let mut left = Vec::from_iter(former_volumes.map(|it| Data::Volume(it.name().to_owned())));
+
+    let ties = view.folder_ties(stack).iter().filter(|it| it.service == *name);
+    let former_folders = ties.flat_map(|it| &it.folders);
+    let former_folders =
+        Vec::from_iter(former_folders.filter(|it| it.is_writable && !is_socket(&it.path)));
+    for folder in &former_folders {
+        let services = services_of(&effect.after, stack).into_values();
+        let mut folders = services.flat_map(|it| HostFolder::all(&it.spec.task));
+        if !folders.any(|it| it.path == folder.path || it.is_writable && it.overlaps(folder)) {
+            left.push(Data::Path(folder.path.clone().into()));
+        }
+    }
+    if left.is_empty() {
+        return left;
+    }
+
+    let volumes = data_effects::volumes(view, service.id, &service.spec);
+    let folders = Vec::from_iter(HostFolder::all(&service.spec.task).filter(|it| it.is_writable));
+    let finds_its_data = !(volumes.is_empty() && folders.is_empty())
+        && volumes.iter().all(|it| data_effects::has_data(view, it))
+        && folders.iter().all(|new| former_folders.iter().any(|old| old.overlaps(new)));
+    if finds_its_data { Vec::new() } else { left }
+}
+
 fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bool) -> LeftData {
     let (data, service, target) = (&left.data, &old.annotations.name, left.target.display());
     let hint = match data {
@@ -109,7 +180,9 @@ fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bo
         Data::Volume(name) | Data::Unmanaged(name) => {
             format!(" ({})", how_to_mount(name, old.annotations.stack()))
         }
-        Data::Path(_) => ", or stop the service and move the files".to_owned(),
+        Data::Path(_) => {
+            ", or stop the service and move the files; if it only reads them, add `:ro`".to_owned()
+        }
     };
     let warning = format!(
         "the data in {data} stays behind: service {service} {cause} at {target}; to keep using that \

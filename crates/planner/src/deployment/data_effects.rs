@@ -1,21 +1,19 @@
 //! What a release does to data: the writers that it stops, the volumes that start empty, and the backups
-//! and standby copies that end. Admission finds the data that existing services leave behind.
+//! and standby copies that end. Admission finds the data that services leave behind.
 
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, PlannedObject};
-use swarm_types::object::folder::HostFolder;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{Service, ServiceId, Task, TaskState};
 
-use super::services_of;
 use crate::orchestrate::surplus_members;
 use crate::sidecars::chain;
 use crate::volumes::members::slot_numbers;
-use crate::volumes::mounts::{Mounter, concurrency, is_socket, users_of};
+use crate::volumes::mounts::{Mounter, concurrency, users_of};
 use crate::volumes::writers::{Data, written, written_in};
 
 /// The effects of the planned `objects`, which lead from `view` to `after`.
@@ -69,47 +67,9 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
             let empty = added.filter(|it| !has_data(view, it)).map(Data::Volume);
             effects.extend(empty.map(|it| effect(DataEffectKind::StartsEmpty, it)));
         }
-        if let Some(new) = new.filter(|_| old.is_none()) {
-            let left = left_by_recreation(view, after, new).into_iter();
-            effects.extend(left.map(|it| effect(DataEffectKind::LeftBehind, it)));
-        }
     }
     effects.extend(unprotected(view, after));
     effects
-}
-
-/// The data that a service had before it was removed, as by `swarm down`, and that nothing mounts now. A
-/// service that finds all of its mounted data again has left the rest in an earlier deploy.
-fn left_by_recreation(view: &Snapshot, after: &Snapshot, service: &Service) -> Vec<Data> {
-    let name = &service.spec.annotations.name;
-    let stack = service.spec.annotations.stack();
-    let former_volumes = view.volumes().filter(|volume| {
-        volume.copy.has_data() && volume.images.iter().any(|it| it.service == *name)
-    });
-    let ties = view.folder_ties(stack).iter().filter(|it| it.service == *name);
-    let former_folders = ties.flat_map(|it| &it.folders).filter(|it| it.is_writable);
-    let former_folders = former_folders.filter(|it| !is_socket(&it.path));
-    let former_folders = Vec::from_iter(former_folders);
-
-    let mut left = Vec::new();
-    for volume in former_volumes.filter(|it| users_of(after, it.name(), it.slot).is_empty()) {
-        left.push(Data::Volume(volume.name().to_owned()));
-    }
-    for folder in &former_folders {
-        let services = services_of(after, stack).into_values();
-        if !services.flat_map(|it| HostFolder::all(&it.spec.task)).any(|it| it.overlaps(folder)) {
-            left.push(Data::Path(folder.path.clone().into()));
-        }
-    }
-    if left.is_empty() {
-        return left;
-    }
-    let volumes = volumes(view, service.id, &service.spec);
-    let folders = Vec::from_iter(HostFolder::all(&service.spec.task).filter(|it| it.is_writable));
-    let finds_its_data = !(volumes.is_empty() && folders.is_empty())
-        && volumes.iter().all(|it| has_data(view, it))
-        && folders.iter().all(|new| former_folders.iter().any(|old| old.overlaps(new)));
-    if finds_its_data { Vec::new() } else { left }
 }
 
 /// The options that protect a volume in `view`, and no longer in `after`.
@@ -133,9 +93,11 @@ fn unprotected(view: &Snapshot, after: &Snapshot) -> Vec<DataEffect> {
 fn dropped_options(old: &VolumePolicy, new: &VolumePolicy) -> Vec<&'static str> {
     let has_backups = new.schedule.is_some();
     let has_standby = new.standby.is_some();
+    let retention = new.retention.unwrap_or_default();
+    let keeps_less = old.retention.unwrap_or_default().union(retention) != retention;
     let options = [
         ("backup schedule", old.schedule.is_some() && !has_backups),
-        ("backup retention", has_backups && old.retention.is_some() && new.retention.is_none()),
+        ("backup retention", has_backups && old.schedule.is_some() && keeps_less),
         ("pre-backup command", has_backups && old.before.is_some() && new.before.is_none()),
         ("standby copy", old.standby.is_some() && !has_standby),
         (
@@ -162,14 +124,14 @@ fn is_exclusive(view: &Snapshot, data: &Data) -> bool {
 }
 
 /// The names of the tracked volumes of a service. The tasks of a global service have slot 0.
-pub(super) fn volumes(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeSet<String> {
+pub(crate) fn volumes(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeSet<String> {
     let mounter = Mounter::of_spec(id, spec);
     let slots =
         concurrency(spec).map_or_else(|| vec![0], |tasks| slot_numbers(view, id, spec, tasks));
     slots.into_iter().flat_map(|slot| mounter.in_slot(view, slot)).map(|it| it.name).collect()
 }
 
-fn has_data(view: &Snapshot, volume: &str) -> bool {
+pub(crate) fn has_data(view: &Snapshot, volume: &str) -> bool {
     view.volume_by_name(volume).is_some_and(|it| it.copy.has_data())
         || view.nodes_reporting(volume).next().is_some()
 }

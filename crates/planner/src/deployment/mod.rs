@@ -9,7 +9,7 @@
 
 mod convergence;
 mod crashes;
-mod data_effects;
+pub(crate) mod data_effects;
 pub(crate) mod declarations;
 mod deploy;
 pub(crate) mod drive;
@@ -150,7 +150,7 @@ pub enum DeployError {
 }
 
 /// The services of a stack by name.
-fn services_of<'v>(view: &'v Snapshot, stack: &str) -> BTreeMap<&'v str, &'v Service> {
+pub(crate) fn services_of<'v>(view: &'v Snapshot, stack: &str) -> BTreeMap<&'v str, &'v Service> {
     let own = view.services().filter(|service| service.spec.annotations.stack() == stack);
     own.map(|service| (service.spec.annotations.name.as_str(), service.as_ref())).collect()
 }

@@ -9,7 +9,7 @@ use swarm_state::Snapshot;
 use swarm_types::host::go_architecture;
 use swarm_types::image::{ImageRef, familiar};
 use swarm_types::object::deployment::DeploymentState;
-use swarm_types::object::folder::FolderUse;
+use swarm_types::object::folder::{FolderTie, FolderUse};
 use swarm_types::object::volume_image::is_same_image;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{EarlierImage, StackSpec, TagLookup};
@@ -137,9 +137,16 @@ fn own_image<'v>(view: &'v Snapshot, stack: &str, spec: &ServiceSpec) -> Option<
     };
     let on_folder = || {
         let user = FolderUse::of_spec(spec)?;
-        let ties = view.folder_ties(stack).iter().filter(|it| user.shared(&it.folders).is_some());
+        // A project keeps its data when it gets another name, and when its folder is moved.
+        let is_own = |tie: &&FolderTie| {
+            let shared = user.shared(&tie.folders);
+            tie.service == *name || shared.is_some_and(|it| it.is_writable || tie.stack == stack)
+        };
+        let ties = view.all_folder_ties().iter().filter(is_own);
         let fitting = ties.filter(|it| Held::Folder(&it.image).fits(spec));
-        fitting.max_by_key(|it| it.service == *name).map(|it| Held::Folder(&it.image))
+        fitting
+            .max_by_key(|it| (it.service == *name, it.stack == stack))
+            .map(|it| Held::Folder(&it.image))
     };
     released.filter(|it| it.fits(spec)).or_else(on_volume).or_else(on_folder)
 }

@@ -4,6 +4,8 @@ use swarm_types::spec::stack::{EarlierImage, TagLookup};
 use swarm_types::spec::task::Platform;
 use swarm_types::{Rights, Role, Stacks, User};
 
+use super::folders::{cluster, on};
+use super::instances::project;
 use super::writers::writer;
 use super::*;
 
@@ -71,6 +73,24 @@ fn service_keeps_the_image_that_its_stack_or_its_data_has() {
         let kept = builds(&mut rig, &keep(files.clone(), 2));
         assert_eq!(kept, [expected, expected, stateless], "{case} {name} {image}");
         assert_eq!(builds(&mut rig, &pull(files, 2)), [2; 3], "{case} {name} {image}");
+    }
+}
+
+#[test]
+fn host_folder_keeps_its_image_when_the_project_is_renamed_or_moved() {
+    for (name, folder, expected) in [("t", "/srv/pg", 1), ("s", "/new/pg", 1), ("t", "/new/pg", 2)]
+    {
+        let (mut rig, nodes) = cluster();
+        rig.submit(&keep(project("s", "db:1", "/srv/pg"), 1), on(nodes[0]));
+        rig.finish();
+        rig.world.change(Change::RemoveService(rig.service("s_db").id));
+        let view = rig.world.view();
+        view.deployments_of("s").for_each(|it| rig.world.change(Change::RemoveDeployment(it.id)));
+        rig.pass(10);
+
+        let files = keep(project(name, "db:1", folder), 2);
+
+        assert_eq!(builds(&mut rig, &files), [expected], "{name} {folder}");
     }
 }
 

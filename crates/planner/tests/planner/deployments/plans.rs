@@ -5,6 +5,8 @@ use swarm_types::object::deployment::DataEffectKind::{
 };
 use swarm_types::spec::mount::VolumeOptions;
 
+use super::folders::{cluster, on};
+use super::instances::project;
 use super::writers::writer;
 use super::*;
 
@@ -106,6 +108,39 @@ fn plan_names_each_protection_that_a_volume_loses() {
         let expected = Vec::from_iter(expected.iter().map(|it| format!("{it} of volume pg")));
         assert_eq!(planned_data(&mut rig, &without(dropped), Unprotected), expected);
     }
+    for (keep, is_loss) in [("last=1", true), ("monthly=12,daily=7", false), ("all", false)] {
+        let mut files = without(&[]);
+        let volume = container(&mut files.services[0].spec).mounts[0].volume.as_mut().unwrap();
+        volume.labels.insert("swarm.backup.keep".to_owned(), keep.to_owned());
+        assert_eq!(!planned_data(&mut rig, &files, Unprotected).is_empty(), is_loss, "{keep}");
+    }
+}
+
+#[test]
+fn reader_of_the_parent_folder_does_not_hide_a_folder_that_stays_behind() {
+    let (mut rig, nodes) = cluster();
+    rig.submit(&project("s", "db:1", "/srv/pg"), on(nodes[0]));
+    rig.finish();
+    rig.world.change(Change::RemoveService(rig.service("s_db").id));
+    let mut files = project("s", "db:1", "/srv/new");
+    let mut reader = project("s", "web:1", "/srv ro").services.remove(0);
+    reader.spec.annotations.name = "s_web".to_owned();
+    files.services.push(reader);
+
+    assert_eq!(planned_data(&mut rig, &files, LeftBehind), ["/srv/pg"]);
+}
+
+#[test]
+fn file_that_is_now_bundled_with_the_release_does_not_stay_behind() {
+    let (mut rig, nodes) = cluster();
+    rig.submit(&project("s", "db:1", "/srv/app.conf"), on(nodes[0]));
+    let mut files = with_secret(project("s", "db:1", "/srv/app.conf"), "text");
+    container(&mut files.services[0].spec).mounts.clear();
+    assert_eq!(planned_data(&mut rig, &files, LeftBehind), ["/srv/app.conf"]);
+
+    container(&mut files.services[0].spec).secrets[0].target = file("/data");
+
+    assert_eq!(planned_data(&mut rig, &files, LeftBehind), [""; 0]);
 }
 
 #[test]

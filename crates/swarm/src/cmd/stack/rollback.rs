@@ -5,7 +5,7 @@
 use swarm_client::Consistency::Linearizable;
 use swarm_client::deployment_report::revision_name;
 use swarm_client::{Client, WriteMode};
-use swarm_types::object::deployment::DeployAction;
+use swarm_types::object::deployment::{DataEffectKind, DeployAction};
 
 use super::deploy::{Deadline, print_changes};
 use super::follow::follow;
@@ -51,6 +51,9 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
         ));
     } else if outcome.deployment.is_some() {
         out.note(format_args!("Returning to {target}"));
+    }
+    for effect in outcome.data_effects.iter().filter(|it| it.kind == DataEffectKind::Unprotected) {
+        out.warn(format_args!("this rollback drops the {}", effect.data));
     }
     print_changes(&outcome, out);
     match &outcome.deployment {
