@@ -35,6 +35,8 @@ const STOP_GRACE: Duration = Duration::from_secs(10);
 /// Linux closes a connection after about 25 s without an acknowledgment. Traefik reuses connections to tasks,
 /// so with the default of 15, a request to a node that has vanished would hang for 15 minutes.
 const TCP_RETRIES: u8 = 6;
+/// Linux gives up a new connection after 3 s. Traefik 3.7 ignores its dial timeout for gRPC.
+const SYN_RETRIES: u8 = 1;
 
 /// Creates, updates or removes the proxy. Every round calls this: it reads only a few objects.
 pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
@@ -96,7 +98,11 @@ fn service_spec(https: &HttpsConfig, network: NetworkId) -> ServiceSpec {
         user: USER.to_owned(),
         read_only: true,
         capability_drop: vec!["ALL".to_owned()],
-        sysctls: [("net.ipv4.tcp_retries2".to_owned(), TCP_RETRIES.to_string())].into(),
+        sysctls: [
+            ("net.ipv4.tcp_retries2".to_owned(), TCP_RETRIES.to_string()),
+            ("net.ipv4.tcp_syn_retries".to_owned(), SYN_RETRIES.to_string()),
+        ]
+        .into(),
         ..ContainerSpec::default()
     };
     container.privileges.no_new_privileges = true;

@@ -14,6 +14,9 @@ pub const NAME: &str = "swarm-proxy";
 pub const TARGET_PORTS: [u16; 2] = [8000, 8443];
 /// How long the proxy waits for a task to accept a connection.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the proxy waits by default for the response headers, once a task has the whole request. Long
+/// polls usually take up to 30 s, and many clients give up after 60 s.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Maximum time that the proxy spends trying to connect to the only task of a service.
 pub const RETRY_TIME: Duration = Duration::from_secs(5);
 /// The address of the entry point `relay`, on the loopback of the proxy's namespace. Traefik sends a

@@ -30,6 +30,7 @@ case_failing_task() {
     check failing stalls stall
     check failing crashes crash
     check failing pair stall --replicas 2
+    check failing hangs hang --label swarm.https.response-timeout=3s
     await_checks
     mirror guarded --label swarm.https.forward-auth=stalls
     # The proxy reads all routes from one file, so it has the others when it has this one.
@@ -39,6 +40,7 @@ case_failing_task() {
     for method in GET POST; do
         check responds refuses.internal 15 '^502 Bad Gateway$' -X $method -d body
         check responds stalls.internal 15 '^504 Gateway Timeout$' -X $method -d body
+        check responds hangs.internal 15 '^504 Gateway Timeout$' -X $method -d body
         check responds pair.internal 30 '^504 Gateway Timeout$' -X $method -d body
         # An empty 200 in place of the auth service's answer would let the request pass.
         check responds guarded.internal 15 '^504 Gateway Timeout$' -X $method -d body
@@ -49,10 +51,23 @@ case_failing_task() {
     check responds pair.internal 4 '^000 $' -d body --no-show-error
     await_checks
 
-    for name in refuses stalls guarded; do eventually counted m1 "$name.internal .* 2 100.0%"; done
+    for name in refuses stalls hangs guarded; do eventually counted m1 "$name.internal .* 2 100.0%"; done
     eventually counted m1 'pair.internal .* 3 100.0%'
     eventually counted m1 'crashes.internal .* 1 100.0%'
-    on m1 service rm guarded refuses stalls crashes pair healthy >/dev/null
+    responds stalls.internal 30 '^504 ' -d body -H 'Content-Type: application/grpc'
+    on m1 service rm guarded refuses stalls hangs crashes pair healthy >/dev/null
+}
+
+# A task that takes a request and never answers gets the default timeout. Without one, a slow answer arrives.
+case_hanging_task() {
+    local checks=()
+    failing hangs hang
+    mirror patient --label swarm.https.response-timeout=0s
+    eventually shows ^task: https://patient.internal/
+    check responds hangs.internal 55 '^504 Gateway Timeout$' -d body
+    check responds patient.internal 70 '^200 task: .*size: 4' -d body -H 'Pause: 50'
+    await_checks
+    on m1 service rm hangs patient >/dev/null
 }
 
 # The proxy has an idle connection to the task when the task's address stops answering.

@@ -8,7 +8,7 @@ use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, 
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::VolumePolicy;
-use swarm_types::{Service, ServiceId, Task, TaskState};
+use swarm_types::{ServiceId, Task, TaskState};
 
 use crate::orchestrate::surplus_members;
 use crate::sidecars::chain;

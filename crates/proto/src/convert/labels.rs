@@ -50,7 +50,7 @@ mirror!(RouteOptions {
     headers: same,
     compress: same,
     sticky: same
-});
+} as { response_timeout_ns = response_timeout: maybe_span });
 mirror!(ForwardAuth { service: same, path: same, headers: same });
 mirror!(ReadinessCheck { command: same } as { interval_ns = interval: span });
 mirror!(OwnCertificate { chain: same, key: same });

@@ -216,6 +216,16 @@ pub const LABELS: &[Label] = &[
         set: |it, _, text| set(&mut route_options(it)?.sticky, text.parse().ok()),
     },
     Label {
+        key: "swarm.https.response-timeout",
+        kinds: &[Service],
+        value: "a duration such as 5m, or 0s for no limit",
+        field: "route_options.response_timeout",
+        effect: "The proxy answers 504 if a task takes longer to begin its response; the default is 45s.",
+        set: |it, _, text| {
+            some(&mut route_options(it)?.response_timeout, duration(text, Duration::ZERO))
+        },
+    },
+    Label {
         key: requests::MAX_ERROR_RATE_LABEL,
         kinds: &[Service],
         value: "a percentage below 100, such as 5% or 0.25%",

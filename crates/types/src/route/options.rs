@@ -3,6 +3,7 @@
 //! The list is closed, and each value is parsed here. No text of a user becomes a setting of Traefik.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ipnetwork::IpNetwork;
 
@@ -49,6 +50,9 @@ pub struct RouteOptions {
     pub compress: bool,
     /// A cookie keeps each client with one task.
     pub sticky: bool,
+    /// How long a task may take to begin its response. Zero means no limit, and `None` means
+    /// [`RESPONSE_TIMEOUT`](crate::proxy::RESPONSE_TIMEOUT).
+    pub response_timeout: Option<Duration>,
 }
 
 impl RouteOptions {

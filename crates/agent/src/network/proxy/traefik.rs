@@ -9,13 +9,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddrV4;
+use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use swarm_net::ClusterNetwork;
 use swarm_proto::v1;
 use swarm_types::object::certificate::KeyPair;
-use swarm_types::proxy::{CHALLENGE_PATH, RELAY};
+use swarm_types::proxy::{CHALLENGE_PATH, DIAL_TIMEOUT, RELAY, RESPONSE_TIMEOUT};
 
 use super::middlewares::{self, TARGET_HEADER};
 use super::responder;
@@ -63,6 +64,9 @@ pub(super) fn render(
             auth_service: String::from_utf8_lossy(&service.auth_service).into_owned(),
             is_closed,
             is_sticky: options.sticky,
+            response_timeout: options
+                .response_timeout_ns
+                .map_or(RESPONSE_TIMEOUT, Duration::from_nanos),
             options: http.add_options(&options, login.flatten(), &config.trusted_proxies),
             tasks,
         };
@@ -74,12 +78,12 @@ pub(super) fn render(
             http.add_route(route, target, &config.trusted_proxies);
         }
     }
-    let Http { routers, services, middlewares } = http;
+    let Http { routers, services, middlewares, transports } = http;
     let certificates = config
         .certificates
         .iter()
         .map(|it| pair(&it.chain, it.key.as_ref().map_or(&[][..], |key| key.value.as_slice())));
-    let file = json!({
+    let mut file = json!({
         "http": {"routers": routers, "services": services, "middlewares": middlewares},
         "tls": {
             "certificates": Value::from_iter(certificates),
@@ -87,6 +91,10 @@ pub(super) fn render(
             "stores": {"default": {"defaultCertificate": pair(&fallback.chain, fallback.key.expose())}},
         },
     });
+    // Traefik refuses the file if a section is empty.
+    if !transports.is_empty() {
+        file["http"]["serversTransports"] = transports.into();
+    }
     // Traefik runs the file as a Go template. Two opening braces can only be within a string.
     format!("{file:#}\n").replace("{{", r"{\u007b")
 }
@@ -103,6 +111,8 @@ struct Target<'c> {
     auth_service: String,
     is_closed: bool,
     is_sticky: bool,
+    /// Zero for no limit.
+    response_timeout: Duration,
     options: OptionMiddlewares,
     /// Empty if its routes are closed. Their routers stay, or a shorter path would get the requests.
     tasks: &'c [SocketAddrV4],
@@ -147,6 +157,7 @@ struct Http {
     routers: Map<String, Value>,
     services: Map<String, Value>,
     middlewares: Map<String, Value>,
+    transports: Map<String, Value>,
 }
 
 /// A router of Traefik.
@@ -280,6 +291,22 @@ impl Http {
         }
     }
 
+    /// Adds the settings for connections to tasks, and returns their name. A named transport inherits
+    /// nothing from the static configuration, and would keep only two idle connections to a task.
+    fn add_transport(&mut self, response_timeout: Duration) -> String {
+        let millis = |time: Duration| format!("{}ms", time.as_nanos().div_ceil(1_000_000));
+        let name = format!("timeout-{}", millis(response_timeout));
+        let transport = json!({
+            "maxIdleConnsPerHost": 200,
+            "forwardingTimeouts": {
+                "dialTimeout": millis(DIAL_TIMEOUT),
+                "responseHeaderTimeout": millis(response_timeout),
+            },
+        });
+        self.transports.insert(name.clone(), transport);
+        name
+    }
+
     /// Adds the balancers of a service, and their routers at the relay.
     fn add_service(&mut self, target: &Target<'_>) {
         for scheme in SCHEMES {
@@ -287,6 +314,12 @@ impl Http {
                 true => balancer(scheme, &[RELAY]),
                 false => balancer(scheme, target.tasks),
             };
+            // A gRPC stream may send its headers with the first message, at any time. The hop to the relay
+            // needs no limit, because the next one has it.
+            if scheme == "http" && !target.tasks.is_empty() {
+                service["loadBalancer"]["serversTransport"] =
+                    self.add_transport(target.response_timeout).into();
+            }
             if target.is_sticky && !target.tasks.is_empty() {
                 service["loadBalancer"]["sticky"] = json!({"cookie": {
                     "name": format!("swarm-{}", target.name(scheme)),

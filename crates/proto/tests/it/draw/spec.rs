@@ -34,7 +34,7 @@ fields! {
         waived_constraints, error_limit, has_access_log, route_options, shared_folders
     }
     Route { host, path, port, certificate, redirect_to }
-    RouteOptions { allow, basic_auth, forward_auth, headers, compress, sticky }
+    RouteOptions { allow, basic_auth, forward_auth, headers, compress, sticky, response_timeout }
     ForwardAuth { service, path, headers }
     OwnCertificate { chain, key }
     ScheduleSpec { line, zone, overlap }

@@ -96,6 +96,18 @@ fn retries_are_limited_by_attempts_and_not_by_a_timeout() {
 }
 
 #[test]
+fn only_plain_requests_to_tasks_have_a_response_timeout() {
+    let (_, file) = rendered(&[]);
+
+    let http = &file["http"];
+    let timeout = |service: &str| {
+        let transport = http["services"][service]["loadBalancer"]["serversTransport"].as_str()?;
+        http["serversTransports"][transport]["forwardingTimeouts"]["responseHeaderTimeout"].as_str()
+    };
+    assert_eq!(["web-http", "web-h2c", "idle-http"].map(timeout), [Some("45000ms"), None, None]);
+}
+
+#[test]
 fn service_whose_users_are_missing_is_closed() {
     let options = v1::RouteOptions { basic_auth: Some("users".into()), ..Default::default() };
     let service =
