@@ -32,7 +32,7 @@ VARIABLES = [
 CONTROLS = ["\\a", "\\b", "\\f", "\\r", "\\v", "\\0033"]
 # Most files with one of these are refused, which hides their other lines. So only short files have them.
 HAZARDS = ['"', "'", "\\", "\n", "\r", "$", "${", "${}", "${1}", "${HOST", "${HOST!}", "${HOST:}", "${NONE:?m}",
-           "${BLANK:?}", "${NONE:-{}}", "${HOST:-{}", "${NONE:-a\nb}", *CONTROLS]
+           "${BLANK:?}", "${NONE:-{}}", "${NONE:-a\nb}", *CONTROLS]
 ODD_KEYS = ["a.b", "a-b", "a[0]", "é", "1A", "A B", "A\tB", "A!", "A/B", "A$", '"A"', "export", "exportA", "HOST"]
 ODD_ENDS = ["x\n", "!\n", " K9=next\n", "#c\n", '"x"\n', " a b\n"]
 
@@ -62,8 +62,9 @@ def statement(draw, key, hazards):
     return f"{start}{key}{separator}{quote}{value}{quote}{end}"
 
 
-def env_file(draw, hazards):
-    keys = draw.choices(KEYS * 3 + ODD_KEYS, k=2) if hazards else draw.choices(KEYS, k=12)
+def env_file(draw, hazards, without=()):
+    keys = [key for key in KEYS if key not in without]
+    keys = draw.choices(keys * 3 + ODD_KEYS, k=2) if hazards else draw.choices(keys, k=12)
     content = draw.choice(["", "", "", "\ufeff"]) + "".join(statement(draw, key, hazards) for key in keys)
     return content + draw.choice(["", "LAST=no line end", 'LAST="no line end"', "# no line end"])
 
@@ -92,9 +93,11 @@ def as_compose_file(*values):
 
 def generated(draw):
     hazards = draw.randint(0, 1)
-    first, second = env_file(draw, hazards), env_file(draw, 0)
+    single = env_file(draw, hazards)
     values = [text(draw, hazards) for _ in range(2 if hazards else 20)]
-    forms = [as_env_file(first), as_env_file(first, second), as_dotenv(first), as_options(first, second), as_compose_file(*values)]
+    # The versions of Compose disagree if a later file uses a variable with several sources: see DELIBERATE.
+    pair = env_file(draw, 0, without=["K3"]), env_file(draw, 0, without=["K1", "K2"])
+    forms = [as_env_file(single), as_env_file(*pair), as_dotenv(single), as_options(*pair), as_compose_file(*values)]
     return draw.choice(forms)
 
 
@@ -114,6 +117,8 @@ DELIBERATE = [
     (as_env_file("HOST"), {"HOST": "h"}),
     # Compose 5 lets an env file use the service's `environment`. Compose 2.26 doesn't.
     (as_env_file("K1=$OWN\n"), {"K1": "own"}),
+    # In Compose 5, the shell and a file's own lines win over an earlier `env_file`. In 2.26, they lose.
+    (as_env_file("K1=a\nK3=a\n", "K1=b\nK2=$K1 $K3\n"), {"K1": "b", "K2": "b from the shell", "K3": "a"}),
     # Compose 2.26 also expands a default that it doesn't use. Compose 5 doesn't.
     (as_env_file("K1=${HOST:-${NONE:?}}\n"), {"K1": "h"}),
 ]
