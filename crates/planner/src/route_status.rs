@@ -106,7 +106,7 @@ pub fn add_requests(route: &mut RouteStatus, history: &RequestHistory, now: Clus
     route.requests = history.last_minute(&key, now);
     if let Some(tally) = history.failing(&key, now).filter(|_| route.waits_for.is_empty()) {
         let separator = if route.error.is_empty() { "" } else { "; " };
-        route.error = format!("{tally} got a 5xx answer{separator}{}", route.error);
+        route.error = format!("{tally} got a 5xx or no answer{separator}{}", route.error);
         route.is_failing = true;
     }
 }

@@ -143,14 +143,14 @@ fn conclusion(
     before: Tally,
     after: Tally,
 ) -> Result<String, String> {
-    let counts = format!("{after} got a 5xx answer, and {before} before the release");
+    let counts = format!("{after} got a 5xx or no answer, and {before} before the release");
     match finding {
         Finding::WithinLimit => Ok(String::new()),
         Finding::TooFew if after.requests == 0 => {
             Ok(format!("{limit} was not checked: no proxy has reported a request"))
         }
         Finding::TooFew => Ok(format!(
-            "{limit} was not checked: too few requests, it needs {MIN_REQUESTS}; {after} got a 5xx answer"
+            "{limit} was not checked: too few requests, it needs {MIN_REQUESTS}; {after} got a 5xx or no answer"
         )),
         Finding::NotClearlyWorse => {
             Ok(format!("{limit} is exceeded, but the release is not clearly worse: {counts}"))

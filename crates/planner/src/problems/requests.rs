@@ -12,7 +12,8 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
     let failing = view.routes().filter_map(|(service, route)| {
         let (address, name) = (route.address(), &service.spec.annotations.name);
         let tally = observed.requests.failing(&(service.id, address.clone()), observed.now)?;
-        let text = format!("https://{address} of service {name} fails: {tally} got a 5xx answer");
+        let text =
+            format!("https://{address} of service {name} fails: {tally} got a 5xx or no answer");
         let fault = service_fault(service, ProblemKind::RouteFailing, &text);
         let problem = Problem {
             key: format!("route/{address}"),
