@@ -48,7 +48,8 @@ fn manager_exports_prometheus_metrics() {
             assert!(before.contains_key(&series), "{series} is not in {before:?}");
         }
     }
-    let mount = "source=data,target=/data,volume-label=swarm.volume.scope=single";
+    let mount = "source=data,target=/data,volume-label=swarm.volume.scope=single,\
+                 volume-label=swarm.volume.shared=true";
     node.serve(
         "web",
         &["--replicas", "2", "--network", "host", "--mount", mount],
