@@ -1,7 +1,7 @@
 //! Files with variables, as Compose reads them: `.env`, and those that `env_file` names.
 //!
 //! A value is often a password that a database already has, so Compose's oddities are kept.
-//! `integration/docker/published/env_files.py` compares both programs on generated files.
+//! `integration/suites/docker/published/env_files.py` compares both programs on generated files.
 
 use std::collections::BTreeMap;
 

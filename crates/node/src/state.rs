@@ -76,7 +76,7 @@ mod tests {
         }
     }
 
-    /// The rows are the moments at which tests in `integration/node` kill a daemon.
+    /// The rows are the moments at which tests in `integration/suites/node` kill a daemon.
     #[test]
     fn a_node_that_was_killed_continues_in_the_state_of_its_files() {
         use NodeState::{Failed, Inactive, Locked, Manager, Worker};

@@ -7,7 +7,8 @@ use swarm_types::spec::task::TaskRuntime;
 use super::*;
 
 /// The folder of the tests with the stock client, whose files are deployed there.
-const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../integration/docker/tests/docker");
+const CLIENT: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../integration/suites/docker/tests/docker");
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/swarm");
 
 struct Files;

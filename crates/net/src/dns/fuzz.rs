@@ -1,4 +1,4 @@
-//! The entry for `integration/fuzz`.
+//! The entry for `integration/suites/fuzz`.
 
 use std::rc::Rc;
 

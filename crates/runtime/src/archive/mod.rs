@@ -114,7 +114,7 @@ pub(crate) async fn read(
     Ok(read.await.map_err(|stopped| Error::io("read the archive")(stopped.into()))??)
 }
 
-/// Reads an archive without containerd, for `integration/fuzz`.
+/// Reads an archive without containerd, for `integration/suites/fuzz`.
 #[cfg(feature = "fuzzing")]
 pub async fn fuzz_archive(archive: &[u8]) {
     let limits = ArchiveLimits { bytes: 16 << 20, members: 64 };

@@ -1,0 +1,124 @@
+# shellcheck shell=bash disable=SC2154 # `test` defines the variables and the helpers
+# The cases of `test` that send traffic through the proxy. They use names under .internal.
+
+TRAFFIC=$PWD/integration/suites/docker/https/traffic.py
+
+# python_service NAME COMMAND OPTION...: serves NAME.internal by traffic.py, with the Python of this host.
+python_service() {
+    local path mounts=()
+    for path in /usr /lib /lib64 "$TRAFFIC"; do
+        [ ! -e "$path" ] || mounts+=(--mount "type=bind,source=$path,target=$path,readonly")
+    done
+    on m1 --quiet service create --name "$1" --label "swarm.https=$1.internal" --label swarm.https.port=80 \
+        "${mounts[@]}" "${@:3}" --entrypoint /usr/bin/python3 web:1 "$TRAFFIC" "$2" >/dev/null
+}
+
+# client KIND HOST NODE: starts a client of traffic.py, and waits until it is connected.
+client() {
+    /usr/bin/python3 "$TRAFFIC" "$1" "$2" "${address[$3]}" "$dir/stop-clients" >"$dir/client-$1-$3" &
+    clients+=($!)
+    eventually grep -q ready "$dir/client-$1-$3"
+}
+
+# Ends the clients, and fails if one of them has failed.
+stop_clients() {
+    local pid
+    touch "$dir/stop-clients"
+    for pid in "${clients[@]}"; do wait "$pid" || die "a client of the proxy failed"; done
+    rm "$dir/stop-clients" "$dir"/client-*
+}
+
+case_protocols() {
+    local clients=() node answer began
+    local -x ROOTS=$dir/internal.pem
+    on m1 route root >"$ROOTS"
+    python_service echo serve --constraint node.hostname==m1
+    python_service calls serve-grpc
+    served echo.internal
+    for node in m1 m2; do
+        answer=$(get $node echo.internal -H 'X-Forwarded-For: 192.0.2.1' -w ' HTTP/%{http_version}')
+        [ "${answer#* }" = "$host_address HTTP/2" ] || die "expected the client's address and HTTP/2: $answer"
+    done
+    answer=$(curl -sS -o /dev/null -w '%{redirect_url}' --connect-to "::${address[m2]}:" 'http://echo.internal/a?b')
+    [ "$answer" = 'https://echo.internal/a?b' ] || die "HTTP redirects to '$answer'"
+
+    began=$SECONDS
+    client websocket echo.internal m2
+    client grpc calls.internal m2
+    on m1 --quiet service update --label-add swarm.https=echo.internal,more.internal echo >/dev/null
+    served more.internal
+    "$SWARM" dev kill --name "$NAME" m2
+    has_page m2 more.internal
+    NO_PROXY='*' "$SWARM" dev start --name "$NAME" m2
+    on m1 --quiet service update --label-add swarm.https=echo.internal,last.internal echo >/dev/null
+    served last.internal
+    # By default, Traefik ends the body of a request after 60 s.
+    sleep $((began + 65 > SECONDS ? began + 65 - SECONDS : 0))
+    stop_clients
+    on m1 service rm echo calls >/dev/null
+}
+
+# The service has no health check and no settings for updates.
+case_updates() {
+    local clients=()
+    local -x ROOTS=$dir/internal.pem
+    on m1 route root >"$ROOTS"
+    python_service steady serve
+    served steady.internal
+    client load steady.internal m1
+    client load steady.internal m2
+    on m1 --quiet service update --env-add VERSION=2 steady >/dev/null
+    on m1 --quiet service rollback steady >/dev/null
+    on m1 --quiet service scale steady=3 >/dev/null
+    on m1 node update --availability drain m3 >/dev/null
+    on m1 --quiet service scale steady=4 >/dev/null
+    on m1 --quiet service scale steady=1 >/dev/null
+    eventually has_one_task steady
+    stop_clients
+    on m1 node update --availability active m3 >/dev/null
+    on m1 service rm steady >/dev/null
+}
+
+has_one_task() { [ "$(on m1 service ps "$1" --format '{{.CurrentState}}' | grep -c ^Running)" = 1 ]; }
+
+# rate HOST PORT: prints the requests per second of 16 connections to m1.
+rate() {
+    h2load --h1 --clients 16 --duration 2 --connect-to "${address[m1]}:$2" "https://$1/health" >"$dir/rate"
+    grep -q ' 0 failed, 0 errored' "$dir/rate" || die "$(cat "$dir/rate")"
+    # h2load shows no bodies, but counts their bytes. Responses in flight at the end can add some.
+    awk -v size="$(curl -sSfk --connect-to "::${address[m1]}:$2" "https://$1/health" | wc -c)" '
+        /^requests:/ { succeeded = $8 }
+        /^traffic:/ { gsub(/[()]/, "", $(NF - 1)); bytes = $(NF - 1) + 0 }
+        END { exit !(size > 0 && succeeded > 0 && bytes >= size * succeeded) }' "$dir/rate" ||
+        die "responses lack their body: $(cat "$dir/rate")"
+    awk '/^finished/ { print $4 }' "$dir/rate"
+}
+
+# Compares a route with the same Traefik set up by hand: one router, to the name of the service on an overlay.
+case_throughput() {
+    local place=(--constraint node.hostname==m1)
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=hand.internal \
+        -keyout "$dir/hand.key" -out "$dir/hand.pem" 2>/dev/null
+    cat >"$dir/hand.yml" <<'END'
+http:
+  routers: {web: {rule: Host(`hand.internal`), service: web, tls: {}}}
+  services: {web: {loadBalancer: {servers: [{url: "http://fast"}]}}}
+tls: {certificates: [{certFile: /hand/hand.pem, keyFile: /hand/hand.key}]}
+END
+    on m1 network create --driver overlay hand >/dev/null
+    on m1 --quiet service create --name fast --network hand --label swarm.https=fast.internal "${place[@]}" nginx:1 >/dev/null
+    on m1 --quiet service create --name hand --network hand --publish mode=host,published=8443,target=443 "${place[@]}" \
+        --mount "type=bind,source=$dir,target=/hand,readonly" traefik:v3.7 \
+        traefik --entrypoints.https.address=:443 --providers.file.filename=/hand/hand.yml >/dev/null
+    eventually curl -sSfk --connect-to "::${address[m1]}:443" https://fast.internal/health
+    eventually curl -sSfk --connect-to "::${address[m1]}:8443" https://hand.internal/health
+    for _ in $(seq "$ROUNDS"); do
+        rate fast.internal 443 >>"$dir/rates-route"
+        rate hand.internal 8443 >>"$dir/rates-hand"
+    done
+    paste "$dir"/rates-{route,hand} | awk '{ print $1 / $2, $1 }' | sort -n | awk '{ ratio[NR] = $1; rate[NR] = $2 } END {
+        middle = int((NR + 1) / 2)
+        printf "https_requests %d 1/s\nhttps_requests_vs_by_hand %.2f x\n", rate[middle], ratio[middle]
+        printf "https_requests_vs_by_hand_min %.2f x\nhttps_requests_vs_by_hand_max %.2f x\n", ratio[1], ratio[NR] }'
+    on m1 service rm fast hand >/dev/null
+}
