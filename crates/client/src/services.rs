@@ -117,7 +117,7 @@ impl Client {
                 like: like.map(field::put_id),
             };
             let answer = call!(self.control().create_service(request))?;
-            self.changed(None, (answer.service, answer.warnings, answer.cursor))
+            self.changed(None, answer.service, answer.warnings, answer.cursor)
         })
     }
 
@@ -142,7 +142,7 @@ impl Client {
                 allow_older_image: self.allow_older_image,
             };
             let answer = call!(self.control().update_service(request))?;
-            self.changed(Some(service), (answer.service, answer.warnings, answer.cursor))
+            self.changed(Some(service), answer.service, answer.warnings, answer.cursor)
         })
     }
 
@@ -165,7 +165,7 @@ impl Client {
                 allow_second_writer: self.allow_second_writer,
             };
             let answer = call!(self.control().rollback_service(request))?;
-            self.changed(Some(service), (answer.service, answer.warnings, answer.cursor))
+            self.changed(Some(service), answer.service, answer.warnings, answer.cursor)
         })
     }
 
@@ -303,7 +303,9 @@ impl Client {
     fn changed(
         &self,
         before: Option<&Service>,
-        (service, warnings, cursor): (Option<v1::Service>, Vec<String>, Option<v1::WaitCursor>),
+        service: Option<v1::Service>,
+        warnings: Vec<String>,
+        cursor: Option<v1::WaitCursor>,
     ) -> Result<Changed, ClientError> {
         let service = field::part(service, "service").map_err(|error| self.unreadable(error))?;
         let cursor = cursor.map(WaitCursor::try_from).transpose();

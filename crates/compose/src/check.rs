@@ -58,19 +58,19 @@ impl Project {
         let project = specs.name;
         for service in specs.services {
             let name = service.spec.annotations.name.clone();
-            self.check_spec("services", (&project, &name), service.spec)?;
+            self.check_spec("services", &project, &name, service.spec)?;
         }
         for network in specs.networks.into_iter().filter(|it| !it.is_external) {
             let name = network.spec.annotations.name.clone();
-            self.check_spec("networks", (&project, &name), network.spec)?;
+            self.check_spec("networks", &project, &name, network.spec)?;
         }
         for secret in specs.secrets {
             let name = secret.annotations.name.clone();
-            self.check_spec("secrets", (&project, &name), secret)?;
+            self.check_spec("secrets", &project, &name, secret)?;
         }
         for config in specs.configs {
             let name = config.annotations.name.clone();
-            self.check_spec("configs", (&project, &name), config)?;
+            self.check_spec("configs", &project, &name, config)?;
         }
         Ok(())
     }
@@ -78,7 +78,8 @@ impl Project {
     fn check_spec(
         &self,
         section: &str,
-        (project, name): (&str, &str),
+        project: &str,
+        name: &str,
         spec: impl Spec,
     ) -> Result<(), ComposeError> {
         let Err(invalid) = validate(spec, &mut IdSource::seeded(0)) else { return Ok(()) };

@@ -12,7 +12,7 @@ use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, Severity};
-use swarm_types::{ClusterTime, Node, Service, Timestamp};
+use swarm_types::{ClockReading, ClusterTime, Node, Service, Timestamp};
 
 use crate::Core;
 use crate::control::task_counts::TaskCounts;
@@ -72,7 +72,7 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
         families.extend(nodes(&snapshot));
         families.extend(services(&snapshot));
         families.push(deployments(&snapshot));
-        let (now, ahead) = core.raft.now_and_ahead();
+        let ClockReading { now, ahead } = core.raft.clock();
         families.extend(jobs::families(snapshot.services().map(AsRef::as_ref), now.wall(ahead)));
         families.push(gauge(
             "swarm_cluster_clock_ahead_seconds",

@@ -126,8 +126,8 @@ pub(crate) async fn serve(
     let docker = docker_certificate(core.clone());
     let incoming = tls::serve_with_docker(listener, credentials.clone(), docker, stopping.clone());
     let incoming = incoming.filter_map(|Ok(connection)| {
-        let Some(user) = connection.user() else { return ready(Some(connection)) };
-        crate::users::accept(&core, connection, user, &users);
+        let Some((certificate, closed)) = connection.user() else { return ready(Some(connection)) };
+        crate::users::accept(&core, connection, certificate, closed, &users);
         ready(None)
     });
     let routes = routes(&core, &credentials);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use swarm_crypto::ca::root_expiry;
 use swarm_planner::Observations;
 use swarm_state::Snapshot;
+use swarm_types::ClockReading;
 use swarm_types::problem::Problem;
 
 use crate::Core;
@@ -70,7 +71,7 @@ pub(crate) fn observations(core: &Core, snapshot: &Snapshot) -> Observations {
 }
 
 fn local_observations(core: &Core, snapshot: &Snapshot) -> Observations {
-    let (now, clock_ahead) = core.raft.now_and_ahead();
+    let ClockReading { now, ahead: clock_ahead } = core.raft.clock();
     let root_expires_at = snapshot.cluster().and_then(|it| root_expiry(&it.root_ca.cert).ok());
     let requests = core.requests.history();
     Observations { now, clock_ahead, root_expires_at, requests, ..Observations::default() }

@@ -86,7 +86,8 @@ fn check(core: &Core, certificate: &UserCertificate) -> Result<(), Status> {
 pub(crate) fn accept(
     core: &Arc<Core>,
     stream: Connection,
-    (certificate, closed): (UserCertificate, CancellationToken),
+    certificate: UserCertificate,
+    closed: CancellationToken,
     node: &mpsc::Sender<UserConnection>,
 ) {
     let (owner, node) = (core.clone(), node.clone());

@@ -145,7 +145,7 @@ pub(crate) fn host(desired: &DesiredHost<'_>, seen: &ObservedHost) -> Vec<Op> {
     for link in &seen.ports {
         let Some(address) = leased.get(&link.name) else { continue };
         let mended = port(link, index, *address);
-        let pinned = address.is_none_or(|address| is_pinned(link, index, address, seen));
+        let pinned = address.is_none_or(|(ip, mac)| is_pinned(link, index, ip, mac, seen));
         if mended.is_empty() && !pinned {
             ops.extend(address.map(|(ip, mac)| Op::Pin(link.name.clone(), ip, mac)));
         }
@@ -175,12 +175,7 @@ fn bridge(desired: &DesiredHost<'_>, seen: &ObservedHost) -> Vec<Op> {
     ops
 }
 
-fn is_pinned(
-    link: &Link,
-    bridge: u32,
-    (address, mac): (Ipv4Addr, Mac),
-    seen: &ObservedHost,
-) -> bool {
+fn is_pinned(link: &Link, bridge: u32, address: Ipv4Addr, mac: Mac, seen: &ObservedHost) -> bool {
     seen.neighbours.contains(&Neighbour { address, link: bridge, mac })
         && seen.forwardings.contains(&Forwarding { mac, link: link.index, remote: None })
 }
@@ -228,7 +223,7 @@ pub(crate) fn namespace(seen: &Task) -> Vec<Op> {
 pub(crate) fn task(desired: &DesiredTask<'_>, seen: &Task) -> Vec<Op> {
     let mut ops = namespace(seen);
     match desired.lease.on_bridge() {
-        Some(address) => ops.extend(pair(desired, address, seen)),
+        Some((address, mac)) => ops.extend(pair(desired, address, mac, seen)),
         None if seen.port.is_some() => ops.push(Op::DeleteLink(link_of(desired.id))),
         None => {}
     }
@@ -252,7 +247,7 @@ pub(crate) fn task(desired: &DesiredTask<'_>, seen: &Task) -> Vec<Op> {
 }
 
 /// Creates the pair of links, and sets up its end in the namespace.
-fn pair(desired: &DesiredTask<'_>, (address, mac): (Ipv4Addr, Mac), seen: &Task) -> Vec<Op> {
+fn pair(desired: &DesiredTask<'_>, address: Ipv4Addr, mac: Mac, seen: &Task) -> Vec<Op> {
     let mut ops = Vec::new();
     let whole = seen.port.as_ref().is_some_and(|it| !is_retired(it))
         && seen.link.as_ref().is_some_and(|link| link.mac == Some(mac));

@@ -259,7 +259,7 @@ impl HostNetwork {
         let links: Vec<_> =
             networks.into_iter().zip(lease.networks.iter().map(|one| one.address)).collect();
         self.with(|kernel| {
-            let mut seen = observe::task(kernel, id, (&netns, &inside), &self.bridge, keys)?;
+            let mut seen = observe::task(kernel, id, &netns, &inside, &self.bridge, keys)?;
             let scope = self.scope(id, &netns, &inside);
             if !links.is_empty() {
                 // Create the links of cluster networks first: programs that use a host's first link
@@ -271,7 +271,7 @@ impl HostNetwork {
             apply(kernel, scope, &diff::task(&task, &seen))?;
             if links.is_empty() {
                 let failed = |source| NetError::kernel(format!("set up IPv6 of {id}"), source);
-                ipv6::sync_task(&kernel.route, (id, &lease), &[], self.gateway).map_err(failed)?;
+                ipv6::sync_task(&kernel.route, id, &lease, &[], self.gateway).map_err(failed)?;
             }
             crate::macvlan::route_task(kernel, &lease, way_out)?;
             datagrams::redirect(kernel, &datagrams::receivers([&lease]))

@@ -147,7 +147,8 @@ fn sync_link(
 /// its lease, and `gateway` is the address of the gateway bridge.
 pub(crate) fn sync_task(
     host: &RouteSocket,
-    (id, lease): (&str, &Lease),
+    id: &str,
+    lease: &Lease,
     networks: &[Arc<ClusterNetwork>],
     gateway: Ipv4Network,
 ) -> io::Result<()> {

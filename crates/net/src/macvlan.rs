@@ -83,7 +83,8 @@ pub(crate) fn remove_vlans(
 fn create(
     host: &mut RouteSocket,
     inside: &mut Inside,
-    (parent, mode): (u32, &str),
+    parent: u32,
+    mode: &str,
     network: &str,
     link: &TaskLink<'_>,
 ) -> io::Result<()> {
@@ -159,7 +160,7 @@ impl HostNetwork {
             let (network, parent) = (network.name.clone(), macvlan.parent.clone());
             return Err(NetError::NoParent { network, parent });
         };
-        create(&mut kernel.route, inside, (index, &macvlan.mode), &network.id, link).map_err(failed)
+        create(&mut kernel.route, inside, index, &macvlan.mode, &network.id, link).map_err(failed)
     }
 
     /// Removes a task's links on these networks. The kernel would remove them with the namespace, but later:

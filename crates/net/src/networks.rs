@@ -106,7 +106,7 @@ impl HostNetwork {
     pub(crate) fn repair_published(&self) -> Result<(), NetError> {
         let is_there = self.namespaces.join(names::ingress()).exists();
         let Some((_, mesh)) = self.mesh().filter(|_| is_there) else { return Ok(()) };
-        let bridge = (self.bridge(), self.subnet());
+        let bridge = mesh::GatewayBridge { name: self.bridge(), subnet: self.subnet() };
         self.with(|kernel| mesh::sync_host(kernel, &mesh, bridge))
     }
 
@@ -179,10 +179,10 @@ impl HostNetwork {
                 Ok(())
             };
         };
-        let bridge = (self.bridge(), self.subnet());
+        let bridge = mesh::GatewayBridge { name: self.bridge(), subnet: self.subnet() };
         self.with(|kernel| {
             let mut overlay = self.sync_overlay(kernel, &network)?;
-            let synced = mesh::sync(kernel, &file, &mut overlay, (&mesh, network.mtu), bridge)?;
+            let synced = mesh::sync(kernel, &file, &mut overlay, &mesh, network.mtu, bridge)?;
             self.networks.stale().ended_by_ipvs.extend(synced.ended);
             if synced.is_linked_anew {
                 self.sync_overlay(kernel, &network)?;
@@ -233,7 +233,7 @@ impl HostNetwork {
                     written |= mesh::task_table(side).sync(&mut nft)?;
                 }
             }
-            ipv6::sync_task(route, (id, lease), &networks, self.gateway)?;
+            ipv6::sync_task(route, id, lease, &networks, self.gateway)?;
             if let Some(side) = &side {
                 mesh::sync_routes(&mut route.again()?, side)?;
             }

@@ -156,7 +156,8 @@ pub(crate) struct Task {
 pub(crate) fn task(
     kernel: &mut Kernel,
     id: &str,
-    (file, inside): (&Path, &str),
+    file: &Path,
+    inside: &str,
     bridge: &str,
     keys: impl Iterator<Item = Vec<u8>>,
 ) -> Result<Task, NetError> {

@@ -136,7 +136,7 @@ impl files_server::Files for Files {
                 let Some(remote) = remote else { return write(&local, id, header, parts).await };
                 let (first, mut client) =
                     (v1::WriteFilesRequest { part: Some(Sent::Header(header)) }, remote.files());
-                remote.upload((first, parts), |request| client.write(request), answer).await?;
+                remote.upload(first, parts, |request| client.write(request), answer).await?;
                 answered.try_recv().unwrap_or_else(|_| {
                     Err(Status::data_loss("the node did not confirm the files"))
                 })

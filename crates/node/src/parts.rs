@@ -147,7 +147,7 @@ impl Parts {
         let (mut agent, stop) = (self.agent.state(), background.stop.clone());
         self.keys = Some(background.tasks.spawn(async move {
             let follow =
-                autolock::follow(&raft, &mut keys, &path, (&mut own_key, &index), &mut agent);
+                autolock::follow(&raft, &mut keys, &path, &mut own_key, &index, &mut agent);
             stop.run_until_cancelled(follow).await;
             keys
         }));

@@ -124,7 +124,7 @@ fn evict(builder: &mut PlanBuilder<'_>, work: &mut Work) -> Vec<(NodeId, Vec<Ser
 /// Replaces marks by the objects that must be planned: a removed service by its tasks, and a slot
 /// by its whole service if they depend on each other. Returns the slots that can be planned alone.
 fn complete(view: &Snapshot, work: &mut Work) -> Vec<(ServiceId, NodeId)> {
-    let part = |slot: &(ServiceId, NodeId)| is_part_of_more(view, *slot);
+    let part = |&(service, node): &(ServiceId, NodeId)| is_part_of_more(view, service, node);
     let slots = std::mem::take(&mut work.slots);
     let (whole, mut slots): (Vec<_>, Vec<_>) = slots.into_iter().partition(part);
     work.services.extend(whole.into_iter().map(|(service, _)| service));
@@ -170,7 +170,7 @@ fn plan_slot(builder: &mut PlanBuilder<'_>, service: ServiceId, node: NodeId) {
 
 /// True if the slot cannot be planned alone, because an update is running or may start, because the
 /// service is a job, or because it is or was removed.
-fn is_part_of_more(view: &Snapshot, (id, node): (ServiceId, NodeId)) -> bool {
+fn is_part_of_more(view: &Snapshot, id: ServiceId, node: NodeId) -> bool {
     let Some(service) = view.service(&id) else { return true };
     let mut tasks = view.tasks_of_service_on_node(&id, &node).peekable();
     let mut other_spec = false;

@@ -10,7 +10,7 @@ use openraft::raft::VoteResponse;
 use openraft::rt::WatchReceiver as _;
 use swarm_disk::FreeSpace;
 use swarm_state::Snapshot;
-use swarm_types::{ClusterTime, NodeId};
+use swarm_types::{ClockReading, ClusterTime, NodeId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -122,14 +122,15 @@ impl Raft {
     /// state, so delays since a time in the state are measured with it.
     #[must_use]
     pub fn now(&self) -> ClusterTime {
-        self.now_and_ahead().0
+        self.clock().now
     }
 
     /// As [`Self::now`], and how far that time is ahead of this host's wall clock. The two differ if a
     /// leader's clock has been ahead.
     #[must_use]
-    pub fn now_and_ahead(&self) -> (ClusterTime, std::time::Duration) {
-        self.0.publisher.now_and_ahead()
+    pub fn clock(&self) -> ClockReading {
+        let (now, ahead) = self.0.publisher.now_and_ahead();
+        ClockReading { now, ahead }
     }
 
     /// The state with the entries that this member has applied, and all later changes.

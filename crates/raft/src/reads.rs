@@ -175,7 +175,7 @@ impl ReadIndexBatcher {
                 }
                 Leader::Other(id, member) => {
                     let request = Request::ReadIndex(v1::ReadIndex { timeout_ms: millis(left) });
-                    match self.peers.call((id, &member), request, left).await {
+                    match self.peers.call(id, &member, request, left).await {
                         Ok(Response::ReadIndex(answer)) => Some(answer.last.map(log_id)),
                         _ => None,
                     }
@@ -278,7 +278,7 @@ async fn answering(raft: &OpenRaft, peers: &Peers) -> Vec<(MemberId, NodeId)> {
     let members: Vec<_> = membership.nodes().collect();
     let asked = members.into_iter().map(async |(id, member)| {
         let is_this = *id == peers.me();
-        let call = peers.call((*id, member), Request::Status(()), STATUS_TIMEOUT);
+        let call = peers.call(*id, member, Request::Status(()), STATUS_TIMEOUT);
         (is_this || call.await.is_ok()).then_some((*id, member.node))
     });
     join_all(asked).await.into_iter().flatten().collect()

@@ -85,5 +85,5 @@ pub use sensitive::Sensitive;
 pub use spec::task::ContainerRef;
 pub use start_failure::StartFailure;
 pub use task_state::TaskState;
-pub use time::{ClusterTime, Timestamp};
+pub use time::{ClockReading, ClusterTime, Timestamp};
 pub use validate::{Invalid, Validated, validate};

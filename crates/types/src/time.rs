@@ -18,6 +18,23 @@ impl Timestamp {
     }
 }
 
+/// The cluster's time, and its offset from the wall clock at that moment.
+#[derive(Clone, Copy, Debug)]
+pub struct ClockReading {
+    /// The cluster's time.
+    pub now: ClusterTime,
+    /// How far `now` is ahead of the wall clock.
+    pub ahead: Duration,
+}
+
+impl ClockReading {
+    /// The wall time of this reading.
+    #[must_use]
+    pub fn wall(self) -> Timestamp {
+        self.now.wall(self.ahead)
+    }
+}
+
 /// Nanoseconds since the Unix epoch on the cluster's clock, which orders changes and measures delays.
 ///
 /// This clock never goes back. After a leader's wall clock was fast, it stays ahead for a while.

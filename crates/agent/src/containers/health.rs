@@ -60,14 +60,14 @@ async fn probe(parts: Arc<Parts>, task: Task, view: Arc<watch::Sender<ContainerV
     };
     // It was paused.
     let health = Health::resumed(known.unwrap_or_default(), &check);
-    show_health(&parts.executor, task.id, &check, health, |state, probe| {
+    show_health(&parts.executor, task.id, &check, health, |(state, failing_streak), probe| {
         let Some(view) = sender.upgrade() else { return };
         view.send_modify(|it| {
             let before = it.health.as_ref().map(|health| health.state);
-            it.health.get_or_insert_default().update(state, probe);
+            it.health.get_or_insert_default().update(state, failing_streak, probe);
             // The view has the present name of the container.
             let named = it.container.task.clone().and_then(|task| Task::try_from(task).ok());
-            if let Some(event) = named.and_then(|task| events::health(&task, before, state.0)) {
+            if let Some(event) = named.and_then(|task| events::health(&task, before, state)) {
                 parts.events().publish(event);
             }
         });

@@ -204,11 +204,11 @@ fn cpu(nano_cpus: i64, cgroup: &CgroupSettings, host: &CgroupSupport) -> Checked
         "CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)",
     )?;
     refuse((1..1000).contains(&quota), "CPU cfs quota can not be less than 1ms (i.e. 1000)")?;
-    cpuset(("cpus", "CPUs"), &cgroup.cpuset_cpus, &host.cpus)?;
-    cpuset(("mems", "memory nodes"), &cgroup.cpuset_mems, &host.memory_nodes)
+    cpuset("cpus", "CPUs", &cgroup.cpuset_cpus, &host.cpus)?;
+    cpuset("mems", "memory nodes", &cgroup.cpuset_mems, &host.memory_nodes)
 }
 
-fn cpuset((option, noun): (&str, &str), wanted: &str, online: &str) -> Checked {
+fn cpuset(option: &str, noun: &str, wanted: &str, online: &str) -> Checked {
     let invalid =
         || format!("Invalid value {wanted} for cpuset {option}: invalid format: {wanted}");
     let is_available =

@@ -269,7 +269,7 @@ impl<E: Executor> Sessions<E> {
             streams.clone(),
         );
         let (managers, state, store) = (&mut self.managers, &self.state, &self.store);
-        let mut on_message = |message| learn(manager, message, managers, (state, store));
+        let mut on_message = |message| learn(manager, message, managers, state, store);
         on_message(first);
         self.reporter.resend_all();
         let ended = tokio::select! {
@@ -341,7 +341,8 @@ fn learn(
     manager: &str,
     mut message: v1::SessionMessage,
     managers: &mut Managers,
-    (state, store): (&watch::Sender<AgentState>, &Store),
+    state: &watch::Sender<AgentState>,
+    store: &Store,
 ) {
     let node = streams::node(&mut message).map(Box::new);
     let own = node.as_ref().filter(|_| managers.has_own()).map(|node| field::put_id(node.id));

@@ -140,7 +140,7 @@ async fn assignments_are_carried_out_and_reported() {
 
     manager.until(|recorded| recorded.reports.contains(&(web.id, TaskState::Running))).await;
     let ended = [wanted(&web, TaskState::Shutdown)];
-    manager.send(message(Kind::Incremental, 11, ("1", "2"), &ended)).await;
+    manager.send(message(Kind::Incremental, 11, "1", "2", &ended)).await;
     manager.until(|recorded| recorded.reports.contains(&(web.id, TaskState::Shutdown))).await;
 
     manager.until(|recorded| recorded.heartbeats >= 3).await;
@@ -157,7 +157,7 @@ async fn task_starts_beside_an_unreadable_item_of_70_mib() {
     let manager = Manager::start(&[&web]).await;
     let agent = Agent::start(&[&manager]);
     manager.until(|recorded| recorded.reports.contains(&(web.id, TaskState::Running))).await;
-    let mut large = message(Kind::Incremental, 11, ("1", "2"), std::slice::from_ref(&api));
+    let mut large = message(Kind::Incremental, 11, "1", "2", std::slice::from_ref(&api));
     large.templates.push(Default::default());
     large.templates[0].service_annotations.get_or_insert_default().name = "x".repeat(70 << 20);
 
@@ -265,7 +265,7 @@ async fn a_gap_reopens_the_assignments_and_not_the_session() {
 
     manager.change(|recorded| recorded.tasks.push(late.clone()));
     let ended = [wanted(&web, TaskState::Shutdown)];
-    manager.send(message(Kind::Incremental, 12, ("5", "6"), &ended)).await;
+    manager.send(message(Kind::Incremental, 12, "5", "6", &ended)).await;
 
     manager.until(|recorded| recorded.reports.contains(&(late.id, TaskState::Running))).await;
     let recorded = manager.recorded.borrow().clone();
@@ -397,7 +397,7 @@ async fn session_publishes_manager_list() {
     let next = v1::ManagerAddress { node: vec![1], addr: "next:1".to_owned() };
     let recorded = v1::SessionMessage { managers: vec![next], ..v1::SessionMessage::default() };
 
-    learn("old:1", recorded, &mut managers, (&state, &store));
+    learn("old:1", recorded, &mut managers, &state, &store);
 
     assert_eq!(state.borrow().managers(), ["next:1"]);
 }

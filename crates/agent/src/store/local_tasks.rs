@@ -94,7 +94,8 @@ impl LocalHealth {
 
     pub(crate) fn update(
         &mut self,
-        (state, failing_streak): (HealthState, u32),
+        state: HealthState,
+        failing_streak: u32,
         probe: Option<ProbeRecord>,
     ) {
         (self.state, self.failing_streak) = (state, failing_streak);
@@ -174,14 +175,15 @@ impl LocalTasks {
     pub(crate) fn set_health(
         &self,
         id: TaskId,
-        (state, failing_streak): (HealthState, u32),
+        state: HealthState,
+        failing_streak: u32,
         probe: Option<ProbeRecord>,
     ) {
         self.all.send_if_modified(|tasks| {
             let Some(local) = tasks.get_mut(&id) else { return false };
             let before = local.health.as_ref().map(|health| health.state);
             self.publish(events::health(&local.task, before, state));
-            local.health.get_or_insert_default().update((state, failing_streak), probe);
+            local.health.get_or_insert_default().update(state, failing_streak, probe);
             before != Some(state)
         });
     }
@@ -306,7 +308,7 @@ mod tests {
         tasks.follow(&[status(TaskState::Ready, 0, None), status(TaskState::Starting, 0, None)]);
         tasks.follow(&[status(TaskState::Starting, 7, None)]);
         for state in [HealthState::Starting, HealthState::Healthy, HealthState::Healthy] {
-            tasks.set_health(task.id, (state, 0), None);
+            tasks.set_health(task.id, state, 0, None);
         }
         tasks.follow(&[
             status(TaskState::Running, 7, None),

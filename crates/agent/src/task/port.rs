@@ -36,7 +36,8 @@ pub(super) async fn until_changed<E: Executor>(
     executor: &E,
     task: &Task,
     port: u16,
-    (status, age): (&TaskStatus, Age),
+    status: &TaskStatus,
+    age: Age,
 ) -> Result<Seen, ExecError> {
     let probing = async {
         loop {

@@ -359,8 +359,8 @@ impl<E: Executor> Runner<E> {
         let check = self.executor.check(task).await?;
         self.adoption.done(self.task);
         if let Some(port) = port::awaited(task, &self.status).filter(|_| check.is_none()) {
-            let known = (&self.status, self.age());
-            return port::until_changed(&*self.executor, task, port, known).await;
+            return port::until_changed(&*self.executor, task, port, &self.status, self.age())
+                .await;
         }
         let known = match self.status.state {
             _ if self.status.unhealthy => HealthState::Unhealthy,
@@ -370,13 +370,15 @@ impl<E: Executor> Runner<E> {
         let tasks = &self.store.tasks;
         if known == HealthState::Healthy && self.status.restarts > 0 {
             // The task has stayed RUNNING, but its new process needs the start period again.
-            let starting = (HealthState::Starting, self.age());
-            match until_changed(&*self.executor, tasks, task, check.clone(), starting).await? {
+            let starting = HealthState::Starting;
+            match until_changed(&*self.executor, tasks, task, check.clone(), starting, self.age())
+                .await?
+            {
                 Seen::Healthy => {}
                 seen => return Ok(seen),
             }
         }
-        let changed = until_changed(&*self.executor, tasks, task, check, (known, self.age()));
+        let changed = until_changed(&*self.executor, tasks, task, check, known, self.age());
         client::while_attached(&*self.executor, task, changed).await
     }
 

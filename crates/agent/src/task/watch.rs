@@ -50,15 +50,18 @@ pub(crate) async fn until_changed<E: Executor>(
     tasks: &LocalTasks,
     task: &Task,
     check: Option<Check>,
-    (known, age): (HealthState, Age),
+    known: HealthState,
+    age: Age,
 ) -> Result<Seen, ExecError> {
     match check {
         None if known == HealthState::Healthy => executor.wait(task).await.map(Seen::Exited),
         None => Ok(Seen::Healthy),
         Some(check) => {
-            let show = |current, record| tasks.set_health(task.id, current, record);
+            let show = |(state, failing_streak), record| {
+                tasks.set_health(task.id, state, failing_streak, record)
+            };
             let mut health = Health::resumed(known, &check);
-            let probing = probe(executor, task.id, &check, (&mut health, age), &show);
+            let probing = probe(executor, task.id, &check, &mut health, age, &show);
             first(executor, task, probing).await
         }
     }
@@ -75,7 +78,7 @@ pub(crate) async fn show_health<E: Executor>(
 ) {
     let age = Age::of(Duration::ZERO);
     loop {
-        probe(executor, task, check, (&mut health, age), &show).await;
+        probe(executor, task, check, &mut health, age, &show).await;
     }
 }
 
@@ -101,7 +104,8 @@ async fn probe<E: Executor>(
     executor: &E,
     task: TaskId,
     check: &Check,
-    (health, age): (&mut Health, Age),
+    health: &mut Health,
+    age: Age,
     show: &impl Fn(HealthSummary, Option<ProbeRecord>),
 ) -> Seen {
     let mut row = 0;

@@ -47,7 +47,7 @@ pub(super) fn container(spec: docker::ContainerSpec) -> Result<ContainerSpec, Re
         dns: DnsConfig { nameservers, search, options },
         secrets: spec.secrets.into_iter().map(secret).collect::<Result<_, _>>()?,
         configs: spec.configs.into_iter().map(config).collect::<Result<_, _>>()?,
-        isolation: word((PATH, "Isolation"), &spec.isolation, &isolations, words::isolation)?,
+        isolation: word(PATH, "Isolation", &spec.isolation, &isolations, words::isolation)?,
         sysctls: spec.sysctls,
         capability_add: spec.capability_add,
         capability_drop: spec.capability_drop,
@@ -136,5 +136,5 @@ fn seccomp(spec: &docker::Seccomp) -> Result<Option<Seccomp>, ReadError> {
 fn apparmor_profile(spec: &docker::AppArmor) -> Result<String, ReadError> {
     let mode = |profile| if profile == apparmor::DEFAULT { "default" } else { "disabled" };
     let profiles = [apparmor::DEFAULT, apparmor::UNCONFINED];
-    Ok(word((PATH, "Privileges.AppArmor.Mode"), &spec.mode, &profiles, mode)?.to_owned())
+    Ok(word(PATH, "Privileges.AppArmor.Mode", &spec.mode, &profiles, mode)?.to_owned())
 }

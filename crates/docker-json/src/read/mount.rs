@@ -22,10 +22,10 @@ pub(super) fn mount(spec: &docker::Mount, path: &str) -> Result<Mount, ReadError
     let consistencies = [Consistency::Full, Consistency::Cached, Consistency::Delegated];
     let consistency = match spec.consistency.as_str() {
         "default" => Consistency::Default,
-        other => word((path, "Consistency"), other, &consistencies, words::consistency)?,
+        other => word(path, "Consistency", other, &consistencies, words::consistency)?,
     };
     Ok(Mount {
-        kind: word((path, "Type"), &spec.kind, &kinds, words::mount_kind)?,
+        kind: word(path, "Type", &spec.kind, &kinds, words::mount_kind)?,
         source: spec.source.clone(),
         target: spec.target.clone(),
         read_only: spec.read_only,
@@ -46,9 +46,9 @@ fn bind(spec: &docker::BindOptions, path: &str) -> Result<BindOptions, ReadError
         Propagation::RSlave,
         Propagation::Slave,
     ];
-    let field = (path, "BindOptions.Propagation");
+    let key = "BindOptions.Propagation";
     Ok(BindOptions {
-        propagation: word(field, &spec.propagation, &all, words::propagation)?,
+        propagation: word(path, key, &spec.propagation, &all, words::propagation)?,
         non_recursive: spec.non_recursive,
         create_mountpoint: spec.create_mountpoint,
         read_only_non_recursive: spec.read_only_non_recursive,

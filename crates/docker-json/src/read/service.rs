@@ -47,7 +47,8 @@ pub(super) fn invalid(path: &str, key: &str, expected: impl Into<String>) -> Rea
 
 /// The element of `all` whose `name` is `text`, or the default for an empty text.
 pub(super) fn word<T: Copy + Default>(
-    (path, key): (&str, &str),
+    path: &str,
+    key: &str,
     text: &str,
     all: &[T],
     name: impl Fn(T) -> &'static str,
@@ -89,11 +90,11 @@ fn update(spec: &docker::UpdateConfig, path: &str) -> Result<UpdateConfig, ReadE
     Ok(UpdateConfig {
         parallelism: spec.parallelism,
         delay: spec.delay.0,
-        failure_action: word((path, "FailureAction"), action, &actions, words::failure_action)?,
+        failure_action: word(path, "FailureAction", action, &actions, words::failure_action)?,
         monitor: if monitor.is_zero() { UpdateConfig::default().monitor } else { monitor },
         names_default_monitor: false,
         max_failure_millionths: millionths(spec.max_failure_ratio.0, path)?,
-        order: word((path, "Order"), &spec.order, &orders, words::update_order)?,
+        order: word(path, "Order", &spec.order, &orders, words::update_order)?,
     })
 }
 
@@ -108,7 +109,7 @@ fn millionths(ratio: f64, path: &str) -> Result<u32, ReadError> {
 fn endpoint(spec: docker::EndpointSpec) -> Result<EndpointSpec, ReadError> {
     let modes = [EndpointMode::Vip, EndpointMode::DnsRr];
     Ok(EndpointSpec {
-        mode: word(("EndpointSpec", "Mode"), &spec.mode, &modes, words::endpoint_mode)?,
+        mode: word("EndpointSpec", "Mode", &spec.mode, &modes, words::endpoint_mode)?,
         ports: spec.ports.into_iter().map(port).collect::<Result<_, _>>()?,
     })
 }
@@ -119,10 +120,10 @@ fn port(spec: docker::PortConfig) -> Result<PortConfig, ReadError> {
     let modes = [PublishMode::Ingress, PublishMode::Host];
     Ok(PortConfig {
         name: spec.name,
-        protocol: word((path, "Protocol"), &spec.protocol, &protocols, Protocol::as_str)?,
+        protocol: word(path, "Protocol", &spec.protocol, &protocols, Protocol::as_str)?,
         target: spec.target_port,
         published: spec.published_port,
-        mode: word((path, "PublishMode"), &spec.publish_mode, &modes, words::publish_mode)?,
+        mode: word(path, "PublishMode", &spec.publish_mode, &modes, words::publish_mode)?,
         host_ip: None,
     })
 }

@@ -120,11 +120,11 @@ fn resource(spec: docker::GenericResource) -> GenericResource {
 }
 
 fn restart(spec: &docker::RestartPolicy) -> Result<RestartPolicy, ReadError> {
-    let field = ("TaskTemplate.RestartPolicy", "Condition");
+    let path = "TaskTemplate.RestartPolicy";
     let all = [RestartCondition::None, RestartCondition::OnFailure, RestartCondition::Any];
     let default = RestartPolicy::default();
     Ok(RestartPolicy {
-        condition: word(field, &spec.condition, &all, words::restart_condition)?,
+        condition: word(path, "Condition", &spec.condition, &all, words::restart_condition)?,
         delay: spec.delay.map_or(default.delay, |it| it.0),
         max_attempts: spec.max_attempts,
         window: spec.window.0,

@@ -143,7 +143,7 @@ fn collect(path: &mut Vec<String>, old: &Value, new: &Value, found: &mut Vec<Dif
         let (old, new) = (before.get(key), after.get(key));
         // Entries of a list that have no key of their own.
         if is_set {
-            collect_entry(path, (old, &before), (new, &after), found);
+            collect_entry(path, old, new, &before, &after, found);
             continue;
         }
         path.push(key.clone());
@@ -152,14 +152,13 @@ fn collect(path: &mut Vec<String>, old: &Value, new: &Value, found: &mut Vec<Dif
     }
 }
 
-/// An entry of a list if the list has it, and the whole list.
-type Entry<'v> = (Option<&'v Value>, &'v BTreeMap<String, Value>);
-
 /// An entry that only one of two lists has. A secret, config or mount may have changed instead.
 fn collect_entry(
     path: &mut Vec<String>,
-    (old, before): Entry<'_>,
-    (new, after): Entry<'_>,
+    old: Option<&Value>,
+    new: Option<&Value>,
+    before: &BTreeMap<String, Value>,
+    after: &BTreeMap<String, Value>,
     found: &mut Vec<Difference>,
 ) {
     let is_same = |one: &Value, other: &Value| {

@@ -7,7 +7,7 @@ use swarm_state::Snapshot;
 use swarm_types::spec::cluster::{CaConfig, ClusterSpec};
 use swarm_types::validate::validate;
 use swarm_types::{
-    Change, Cluster, ClusterTime, Expect, Expected, IdSource, ObjectId, Principal, RequestId,
+    Change, ClockReading, Cluster, Expect, Expected, IdSource, ObjectId, Principal, RequestId,
     Sensitive, Timestamp,
 };
 use tonic::Status;
@@ -26,7 +26,7 @@ impl Control {
     ) -> Result<v1::GetClusterResponse, Status> {
         let view = self.view(request.stale).await?;
         Ok(v1::GetClusterResponse {
-            cluster: Some(cluster_view(&view.snapshot, self.core.raft.now_and_ahead())?),
+            cluster: Some(cluster_view(&view.snapshot, self.core.raft.clock())?),
             applied_index: view.index(),
             age_ms: view.age_ms,
         })
@@ -43,7 +43,7 @@ impl Control {
         let snapshot = self.view(false).await?.snapshot;
         // A retry must not be checked against the settings that it has written.
         if was_applied(&snapshot, request)? {
-            let cluster = Some(cluster_view(&snapshot, self.core.raft.now_and_ahead())?);
+            let cluster = Some(cluster_view(&snapshot, self.core.raft.clock())?);
             return Ok(v1::UpdateClusterResponse { cluster, warnings });
         }
         backup::check_settings(&snapshot, spec.backup.as_ref()).await?;
@@ -77,7 +77,7 @@ impl Control {
         }
         self.change_all(request, expect, changes).await?;
         let snapshot = self.core.raft.snapshot();
-        let cluster = Some(cluster_view(&snapshot, self.core.raft.now_and_ahead())?);
+        let cluster = Some(cluster_view(&snapshot, self.core.raft.clock())?);
         Ok(v1::UpdateClusterResponse { cluster, warnings })
     }
 
@@ -130,17 +130,14 @@ impl Control {
 }
 
 /// The cluster without its secrets.
-fn cluster_view(
-    snapshot: &Snapshot,
-    (now, ahead): (ClusterTime, std::time::Duration),
-) -> Result<v1::ClusterView, Status> {
+fn cluster_view(snapshot: &Snapshot, clock: ClockReading) -> Result<v1::ClusterView, Status> {
     let cluster = cluster(snapshot)?;
     let tls = wanted_tls_info(&cluster.root_ca).ok().as_ref().map(Into::into);
-    let clock_ahead_ms = u64::try_from(ahead.as_millis()).unwrap_or(u64::MAX);
+    let clock_ahead_ms = u64::try_from(clock.ahead.as_millis()).unwrap_or(u64::MAX);
     Ok(v1::ClusterView {
         tls,
         clock_ahead_ms,
-        backup: schedule::view(snapshot, now),
+        backup: schedule::view(snapshot, clock.now),
         ..cluster.into()
     })
 }

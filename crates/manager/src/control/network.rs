@@ -62,8 +62,9 @@ impl Control {
         let check = |view: &Snapshot| {
             left_user(view, id).map(Status::failed_precondition).map_or(Ok(()), Err)
         };
-        let target = (ObjectId::Network(id), Change::RemoveNetwork(id));
-        let warnings = self.remove_unneeded(request, target, removal, check).await?;
+        let change = Change::RemoveNetwork(id);
+        let warnings =
+            self.remove_unneeded(request, ObjectId::Network(id), change, removal, check).await?;
         Ok(v1::RemoveNetworkResponse { warnings })
     }
 }

@@ -213,7 +213,7 @@ impl Control {
             }
             Ok(())
         };
-        self.remove_unneeded(request, (P::OBJECT(id), P::REMOVE(id)), removal, check).await
+        self.remove_unneeded(request, P::OBJECT(id), P::REMOVE(id), removal, check).await
     }
 
     /// The object after a change.

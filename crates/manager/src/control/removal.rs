@@ -19,7 +19,8 @@ impl Control {
     pub(super) async fn remove_unneeded(
         &self,
         request: RequestId,
-        (object, change): (ObjectId, Change),
+        object: ObjectId,
+        change: Change,
         removal: Removal,
         check: impl FnOnce(&Snapshot) -> Result<(), Status> + Send,
     ) -> Result<Vec<String>, Status> {

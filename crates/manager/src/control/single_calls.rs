@@ -88,11 +88,7 @@ mod tests {
     use crate::testing::World;
 
     /// Writes a service of the stack `shop`. With `is_swarm`, the call is part of a command of `swarm`.
-    async fn write(
-        world: &mut World,
-        is_swarm: bool,
-        (name, version, replicas): (&str, &str, u64),
-    ) {
+    async fn write(world: &mut World, is_swarm: bool, name: &str, version: &str, replicas: u64) {
         let mut spec =
             ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..Default::default() };
         name.clone_into(&mut spec.annotations.name);
@@ -112,10 +108,10 @@ mod tests {
     async fn calls_of_one_deploy_are_undone_together_and_later_scaling_stays() {
         let mut world = World::new().await;
         let target = |world: &World| rollback_target(&world.core.raft.snapshot(), "shop");
-        write(&mut world, true, ("app", "1", 1)).await;
+        write(&mut world, true, "app", "1", 1).await;
         assert!(target(&world).is_none());
-        for service in [("app", "2", 1), ("new", "2", 1), ("app", "2", 5)] {
-            write(&mut world, false, service).await;
+        for (name, version, replicas) in [("app", "2", 1), ("new", "2", 1), ("app", "2", 5)] {
+            write(&mut world, false, name, version, replicas).await;
         }
 
         let Some(RollbackTarget::Specs(specs, _)) = target(&world) else { panic!("no target") };

@@ -1,8 +1,6 @@
 //! Volumes: list, change the scope, adopt, reset, remove. Also what the removal or the drain of a
 //! node means for its volumes.
 
-use std::time::Duration;
-
 use swarm_planner::{
     VolumeState, VolumeStatus, check_disruption, check_orphaned_writer, check_per_node,
     check_reset, check_volume_writers, lost_with, missing_repository, scope_change, tied_services,
@@ -12,7 +10,8 @@ use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::object::volume::{VolumeScope, copy_option};
 use swarm_types::{
-    Change, ClusterTime, Node, NodeId, Reason, RequestId, Task, TaskState, Volume, VolumeId,
+    Change, ClockReading, ClusterTime, Node, NodeId, Reason, RequestId, Task, TaskState, Volume,
+    VolumeId,
 };
 use tonic::Status;
 
@@ -25,7 +24,7 @@ impl Control {
         request: v1::ListVolumesRequest,
     ) -> Result<v1::ListVolumesResponse, Status> {
         let view = self.view(request.stale).await?;
-        let clock = self.core.raft.now_and_ahead();
+        let clock = self.core.raft.clock();
         let statuses = volume_statuses(&view.snapshot).into_iter();
         let volumes = statuses.map(|status| listed(&view.snapshot, status, clock)).collect();
         Ok(v1::ListVolumesResponse { volumes, applied_index: view.index(), age_ms: view.age_ms })
@@ -151,11 +150,7 @@ fn status(snapshot: &Snapshot, id: VolumeId) -> Option<VolumeStatus> {
     volume_statuses(snapshot).into_iter().find(|status| status.volume.id == id)
 }
 
-fn listed(
-    snapshot: &Snapshot,
-    status: VolumeStatus,
-    clock: (ClusterTime, Duration),
-) -> v1::ListedVolume {
+fn listed(snapshot: &Snapshot, status: VolumeStatus, clock: ClockReading) -> v1::ListedVolume {
     use v1::listed_volume::State;
     let mut faults = status.faults(clock);
     faults.extend(missing_repository(snapshot, status.volume.name(), status.volume.policy()));

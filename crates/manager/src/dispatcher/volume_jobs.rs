@@ -57,10 +57,10 @@ impl Dispatcher {
             JobReport::Done(_) | JobReport::Failed(_) => self.current().await?,
         };
         if let JobReport::Done(result) = &mut report {
-            first_backup::confirm(&snapshot, (node, id), result, self.core.raft.now())?;
+            first_backup::confirm(&snapshot, node, id, result, self.core.raft.now())?;
         }
-        let (ids, clock) = (&mut IdSource::system(), self.core.raft.now_and_ahead());
-        let decision = report_job(&snapshot, (node, id), &report, ids, clock);
+        let (ids, clock) = (&mut IdSource::system(), self.core.raft.clock());
+        let decision = report_job(&snapshot, node, id, &report, ids, clock);
         if !decision.changes.is_empty() {
             // A refusal means that the state has changed since it was read, so the node must repeat.
             let retry = |status: Status| Status::unavailable(status.message());

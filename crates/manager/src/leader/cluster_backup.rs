@@ -23,7 +23,7 @@ use swarm_state::Snapshot;
 use swarm_transfer::restic::{Catalog, Repository};
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus, SavedBackup};
 use swarm_types::volume_policy::Retention;
-use swarm_types::{Change, Cluster, Expect, Expected, Group, IdSource, ObjectId};
+use swarm_types::{Change, ClockReading, Cluster, Expect, Expected, Group, IdSource, ObjectId};
 use tempfile::{NamedTempFile, TempDir};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -169,7 +169,7 @@ async fn back_up(
     hashes: Hashes,
     last: &mut Option<SavedBackup>,
 ) -> Result<(), String> {
-    let (taken_at, clock_ahead) = core.raft.now_and_ahead();
+    let ClockReading { now: taken_at, ahead: clock_ahead } = core.raft.clock();
     let failed = |error| format!("the backup of the cluster failed: {error}");
     let repository = backup_root(state).map_err(failed)?.cluster();
     let snapshot = save(&repository, state.clone()).await.map_err(failed)?;

@@ -19,7 +19,7 @@ use futures::stream::FuturesUnordered;
 use swarm_planner::{Dirty, Plan, Scope};
 use swarm_raft::{Lane, Leadership, ProposeError, Watch, WatchError};
 use swarm_state::{Batch, Snapshot};
-use swarm_types::{ClusterTime, Group, IdSource, Refusal, Timestamp};
+use swarm_types::{ClockReading, ClusterTime, Group, IdSource, Refusal, Timestamp};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::outcome::Outcome;
@@ -175,7 +175,7 @@ impl LeaderLoop<'_> {
     async fn drive(mut self) -> Result<(), WatchError> {
         let mut full_pass = Instant::now() + FULL_RECONCILE_INTERVAL;
         loop {
-            let (now, ahead) = self.core.raft.now_and_ahead();
+            let ClockReading { now, ahead } = self.core.raft.clock();
             self.driver.set_clock_ahead(ahead);
             self.driver.dirty.set_requests(self.core.requests.history());
             let planning = self.core.metrics.rounds.start_timer();

@@ -66,7 +66,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             // wait for the first ones.
             let verdicts = judge(&core, &mut limiter, began)
                 .into_iter()
-                .map(|change| give_up(&core, now, change));
+                .map(|(node, change)| give_up(&core, now, node, change));
             tokio::select! {
                 _ = join_all(verdicts) => {}
                 () = core.stopping.cancelled() => return,
@@ -113,7 +113,7 @@ fn judge(core: &Core, limiter: &mut EvictionLimiter, began: Duration) -> Vec<(No
     silent.chain(stopped_nodes::overdue(nodes, stop_grace, at)).collect()
 }
 
-async fn give_up(core: &Core, led: Leadership, (node, change): (NodeId, Change)) {
+async fn give_up(core: &Core, led: Leadership, node: NodeId, change: Change) {
     let message = match &change {
         Change::NodeDown { message, .. } => message.clone(),
         _ => "its host was shut down, and it keeps its tasks since it is paused".to_owned(),

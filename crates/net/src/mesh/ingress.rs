@@ -10,7 +10,7 @@ use std::path::Path;
 
 use ipnetwork::Ipv4Network;
 
-use super::{Backend, Balancer, INNER, Mesh, OUTER, PREFIX, ipv6, ipvs, rules};
+use super::{Backend, Balancer, GatewayBridge, INNER, Mesh, OUTER, PREFIX, ipv6, ipvs, rules};
 use crate::error::NetError;
 use crate::links::{self, TaskLink};
 use crate::names::{self, INGRESS, INGRESS_LINK};
@@ -44,13 +44,14 @@ pub(crate) struct Synced {
 }
 
 /// Applies the desired state of this node's part of the routing mesh. The thread is in the host's
-/// namespace. `bridge` is the gateway bridge, with its subnet.
+/// namespace.
 pub(crate) fn sync(
     kernel: &mut Kernel,
     file: &Path,
     overlay: &mut OverlayNetns,
-    (mesh, mtu): (&Mesh, u32),
-    bridge: (&str, Ipv4Network),
+    mesh: &Mesh,
+    mtu: u32,
+    bridge: GatewayBridge<'_>,
 ) -> Result<Synced, NetError> {
     let failed = |source| NetError::kernel("bring up the routing mesh", source);
     let netns = match netns::find(file).map_err(failed)? {
@@ -84,8 +85,9 @@ pub(crate) fn sync(
 pub(crate) fn update(
     kernel: &mut Kernel,
     file: &Path,
-    (mesh, before): (&Mesh, &Mesh),
-    bridge: (&str, Ipv4Network),
+    mesh: &Mesh,
+    before: &Mesh,
+    bridge: GatewayBridge<'_>,
 ) -> Result<Option<Vec<Connection>>, NetError> {
     let failed = |source| NetError::kernel("update the routing mesh", source);
     if mesh == before {
@@ -144,12 +146,12 @@ fn ipv6_end(
 pub(crate) fn sync_host(
     kernel: &mut Kernel,
     mesh: &Mesh,
-    bridge: (&str, Ipv4Network),
+    bridge: GatewayBridge<'_>,
 ) -> Result<(), NetError> {
     let failed = |source| NetError::kernel("publish the ports of services", source);
     let changed = rules::host(mesh, bridge).sync_chains(&mut kernel.nft).map_err(failed)?;
     if rules::leads_datagrams(&changed, mesh, bridge) {
-        forget_outdated(kernel, &mesh.ports, mesh, bridge.1).map_err(failed)?;
+        forget_outdated(kernel, &mesh.ports, mesh, bridge.subnet).map_err(failed)?;
     }
     Ok(())
 }

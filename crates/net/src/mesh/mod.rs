@@ -64,6 +64,15 @@ pub(crate) fn address_clash(address: Ipv4Addr) -> Option<String> {
 /// Upper half of all marks and routing tables of Swarm. The lower half is the number of a node.
 const MARK: u32 = 0x5357_0000;
 
+/// The host's gateway bridge.
+#[derive(Clone, Copy)]
+pub(crate) struct GatewayBridge<'a> {
+    /// Name of the link.
+    pub(crate) name: &'a str,
+    /// Subnet of the containers behind it.
+    pub(crate) subnet: Ipv4Network,
+}
+
 /// Desired state of this node's part of the mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mesh {
@@ -205,12 +214,13 @@ mod tests {
                 balancer: Balancer::Nftables,
                 ipv6: true,
             };
-            let chains = |mesh: &Mesh| rules::host(mesh, ("swarm0", mesh.own)).chains;
+            let bridge = GatewayBridge { name: "swarm0", subnet: mesh.own };
+            let chains = |mesh: &Mesh| rules::host(mesh, bridge).chains;
             let before = chains(&mesh);
             mesh.ports.insert(port, vec![task]);
             let changed = chains(&mesh).into_iter().filter(|it| !before.contains(it));
             let changed = Vec::from_iter(changed.map(|it| it.name));
-            rules::leads_datagrams(&changed, &mesh, ("swarm0", mesh.own))
+            rules::leads_datagrams(&changed, &mesh, bridge)
         };
 
         for local in [None, Some((Ipv4Addr::new(172, 29, 0, 2), 80))] {

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnetwork::Ipv4Network;
 
 use super::task_side::TaskSide;
-use super::{Backend, Balancer, INNER, MARK, Mesh, OUTER, nodes};
+use super::{Backend, Balancer, GatewayBridge, INNER, MARK, Mesh, OUTER, nodes};
 use crate::icmp::{ECHO_REPLY, ECHO_REQUEST};
 use crate::names::INGRESS_LINK;
 use crate::netlink::Socket;
@@ -51,7 +51,7 @@ pub(crate) fn sample() -> Table {
 /// On the host: sends connections to published ports to tasks of this node and to the ingress
 /// namespace. This applies to clients outside, on the host, and in its containers behind the
 /// bridge.
-pub(super) fn host(mesh: &Mesh, bridge: (&str, Ipv4Network)) -> Table {
+pub(super) fn host(mesh: &Mesh, bridge: GatewayBridge<'_>) -> Table {
     let streams = mesh.serving().into_iter().filter(|((protocol, _), _)| *protocol != UDP);
     let mut chains = datagram_chains(mesh, bridge);
     chains.extend(publish(PUBLISH, streams.collect(), mesh));
@@ -59,7 +59,7 @@ pub(super) fn host(mesh: &Mesh, bridge: (&str, Ipv4Network)) -> Table {
 }
 
 /// The chains of [`host`] that act on datagrams: those for all protocols, and those for UDP.
-fn datagram_chains(mesh: &Mesh, (bridge, subnet): (&str, Ipv4Network)) -> Vec<RuleChain> {
+fn datagram_chains(mesh: &Mesh, bridge: GatewayBridge<'_>) -> Vec<RuleChain> {
     let link = || INGRESS_LINK.to_owned();
     // At the task, these source addresses would mean another machine or none, so they are
     // translated.
@@ -70,11 +70,11 @@ fn datagram_chains(mesh: &Mesh, (bridge, subnet): (&str, Ipv4Network)) -> Vec<Ru
     };
     // A single node may have the address 127.0.0.1, which containers cannot answer. In that case
     // the gateway bridge's own table translates it, and the ingress link uses its own address.
-    let links = [Some(INGRESS_LINK), (!mesh.node.is_loopback()).then_some(bridge)];
+    let links = [Some(INGRESS_LINK), (!mesh.node.is_loopback()).then_some(bridge.name)];
     let leave = links
         .into_iter()
         .flatten()
-        .flat_map(|link| [hidden(LOOPBACK, link), hidden(subnet, link)])
+        .flat_map(|link| [hidden(LOOPBACK, link), hidden(bridge.subnet, link)])
         .collect();
     let mut chains = vec![
         // `route_localnet` allows 127.0.0.1 on this link. Drop such packets from other machines.
@@ -115,11 +115,7 @@ fn datagram_chains(mesh: &Mesh, (bridge, subnet): (&str, Ipv4Network)) -> Vec<Ru
 }
 
 /// Whether the change or removal of these chains of [`host`] can leave datagram flows on an outdated route.
-pub(super) fn leads_datagrams(
-    changed: &[String],
-    mesh: &Mesh,
-    bridge: (&str, Ipv4Network),
-) -> bool {
+pub(super) fn leads_datagrams(changed: &[String], mesh: &Mesh, bridge: GatewayBridge<'_>) -> bool {
     // The removal of a port's chain also changes or removes the chain that led to it.
     changed.iter().any(|name| name == PUBLISH_UDP)
         || datagram_chains(mesh, bridge).iter().any(|it| changed.contains(&it.name))
@@ -158,8 +154,9 @@ fn publish(name: &str, ports: Vec<(Port, Vec<Backend>)>, mesh: &Mesh) -> Vec<Rul
     chains
 }
 
-fn chain_of((protocol, port): &Port) -> String {
-    format!("port-{protocol}-{port}")
+fn chain_of(port: &Port) -> String {
+    let (protocol, number) = port;
+    format!("port-{protocol}-{number}")
 }
 
 /// Each task of this node gets its share of the connections. The ingress namespace distributes the
@@ -177,7 +174,7 @@ pub(super) fn ingress(mesh: &Mesh, outer: &str, inner: &str) -> Table {
     if mesh.balancer == Balancer::Ipvs {
         return beside_ipvs(outer, inner);
     }
-    let chains = distribute(mesh.behind_ingress(), (Expr::Ipv4, IpAddr::V4), outer, inner);
+    let chains = distribute(mesh.behind_ingress(), Expr::Ipv4, IpAddr::V4, outer, inner);
     Table { family: Family::Inet, name: TABLE, chains }
 }
 
@@ -185,14 +182,15 @@ pub(super) fn ingress(mesh: &Mesh, outer: &str, inner: &str) -> Table {
 /// IPVS does not need.
 pub(super) fn ingress_ipv6(mesh: &Mesh, outer: &str, inner: &str) -> Table {
     let address = |task| counterpart(task).into();
-    let chains = mesh.ipv6.then(|| distribute(mesh.serving(), (Expr::Ipv6, address), outer, inner));
+    let chains = mesh.ipv6.then(|| distribute(mesh.serving(), Expr::Ipv6, address, outer, inner));
     Table { family: Family::Ip6, name: TABLE, chains: chains.unwrap_or_default() }
 }
 
 /// Chains for the packets that match `version`. `address` returns a task's address of that version.
 fn distribute(
     ports: BTreeMap<Port, Vec<Backend>>,
-    (version, address): (Expr, fn(Ipv4Addr) -> IpAddr),
+    version: Expr,
+    address: fn(Ipv4Addr) -> IpAddr,
     outer: &str,
     inner: &str,
 ) -> Vec<RuleChain> {

@@ -169,13 +169,14 @@ impl Ipvs {
     }
 
     /// The attributes that identify a service.
-    fn name(&self, service: Message, (protocol, port): Port) -> Message {
+    fn name(&self, service: Message, port: Port) -> Message {
         const IPV4: u16 = 2;
+        let (protocol, number) = port;
         service
             .attr(1, &IPV4.to_ne_bytes())
             .attr(2, &u16::from(protocol).to_ne_bytes())
             .attr(3, &padded(self.address))
-            .attr(4, &port.to_be_bytes())
+            .attr(4, &number.to_be_bytes())
     }
 }
 
@@ -185,10 +186,11 @@ fn in_turn(service: Message) -> Message {
     service.text(6, "rr").attr(7, &no_flags).attr(8, &[0; 4]).attr(9, &[255; 4])
 }
 
-fn destination(dest: Message, (_, port): Port, ip: Ipv4Addr, weight: u32) -> Message {
+fn destination(dest: Message, port: Port, ip: Ipv4Addr, weight: u32) -> Message {
     const TRANSLATE: u32 = 0;
+    let (_, number) = port;
     dest.attr(1, &padded(ip))
-        .attr(2, &port.to_be_bytes())
+        .attr(2, &number.to_be_bytes())
         .attr(3, &TRANSLATE.to_ne_bytes())
         .attr(WEIGHT, &weight.to_ne_bytes())
         // No limit on the number of connections.

@@ -61,8 +61,8 @@ impl HostNetwork {
         let before = self.networks.mesh().take();
         let Some((before, (_, mesh))) = before.zip(self.mesh()) else { return self.sync_mesh() };
         let file = self.namespaces.join(names::ingress());
-        let bridge = (self.bridge(), self.subnet());
-        let ended = self.with(|kernel| mesh::update(kernel, &file, (&mesh, &before), bridge))?;
+        let bridge = mesh::GatewayBridge { name: self.bridge(), subnet: self.subnet() };
+        let ended = self.with(|kernel| mesh::update(kernel, &file, &mesh, &before, bridge))?;
         let Some(ended) = ended else { return self.sync_mesh() };
         self.networks.stale().ended_by_ipvs.extend(ended);
         *self.networks.mesh() = Some(mesh);

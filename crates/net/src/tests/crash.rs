@@ -52,7 +52,7 @@ fn run_until(options: &Options, steps: usize, goes: bool) -> bool {
                 diff::gone("task", Some(&lease), &seen, diff::Ending::Delete),
             );
         }
-        let seen = observe::task(&mut kernel, "task", (&file, "eth0"), "swarm0", keys()).unwrap();
+        let seen = observe::task(&mut kernel, "task", &file, "eth0", "swarm0", keys()).unwrap();
         let task =
             DesiredTask { id: "task", lease: &lease, gateway: address, mtu: None, dropped: &[] };
         go(&mut kernel, "task", diff::task(&task, &seen))

@@ -475,7 +475,7 @@ impl tasks_server::Tasks for Tasks {
         let header = volume_data::header(&mut parts).await?;
         let node = self.other_node(&header.node).await?;
         self.audit("ImportVolume", &header.name);
-        self.copy(permit, |local, sender| volume_data::import(local, node, (header, parts), sender))
+        self.copy(permit, |local, sender| volume_data::import(local, node, header, parts, sender))
     }
 
     type ListSnapshotsStream = Answers<v1::ListSnapshotsResponse>;

@@ -89,7 +89,8 @@ impl Remote {
     /// Passes a first message and the remaining ones to a call, and its answers to the caller.
     pub(crate) async fn upload<R, T, F>(
         &self,
-        (first, mut rest): (R, Streaming<R>),
+        first: R,
+        mut rest: Streaming<R>,
         call: impl FnOnce(Request<ReceiverStream<R>>) -> F,
         sender: Sender<T>,
     ) -> Result<(), Status>

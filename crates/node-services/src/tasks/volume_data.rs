@@ -69,15 +69,14 @@ pub(super) async fn header(
 pub(super) async fn import(
     local: LocalNode,
     node: Option<NodeId>,
-    (header, mut parts): (Header, Streaming<v1::ImportVolumeRequest>),
+    header: Header,
+    mut parts: Streaming<v1::ImportVolumeRequest>,
     sender: Sender<v1::ImportVolumeResponse>,
 ) -> Result<(), Status> {
     if let Some(node) = node {
         let (remote, mut client) = Remote::connect(&local, node).await?;
         let first = v1::ImportVolumeRequest { part: Some(Part::Header(header)) };
-        return remote
-            .upload((first, parts), |request| client.import_volume(request), sender)
-            .await;
+        return remote.upload(first, parts, |request| client.import_volume(request), sender).await;
     }
     let member = local.member().await?;
     if let Some(member) = &member {
@@ -137,7 +136,7 @@ pub(super) async fn list_snapshots(
     let repository = Repository::new(address, env_file.expose()).map_err(failed)?;
     let mut snapshots = repository.snapshots().await.map_err(failed)?;
     if let Some(wanted) = &request.select {
-        let selected = restic::select_for(&snapshots, Some(wanted), (&writer, &request.stack));
+        let selected = restic::select_for(&snapshots, Some(wanted), &writer, &request.stack);
         snapshots = vec![selected.map_err(|error| Status::not_found(error.to_string()))?.clone()];
     }
     let snapshots = snapshots.into_iter().map(|it| v1::VolumeSnapshot {

@@ -32,7 +32,8 @@ pub(crate) async fn follow(
     raft: &Raft,
     file: &mut KeyFile,
     path: &Path,
-    (own_key, index): (&mut OwnKey, &watch::Sender<u64>),
+    own_key: &mut OwnKey,
+    index: &watch::Sender<u64>,
     agent: &mut watch::Receiver<AgentState>,
 ) {
     let mut was_current = false;

@@ -157,7 +157,7 @@ fn plan(
                 ));
             }
             let mut warnings = images::resolve(cx.view, &mut stack)?;
-            let draft = DeployDraft::new(cx.view, (&stack, &options), ids, cx.now)?;
+            let draft = DeployDraft::new(cx.view, &stack, &options, ids, cx.now)?;
             screen(cx, &draft.changes())?;
             warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);
             let mut plan = draft.finish(origin, cx.policy)?;
@@ -166,7 +166,7 @@ fn plan(
         }
         Submission::RollBackStack(stack, target, deadline, origin) => {
             let (release, header) =
-                draft_rollback(cx.view, (&stack, target, deadline), origin, ids, cx.now)?;
+                draft_rollback(cx.view, &stack, target, deadline, origin, ids, cx.now)?;
             screen(cx, &release.all_changes())?;
             return check_deployment(cx, release.finish(header, cx.policy)?);
         }

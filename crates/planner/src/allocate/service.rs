@@ -145,8 +145,9 @@ fn virtual_ips_on(
     let wanted = wanted.find(|it| it.target == NetworkTarget::Network(id));
     let fixed = || service.spec.task.fixed_addresses().filter(|(network, _)| *network == id);
     // After a scale-up, the only task keeps the address until it is replaced.
-    let is_held = |address| builder.view.tasks_of_service(&service.id).any(|it| holds(it, address));
-    if fixed().any(|address| service.spec.has_one_task() || is_held(address)) {
+    let is_held =
+        |address| builder.view.tasks_of_service(&service.id).any(|it| holds(it, id, address));
+    if fixed().any(|(_, address)| service.spec.has_one_task() || is_held(address)) {
         return Ok(Vec::new());
     }
     let addresses = take_all(builder, &network, wanted, &had)?;

@@ -70,7 +70,8 @@ pub(crate) fn pending(
 
 /// Whether `new` cannot get its addresses before `old` has ended, because `old` has one that it asks for.
 pub(crate) fn awaits_address(new: &Task, old: &Task) -> bool {
-    new.status.state == TaskState::New && new.spec().fixed_addresses().any(|it| holds(old, it))
+    new.status.state == TaskState::New
+        && new.spec().fixed_addresses().any(|(network, address)| holds(old, network, address))
 }
 
 /// Whether a task on the `down` node gives up its fixed address, although its container may still run.
@@ -92,7 +93,7 @@ pub(crate) fn yields_address(view: &Snapshot, task: &Task, down: NodeId) -> bool
 }
 
 /// Whether the task has that address on that network.
-pub(super) fn holds(task: &Task, (network, address): (NetworkId, IpAddr)) -> bool {
+pub(super) fn holds(task: &Task, network: NetworkId, address: IpAddr) -> bool {
     let attachments = task.networks.iter().filter(|it| it.network == network);
     !task.status.state.is_terminal()
         && attachments.flat_map(|it| &it.addresses).any(|it| it.ip() == address)

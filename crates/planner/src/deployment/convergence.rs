@@ -34,8 +34,11 @@ pub fn service_progress(
 ) -> ServiceProgress {
     let now = leader_time(view, cursor, now);
     let health = Health::of(view, service).after_change(cursor.initial_update.as_ref());
-    let counts = (&mut cursor.failed_tasks, &mut cursor.counted_until);
-    let health = health.count_failures(counts, cursor.changed_at);
+    let health = health.count_failures(
+        &mut cursor.failed_tasks,
+        &mut cursor.counted_until,
+        cursor.changed_at,
+    );
     let rollback =
         service.update_status.as_ref().filter(|it| it.state == UpdateState::RollbackStarted);
     let rolling_back = rollback.map(|it| it.message.clone());
@@ -50,7 +53,7 @@ pub fn service_progress(
             && it.started_at >= Some(cursor.changed_at)
     });
     let crashes = match is_updated {
-        true => crashes::judge((view, service), &health, iter::empty(), (cursor.changed_at, now)),
+        true => crashes::judge(view, service, &health, iter::empty(), cursor.changed_at, now),
         false => Crashes::Tolerated,
     };
     let verdict = match health.verdict(&crashes, cursor.changed_at, now) {
@@ -58,7 +61,7 @@ pub fn service_progress(
         verdict => verdict,
     };
     let is_reachable = networks_applied && !has_no_node;
-    let (state, failure) = match outcome((view, service), (verdict, is_reachable), &later, cursor) {
+    let (state, failure) = match outcome(view, service, verdict, is_reachable, &later, cursor) {
         None => (ConvergenceState::Pending, String::new()),
         Some(Ok(())) => (ConvergenceState::Converged, String::new()),
         Some(Err(message)) => (ConvergenceState::Failed, message),
@@ -90,8 +93,10 @@ pub fn service_progress(
 /// The end of the wait, with the message of a failure; `None` while it goes on. Healthy tasks end it only
 /// if the service `is_reachable`.
 fn outcome(
-    (view, service): (&Snapshot, &Service),
-    (verdict, is_reachable): (Verdict, bool),
+    view: &Snapshot,
+    service: &Service,
+    verdict: Verdict,
+    is_reachable: bool,
     later: &LaterChanges,
     cursor: &WaitCursor,
 ) -> Option<Result<(), String>> {

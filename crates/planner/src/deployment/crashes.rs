@@ -27,10 +27,12 @@ pub(super) enum Crashes<'v> {
 /// Judges the crashes of an updated service since `since`. `changing` are the services that change together
 /// with it.
 pub(super) fn judge<'v>(
-    (view, service): (&'v Snapshot, &'v Service),
+    view: &'v Snapshot,
+    service: &'v Service,
     health: &Health<'v>,
     changing: impl Iterator<Item = &'v Service>,
-    (since, now): (ClusterTime, ClusterTime),
+    since: ClusterTime,
+    now: ClusterTime,
 ) -> Crashes<'v> {
     let ends = service.spec.mode.is_job() || must_complete(view, service);
     if health.failures.crashes < LOOP_LENGTH

@@ -48,7 +48,8 @@ impl<'v> DeployDraft<'v> {
     /// Compares a stack whose specs are validated with the cluster. `now` is the time of the cluster's clock.
     pub(crate) fn new(
         view: &'v Snapshot,
-        (stack, options): (&'v StackSpec, &DeployOptions),
+        stack: &'v StackSpec,
+        options: &DeployOptions,
         ids: &mut IdSource,
         now: ClusterTime,
     ) -> Result<Self, DeployError> {

@@ -183,7 +183,7 @@ impl<'v> Step<'v> {
         );
         let Some(mut status) = self.status.services.get(position).cloned() else { return Ok(()) };
         let mut counted_until = status.counted_until.max(since);
-        let health = health.count_failures((&mut status.failed_tasks, &mut counted_until), since);
+        let health = health.count_failures(&mut status.failed_tasks, &mut counted_until, since);
         if counted_until > since {
             status.counted_until = counted_until;
         }
@@ -191,9 +191,7 @@ impl<'v> Step<'v> {
             status.is_irreversible |= health.any_fresh(Task::may_have_started);
         }
         let crashes = match entry.before.is_some() && !self.rolls_back() {
-            true => {
-                crashes::judge((self.view, service), &health, self.changing(), (since, self.now))
-            }
+            true => crashes::judge(self.view, service, &health, self.changing(), since, self.now),
             false => Crashes::Tolerated,
         };
         let verdict = match health.verdict(&crashes, since, self.now) {

@@ -170,7 +170,8 @@ impl<'v> Health<'v> {
     /// service with these failures of the change that was written at `since`.
     pub(super) fn count_failures(
         self,
-        (failures, counted_until): (&mut FailedTasks, &mut ClusterTime),
+        failures: &mut FailedTasks,
+        counted_until: &mut ClusterTime,
         since: ClusterTime,
     ) -> Self {
         let counted = *counted_until;

@@ -81,7 +81,7 @@ fn source<'v>(
                 file.spec.image()
             )
         })?,
-        other => promoted(view, (other, &stack.name), file)?,
+        other => promoted(view, other, &stack.name, file)?,
     };
     if !may_take(view, stack, &file.spec, source) {
         return Err(format!(
@@ -107,7 +107,8 @@ fn spec_with_image<'v>(
 /// The spec of the same service in the stack `other`.
 fn promoted<'v>(
     view: &'v Snapshot,
-    (other, stack): (&str, &str),
+    other: &str,
+    stack: &str,
     file: &StackServiceSpec,
 ) -> Result<&'v ServiceSpec, String> {
     let own = &file.spec.annotations.name;

@@ -42,8 +42,8 @@ impl ObjectChanges {
             };
             let (id, meta) = (ids.draw(), Meta::default());
             let secret = Secret { id, meta, spec: spec.clone(), internal: false };
-            let new = (ObjectId::Secret(id), Change::CreateSecret(Box::new(secret)));
-            this.payload(view, &spec.annotations, has_data, new)?;
+            let create = Change::CreateSecret(Box::new(secret));
+            this.payload(view, &spec.annotations, has_data, ObjectId::Secret(id), create)?;
         }
         for spec in &stack.configs {
             let has_data = |id| match id {
@@ -53,8 +53,9 @@ impl ObjectChanges {
                 _ => false,
             };
             let config = Config { id: ids.draw(), meta: Meta::default(), spec: spec.clone() };
-            let new = (ObjectId::Config(config.id), Change::CreateConfig(Box::new(config)));
-            this.payload(view, &spec.annotations, has_data, new)?;
+            let new = ObjectId::Config(config.id);
+            let create = Change::CreateConfig(Box::new(config));
+            this.payload(view, &spec.annotations, has_data, new, create)?;
         }
         this.mark_external(view, stack);
         Ok(this)
@@ -167,13 +168,14 @@ impl ObjectChanges {
         Ok(())
     }
 
-    /// Gives the `wanted` name to a version that `has_data`. `new` creates one.
+    /// Gives the `wanted` name to a version that `has_data`. `create` adds one with the id `new`.
     fn payload(
         &mut self,
         view: &Snapshot,
         wanted: &Annotations,
         has_data: impl Fn(ObjectId) -> bool,
-        (new, create): (ObjectId, Change),
+        new: ObjectId,
+        create: Change,
     ) -> Result<(), DeployError> {
         let (kind, name) = (new.kind(), wanted.name.clone());
         let all = versions(view, new, has_data);

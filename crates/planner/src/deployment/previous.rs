@@ -40,7 +40,10 @@ pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployme
 fn has_same_specs(earlier: &Deployment, later: &Deployment) -> bool {
     let (earlier, later) = (specs(earlier), specs(later));
     earlier.keys().eq(later.keys())
-        && earlier.values().zip(later.values()).all(|((_, old), new)| is_same(old, new))
+        && earlier
+            .values()
+            .zip(later.values())
+            .all(|((_, old), (entry, new))| is_same(old, entry, new))
 }
 
 /// The specs that a rollback restores. It leaves jobs as they are.
@@ -51,7 +54,7 @@ fn specs(deployment: &Deployment) -> BTreeMap<&str, (&DeployedService, &ServiceS
 
 /// Ignores what a rollback would keep: restarts, logins, scaling and rotations by hand. Also ignores a
 /// commit that has given the same image.
-fn is_same(old: &ServiceSpec, (entry, new): &(&DeployedService, &ServiceSpec)) -> bool {
+fn is_same(old: &ServiceSpec, entry: &DeployedService, new: &ServiceSpec) -> bool {
     let mut old = old.clone();
     if entry.keeps_scale {
         old.keep_scale(new);
@@ -61,5 +64,5 @@ fn is_same(old: &ServiceSpec, (entry, new): &(&DeployedService, &ServiceSpec)) -
     {
         old.pull.clone_from(&new.pull);
     }
-    with_restarts_and_rotations(old, new) == **new
+    with_restarts_and_rotations(old, new) == *new
 }

@@ -58,7 +58,9 @@ pub struct EarlierSpec {
 /// There is no such target, or the cluster would refuse its specs.
 pub(crate) fn draft_rollback<'v>(
     view: &'v Snapshot,
-    (stack, target, progress_deadline): (&'v str, RollbackTarget, Duration),
+    stack: &'v str,
+    target: RollbackTarget,
+    progress_deadline: Duration,
     origin: DeploymentOrigin,
     ids: &mut IdSource,
     now: ClusterTime,

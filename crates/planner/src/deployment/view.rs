@@ -41,7 +41,9 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         created_at: deployment.meta.wall_created_at(),
         state: deployment.status.state,
         failures: deployment.status.failures.clone(),
-        services: services.map(|entry| service_view(view, deployment, entry)).collect(),
+        services: services
+            .map(|(entry, status)| service_view(view, deployment, entry, status))
+            .collect(),
         drifted_services: drifted_services(view, deployment),
     }
 }
@@ -65,7 +67,8 @@ pub(super) fn drifted_services(view: &Snapshot, deployment: &Deployment) -> Vec<
 fn service_view(
     view: &Snapshot,
     deployment: &Deployment,
-    (entry, status): (&DeployedService, &ServiceStatus),
+    entry: &DeployedService,
+    status: &ServiceStatus,
 ) -> ServiceView {
     let health = service_of(view, deployment.stack(), &entry.name).map(|it| Health::of(view, it));
     let image =

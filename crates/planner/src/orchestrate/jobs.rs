@@ -22,7 +22,8 @@ use crate::plan_builder::{PlanBuilder, decided_service};
 pub(super) fn replicated(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
-    (at_once, total): (u64, u64),
+    at_once: u64,
+    total: u64,
     tasks: &[Arc<Task>],
 ) {
     let slots = slots(tasks).into_iter().filter(|slot| slot.number <= total);

@@ -75,8 +75,7 @@ pub(crate) fn service(
         ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob
             if no_node::holds_job(builder, &desired, tasks) => {}
         ServiceMode::ReplicatedJob { max_concurrent, .. } => {
-            let numbers = (max_concurrent, service.completions());
-            jobs::replicated(builder, &desired, numbers, tasks);
+            jobs::replicated(builder, &desired, max_concurrent, service.completions(), tasks);
         }
         ServiceMode::GlobalJob => jobs::global(builder, &desired, only, tasks),
     }
@@ -149,7 +148,7 @@ fn serve(
         });
         let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
         let was_full = builder.is_full();
-        new_task.plan(builder, Reason::SlotEmpty, Default::default(), Default::default());
+        new_task.plan(builder, Reason::SlotEmpty, Default::default(), Vec::new(), Vec::new());
         if builder.is_full() {
             return if was_full { Served::Slots } else { Served::Part(index) };
         }

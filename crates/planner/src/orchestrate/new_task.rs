@@ -36,7 +36,8 @@ impl NewTask<'_> {
         builder: &mut PlanBuilder<'_>,
         reason: Reason,
         start_after: ClusterTime,
-        (mut expect, mut changes): (Vec<Expect>, Vec<Change>),
+        mut expect: Vec<Expect>,
+        mut changes: Vec<Change>,
     ) {
         let (now, service) = (builder.now, self.desired.service);
         let beside = self.beside.map(|task| task.id);

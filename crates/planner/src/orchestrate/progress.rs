@@ -73,7 +73,8 @@ pub(super) struct First {
 pub(super) fn progress(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
-    (config, ends): (&UpdateConfig, bool),
+    config: &UpdateConfig,
+    ends: bool,
     slot: &Slot<'_>,
     occupants: &Occupants<'_>,
 ) -> Progress {

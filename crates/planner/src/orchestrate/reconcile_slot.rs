@@ -60,7 +60,7 @@ pub(super) fn reconcile(
     let is_held = current.is_some() || outgoing.is_some();
     replace_ended(builder, desired, slot, ended, is_held || turn == Turn::Never);
     match (*current, *outgoing) {
-        (Some(new), Some(old)) => take_over(builder, desired, slot, (new, old), turn),
+        (Some(new), Some(old)) => take_over(builder, desired, slot, new, old, turn),
         (Some(new), None) if new.desired == TaskState::Ready => {
             start(builder, desired, slot, new, None);
         }
@@ -77,7 +77,7 @@ pub(super) fn reconcile(
         }
         (None, None) if ended.is_empty() && turn == Turn::Begin => {
             let new_task = NewTask { desired, slot, again: None, beside: None, moves_to: None };
-            new_task.plan(builder, Reason::Updated, ClusterTime::default(), Default::default());
+            new_task.plan(builder, Reason::Updated, ClusterTime::default(), Vec::new(), Vec::new());
         }
         _ => {}
     }
@@ -88,7 +88,8 @@ fn take_over(
     builder: &mut PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     slot: &Slot<'_>,
-    (new, old): (&Task, Outgoing<'_>),
+    new: &Task,
+    old: Outgoing<'_>,
     turn: Turn,
 ) {
     let (now, service) = (builder.now, desired.service.id);
@@ -206,7 +207,7 @@ fn exchange(
     };
     let expect = [unchanged].into_iter().chain(node).collect();
     let new_task = NewTask { desired, slot, again, beside, moves_to: None };
-    new_task.plan(builder, reason, start_after, (expect, changes));
+    new_task.plan(builder, reason, start_after, expect, changes);
 }
 
 /// Stops ended and lost tasks. Replaces the newest of them, unless the slot `is_held` by another
@@ -255,8 +256,8 @@ fn replace_ended(
     let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
     if is_excused {
         let reason = Reason::DependencyAway;
-        let group = (vec![decided_task(newest)], vec![end(newest, reason)]);
-        return new_task.plan(builder, reason, start_after, group);
+        let expect = vec![decided_task(newest)];
+        return new_task.plan(builder, reason, start_after, expect, vec![end(newest, reason)]);
     }
     shut_down(builder, desired, newest, replace.then_some((new_task, start_after)));
 }
@@ -277,7 +278,7 @@ fn shut_down(
         return;
     };
     let expect = [decided_task(task)].into_iter().chain(node).collect();
-    new_task.plan(builder, cause, start_after, (expect, vec![end(task, cause)]));
+    new_task.plan(builder, cause, start_after, expect, vec![end(task, cause)]);
 }
 
 fn end(task: &Task, cause: Reason) -> Change {

@@ -27,5 +27,5 @@ pub(crate) fn relocate(builder: &mut PlanBuilder<'_>, it: &Move<'_>) {
         moves_to: Some(it.to),
     };
     let expect = vec![decided_task(old), builder.unchanged(it.to)];
-    new_task.plan(builder, Reason::Uneven, ClusterTime::default(), (expect, Vec::new()));
+    new_task.plan(builder, Reason::Uneven, ClusterTime::default(), expect, Vec::new());
 }

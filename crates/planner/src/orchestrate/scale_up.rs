@@ -72,7 +72,7 @@ pub(crate) fn resume(builder: &mut PlanBuilder<'_>, id: ServiceId, fill: ScaleUp
         let slot = &Slot::new(number);
         let new_task =
             NewTask { desired: &desired, slot, again: None, beside: None, moves_to: None };
-        new_task.plan(builder, Reason::SlotEmpty, Default::default(), Default::default());
+        new_task.plan(builder, Reason::SlotEmpty, Default::default(), Vec::new(), Vec::new());
         if builder.is_full() {
             return Filled::Part(ScaleUpCursor { next: number, ..fill });
         }

@@ -70,9 +70,8 @@ impl Rollout {
         let broken = broken_slots(builder.view, desired.service, builder.now);
         let ends = is_meant_to_end(builder.view, desired.service);
         let both = slots.iter().zip(occupants);
-        let how = (&config, ends);
         let slots = both.map(|(slot, all)| {
-            let it = progress(builder, desired, how, slot, all);
+            let it = progress(builder, desired, &config, ends, slot, all);
             // A healthy member that waits for the budget must not delay the replacement of a broken member.
             let is_urgent = broken.contains(&slot.number) && (it.paired || it.due == Due::InTurn);
             Progress { due: if is_urgent { Due::AtOnce } else { it.due }, ..it }

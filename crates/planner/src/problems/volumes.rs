@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
-use swarm_types::{Volume, VolumeId};
+use swarm_types::{ClockReading, Volume, VolumeId};
 
 use super::{Observations, failovers, fault, in_words, members, nodes, split_advice};
 use crate::volumes::group::VolumeGroup;
@@ -28,7 +28,8 @@ pub(super) fn problems(
 ) -> Vec<Problem> {
     let mut all = stale_copies(view, statuses);
     for status in statuses {
-        let (volume, clock) = (&*status.volume, (observed.now, observed.clock_ahead));
+        let volume = &*status.volume;
+        let clock = ClockReading { now: observed.now, ahead: observed.clock_ahead };
         let cause = status.node.and_then(|node| nodes::cause(view, node));
         // After a failover, the old node may be the only place for a standby copy.
         let left =
@@ -40,7 +41,7 @@ pub(super) fn problems(
         // A drill saves nothing, so its backups cannot be late. But it must show damage.
         backup.retain(|_| !view.is_drill());
         backup.extend(damage(volume));
-        let standby = status.standby_faults(clock);
+        let standby = status.standby_faults(clock.now);
         let with_outlook = |it| failovers::with_outlook(view, volume, observed.now, it);
         let faults = [
             (unavailable(status).map(with_outlook), cause.clone()),

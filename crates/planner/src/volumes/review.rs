@@ -181,7 +181,7 @@ impl Findings {
             let mut first: Option<(&str, &Node)> = None;
             let mut group = Vec::new();
             for mount in &mounts {
-                let (scope, node) = scope_and_node(view, (mounter, spec), slot, mount, scopes);
+                let (scope, node) = scope_and_node(view, mounter, spec, slot, mount, scopes);
                 if scope == VolumeScope::Single && warns {
                     group.push((mount.name.as_str(), failover_policy(view, mount)));
                 }
@@ -213,8 +213,14 @@ impl Findings {
                     VolumeScope::PerNode => findings.per_node(&mounter, mount),
                 }
             }
-            for volume in &group {
-                findings.warnings.extend(auto_failover::warnings(view, *volume, &[spec], &group));
+            for &(name, policy) in &group {
+                findings.warnings.extend(auto_failover::warnings(
+                    view,
+                    name,
+                    policy,
+                    &[spec],
+                    &group,
+                ));
             }
         }
         findings
@@ -318,17 +324,18 @@ fn is_of_member(view: &Snapshot, mounter: &Mounter<'_>, spec: &ServiceSpec, name
 /// The scope that a volume has with the spec, and the node with its data if that is known.
 fn scope_and_node<'v>(
     view: &'v Snapshot,
-    own: (Mounter<'_>, &ServiceSpec),
+    mounter: Mounter<'_>,
+    spec: &ServiceSpec,
     slot: u64,
     mount: &TrackedMount,
     scopes: &[(&Volume, VolumeScope)],
 ) -> (VolumeScope, Option<&'v Node>) {
-    let suitable = |node: &Node| suits(own.1, node);
+    let suitable = |node: &Node| suits(spec, node);
     let Some(volume) = view.volume_by_name(&mount.name) else {
         let users = users_of(view, &mount.name, slot);
-        let others = users.iter().filter(|service| service.id != own.0.id);
+        let others = users.iter().filter(|service| service.id != mounter.id);
         let others = others.map(|service| (Mounter::of_service(service), &service.spec));
-        let scope = initial_scope(view, mount, others.chain([own]), slot);
+        let scope = initial_scope(view, mount, others.chain([(mounter, spec)]), slot);
         let node = discover(view, &mount.name, None, suitable).ok().flatten();
         return (scope, node.filter(|_| scope == VolumeScope::Single));
     };

@@ -265,8 +265,8 @@ fn started_needs_a_process_and_healthy_a_passed_check() {
         world.report(task, TaskState::Starting);
         world.settle();
 
-        if let Some(report) = report {
-            world.report_health(task, report);
+        if let Some((state, unhealthy)) = report {
+            world.report_health(task, state, unhealthy);
         }
         world.settle();
 

@@ -48,7 +48,7 @@ fn unhealthy_task_holds_an_update_and_fails_it_at_the_progress_deadline() {
                 let case = format!("{order:?} {reached:?} {failure_action:?}");
                 let (mut world, web, new) =
                     begin(UpdateConfig { failure_action, order, ..UpdateConfig::default() });
-                world.report_health(new, (reached, true));
+                world.report_health(new, reached, true);
                 world.settle();
 
                 world.pass(defaults::PROGRESS_DEADLINE.saturating_sub(SECOND));
@@ -69,12 +69,12 @@ fn unhealthy_task_holds_an_update_and_fails_it_at_the_progress_deadline() {
 fn update_continues_when_its_unhealthy_task_recovers() {
     for reached in [TaskState::Starting, TaskState::Running] {
         let (mut world, web, new) = begin(UpdateConfig::default());
-        world.report_health(new, (reached, true));
+        world.report_health(new, reached, true);
         world.settle();
         world.pass(60 * SECOND);
         world.settle();
 
-        world.report_health(new, (TaskState::Running, false));
+        world.report_health(new, TaskState::Running, false);
 
         assert_eq!(world.finish(web), Some(UpdateState::Completed), "{reached:?}");
         assert!(world.task(new).wanted());

@@ -34,7 +34,7 @@ fn routed() -> (World, ServiceId) {
 /// Reports that the newest task of the service has a process, and a closed port.
 fn start_closed(world: &mut World, service: ServiceId) -> TaskId {
     let task = world.wanted(service).pop().expect("a task").id;
-    world.report_health(task, (TaskState::Starting, false));
+    world.report_health(task, TaskState::Starting, false);
     world.settle();
     task
 }

@@ -18,9 +18,9 @@ use swarm_types::spec::service::{
 };
 use swarm_types::spec::task::{Platform, TaskRuntime};
 use swarm_types::{
-    Change, Cluster, ClusterTime, Entry, Group, IdSource, LEVEL, Network, NetworkId, NodeId,
-    ObserveTask, OpenSession, Refusal, SecretId, Service, ServiceId, StopNotice, Task, TaskId,
-    TaskState, TaskStatus, defaults,
+    Change, ClockReading, Cluster, ClusterTime, Entry, Group, IdSource, LEVEL, Network, NetworkId,
+    NodeId, ObserveTask, OpenSession, Refusal, SecretId, Service, ServiceId, StopNotice, Task,
+    TaskId, TaskState, TaskStatus, defaults,
 };
 use testkit::objects;
 
@@ -63,8 +63,8 @@ impl World {
     }
 
     /// The cluster's time, and how far that is ahead of the wall clock.
-    pub(crate) fn clock(&self) -> (ClusterTime, Duration) {
-        (self.now, self.clock_ahead)
+    pub(crate) fn clock(&self) -> ClockReading {
+        ClockReading { now: self.now, ahead: self.clock_ahead }
     }
 
     /// The observations of a leader that reaches all managers.
@@ -454,7 +454,7 @@ impl World {
     }
 
     /// Reports that the process of the task runs in that state, and whether its health check fails.
-    pub(crate) fn report_health(&mut self, task: TaskId, (state, unhealthy): (TaskState, bool)) {
+    pub(crate) fn report_health(&mut self, task: TaskId, state: TaskState, unhealthy: bool) {
         let container = Some(ContainerStatus { pid: 7, ..ContainerStatus::default() });
         let revision = self.task(task).status.revision + 1;
         let status = TaskStatus { state, container, unhealthy, revision, ..TaskStatus::default() };

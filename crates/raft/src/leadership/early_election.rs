@@ -44,8 +44,7 @@ impl Raft {
         // No member grants this pre-vote, but the refusal has the member's own vote.
         let probe = put_pre_vote(&VoteRequest::new(Vote::new(0, me), None));
         while self.0.leader().is_some() {
-            let answer =
-                self.0.peers.call((leader, &member), probe.clone(), self.0.heartbeat).await;
+            let answer = self.0.peers.call(leader, &member, probe.clone(), self.0.heartbeat).await;
             let has_ended = match answer {
                 Ok(Response::Vote(it)) if it.vote.is_some_and(|vote| vote.committed) => break,
                 // A leader that has restarted answers with a vote that is not committed.

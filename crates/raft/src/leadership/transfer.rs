@@ -173,7 +173,7 @@ impl Raft {
         let mut fit = Vec::new();
         for id in membership.voter_ids().filter(|id| *id != self.0.member) {
             let member = membership.get_node(&id)?;
-            let asked = self.0.peers.call((id, member), Request::Status(()), PROBE_TIMEOUT).await;
+            let asked = self.0.peers.call(id, member, Request::Status(()), PROBE_TIMEOUT).await;
             if let Ok(Response::Status(status)) = asked
                 && status.votes
                 && !status.disk_full

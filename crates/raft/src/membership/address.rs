@@ -63,7 +63,7 @@ impl Raft {
         })?;
         let acknowledged = matched(&self.0.raft.metrics().borrow_watched(), id);
         let status = self.probe(id, &moved, deadline).await?;
-        self.refuse_copy((id, known), &status, acknowledged, deadline).await?;
+        self.refuse_copy(id, known, &status, acknowledged, deadline).await?;
         if self.0.peers.follow(id, known, &moved) {
             tracing::info!(node = %moved.node, was = known.addr, now = moved.addr, "a manager moved");
         }
@@ -84,7 +84,7 @@ impl Raft {
             return Ok(());
         }
         if let Some(known) = membership.get_node(&self.0.member).filter(|it| it.node == node) {
-            self.refuse_copy((self.0.member, known), &self.status(), 0, deadline).await?;
+            self.refuse_copy(self.0.member, known, &self.status(), 0, deadline).await?;
             // Refuse an address at which no other member reaches this leader.
             let probe = Request::Probe(put_member(self.0.member, &Member { node, addr }));
             self.ask_others(&probe).await?;
@@ -98,8 +98,8 @@ impl Raft {
         let others = membership.voter_ids().filter(|id| *id != self.0.member);
         let others = others.filter_map(|id| Some((id, membership.get_node(&id)?)));
         // Each of them probes up to two addresses, and each address twice.
-        let asked =
-            others.map(|other| self.0.peers.call(other, request.clone(), 5 * PROBE_TIMEOUT));
+        let asked = others
+            .map(|(id, member)| self.0.peers.call(id, member, request.clone(), 5 * PROBE_TIMEOUT));
         let answers = join_all(asked).await;
         if answers.iter().any(|answer| matches!(answer, Ok(Response::Done(())))) {
             return Ok(());
@@ -118,7 +118,7 @@ impl Raft {
         member: &Member,
         deadline: Instant,
     ) -> Result<MemberStatus, MembershipError> {
-        let status = self.get_status((id, member), deadline).await;
+        let status = self.get_status(id, member, deadline).await;
         status.map_err(|error| MembershipError::Unreachable {
             node: member.node,
             addr: member.addr.clone(),
@@ -131,13 +131,14 @@ impl Raft {
     /// hold only some of the entries that this member acknowledged.
     pub(super) async fn refuse_copy(
         &self,
-        (id, known): (MemberId, &Member),
+        id: MemberId,
+        known: &Member,
         status: &MemberStatus,
         acknowledged: u64,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
         let is_another = |it: &MemberStatus| it.incarnation != status.incarnation;
-        let answers = match self.get_status((id, known), deadline).await {
+        let answers = match self.get_status(id, known, deadline).await {
             Ok(found) => is_another(&found),
             Err(_) => id == self.0.member && is_another(&self.status()),
         };
@@ -149,11 +150,12 @@ impl Raft {
 
     pub(super) async fn get_status(
         &self,
-        to: (MemberId, &Member),
+        to: MemberId,
+        member: &Member,
         deadline: Instant,
     ) -> Result<MemberStatus, RpcError> {
         let time_limit = deadline.saturating_duration_since(Instant::now()).min(PROBE_TIMEOUT);
-        let call = || self.0.peers.call(to, Request::Status(()), time_limit);
+        let call = || self.0.peers.call(to, member, Request::Status(()), time_limit);
         let answered = match call().await {
             // The channel may have returned an old connect error, so retry once.
             Err(RpcError::Unreachable(_)) => call().await,

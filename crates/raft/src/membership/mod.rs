@@ -80,7 +80,7 @@ impl Raft {
     ) -> Result<(), MembershipError> {
         loop {
             let tried = match self.0.leader() {
-                Some(leader) => self.change_there(&leader, &change, deadline).await,
+                Some((id, member)) => self.change_there(id, &member, &change, deadline).await,
                 None => self.change_here(change.clone(), deadline).await,
             };
             let last = Instant::now() + PAUSE >= deadline;
@@ -93,13 +93,14 @@ impl Raft {
 
     async fn change_there(
         &self,
-        (id, member): &(MemberId, Member),
+        id: MemberId,
+        member: &Member,
         change: &Change,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
         let began = Instant::now();
         let within = deadline.saturating_duration_since(began);
-        match self.0.peers.call((*id, member), change.request(within), within).await {
+        match self.0.peers.call(id, member, change.request(within), within).await {
             Ok(Response::Done(())) => Ok(()),
             Ok(Response::Error(error)) => Err(error.into()),
             Err(RpcError::Unreachable(_) | RpcError::Rejected(_)) => {
@@ -178,7 +179,7 @@ impl Raft {
         }
         match known {
             Some(known) if known.addr != member.addr => {
-                self.refuse_copy((id, known), &status, acknowledged, deadline).await?;
+                self.refuse_copy(id, known, &status, acknowledged, deadline).await?;
             }
             None if status.votes => {
                 self.refuse_removed(id, member.node, status.applied, deadline).await?;
@@ -251,7 +252,7 @@ impl Raft {
     pub async fn common_level(&self, deadline: Instant) -> Option<u32> {
         let membership = self.membership();
         let others = membership.nodes().filter(|(id, _)| **id != self.0.member);
-        let answers = join_all(others.map(|(id, it)| self.get_status((*id, it), deadline))).await;
+        let answers = join_all(others.map(|(id, it)| self.get_status(*id, it, deadline))).await;
         let levels = answers.into_iter().map(|status| Some(status.ok()?.level.max(1)));
         // `None` is less than any level.
         levels.chain([Some(known_level())]).min().flatten()
@@ -328,7 +329,7 @@ impl Raft {
     async fn is_ready(&self, id: MemberId, member: &Member, deadline: Instant) -> bool {
         let until = before_the_vote(deadline);
         while Instant::now() < until {
-            let asked = self.0.peers.call((id, member), Request::Ready(()), PROBE_TIMEOUT).await;
+            let asked = self.0.peers.call(id, member, Request::Ready(()), PROBE_TIMEOUT).await;
             if let Ok(Response::Done(())) = asked {
                 return true;
             }

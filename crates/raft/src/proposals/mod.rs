@@ -198,7 +198,7 @@ impl Raft {
             timeout_ms: millis(within),
         });
         let answered = tokio::select! {
-            answered = self.0.peers.call((id, &member), request, within) => answered,
+            answered = self.0.peers.call(id, &member, request, within) => answered,
             reason = self.0.fault.raised() => return Err(reason.into()),
         };
         let unknown = || ProposeError::Unknown { waited: began.elapsed() };

@@ -208,21 +208,18 @@ impl Client {
     }
 
     async fn call(&self, request: Request, time_limit: Duration) -> Result<Response, Failed> {
-        let answered = self.network.peers.call((self.to, &self.member), request, time_limit).await;
+        let answered = self.network.peers.call(self.to, &self.member, request, time_limit).await;
         answered.map_err(|error| failed(&error))
     }
 
     /// Sends the snapshot. Returns the member's vote.
-    async fn send_snapshot(
-        &self,
-        leader: Vote,
-        (meta, file): SnapshotData,
-    ) -> Result<Vote, RpcError> {
+    async fn send_snapshot(&self, leader: Vote, snapshot: SnapshotData) -> Result<Vote, RpcError> {
+        let (meta, file) = snapshot;
         let _note = self.network.snapshots.note_sending(&meta);
         let skipped = self.received_chunks(&meta).await;
         let (parts, outgoing) = Peers::parts();
         let reading = self.network.snapshots.send(leader, meta, file, skipped, parts);
-        let sending = self.network.peers.install((self.to, &self.member), outgoing);
+        let sending = self.network.peers.install(self.to, &self.member, outgoing);
         let (read, sent) = tokio::join!(reading, sending);
         if let Err(reason) = read {
             // The disk is damaged if the current snapshot cannot be read.
@@ -237,7 +234,7 @@ impl Client {
     /// How many chunks of the snapshot the member has from an interrupted transfer.
     async fn received_chunks(&self, meta: &SnapshotMeta) -> u32 {
         let request = Request::ReceivedChunks(meta.snapshot_id.clone());
-        match self.network.peers.call((self.to, &self.member), request, CHUNKS_TIMEOUT).await {
+        match self.network.peers.call(self.to, &self.member, request, CHUNKS_TIMEOUT).await {
             Ok(Response::ReceivedChunks(chunks)) => chunks,
             _ => 0,
         }

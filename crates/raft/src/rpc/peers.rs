@@ -113,7 +113,8 @@ impl Peers {
     /// Sends a request and waits for its answer.
     pub(crate) async fn call(
         &self,
-        (to, member): (MemberId, &Member),
+        to: MemberId,
+        member: &Member,
         request: Request,
         time_limit: Duration,
     ) -> Result<Response, RpcError> {
@@ -130,7 +131,8 @@ impl Peers {
     /// Sends a snapshot, whose parts come from `parts`.
     pub(crate) async fn install(
         &self,
-        (to, member): (MemberId, &Member),
+        to: MemberId,
+        member: &Member,
         mut parts: mpsc::Receiver<Part>,
     ) -> Result<Response, RpcError> {
         let (sender, outgoing) = mpsc::channel(1);

@@ -155,7 +155,7 @@ mod tests {
 
         assert!(ahead <= first && first < second, "{ahead:?}, {first:?}, {second:?}");
         assert!(raft.now() >= second);
-        assert!(raft.now_and_ahead().1 > HOUR);
+        assert!(raft.clock().ahead > HOUR);
         let (_, mut watch) = raft.watch();
         put(&raft, "third", b"").await;
         assert!(watch.next().await.unwrap().at <= Timestamp::now(), "events show the wall clock");

@@ -119,8 +119,9 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn install_snapshot(
         &mut self,
         _: &SnapshotMetaOf<Types>,
-        (meta, file): SnapshotData,
+        snapshot: SnapshotData,
     ) -> io::Result<()> {
+        let (meta, file) = snapshot;
         let installed = self.snapshots.install(meta.clone(), file).await;
         self.state = installed.map_err(|reason| failed(&self.fault, reason))?;
         (self.applied, self.membership) = (meta.last_log_id, meta.last_membership);

@@ -64,7 +64,7 @@ async fn the_store_of_a_voter_can_be_opened_again() {
     let ready = |cluster: &Cluster| {
         let (peers, id) = (cluster.raft(0).peers().clone(), cluster.raft(1).info().member);
         let member = Member { node: node(1), addr: addr(1) };
-        async move { peers.call((id, &member), Request::Ready(()), Duration::from_secs(2)).await }
+        async move { peers.call(id, &member, Request::Ready(()), Duration::from_secs(2)).await }
     };
     let refused = ready(&cluster).await.unwrap();
     assert!(matches!(refused, Response::Error(_)), "its log does not contain it");

@@ -75,9 +75,10 @@ fn add(
     for edits in &edits {
         let process = spec.process_mut().get_or_insert_default();
         edit_process(process, edits);
-        let owner = (process.user().uid(), process.user().gid());
+        let uid = process.user().uid();
+        let gid = process.user().gid();
         for node in &edits.device_nodes {
-            add_node(spec.linux_mut().get_or_insert_default(), node, owner, &mut added)?;
+            add_node(spec.linux_mut().get_or_insert_default(), node, uid, gid, &mut added)?;
         }
         for mount in &edits.mounts {
             added.mounts.extend(add_mount(spec.mounts_mut().get_or_insert_default(), mount));
@@ -111,15 +112,16 @@ fn rules(linux: &mut Linux) -> &mut Vec<LinuxDeviceCgroup> {
     linux.resources_mut().get_or_insert_default().devices_mut().get_or_insert_default()
 }
 
-/// `owner` is the user and group of the container's process.
+/// `uid` and `gid` are the user and group of the container's process.
 fn add_node(
     linux: &mut Linux,
     node: &Node,
-    owner: (u32, u32),
+    uid: u32,
+    gid: u32,
     added: &mut Added,
 ) -> Result<(), Error> {
     let mut device = resolve(node)?;
-    device.set_uid(Some(node.uid.unwrap_or(owner.0))).set_gid(Some(node.gid.unwrap_or(owner.1)));
+    device.set_uid(Some(node.uid.unwrap_or(uid))).set_gid(Some(node.gid.unwrap_or(gid)));
     if device.typ() != LinuxDeviceType::P && node.permissions != "none" {
         let access = if node.permissions.is_empty() { "rwm" } else { node.permissions.as_str() };
         let mut rule = LinuxDeviceCgroup::from(&device);

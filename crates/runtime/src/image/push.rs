@@ -178,7 +178,7 @@ impl Runtime {
                 sent.fetch_add(bytes as u64, Ordering::Relaxed);
             }))
         };
-        let upload = to.blob(place, (digest, *size), body);
+        let upload = to.blob(place, digest, *size, body);
         watch(&sent, report, upload).await.map(|()| Phase::Uploaded)
     }
 }

@@ -124,7 +124,7 @@ impl RegistryHost {
         headers: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response, RegistryError> {
         let url = self.api_url(path)?;
-        self.request(path, (method, &url), CONNECT_TIMEOUT + STALL_TIMEOUT, headers).await
+        self.request(path, method, &url, CONNECT_TIMEOUT + STALL_TIMEOUT, headers).await
     }
 
     /// Makes a request, with credentials when they are asked for. `path` names it in errors, `fill` adds
@@ -132,7 +132,8 @@ impl RegistryHost {
     pub(super) async fn request(
         &self,
         path: &str,
-        (method, url): (Method, &Url),
+        method: Method,
+        url: &Url,
         max_wait: Duration,
         fill: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response, RegistryError> {

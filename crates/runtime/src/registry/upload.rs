@@ -66,7 +66,7 @@ impl Destination {
     ) -> Result<Response, RegistryError> {
         let path = format!("{}/{path}", self.repository);
         let url = self.host.api_url(&path)?;
-        self.host.request(&path, (method, &url), CONNECT_TIMEOUT + STALL_TIMEOUT, fill).await
+        self.host.request(&path, method, &url, CONNECT_TIMEOUT + STALL_TIMEOUT, fill).await
     }
 
     /// Whether the repository has a blob.
@@ -107,7 +107,8 @@ impl Destination {
     pub(crate) async fn blob(
         &self,
         mut place: Url,
-        (digest, size): (&str, u64),
+        digest: &str,
+        size: u64,
         body: impl Fn() -> Body,
     ) -> Result<(), RegistryError> {
         place.query_pairs_mut().append_pair("digest", digest);
@@ -116,7 +117,7 @@ impl Destination {
             request.header(CONTENT_LENGTH, size).body(body())
         };
         let path = format!("{}/blobs/{digest}", self.repository);
-        self.host.request(&path, (Method::PUT, &place), UPLOAD_TIMEOUT, fill).await.map(drop)
+        self.host.request(&path, Method::PUT, &place, UPLOAD_TIMEOUT, fill).await.map(drop)
     }
 
     /// Writes a manifest, whose blobs the repository has, under a tag or its digest.

@@ -34,7 +34,7 @@ impl Txn {
             }
             NewTemplate::Attachment(spec) => self.attachment(new, spec)?,
         };
-        self.open_task(task(new, template, (self.wall, self.at)))
+        self.open_task(task(new, template, self.wall, self.at))
     }
 
     /// The template of a service at a spec version. Reuses the shared template, or creates it.
@@ -106,11 +106,7 @@ fn served(new: &CreateTask, service: ServiceId, by: TaskId) -> Result<(), Refusa
     invalid(format!("slot {slot} of service {service} is served by task {by}: decide again"))
 }
 
-fn task(
-    new: &CreateTask,
-    template: Arc<Template>,
-    (at, applied_at): (Timestamp, ClusterTime),
-) -> Task {
+fn task(new: &CreateTask, template: Arc<Template>, at: Timestamp, applied_at: ClusterTime) -> Task {
     let status = TaskStatus {
         state: TaskState::New,
         at,

@@ -35,7 +35,8 @@ pub(super) struct Input<'s> {
 
 impl<'s> Input<'s> {
     pub(super) fn new(
-        (client, process): (&'s Client, Process),
+        client: &'s Client,
+        process: Process,
         sender: &'s mut Option<Sender>,
         signals: &'s mut Signals,
         streams: &Streams,

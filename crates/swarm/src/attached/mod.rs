@@ -91,7 +91,7 @@ impl Session<'_> {
             false => None,
         };
         let Self { client, process, output, sender, signals } = self;
-        let mut input = Input::new((client, *process), sender, signals, streams)?;
+        let mut input = Input::new(client, *process, sender, signals, streams)?;
         let forward_output = async {
             loop {
                 match output.next().await.with_context(|| about.to_owned())? {

@@ -53,7 +53,7 @@ pub(crate) async fn run(args: Cp, client: &Client, out: &mut Printer) -> anyhow:
         (Some((name, path)), None) => {
             let tasks = find(name, client).await?;
             let task = tasks.first().context("no task is running")?;
-            let copied = download(&args, (task.id, path), client, out).await;
+            let copied = download(&args, task.id, path, client, out).await;
             copied.with_context(|| format!("copy {path} from task {}", task::named(task)))
         }
         (None, Some((name, path))) => {
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: Cp, client: &Client, out: &mut Printer) -> anyhow:
                 tasks.len()
             );
             for task in &tasks {
-                let copied = upload(&args, (task.id, path), client).await;
+                let copied = upload(&args, task.id, path, client).await;
                 copied.with_context(|| format!("copy to {path} of task {}", task::named(task)))?;
                 out.note(format_args!("Copied to task {}.", task::named(task)));
             }
@@ -106,8 +106,10 @@ fn file_type(stat: &FileStat) -> FileType {
 /// The folder in which a copy is created, and its name there. Without a name, only the content of the source
 /// is copied.
 fn destination(
-    (source, source_kind): (&str, Kind),
-    (target, target_kind): (&Path, Option<Kind>),
+    source: &str,
+    source_kind: Kind,
+    target: &Path,
+    target_kind: Option<Kind>,
 ) -> anyhow::Result<(PathBuf, Option<OsString>)> {
     let shown = target.display();
     match (source_kind, target_kind) {
@@ -128,7 +130,8 @@ fn destination(
 
 async fn download(
     args: &Cp,
-    (task, path): (TaskId, &str),
+    task: TaskId,
+    path: &str,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
@@ -166,7 +169,7 @@ async fn download(
         Err(error) => return Err(error).with_context(|| format!("look at {}", args.target)),
     };
     let source_kind = Kind::of(file_type(&stat) == FileType::Directory);
-    let (folder, name) = destination((path, source_kind), (&target, target_kind))?;
+    let (folder, name) = destination(path, source_kind, &target, target_kind)?;
     let reader = BlockingTar { tar, piece: io::Cursor::default(), runtime: Handle::current() };
     let unpack =
         move || unpack::unpack(reader, &stat.name, &Path::new(".").join(folder), name.as_deref());
@@ -194,7 +197,7 @@ impl Read for BlockingTar {
     }
 }
 
-async fn upload(args: &Cp, (task, path): (TaskId, &str), client: &Client) -> anyhow::Result<()> {
+async fn upload(args: &Cp, task: TaskId, path: &str, client: &Client) -> anyhow::Result<()> {
     let header = |folder: &Path| Header {
         container: field::put_id(task),
         path: folder.to_string_lossy().into_owned(),
@@ -212,7 +215,7 @@ async fn upload(args: &Cp, (task, path): (TaskId, &str), client: &Client) -> any
     };
     let found = source.and_then(|source| Ok((fs::symlink_metadata(&source)?.is_dir(), source)));
     let (is_folder, source) = found.with_context(|| format!("read {}", args.source))?;
-    let (folder, name) = destination((&args.source, Kind::of(is_folder)), (&target, target_kind))?;
+    let (folder, name) = destination(&args.source, Kind::of(is_folder), &target, target_kind)?;
     let (writer, reader) = UnixStream::pair()?;
     reader.set_nonblocking(true)?;
     let reader = tokio::net::UnixStream::from_std(reader)?;
@@ -272,7 +275,7 @@ mod tests {
     #[test]
     fn destination_follows_docker() {
         use Kind::{File, Folder};
-        for (source, (target, kind), expected) in [
+        for ((source, source_kind), (target, kind), expected) in [
             (("/a/f", File), ("/t/new", None), Some(("/t", "new"))),
             (("/a/f", File), ("/t/new/", None), None),
             (("/a/f", File), ("/t/old", Some(File)), Some(("/t", "old"))),
@@ -284,10 +287,14 @@ mod tests {
             (("/a/d/.", Folder), ("/t", Some(Folder)), Some(("/t", ""))),
             (("/a/..", Folder), ("/t", Some(Folder)), Some(("/t", ""))),
         ] {
-            let found = destination(source, (Path::new(target), kind)).ok();
+            let found = destination(source, source_kind, Path::new(target), kind).ok();
 
             let found = found.map(|(folder, name)| (folder, name.unwrap_or_default()));
-            assert_eq!(found, expected.map(|(a, b)| (a.into(), b.into())), "{source:?} {target}");
+            assert_eq!(
+                found,
+                expected.map(|(a, b)| (a.into(), b.into())),
+                "{source} {source_kind:?} {target}"
+            );
         }
     }
 

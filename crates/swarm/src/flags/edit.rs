@@ -173,8 +173,12 @@ impl Edits {
         values::sorted(&mut it.dns.search, &self.dns_search_add, &self.dns_search_rm);
         values::labels(&mut it.sysctls, &self.sysctl_add, &self.sysctl_rm);
         values::ulimits(&mut it.ulimits, self.ulimit_add, &self.ulimit_rm);
-        let lists = (&mut it.capability_add, &mut it.capability_drop);
-        values::capabilities(lists, &self.cap_add, &self.cap_drop);
+        values::capabilities(
+            &mut it.capability_add,
+            &mut it.capability_drop,
+            &self.cap_add,
+            &self.cap_drop,
+        );
         Ok(())
     }
 }

@@ -214,7 +214,8 @@ pub(super) fn ulimits(limits: &mut Vec<Ulimit>, add: Vec<Ulimit>, rm: &[String])
 /// Adds and drops capabilities. Adding a dropped capability only cancels the drop, and the other
 /// way round. `RESET` clears the list first.
 pub(super) fn capabilities(
-    (added, dropped): (&mut Vec<String>, &mut Vec<String>),
+    added: &mut Vec<String>,
+    dropped: &mut Vec<String>,
     add: &[String],
     drop: &[String],
 ) {

@@ -210,7 +210,8 @@ pub fn select<'s>(snapshots: &'s [Snapshot], wanted: Option<&str>) -> Result<&'s
 pub fn select_for<'s>(
     snapshots: &'s [Snapshot],
     wanted: Option<&str>,
-    (cluster, stack): (&str, &str),
+    cluster: &str,
+    stack: &str,
 ) -> Result<&'s Snapshot, Error> {
     let found = select(snapshots, wanted)?;
     let doubt = if wanted.is_some_and(|wanted| wanted != "latest") {
@@ -291,7 +292,7 @@ mod tests {
             (Snapshot { stack: "blog".into(), ..new() }, "a", Some("another stack")),
         ] {
             let all = [old.clone(), new];
-            let select = |wanted| select_for(&all, wanted, (cluster, "shop"));
+            let select = |wanted| select_for(&all, wanted, cluster, "shop");
 
             assert_eq!(select(Some("2")).unwrap().id, "2");
             match doubt {

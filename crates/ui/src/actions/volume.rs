@@ -45,7 +45,7 @@ pub(super) async fn fail_over(client: &Client, id: &str) -> Result<Question, Ref
     let (node, standby) = listed.failover_node.zip(standby).ok_or_else(Refusal::outdated)?;
     let operation = VolumeOperation::new(OperationKind::Failover, name);
     let title = format!("Use the standby copy of {name}");
-    use_older_copy(client, &listed, title, (node, standby.wall_taken_at()), operation).await
+    use_older_copy(client, &listed, title, node, standby.wall_taken_at(), operation).await
 }
 
 pub(super) async fn restore(client: &Client, id: &str) -> Result<Question, Refusal> {
@@ -59,7 +59,7 @@ pub(super) async fn restore(client: &Client, id: &str) -> Result<Question, Refus
         ..VolumeOperation::new(OperationKind::Restore, name)
     };
     let title = format!("Restore the last backup of {name}");
-    use_older_copy(client, &listed, title, (node, backup.taken_at), operation).await
+    use_older_copy(client, &listed, title, node, backup.taken_at, operation).await
 }
 
 /// The question before an operation that gives up the newest writes.
@@ -67,7 +67,8 @@ async fn use_older_copy(
     client: &Client,
     listed: &ClusterVolume,
     title: String,
-    (target, taken_at): (NodeId, Timestamp),
+    target: NodeId,
+    taken_at: Timestamp,
     operation: VolumeOperation,
 ) -> Result<Question, Refusal> {
     let (nodes, rows) = tokio::try_join!(

@@ -155,7 +155,8 @@ impl<'a> Load<'a> {
         let wrote = self.wrote();
         until(&format!("{round}: every end is told"), || {
             self.look();
-            let missing: Vec<_> = wrote.iter().filter(|end| !self.reports(end)).collect();
+            let missing: Vec<_> =
+                wrote.iter().filter(|(task, code)| !self.reports(task, code)).collect();
             if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?} missing")) }
         });
     }
@@ -208,8 +209,8 @@ impl<'a> Load<'a> {
         }
     }
 
-    fn reports(&self, (task, code): &(&String, &String)) -> bool {
-        self.reported.get(*task).is_some_and(|(state, error)| {
+    fn reports(&self, task: &str, code: &str) -> bool {
+        self.reported.get(task).is_some_and(|(state, error)| {
             let wanted = format!("task: non-zero exit ({code})");
             assert!(state == "Failed" && *error == wanted, "{task}: {state} {error:?}, {code}");
             true

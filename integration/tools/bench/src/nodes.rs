@@ -58,10 +58,10 @@ pub(crate) fn run(effort: Effort) -> Outcome {
 
     let mut lost = BTreeSet::new();
     let workers: Vec<String> = (1..=nodes / 5).map(|number| format!("w{number}")).collect();
-    rig.lose("workers_lost", &workers, "m1", (tasks + 1, &mut lost))?;
+    rig.lose("workers_lost", &workers, "m1", tasks + 1, &mut lost)?;
     let leader = rig.cluster.leader("m1").ok_or("the cluster has no leader")?;
     let other = if leader == "m1" { "m2" } else { "m1" };
-    rig.lose("leader_lost", &[leader], other, (tasks + 1, &mut lost))?;
+    rig.lose("leader_lost", &[leader], other, tasks + 1, &mut lost)?;
     let wrong = rig.wrongly_down(&lost);
     figure("nodes_wrongly_down", wrong as f64, "nodes");
     if wrong == 0 { Ok(()) } else { Err("running nodes were declared down".into()) }
@@ -140,7 +140,8 @@ impl Rig {
         phase: &str,
         names: &[String],
         via: &str,
-        (tasks, lost): (usize, &mut BTreeSet<NodeId>),
+        tasks: usize,
+        lost: &mut BTreeSet<NodeId>,
     ) -> Outcome {
         let client = self.client(via);
         let nodes = || self.runtime.block_on(client.nodes(Consistency::Stale)).map(|it| it.value);

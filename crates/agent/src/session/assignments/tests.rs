@@ -4,13 +4,13 @@ use swarm_types::TaskId;
 use super::*;
 use crate::task::samples::task;
 
-fn message(kind: Kind, index: u64, versions: (&str, &str)) -> v1::AssignmentsMessage {
+fn message(kind: Kind, index: u64, applies_to: &str, results_in: &str) -> v1::AssignmentsMessage {
     v1::AssignmentsMessage {
         kind: kind.into(),
         epoch: 1,
         applied_index: index,
-        applies_to: versions.0.to_owned(),
-        results_in: versions.1.to_owned(),
+        applies_to: applies_to.to_owned(),
+        results_in: results_in.to_owned(),
         ..v1::AssignmentsMessage::default()
     }
 }
@@ -20,21 +20,21 @@ fn with_tasks(tasks: &[Task]) -> v1::AssignmentsMessage {
     let update = |task| v1::AssignmentUpdate { update: Some(Update::Task(task)) };
     let updates = tasks.iter().map(|task| update(writer.task(task))).collect();
     let templates = writer.into_templates();
-    v1::AssignmentsMessage { templates, updates, ..message(Kind::Complete, 1, ("", "1")) }
+    v1::AssignmentsMessage { templates, updates, ..message(Kind::Complete, 1, "", "1") }
 }
 
 #[test]
 fn messages_are_obeyed_in_a_row() {
     let (mut assignments, mut applied) = (AssignmentStream::default(), AppliedIndex::default());
 
-    assignments.read(message(Kind::Complete, 5, ("", "1")), &mut applied).unwrap();
-    assignments.read(message(Kind::Incremental, 6, ("1", "2")), &mut applied).unwrap();
-    let gap = assignments.read(message(Kind::Incremental, 9, ("3", "4")), &mut applied);
+    assignments.read(message(Kind::Complete, 5, "", "1"), &mut applied).unwrap();
+    assignments.read(message(Kind::Incremental, 6, "1", "2"), &mut applied).unwrap();
+    let gap = assignments.read(message(Kind::Incremental, 9, "3", "4"), &mut applied);
 
     assert!(matches!(gap, Err(RejectedAssignment::Gap { .. })));
     assert_eq!(applied, AppliedIndex { epoch: 1, index: 6 });
     let first =
-        AssignmentStream::default().read(message(Kind::Incremental, 9, ("", "1")), &mut applied);
+        AssignmentStream::default().read(message(Kind::Incremental, 9, "", "1"), &mut applied);
     assert!(
         matches!(first, Err(RejectedAssignment::Gap { .. })),
         "the first message must be complete"
@@ -45,7 +45,7 @@ fn messages_are_obeyed_in_a_row() {
 fn assignments_older_than_applied_are_rejected() {
     let mut applied = AppliedIndex { epoch: 2, index: 50 };
     let mut give = |epoch, index| {
-        let message = v1::AssignmentsMessage { epoch, ..message(Kind::Complete, index, ("", "1")) };
+        let message = v1::AssignmentsMessage { epoch, ..message(Kind::Complete, index, "", "1") };
         AssignmentStream::default().read(message, &mut applied).map(drop)
     };
 

@@ -288,7 +288,7 @@ impl Dispatcher for Desk {
             recorded.streams += 1;
             (recorded.tasks.clone(), recorded.index)
         });
-        sender.send(Ok(message(Kind::Complete, index, ("", "1"), &tasks))).await.unwrap();
+        sender.send(Ok(message(Kind::Complete, index, "", "1", &tasks))).await.unwrap();
         self.streams.lock().unwrap().push(sender);
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
@@ -298,7 +298,8 @@ impl Dispatcher for Desk {
 pub(super) fn message(
     kind: Kind,
     index: u64,
-    versions: (&str, &str),
+    applies_to: &str,
+    results_in: &str,
     tasks: &[Task],
 ) -> v1::AssignmentsMessage {
     let update = |task: &Task| v1::AssignmentUpdate {
@@ -308,8 +309,8 @@ pub(super) fn message(
         kind: kind.into(),
         epoch: 1,
         applied_index: index,
-        applies_to: versions.0.to_owned(),
-        results_in: versions.1.to_owned(),
+        applies_to: applies_to.to_owned(),
+        results_in: results_in.to_owned(),
         updates: tasks.iter().map(update).collect(),
         ..v1::AssignmentsMessage::default()
     }

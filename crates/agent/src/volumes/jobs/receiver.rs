@@ -81,7 +81,7 @@ impl NodeVolumes {
                 drop(list.wait_for(|it| granted(it.as_ref(), peer, operation).is_none()).await)
             };
             let end = tokio::select! {
-                end = self.carry_out(&job, volume, step, (requests, &answers)) => end?,
+                end = self.carry_out(&job, volume, step, requests, &answers) => end?,
                 () = revoked => return Err(Status::unavailable("the grant of this transfer has ended")),
             };
             // An error means that the sender is gone.
@@ -95,7 +95,8 @@ impl NodeVolumes {
         job: &VolumeJob,
         volume: &Volume,
         step: Step,
-        (requests, answers): (Requests, &Answers),
+        requests: Requests,
+        answers: &Answers,
     ) -> Result<End, Status> {
         let failed = |failure: CopyFailure| Status::failed_precondition(failure.0);
         let name = volume.operation().map_or("", |operation| &operation.copy);

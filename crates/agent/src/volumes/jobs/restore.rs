@@ -21,7 +21,7 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
         for ((volume, sent), (_, all)) in
             job.spec.volumes.iter().zip(&job.spec.repositories).zip(&listings)
         {
-            restic::select_for(all, None, (&sent.writer, &volume.stack))?;
+            restic::select_for(all, None, &sent.writer, &volume.stack)?;
         }
     }
     let snapshots = select_backup(&listings, &job.operation.snapshot)?;

@@ -19,7 +19,7 @@ impl Instance<'_> {
     pub fn mount_points(&self, volumes: &[LocalVolume]) -> Vec<MountPoint> {
         let own = self.spec.mounts.iter().map(|mount| (mount, self.notation_of(mount)));
         let own = own.filter(|(_, (form, _))| *form != Form::Tmpfs);
-        let own = own.map(|(mount, notation)| self.mount_point(mount, notation, volumes));
+        let own = own.map(|(mount, (form, mode))| self.mount_point(mount, form, mode, volumes));
         // The spec of a task lacks the volumes of its image.
         let is_mounted = |path: &str| {
             self.spec.mounts.iter().any(|it| clean_target(&it.target) == clean_target(path))
@@ -27,7 +27,7 @@ impl Instance<'_> {
         let declared =
             self.settings.volumes.iter().filter(|path| !is_mounted(path)).map(|target| {
                 let mount = Mount { target: target.clone(), ..Mount::default() };
-                self.mount_point(&mount, (Form::Declared, ""), volumes)
+                self.mount_point(&mount, Form::Declared, "", volumes)
             });
         own.chain(declared).collect()
     }
@@ -53,7 +53,8 @@ impl Instance<'_> {
     fn mount_point(
         &self,
         mount: &Mount,
-        (form, mode): (Form, &str),
+        form: Form,
+        mode: &str,
         volumes: &[LocalVolume],
     ) -> MountPoint {
         let point = MountPoint {

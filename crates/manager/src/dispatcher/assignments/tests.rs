@@ -15,7 +15,7 @@ async fn service(world: &mut World) -> (ServiceId, u64) {
     (id, version)
 }
 
-async fn task(world: &mut World, (service, spec_version): (ServiceId, u64), slot: u64) -> TaskId {
+async fn task(world: &mut World, service: ServiceId, spec_version: u64, slot: u64) -> TaskId {
     let id: TaskId = world.ids.draw();
     let create = CreateTask {
         id,
@@ -67,8 +67,11 @@ fn summarize(message: v1::AssignmentsMessage) -> (Kind, Vec<TaskId>, Vec<TaskId>
 #[tokio::test]
 async fn node_gets_complete_set_then_incremental_changes() {
     let mut world = World::new().await;
-    let web = service(&mut world).await;
-    let (first, second) = (task(&mut world, web, 1).await, task(&mut world, web, 2).await);
+    let (web, spec_version) = service(&mut world).await;
+    let (first, second) = (
+        task(&mut world, web, spec_version, 1).await,
+        task(&mut world, web, spec_version, 2).await,
+    );
     assign(&mut world, first).await;
     let (mut sent, node) = (Sent::default(), world.node);
     let mut next = |world: &World, changes: &ChangeSet| {
@@ -90,8 +93,11 @@ async fn node_gets_complete_set_then_incremental_changes() {
 #[tokio::test]
 async fn own_status_is_not_echoed_and_removal_is_sent_once() {
     let mut world = World::new().await;
-    let web = service(&mut world).await;
-    let (first, second) = (task(&mut world, web, 1).await, task(&mut world, web, 2).await);
+    let (web, spec_version) = service(&mut world).await;
+    let (first, second) = (
+        task(&mut world, web, spec_version, 1).await,
+        task(&mut world, web, spec_version, 2).await,
+    );
     assign(&mut world, first).await;
     assign(&mut world, second).await;
     let (session, node) = (world.ids.draw(), world.node);
@@ -142,8 +148,8 @@ async fn a_message_applies_to_the_one_before_it_also_when_nothing_is_to_do() {
 
     let first =
         sent.next(&snapshot, world.node, &ChangeSet::all(), NetworkChanges::default()).unwrap();
-    let web = service(&mut world).await;
-    let task = task(&mut world, web, 1).await;
+    let (web, spec_version) = service(&mut world).await;
+    let task = task(&mut world, web, spec_version, 1).await;
     assign(&mut world, task).await;
     let second = sent
         .next(&world.core.raft.snapshot(), world.node, &of(task), NetworkChanges::default())
@@ -160,13 +166,13 @@ async fn a_message_applies_to_the_one_before_it_also_when_nothing_is_to_do() {
 #[tokio::test]
 async fn unread_stream_ends_with_its_session() {
     let mut world = World::new().await;
-    let web = service(&mut world).await;
+    let (web, spec_version) = service(&mut world).await;
     let closed = tokio_util::sync::CancellationToken::new();
     let (node, id) = (world.node, world.ids.draw());
     let live = world.core.sessions.carry(node, id, closed.clone(), || Some(id)).unwrap();
     let held = stream(world.core.clone(), live.clone(), SentNetworks::default());
     for slot in 1..=3 {
-        let task = task(&mut world, web, slot).await;
+        let task = task(&mut world, web, spec_version, slot).await;
         assign(&mut world, task).await;
         live.mark(task);
     }

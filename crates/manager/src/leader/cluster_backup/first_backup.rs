@@ -64,7 +64,8 @@ pub(super) fn waiting_since(state: &Snapshot, status: &ClusterBackupStatus) -> O
 /// until `IMAGES_DEADLINE`. The node reports again.
 pub(crate) fn confirm(
     state: &Snapshot,
-    (node, id): (NodeId, OperationId),
+    node: NodeId,
+    id: OperationId,
     result: &mut PhaseResult,
     now: ClusterTime,
 ) -> Result<(), Status> {

@@ -6,6 +6,7 @@ use ipnetwork::{Ipv4Network, Ipv6Network};
 
 use super::super::message::Message;
 use super::LIST_ELEM;
+use super::expr::Port;
 use super::inline::Type;
 
 pub(super) const VERDICT: u32 = 0;
@@ -228,13 +229,14 @@ pub(super) fn nat_with_port(list: Message) -> Message {
 }
 
 /// A protocol and port in the format of two registers.
-pub(super) fn port_key((protocol, port): (u8, u16)) -> Vec<u8> {
-    let [high, low] = port.to_be_bytes();
+pub(super) fn port_key(port: Port) -> Vec<u8> {
+    let (protocol, number) = port;
+    let [high, low] = number.to_be_bytes();
     vec![protocol, 0, 0, 0, high, low, 0, 0]
 }
 
 /// An address and port in the format of two registers.
-pub(super) fn socket((address, port): (Ipv4Addr, u16)) -> Vec<u8> {
+pub(super) fn socket(address: Ipv4Addr, port: u16) -> Vec<u8> {
     let [high, low] = port.to_be_bytes();
     [address.octets(), [high, low, 0, 0]].concat()
 }

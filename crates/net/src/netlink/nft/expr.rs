@@ -223,7 +223,9 @@ impl Expr {
                 Inline { key, elements: Elements::Chains(chains.collect()) }
             }
             Self::TranslatePorts(ports) => {
-                let lead = |(port, to): &(Port, (Ipv4Addr, u16))| (port_key(*port), socket(*to));
+                let lead = |(port, (ip, to)): &(Port, (Ipv4Addr, u16))| {
+                    (port_key(*port), socket(*ip, *to))
+                };
                 let ports = ports.iter().map(lead).collect();
                 Inline { key: Type::PORT, elements: Elements::Values(Type::SOCKET, ports) }
             }

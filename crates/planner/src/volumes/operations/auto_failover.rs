@@ -318,7 +318,8 @@ pub fn delay_failovers(view: &Snapshot, now: ClusterTime) -> VolumeDecision {
 /// volumes that fail over with it.
 pub(crate) fn warnings(
     view: &Snapshot,
-    (name, policy): (&str, &VolumePolicy),
+    name: &str,
+    policy: &VolumePolicy,
     users: &[&ServiceSpec],
     group: &[(&str, &VolumePolicy)],
 ) -> Vec<String> {

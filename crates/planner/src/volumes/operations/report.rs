@@ -1,7 +1,5 @@
 //! Handles the report of a node on its job.
 
-use std::time::Duration;
-
 use swarm_state::Snapshot;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
@@ -10,7 +8,7 @@ use swarm_types::object::volume_operation::{
 };
 use swarm_types::spec::Annotations;
 use swarm_types::volume_policy::Retention;
-use swarm_types::{Change, ClusterTime, IdSource, Meta, NodeId, OperationId, Volume};
+use swarm_types::{Change, ClockReading, IdSource, Meta, NodeId, OperationId, Volume};
 
 use super::advance::fault;
 use super::failover::with_advice;
@@ -30,15 +28,17 @@ pub enum JobReport {
 }
 
 /// The changes for a report. There are none if the operation or the phase has ended, or if the job
-/// belongs to another node. The cluster's time `now` is that far `ahead` of the wall clock.
+/// belongs to another node.
 #[must_use]
 pub fn report_job(
     view: &Snapshot,
-    (node, id): (NodeId, OperationId),
+    node: NodeId,
+    id: OperationId,
     report: &JobReport,
     ids: &mut IdSource,
-    (now, ahead): (ClusterTime, Duration),
+    clock: ClockReading,
 ) -> VolumeDecision {
+    let now = clock.now;
     let running = Running::find(view, node, id).filter(|running| running.worker() == Some(node));
     let Some(running) = running else { return VolumeDecision::default() };
     let phase = running.operation.phase;
@@ -53,7 +53,7 @@ pub fn report_job(
         JobReport::Done(result) if result.phase != phase || phase == OperationPhase::Stopping => {
             VolumeDecision::default()
         }
-        JobReport::Done(result) => done(view, &running, result, ids, (now, ahead))
+        JobReport::Done(result) => done(view, &running, result, ids, clock)
             .unwrap_or_else(|error| running.fail(&error, now)),
     }
 }
@@ -63,8 +63,9 @@ fn done(
     running: &Running<'_>,
     result: &PhaseResult,
     ids: &mut IdSource,
-    (now, ahead): (ClusterTime, Duration),
+    clock: ClockReading,
 ) -> Result<VolumeDecision, String> {
+    let now = clock.now;
     fault(view, running).map_or(Ok(()), Err)?;
     let kind = running.operation.kind;
     match kind {
@@ -84,7 +85,7 @@ fn done(
         OperationPhase::Finishing => Ok(running.switch(view, now)),
         _ if kind.switches_copy() => Ok(running.enter(OperationPhase::Stopping, now)),
         _ => {
-            let mut decision = record(running, result, (now, ahead));
+            let mut decision = record(running, result, clock);
             if kind == OperationKind::RestoreAs {
                 decision.changes.push(restored_volume(view, running, ids)?);
             }
@@ -107,11 +108,8 @@ fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), String> {
 }
 
 /// Ends an operation that leaves the current copies as they are.
-fn record(
-    running: &Running<'_>,
-    result: &PhaseResult,
-    (now, ahead): (ClusterTime, Duration),
-) -> VolumeDecision {
+fn record(running: &Running<'_>, result: &PhaseResult, clock: ClockReading) -> VolumeDecision {
+    let now = clock.now;
     let (pause, warning) = (result.pause, result.warning.clone());
     let outcome = OperationOutcome { pause, warning, ..running.success(now) };
     let started_at = running.operation.started_at;
@@ -123,7 +121,7 @@ fn record(
             OperationKind::Backup => {
                 let snapshot = snapshots.next().cloned().unwrap_or_default();
                 let is_partial = volume.policy().path.is_some();
-                let taken_at = taken_at.wall(ahead);
+                let taken_at = taken_at.wall(clock.ahead);
                 activity.last_backup = Some(BackupRecord { snapshot, taken_at, is_partial });
                 let policies =
                     Vec::from_iter(running.volumes.iter().map(|it| it.0.policy().clone()));
@@ -140,7 +138,7 @@ fn record(
                 let (name, spare) = (operation.copy.clone(), previous.map(|it| it.name));
                 let spare = spare.unwrap_or_default();
                 activity.standby =
-                    Some(StandbyCopy { node, name, spare, taken_at, clock_ahead: ahead });
+                    Some(StandbyCopy { node, name, spare, taken_at, clock_ahead: clock.ahead });
             }
             OperationKind::Cleanup => {
                 activity.moved_from.retain(|it| it.copy.as_str() != operation.copy);

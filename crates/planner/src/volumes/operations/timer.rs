@@ -14,7 +14,7 @@ use swarm_types::object::volume_operation::{
 };
 use swarm_types::text::human_duration;
 use swarm_types::volume_policy::VolumePolicy;
-use swarm_types::{ClusterTime, TaskState, Timestamp, Volume};
+use swarm_types::{ClockReading, ClusterTime, TaskState, Timestamp, Volume};
 
 use super::budget::has_turn;
 use super::start::{OperationRequest, check};
@@ -169,7 +169,7 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
             let delay = if failed_during_start(builder.view, volume) { START_RETRY } else { HOUR };
             next.map(|next| builder.cluster_time(next).min(at.after(delay)))
         }
-        _ => backup_due_at(volume, (builder.now, builder.clock_ahead))
+        _ => backup_due_at(volume, ClockReading { now: builder.now, ahead: builder.clock_ahead })
             .map(|at| builder.cluster_time(at)),
     };
     let check = activity.last_backup.as_ref().map(|_| match activity.outcome(Check) {
@@ -213,23 +213,23 @@ fn failed_during_start(view: &Snapshot, volume: &Volume) -> bool {
 }
 
 /// The first time of the volume's schedule after its last backup, by the wall clock; `None` without a
-/// schedule. The cluster's time `now` is that far `ahead` of the wall clock.
-fn backup_due_at(volume: &Volume, (now, ahead): (ClusterTime, Duration)) -> Option<Timestamp> {
-    let (schedule, wall) = (policy(volume).schedule?.times()?, now.wall(ahead));
+/// schedule.
+fn backup_due_at(volume: &Volume, clock: ClockReading) -> Option<Timestamp> {
+    let (schedule, wall) = (policy(volume).schedule?.times()?, clock.wall());
     let created_at = volume.meta.wall_created_at();
     match volume.activity.last_backup.as_ref().map(|backup| backup.taken_at) {
         // The wall clock was ahead at the last backup. Without a new one, all backups would wait for that
         // time.
         Some(taken_at) if taken_at > wall.after(MAX_SKEW) => Some(wall),
         Some(taken_at) => schedule.next(taken_at),
-        None if created_at > wall => schedule.next(volume.meta.created_at.wall(ahead)),
+        None if created_at > wall => schedule.next(volume.meta.created_at.wall(clock.ahead)),
         None => schedule.next(created_at),
     }
 }
 
 /// How long ago the backup was due, if that is more than an hour.
-fn overdue_by(volume: &Volume, (now, ahead): (ClusterTime, Duration)) -> Option<Duration> {
-    let late = now.wall(ahead).since(backup_due_at(volume, (now, ahead))?);
+fn overdue_by(volume: &Volume, clock: ClockReading) -> Option<Duration> {
+    let late = clock.wall().since(backup_due_at(volume, clock)?);
     (late > HOUR).then_some(late)
 }
 
@@ -254,20 +254,19 @@ impl VolumeStatus {
 
     /// [`Self::backup_faults`] and [`Self::standby_faults`].
     #[must_use]
-    pub fn faults(&self, clock: (ClusterTime, Duration)) -> Vec<String> {
-        [self.backup_faults(clock), self.standby_faults(clock)].concat()
+    pub fn faults(&self, clock: ClockReading) -> Vec<String> {
+        [self.backup_faults(clock), self.standby_faults(clock.now)].concat()
     }
 
-    /// The failed and overdue backups of a volume in use, for the user. `clock` is the cluster's time,
-    /// and how far that is ahead of the wall clock.
+    /// The failed and overdue backups of a volume in use, for the user.
     #[must_use]
-    pub fn backup_faults(&self, clock: (ClusterTime, Duration)) -> Vec<String> {
+    pub fn backup_faults(&self, clock: ClockReading) -> Vec<String> {
         use OperationKind::{Backup, Check, Cleanup};
         if !self.is_used() {
             return Vec::new();
         }
         let (volume, name) = (&self.volume, self.volume.name());
-        let failed = [Backup, Check, Cleanup].map(|kind| failure_text(volume, kind, clock.0));
+        let failed = [Backup, Check, Cleanup].map(|kind| failure_text(volume, kind, clock.now));
         let warning = volume.activity.outcome(Backup).filter(|it| !it.warning.is_empty());
         let warning =
             warning.map(|it| format!("the backup of volume {name} succeeded, but {}", it.warning));
@@ -283,7 +282,7 @@ impl VolumeStatus {
 
     /// The same for its standby copy.
     #[must_use]
-    pub fn standby_faults(&self, (now, _): (ClusterTime, Duration)) -> Vec<String> {
+    pub fn standby_faults(&self, now: ClusterTime) -> Vec<String> {
         let (volume, name) = (&self.volume, self.volume.name());
         let Some(interval) = policy(volume).standby.filter(|_| self.is_used()) else {
             return Vec::new();

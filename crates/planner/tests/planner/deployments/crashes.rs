@@ -20,8 +20,8 @@ fn replicated(name: &str, image: &str, replicas: u64) -> StackServiceSpec {
 }
 
 /// A stack with one `worker`. The update of `app` takes 6 s for each replica.
-fn release(app: (&str, u64), worker: &str) -> StackSpec {
-    let mut app = replicated("app", app.0, app.1);
+fn release(app: &str, replicas: u64, worker: &str) -> StackSpec {
+    let mut app = replicated("app", app, replicas);
     app.spec.update.as_mut().expect("it has settings").delay = SECOND;
     stack([app, replicated("worker", worker, 1)])
 }
@@ -64,8 +64,8 @@ fn third_crash_of_an_updated_service_rolls_back_however_long_the_others_take() {
     for (replicas, history_limit) in [(2, 5), (2, 1), (12, 5)] {
         let mut rig = Rig::new(1);
         rig.world.set_history_limit(history_limit);
-        rig.deploy(&release(("app:1", replicas), "worker:1"));
-        rig.submit(&release(("app:2", replicas), "worker:late"), DeployOptions::default());
+        rig.deploy(&release("app:1", replicas, "worker:1"));
+        rig.submit(&release("app:2", replicas, "worker:late"), DeployOptions::default());
 
         assert_eq!(rig.crash(usize::MAX), 3, "{replicas} {history_limit}");
 
@@ -78,9 +78,9 @@ fn third_crash_of_an_updated_service_rolls_back_however_long_the_others_take() {
 #[test]
 fn service_that_has_crashed_is_healthy_once_it_outlives_that_try_also_past_the_deadline() {
     let mut rig = Rig::new(1);
-    rig.deploy(&release(("app:1", 2), "worker:1"));
+    rig.deploy(&release("app:1", 2, "worker:1"));
     let options = DeployOptions { progress_deadline: 5 * SECOND, ..DeployOptions::default() };
-    rig.submit(&release(("app:2", 2), "worker:late"), options);
+    rig.submit(&release("app:2", 2, "worker:late"), options);
     rig.crash(1);
 
     assert_eq!(rig.finish(), Completed);
@@ -92,10 +92,10 @@ fn service_that_has_crashed_is_healthy_once_it_outlives_that_try_also_past_the_d
 #[test]
 fn new_service_has_ten_tries() {
     let mut rig = Rig::new(1);
-    let mut first = release(("app:1", 2), "");
+    let mut first = release("app:1", 2, "");
     first.services.pop();
     rig.deploy(&first);
-    rig.submit(&release(("app:2", 2), "worker:late"), DeployOptions::default());
+    rig.submit(&release("app:2", 2, "worker:late"), DeployOptions::default());
 
     assert_eq!(rig.crash(usize::MAX), 10);
 
@@ -162,7 +162,7 @@ fn crashes_of_all_slots_count_together_and_pause_a_running_update() {
 #[test]
 fn third_crash_fails_the_wait_for_an_update_of_one_service() {
     let mut rig = Rig::new(1);
-    rig.deploy(&release(("app:1", 3), "worker:1"));
+    rig.deploy(&release("app:1", 3, "worker:1"));
     rig.update("app", |spec| "app:late".clone_into(&mut container(spec).image));
     let (mut cursor, mut crashes) = (WaitCursor::after_change(&rig.service("app")), 0);
 
@@ -179,8 +179,8 @@ fn third_crash_fails_the_wait_for_an_update_of_one_service() {
 #[test]
 fn reboot_of_a_node_with_three_updated_tasks_is_no_crash() {
     let mut rig = Rig::new(1);
-    rig.deploy(&release(("app:1", 6), "worker:1"));
-    rig.submit(&release(("app:2", 6), "worker:1"), DeployOptions::default());
+    rig.deploy(&release("app:1", 6, "worker:1"));
+    rig.submit(&release("app:2", 6, "worker:1"), DeployOptions::default());
     rig.pass(25);
     assert!(rig.started("app:2").len() >= 3 && rig.newest().state == Running);
 

@@ -18,7 +18,7 @@ use super::{Rig, container, service};
 /// A part of the refusal, the limit, and an edit that gives the field a size.
 type Bound = (&'static str, usize, fn(&mut ServiceSpec, usize));
 
-fn assert_bound((part, limit, resize): Bound) {
+fn assert_bound(part: &str, limit: usize, resize: fn(&mut ServiceSpec, usize)) {
     let [at, above] = [limit, limit + 1].map(|size| {
         let mut spec = ServiceSpec::default();
         resize(&mut spec, size);
@@ -69,7 +69,9 @@ fn bytes_are_bounded() {
             container(it).args[0].push_str(&text(missing));
         }),
     ];
-    bounds.into_iter().for_each(assert_bound);
+    for (part, limit, resize) in bounds {
+        assert_bound(part, limit, resize);
+    }
 }
 
 #[test]
@@ -97,7 +99,9 @@ fn items_are_bounded() {
         ("args", 4096, |it, n| container(it).args = items(n)),
         ("ports", 16_384, |it, n| it.endpoint.ports = items(n)),
     ];
-    bounds.into_iter().for_each(assert_bound);
+    for (part, limit, resize) in bounds {
+        assert_bound(part, limit, resize);
+    }
 }
 
 #[test]

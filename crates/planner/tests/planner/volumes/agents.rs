@@ -275,7 +275,7 @@ impl Rig {
 
     pub(super) fn send(&mut self, node: NodeId, id: OperationId, report: &JobReport) {
         let view = self.world.view();
-        let decision = report_job(&view, (node, id), report, &mut self.ids, self.world.clock());
+        let decision = report_job(&view, node, id, report, &mut self.ids, self.world.clock());
         self.commit(decision);
     }
 

@@ -92,8 +92,7 @@ fn unhealthy_member_is_no_survivor() {
     let etcd = rig.service("etcd", 3, &["etcd-{{.Task.Slot}}"], |_| {});
     rig.run();
 
-    rig.world
-        .report_health(rig.world.wanted_in(etcd, 2).id, (swarm_types::TaskState::Running, true));
+    rig.world.report_health(rig.world.wanted_in(etcd, 2).id, swarm_types::TaskState::Running, true);
 
     let found = without(&rig, rig.nodes_of(etcd)[0], 1, "etcd");
     assert_eq!((found.effect, found.data_loss.as_str()), (Stops, "a member's copy"));

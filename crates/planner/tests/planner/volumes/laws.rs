@@ -108,7 +108,7 @@ fn advice_for_a_lost_member_follows_the_health_of_the_others() {
     rig.run();
 
     for is_unhealthy in [true, false] {
-        rig.world.report_health(rig.world.wanted_in(db, 2).id, (TaskState::Running, is_unhealthy));
+        rig.world.report_health(rig.world.wanted_in(db, 2).id, TaskState::Running, is_unhealthy);
         rig.world.settle();
 
         let waiting = rig.world.wanted(db).into_iter().find(|it| !it.may_run());

@@ -153,7 +153,7 @@ fn node_that_no_longer_suits_keeps_its_member_while_another_is_missing() {
 fn broken_members_get_a_fix_one_at_a_time() {
     let mut db = Db::degraded(|_| {});
     let broken = db.running();
-    broken.iter().for_each(|it| db.rig.world.report_health(*it, (TaskState::Running, true)));
+    broken.iter().for_each(|it| db.rig.world.report_health(*it, TaskState::Running, true));
 
     db.release();
 
@@ -354,7 +354,7 @@ fn drain_is_refused_during_the_restart_delay_of_a_survivor() {
 #[test]
 fn scale_down_removes_an_unhealthy_member_first() {
     let mut db = Db::new(3, |_| {});
-    db.rig.world.report_health(db.running()[0], (TaskState::Running, true));
+    db.rig.world.report_health(db.running()[0], TaskState::Running, true);
 
     db.rig.world.scale(db.id, 1);
     db.rig.run();
@@ -372,7 +372,7 @@ fn update_of_a_primary_begins_with_the_slot_of_its_broken_sidecar() {
     });
     db.watch(20);
     let (before, broken) = (db.running(), db.rig.world.wanted_in(etcd, 2).id);
-    db.rig.world.report_health(broken, (TaskState::Running, true));
+    db.rig.world.report_health(broken, TaskState::Running, true);
 
     db.release();
     db.watch(4);
@@ -387,7 +387,7 @@ fn update_of_a_primary_begins_with_the_slot_of_its_broken_sidecar() {
 #[test]
 fn members_that_ran_last_return_after_a_stop_or_a_removal() {
     let mut db = Db::new(3, |_| {});
-    db.rig.world.report_health(db.running()[0], (TaskState::Running, true));
+    db.rig.world.report_health(db.running()[0], TaskState::Running, true);
     for replicas in [2, 0, 2] {
         db.rig.world.scale(db.id, replicas);
         db.watch(5);
@@ -419,7 +419,7 @@ fn volume_of_a_member_keeps_its_scope() {
 #[test]
 fn primary_returns_in_the_slots_of_the_volumes_of_its_sidecar() {
     let mut db = Db::new(3, |_| {});
-    db.rig.world.report_health(db.running()[0], (TaskState::Running, true));
+    db.rig.world.report_health(db.running()[0], TaskState::Running, true);
     db.rig.world.scale(db.id, 2);
     db.watch(5);
     db.rig.world.change(Change::RemoveService(db.id));

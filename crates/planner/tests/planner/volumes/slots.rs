@@ -20,7 +20,7 @@ fn members() -> (Rig, ServiceId) {
 
 fn make_unhealthy(rig: &mut Rig, service: ServiceId, slot: u64) {
     let task = rig.world.wanted_in(service, slot).id;
-    rig.world.report_health(task, (TaskState::Running, true));
+    rig.world.report_health(task, TaskState::Running, true);
 }
 
 #[test]

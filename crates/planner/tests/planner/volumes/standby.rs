@@ -75,7 +75,7 @@ fn first_round_waits_until_the_task_has_been_healthy_for_a_while() {
         rig.label("pg", STANDBY_LABEL, interval).expect("it is valid");
 
         for is_unhealthy in [false, true, false] {
-            rig.world.report_health(task, (TaskState::Running, is_unhealthy));
+            rig.world.report_health(task, TaskState::Running, is_unhealthy);
             rig.run();
             rig.wait((seconds - 1) * SECOND);
             assert_eq!(rig.kind("pg"), None, "{interval}");
@@ -89,7 +89,7 @@ fn first_round_waits_until_the_task_has_been_healthy_for_a_while() {
 #[test]
 fn unhealthy_task_delays_the_first_round_for_ten_minutes_with_a_warning() {
     let (mut rig, db) = Rig::with_database(&["pg"]);
-    rig.world.report_health(rig.world.wanted_in(db, 1).id, (TaskState::Running, true));
+    rig.world.report_health(rig.world.wanted_in(db, 1).id, TaskState::Running, true);
     rig.label("pg", STANDBY_LABEL, "1m").expect("it is valid");
 
     for (seconds, expected) in

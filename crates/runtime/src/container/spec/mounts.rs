@@ -87,8 +87,9 @@ pub(super) fn mounts(parts: &Parts<'_>) -> Result<Vec<Mount>, Error> {
     let planned = |to: &str| parts.mounts.iter().any(|mount| mount.target == to);
     let replaced = |to: &str| planned(to) || (planned("/dev") && to.starts_with("/dev/"));
     let default = DEFAULT_MOUNTS.iter().filter(|(to, ..)| !replaced(to));
-    let mut all: Vec<Mount> =
-        default.map(|usual| usual_mount(*usual, parts.config)).collect::<Result<_, _>>()?;
+    let mut all: Vec<Mount> = default
+        .map(|&(to, kind, from, options)| usual_mount(to, kind, from, options, parts.config))
+        .collect::<Result<_, _>>()?;
     let mut wanted: Vec<(&str, Mount)> = Vec::new();
     let files = files(parts);
     for (target, source, options) in files.iter().filter(|(target, ..)| !planned(target)) {
@@ -110,7 +111,10 @@ pub(super) fn mounts(parts: &Parts<'_>) -> Result<Vec<Mount>, Error> {
 /// Returns one of Docker's standard mounts. A privileged container may write to `/sys`. A container
 /// that shares the host's IPC namespace sees the host's shared memory and message queues.
 fn usual_mount(
-    (to, kind, from, options): (&str, &str, &str, &[&str]),
+    to: &str,
+    kind: &str,
+    from: &str,
+    options: &[&str],
     config: &ContainerConfig,
 ) -> Result<Mount, Error> {
     if config.host_ipc && ["/dev/shm", "/dev/mqueue"].contains(&to) {

@@ -176,8 +176,11 @@ impl Catalog {
 
     /// Shrinks the retained logs to `limit` bytes, and by at least `shortage` bytes.
     pub(super) fn evict(&self, limit: u64, shortage: u64) -> io::Result<()> {
-        let targets =
-            eviction::plan(lock(&self.records).iter().filter_map(candidate), limit, shortage);
+        let targets = eviction::plan(
+            lock(&self.records).iter().filter_map(|(id, record)| candidate(id, record)),
+            limit,
+            shortage,
+        );
         if targets.is_empty() {
             return Ok(());
         }
@@ -244,7 +247,7 @@ impl Catalog {
     }
 }
 
-fn candidate<'a>((id, record): (&'a String, &'a Record)) -> Option<Candidate<'a>> {
+fn candidate<'a>(id: &'a str, record: &'a Record) -> Option<Candidate<'a>> {
     let Extent { bytes, ended_ns, .. } = record.retained?;
     let LogOwner { stack, service, .. } = &record.origin.owner;
     let is_first_crash = record.crash == Some(Crash::First);

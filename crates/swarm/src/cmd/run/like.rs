@@ -26,7 +26,8 @@ pub(super) async fn run(
     command: Vec<String>,
     process: &ProcessOptions,
     streams: &Streams,
-    (client, out): (&Client, &mut Printer),
+    client: &Client,
+    out: &mut Printer,
 ) -> anyhow::Result<()> {
     let service = folder::full_name(service, client).await?;
     let found = client.service(&service, Consistency::Linearizable).await?.value;

@@ -69,13 +69,13 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
     let attach = Attach { input: interactive, tty, remove: args.rm };
     if let Some(service) = args.like {
         let streams = Streams { interactive, tty, detach_keys: Keys::default() };
-        return like::run(&service, args.words, &process, &streams, (client, out)).await;
+        return like::run(&service, args.words, &process, &streams, client, out).await;
     }
     binds::check(client, container.bind_sources(), &[])?;
     let (image, command) = args.words.split_first().context("the container needs an image")?;
     let id = async {
-        let request = request(&process, &container, attach, (image, command))?;
-        create(client, request, (image, &container), out).await
+        let request = request(&process, &container, attach, image, command)?;
+        create(client, request, image, &container, out).await
     };
     let id = id.await;
     let id = id.map_err(|error| Exit { code: NOT_MADE, why: format!("{error:#}") })?;
@@ -109,7 +109,8 @@ pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow
 async fn create(
     client: &Client,
     mut request: ContainerSettings,
-    (image, options): (&str, &ContainerOptions),
+    image: &str,
+    options: &ContainerOptions,
     out: &mut Printer,
 ) -> anyhow::Result<TaskId> {
     if client.image_document(image).await.is_err_and(|error| error.is_missing()) {

@@ -23,7 +23,8 @@ pub(super) fn request(
     process: &ProcessOptions,
     it: &ContainerOptions,
     attach: Attach,
-    (image, command): (&str, &[String]),
+    image: &str,
+    command: &[String],
 ) -> anyhow::Result<ContainerSettings> {
     let mut notation = it.notation(attach);
     let container = ContainerSpec {
@@ -215,7 +216,7 @@ mod tests {
         let line = Line::try_parse_from(line.split_whitespace()).unwrap();
 
         let request =
-            request(&line.process, &line.container, Attach::default(), ("web:1", &[])).unwrap();
+            request(&line.process, &line.container, Attach::default(), "web:1", &[]).unwrap();
 
         let spec = TaskSpec::try_from(request.spec.unwrap()).unwrap();
         let container = spec.container().unwrap();

@@ -117,7 +117,7 @@ impl Ledger<'_> {
             excuses.is_empty() && self.previous.is_some_and(|it| it.host != witness.host);
         if let Some(max_loss) = failover::accepted_loss(store, events).filter(|_| is_unasked) {
             self.limits = remaining;
-            return failover::check((witness, found), self.witnesses, &required, max_loss);
+            return failover::check(witness, found, self.witnesses, &required, max_loss);
         }
         let Some(excuse) = excuses.first() else {
             let violation = Violation::new("G1/rows-lost", evidence(lost));

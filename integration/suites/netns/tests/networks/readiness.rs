@@ -15,7 +15,7 @@ const SERVER: &str = "nc -ll -p 5432 -e sh -c 'echo -n $(hostname); exec cat'";
 /// A client's namespace, and the address to which it connects.
 type Way<'a> = (&'a Netns, IpAddr);
 
-fn connect((from, to): Way<'_>) -> io::Result<(String, TcpStream)> {
+fn connect(from: &Netns, to: IpAddr) -> io::Result<(String, TcpStream)> {
     let address = SocketAddr::new(to, PORT);
     let mut stream = from.run(|| TcpStream::connect_timeout(&address, DEADLINE))?;
     stream.set_read_timeout(Some(DEADLINE))?;
@@ -26,8 +26,9 @@ fn connect((from, to): Way<'_>) -> io::Result<(String, TcpStream)> {
 
 /// Waits for a connection, which must reach `host`.
 fn reach(way: Way<'_>, host: &str) -> TcpStream {
-    let (name, stream) = until(host, || connect(way).map_err(|error| error.to_string()));
-    assert_eq!(name, host, "at {}", way.1);
+    let (from, to) = way;
+    let (name, stream) = until(host, || connect(from, to).map_err(|error| error.to_string()));
+    assert_eq!(name, host, "at {to}");
     stream
 }
 
@@ -37,11 +38,11 @@ fn assert_open(mut stream: &TcpStream) {
 }
 
 fn assert_closed_and_refused(ways: &[Way<'_>], open: &[TcpStream]) {
-    for (way, mut stream) in ways.iter().zip(open) {
+    for (&(from, to), mut stream) in ways.iter().zip(open) {
         let error = stream.read(&mut [0]).unwrap_err().kind();
         let is_closed = matches!(error, ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted);
-        assert!(is_closed, "{}: {error}", way.1);
-        until("connections are refused", || match connect(*way) {
+        assert!(is_closed, "{to}: {error}");
+        until("connections are refused", || match connect(from, to) {
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => Ok(()),
             other => Err(format!("{other:?}")),
         });

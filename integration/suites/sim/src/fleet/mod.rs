@@ -317,7 +317,7 @@ impl Fleet {
         let step = Step { before: &before, after: &after, batch, now, clock: at };
         if self.has_operator {
             rules::check_placement(&step);
-            self.guarantees.note((&before, &after), requests[0], &applied);
+            self.guarantees.note(&before, &after, requests[0], &applied);
         } else {
             self.rules.check(&step);
         }

@@ -34,7 +34,8 @@ impl Etcd {
         let rows: Vec<_> = (1..=members).map(|at| cluster.status(&format!("m{at}"))).collect();
         let field = |at: usize, name: &str| rows[at][name].as_str().unwrap_or_default().to_owned();
         let addresses: Vec<String> = (0..rows.len()).map(|at| field(at, "Address")).collect();
-        let peers: Vec<String> = (0..).zip(&addresses).map(peer).collect();
+        let peers: Vec<String> =
+            (0..).zip(&addresses).map(|(at, address)| peer(at, address)).collect();
         let mut this = Self { members: Vec::new(), addresses: addresses.clone(), _data: data };
         for (at, address) in addresses.iter().enumerate() {
             let dir = this._data.path().join(at.to_string());
@@ -75,7 +76,7 @@ impl Drop for Etcd {
     }
 }
 
-fn peer((at, address): (usize, &String)) -> String {
+fn peer(at: usize, address: &str) -> String {
     format!("e{at}=http://{address}:2380")
 }
 

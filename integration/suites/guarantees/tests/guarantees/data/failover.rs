@@ -24,7 +24,8 @@ pub(super) fn accepted_loss(store: &str, events: &[Event]) -> Option<Duration> {
 /// Checks the first witness on another node. It may lack only the last `max_loss` of the `required` rows,
 /// and their writers must have ended.
 pub(super) fn check(
-    (witness, found): (&Witness, &Found),
+    witness: &Witness,
+    found: &Found,
     all: &[Witness],
     required: &Rows,
     max_loss: Duration,

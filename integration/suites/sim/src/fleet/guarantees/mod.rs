@@ -61,7 +61,8 @@ impl Guarantees {
     /// Follows an entry with one request.
     pub(super) fn note(
         &mut self,
-        (before, after): (&Snapshot, &Snapshot),
+        before: &Snapshot,
+        after: &Snapshot,
         request: RequestId,
         applied: &Applied,
     ) {

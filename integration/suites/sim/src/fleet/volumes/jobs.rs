@@ -6,7 +6,7 @@ use swarm_planner::{JobReport, report_job};
 use swarm_proto::v1;
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
-use swarm_types::{Change, OperationId, Volume};
+use swarm_types::{Change, ClockReading, OperationId, Volume};
 
 use super::Writes;
 use crate::Fleet;
@@ -187,8 +187,8 @@ impl Fleet {
             return false;
         }
         let (view, now) = (self.cluster.view(), self.cluster.now);
-        let decision =
-            report_job(&view, (node, id), report, &mut self.cluster.ids, (now, Default::default()));
+        let clock = ClockReading { now, ahead: Default::default() };
+        let decision = report_job(&view, node, id, report, &mut self.cluster.ids, clock);
         let group = self.group_of(decision);
         (group.changes.is_empty() || self.propose(at, &group).is_ok()) && !self.is_lost(10)
     }
