@@ -22,7 +22,7 @@ const TAKE_OVER_DEADLINE: Duration = Duration::from_secs(180);
 /// A cluster without its secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterSettings {
-    /// Its id.
+    /// The cluster's id, which is also the organization in its certificates.
     pub id: ClusterId,
     /// Versions and times. An update contains the `spec_version` on which it is based.
     pub meta: Meta,

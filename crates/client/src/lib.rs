@@ -4,7 +4,44 @@
 //! a request id, and is repeated with the same id when its outcome is unknown or the manager is
 //! busy. Managers apply each request id once.
 //!
-//! [`resolve`] finds objects by name or id, and [`wait`] waits until a service has converged.
+//! [`Client::service`] and similar methods find an object by name or id, and
+//! [`Client::wait_converged`] waits until a service has converged.
+//!
+//! Start reading at [`Client`]; [`ClientError`] says which failures are worth a retry.
+//!
+//! # Example
+//!
+//! Scale a service, and wait for its tasks. A node's socket is in `/run/swarm` by default. This
+//! example uses a path where no daemon listens, to show the error that a caller gets then.
+//!
+//! ```
+//! use std::path::Path;
+//!
+//! use swarm_client::{Client, ClientError, Consistency};
+//! use swarm_types::convergence::ConvergenceState;
+//! use swarm_types::spec::service::ServiceMode;
+//!
+//! async fn scale(client: &Client, name: &str, replicas: u64) -> Result<bool, ClientError> {
+//!     let service = client.service(name, Consistency::Linearizable).await?.value;
+//!     let mut spec = service.spec.clone();
+//!     spec.mode = ServiceMode::Replicated { replicas };
+//!     // Refused if someone else has updated the service since it was read.
+//!     let changed = client.update_service(&service, &spec).await?;
+//!     let progress = client.wait_converged(&changed, |_| {}).await?;
+//!     Ok(progress.state == ConvergenceState::Converged)
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() {
+//!     // This cannot fail: the first call connects.
+//!     let client = Client::unix(Path::new("/no/such/swarm.sock"));
+//!
+//!     let error = scale(&client, "web", 3).await.unwrap_err();
+//!
+//!     assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+//!     assert!(error.may_pass());
+//! }
+//! ```
 
 mod access_log;
 mod alerts;
@@ -135,18 +172,27 @@ pub enum Consistency {
     Stale,
 }
 
-/// An answer with its age.
+/// The result of a read, with the position in the log that it reflects.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer<T> {
-    /// The answer.
+    /// The objects that were asked for.
     pub value: T,
-    /// Log index of its state.
+    /// Index of the last log entry that the answering manager had applied. Of two answers from a
+    /// cluster, the one with the higher index is newer.
     pub applied_index: u64,
     /// Time since the manager last had contact with the leader; `None` for linearizable answers.
     pub age: Option<Duration>,
 }
 
 /// A connection to a cluster. It is opened at the first call, and again after it broke.
+///
+/// Clones are cheap and share the connection. Use [`Client::unix`] on a node, and
+/// [`Client::remote`] for a manager's port.
+///
+/// An ordinary call times out after 30 s. It makes up to five attempts if the connection breaks or
+/// the manager is busy, and waits up to 60 s for an election. After [`ClientError::Interrupted`] or
+/// a timeout, the change may have been applied. Calling the method again uses a new request id, so
+/// read the state first.
 #[derive(Clone, Debug)]
 pub struct Client {
     channel: Transport,
@@ -171,7 +217,14 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client for the socket of a node.
+    /// A client for the Unix socket of a node's daemon.
+    ///
+    /// The first call connects, so a missing daemon shows up there as [`ClientError::Unreachable`],
+    /// and missing permissions as [`ClientError::Forbidden`].
+    ///
+    /// # Panics
+    ///
+    /// Outside of a Tokio runtime.
     #[must_use]
     pub fn unix(socket: &Path) -> Self {
         let path: PathBuf = socket.to_owned();

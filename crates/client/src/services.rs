@@ -17,7 +17,7 @@ use crate::{Answer, Client, ClientError, Consistency};
 /// A service with the number of its running tasks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServiceRow {
-    /// The service.
+    /// The stored object, without registry credentials; see [`Self::has_registry_auth`].
     pub service: Service,
     /// Number of running tasks. Tasks with an order to stop do not count. For a job, completed
     /// tasks count too.
@@ -56,10 +56,11 @@ impl ServiceRow {
     }
 }
 
-/// A service after a change.
+/// The answer to creating, updating or rolling back a service. The change is committed, but its
+/// tasks may not run yet: pass this to [`Client::wait_converged`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changed {
-    /// The service.
+    /// The service with the new spec and versions, on which a further update can be based.
     pub service: Service,
     /// Warnings for the user. The change was made.
     pub warnings: Vec<String>,
@@ -87,6 +88,9 @@ pub struct TaskFilter {
 
 impl Client {
     /// Creates a service.
+    ///
+    /// It returns once the managers have stored the spec, before any task runs. Use
+    /// [`Self::wait_converged`] to wait for the tasks.
     ///
     /// # Errors
     ///
@@ -122,6 +126,10 @@ impl Client {
     }
 
     /// Replaces the spec of a service, unless it has changed since `service` was read.
+    ///
+    /// `spec` is the whole new spec, not a patch. The check uses `service.meta.spec_version`, so
+    /// task reports and the managers' own progress don't make it fail. The rolling update continues
+    /// after the call returns.
     ///
     /// # Errors
     ///

@@ -30,7 +30,7 @@ pub struct ObjectEvent {
     pub kind: &'static str,
     /// `create`, `update` or `remove`.
     pub action: &'static str,
-    /// The object.
+    /// The object's id. It is text because its type depends on `kind`.
     pub id: String,
     /// Its name.
     pub name: String,

@@ -1,11 +1,11 @@
 //! All decisions of the cluster, as pure functions of a snapshot.
 //!
-//! [`plan`] reads a [`Snapshot`](swarm_state::Snapshot) and returns the changes to propose. It has
+//! [`plan()`] reads a [`Snapshot`](swarm_state::Snapshot) and returns the changes to propose. It has
 //! no clock, no timers and no memory. The caller passes the time, and ids come from an
 //! [`IdSource`](swarm_types::IdSource). A delay is returned as [`Plan::wake_at`], so no timer is
 //! lost with a leader. Planning again after applying a plan returns no changes.
 //!
-//! [`round`] does the same for the objects in [`Dirty`], which collects them from events. So its
+//! [`round()`] does the same for the objects in [`Dirty`], which collects them from events. So its
 //! cost depends on the number of changes and not on the size of the cluster. The stages of a round
 //! are, in this order: allocate for networks and nodes; evict; operations on volumes; reap, allocate and orchestrate each
 //! service, including updates; schedule; drive deployments; keep the proxy. Each task is decided on at most once in a round. A round with
@@ -16,6 +16,51 @@
 //! [`service_progress`] says whether a service has converged. [`problems()`] lists what is wrong.
 //!
 //! The leader's driver proposes the changes, retries and waits.
+//!
+//! # Example
+//!
+//! The leader's loop in miniature: plan, apply, and repeat until nothing is left to do. Here it
+//! creates two tasks for a new service and assigns them to the only node.
+//!
+//! ```
+//! use swarm_planner::{Scope, plan};
+//! use swarm_state::State;
+//! use swarm_types::object::node::NodeState;
+//! use swarm_types::spec::node::NodeRole;
+//! use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+//! use swarm_types::{Change, IdSource, Service, TaskState};
+//!
+//! let mut ids = IdSource::seeded(1);
+//! let mut node = testkit::objects::node(ids.draw(), NodeRole::Worker);
+//! node.status.state = NodeState::Ready;
+//! let mut spec = ServiceSpec::default();
+//! spec.annotations.name = "web".into();
+//! spec.mode = ServiceMode::Replicated { replicas: 2 };
+//! let web = Service::new(ids.draw(), spec);
+//! let mut view = State::new().snapshot().after(&[
+//!     Change::CreateNode(Box::new(node.clone())),
+//!     Change::CreateService(Box::new(web.clone())),
+//! ])?;
+//!
+//! for round in 0.. {
+//!     let plan = plan(&view, Scope::All, &mut ids, view.at());
+//!     if plan.groups.is_empty() {
+//!         break;
+//!     }
+//!     assert!(round < 10, "the plans do not converge");
+//!     for group in &plan.groups {
+//!         view = view.after(&group.changes)?;
+//!     }
+//! }
+//!
+//! let tasks = view.tasks_of_service(&web.id);
+//! let tasks: Vec<_> = tasks.map(|task| (task.slot, task.node, task.status.state)).collect();
+//! assert_eq!(
+//!     tasks,
+//!     [(1, Some(node.id), TaskState::Assigned), (2, Some(node.id), TaskState::Assigned)]
+//! );
+//! # Ok::<(), swarm_types::Refusal>(())
+//! ```
 
 #![warn(missing_docs)]
 

@@ -8,6 +8,10 @@ use swarm_types::{ClusterTime, Group, ObjectId, Reason};
 pub const MAX_CHANGES: usize = 8_000;
 
 /// Changes to propose, and when to plan again.
+///
+/// Planning writes nothing, so a plan can be dropped at any time. A plan without groups means that
+/// there is nothing to do until the state changes or [`wake_at`](Self::wake_at) arrives; it does
+/// not mean that all tasks are running.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Plan {
     /// The groups to propose, in this order. Each contains its expectations, so the state rejects
@@ -26,6 +30,6 @@ pub struct Plan {
 pub struct Why {
     /// The object that the decision concerns.
     pub about: ObjectId,
-    /// The reason.
+    /// The cause of the decision, for logs and tests. It is not part of the proposal.
     pub reason: Reason,
 }

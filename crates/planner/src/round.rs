@@ -20,6 +20,10 @@ use crate::{
 ///
 /// If a task needs a node, the cost grows with the whole cluster. A driver that follows the events
 /// should call [`round`] instead.
+///
+/// `now` is the cluster's clock, against which restart and update delays are measured. `ids`
+/// supplies the ids of new tasks and requests; with a seeded source, the same arguments give the
+/// same plan. One plan may not finish the work: apply it and plan again until it has no groups.
 #[must_use]
 pub fn plan(view: &Snapshot, scope: Scope, ids: &mut IdSource, now: ClusterTime) -> Plan {
     let mut dirty = Dirty::default();

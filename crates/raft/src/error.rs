@@ -170,7 +170,7 @@ pub enum ProposeError {
     TooLarge {
         /// Its size in bytes.
         size: usize,
-        /// The maximum size.
+        /// The largest allowed size in bytes.
         limit: usize,
     },
     /// The disk of the leader is full; nothing was written.

@@ -10,12 +10,12 @@ use crate::error::OpenError;
 use crate::leadership::lease::{ELECTION_TIMEOUT, election_delay, heartbeat};
 use crate::rpc::transport::Dial;
 
-/// Settings of the store.
+/// The settings of one member. They are not replicated; [`Options::new`] has the defaults.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The store's directory. Its parent must exist.
     pub dir: PathBuf,
-    /// The node of this member.
+    /// The node that runs this member. It is not the Raft id, which is random for each store.
     pub node: NodeId,
     /// Address at which other members reach this one, `host:port`. Only a new cluster uses it.
     pub addr: String,
@@ -63,6 +63,9 @@ impl Default for Limits {
 
 impl Options {
     /// The default settings for a store in `dir`.
+    ///
+    /// With these settings the member cannot reach any other. Set [`dial`](Self::dial) for a
+    /// cluster of more than one.
     #[must_use]
     pub fn new(dir: PathBuf, node: NodeId, addr: String) -> Self {
         Self {

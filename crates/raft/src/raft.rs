@@ -36,6 +36,13 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// Runs until [`Raft::shutdown`], until the last handle is dropped, or until it fails: see
 /// [`Raft::stopped`]. It never recovers from a failure: the process must end.
+///
+/// - Get a handle from [`Raft::bootstrap`] for a new cluster, [`Raft::join`] for a new member, or
+///   [`Raft::open`] after a restart. Each spawns tasks on the current Tokio runtime.
+/// - Write with [`Raft::propose`]. A follower forwards the proposal to the leader.
+/// - Read with [`Raft::read`], which is linearizable and needs a quorum, or with
+///   [`Raft::snapshot`], which is local and may be outdated.
+/// - Follow changes with [`Raft::watch`].
 #[derive(Clone)]
 pub struct Raft(pub(crate) Arc<Inner>);
 
@@ -69,7 +76,8 @@ pub(crate) struct Inner {
     pub(crate) tasks: Mutex<JoinSet<()>>,
 }
 
-/// The state of raft, for people and metrics.
+/// This member's view of the Raft group, for status output and metrics. On a member that is cut
+/// off, it can be arbitrarily old.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Info {
     /// This member's raft id.
@@ -80,7 +88,7 @@ pub struct Info {
     pub voters: Vec<MemberId>,
     /// Whether this member leads.
     pub leadership: Leadership,
-    /// The term.
+    /// The newest election term that this member has seen.
     pub term: u64,
     /// Index of the last entry in the log.
     pub last: u64,
@@ -134,18 +142,23 @@ impl Raft {
     }
 
     /// The state with the entries that this member has applied, and all later changes.
+    ///
+    /// The first batch directly follows the snapshot, so no change is missed or seen twice. A
+    /// watcher that lags by more than [`Limits::watch_backlog`](crate::Limits::watch_backlog)
+    /// entries gets an error and must start again.
     #[must_use]
     pub fn watch(&self) -> (Snapshot, Watch) {
         self.0.publisher.watch()
     }
 
-    /// Whether this member leads.
+    /// Whether this member leads, now and after each change. The value can be outdated as soon as
+    /// it is read, so use [`Raft::propose_as`] for writes that depend on it.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
     }
 
-    /// The members.
+    /// The voters and learners of the Raft group, now and after each membership change.
     #[must_use]
     pub fn members(&self) -> watch::Receiver<Members> {
         self.0.members.clone()

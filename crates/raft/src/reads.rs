@@ -45,7 +45,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The state of this replica, however old it is.
 #[derive(Clone, Debug)]
 pub struct Stale {
-    /// The state.
+    /// The entries that this member has applied. It can lack writes that the leader has
+    /// acknowledged.
     pub snapshot: Snapshot,
     /// Index of the last entry in it.
     pub index: u64,

@@ -13,16 +13,17 @@ pub struct Batch {
     pub events: Vec<Event>,
 }
 
-/// One changed object.
+/// One write to an object, with the whole object before and after. An entry can have several events
+/// for the same object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// The object was created.
     Created(Object),
     /// The object was updated.
     Updated {
-        /// Before.
+        /// The object before this write.
         old: Object,
-        /// After.
+        /// The object after this write. It has the same id and kind.
         new: Object,
     },
     /// The object was removed.

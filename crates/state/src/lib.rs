@@ -8,6 +8,54 @@
 //! A [`Snapshot`] is a view of the tables. Creating it takes constant time, and readers may keep
 //! it. A [`Batch`] lists the changes of one entry. `swarm-planner` decides which changes to
 //! propose, and `swarm-raft` replicates the entries. Start reading at [`State`].
+//!
+//! # Example
+//!
+//! Two users update a service that both read at the same version. The second update is refused.
+//!
+//! ```
+//! use std::sync::Arc;
+//! use std::time::Duration;
+//!
+//! use swarm_state::State;
+//! use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+//! use swarm_types::{Change, ClusterTime, Entry, Expect, Expected, Group, IdSource};
+//! use swarm_types::{LEVEL, ObjectId, Refusal, Service};
+//!
+//! fn web(replicas: u64) -> ServiceSpec {
+//!     let mut spec = ServiceSpec::default();
+//!     spec.annotations.name = "web".into();
+//!     spec.mode = ServiceMode::Replicated { replicas };
+//!     spec
+//! }
+//!
+//! fn entry(expect: Vec<Expect>, change: Change) -> Entry {
+//!     let group = Group { request: IdSource::system().draw(), expect, changes: vec![change] };
+//!     let groups = vec![Arc::new(group)];
+//!     Entry { level: LEVEL, at: ClusterTime(0), clock_ahead: Duration::ZERO, groups, check: None }
+//! }
+//!
+//! let mut state = State::new();
+//! let id = IdSource::system().draw();
+//! let create = Change::CreateService(Box::new(Service::new(id, web(1))));
+//! state.apply(1, &entry(Vec::new(), create))?;
+//! let before = state.snapshot();
+//!
+//! let object = ObjectId::Service(id);
+//! let scale = |replicas| {
+//!     let unchanged = Expect { object, what: Expected::SpecVersion(1) };
+//!     entry(vec![unchanged], Change::UpdateService(id, Box::new(web(replicas))))
+//! };
+//! let first = state.apply(2, &scale(3))?;
+//! let second = state.apply(3, &scale(5))?;
+//!
+//! assert!(first.results[0].is_ok());
+//! assert_eq!(second.results, [Err(Refusal::Stale { object, expected: 1, found: 2 })]);
+//! assert_eq!(state.snapshot().service(&id).unwrap().spec, web(3));
+//! // A snapshot never changes.
+//! assert_eq!(before.service(&id).unwrap().spec, web(1));
+//! # Ok::<(), swarm_state::Halt>(())
+//! ```
 
 #![warn(missing_docs)]
 #![warn(clippy::float_arithmetic)]

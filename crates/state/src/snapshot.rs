@@ -28,6 +28,15 @@ use crate::kind::service_references;
 use crate::request::Requests;
 
 /// A consistent view of the whole state after one entry.
+///
+/// It is immutable, and shares its memory with the [`State`](crate::State), so cloning it is O(1)
+/// and holding it never blocks the writer. It does keep replaced objects alive, so take a new one
+/// instead of holding one indefinitely.
+///
+/// Look objects up by id ([`service`](Self::service)), by name
+/// ([`service_by_name`](Self::service_by_name)) or through an index
+/// ([`tasks_of_service`](Self::tasks_of_service), [`tasks_on_node`](Self::tasks_on_node)).
+/// [`after`](Self::after) tries out changes without proposing them.
 #[derive(Clone)]
 pub struct Snapshot(Arc<View>);
 

@@ -24,6 +24,9 @@ pub const CHECK_EVERY: u64 = 4096;
 const CHECKS: usize = 16;
 
 /// The replicated state. One owner applies entries; readers take [`Snapshot`]s.
+///
+/// It lives in memory and does no I/O. `swarm-raft` rebuilds it at startup from the newest stored
+/// snapshot and the log entries after it.
 #[derive(Clone, Default)]
 pub struct State {
     pub(crate) tables: Tables,
@@ -34,12 +37,12 @@ pub struct State {
     pub(crate) checks: Vec<HashCheck>,
 }
 
-/// Result of an entry.
+/// The outcome of [`State::apply`]: answers for the proposers, and events for the watchers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// One result per group, in order.
+    /// One result for each of [`Entry::groups`], in the same order.
     pub results: Vec<Result<Accepted, Refusal>>,
-    /// The changes.
+    /// The objects that the accepted groups wrote. Refused and replayed groups add no events.
     pub events: Arc<Batch>,
 }
 
@@ -61,9 +64,9 @@ pub enum Halt {
          upgrade this manager"
     )]
     UnknownLevel {
-        /// The entry.
+        /// Log index of the entry that was not applied.
         index: u64,
-        /// Its level.
+        /// The entry's [`Entry::level`].
         level: u32,
         /// The highest level this version knows.
         known: u32,
@@ -84,7 +87,7 @@ pub enum Halt {
     /// The entry was applied before; the caller lost its position in the log.
     #[error("entry {index} comes after entry {applied}, which is applied already")]
     OutOfOrder {
-        /// The entry.
+        /// Log index of the entry that was not applied.
         index: u64,
         /// The last one applied.
         applied: u64,
@@ -99,6 +102,11 @@ impl State {
     }
 
     /// Applies an entry of the log. Indexes increase, with gaps where the log has other records.
+    ///
+    /// A refused group is not an error: its [`Refusal`] is in [`Applied::results`], and the other
+    /// groups still apply. A group whose request id was already applied gets its first result again
+    /// and changes nothing. Ids are remembered for [`REQUEST_MEMORY`](crate::REQUEST_MEMORY), up to
+    /// [`REQUEST_LIMIT`](crate::REQUEST_LIMIT) of them.
     ///
     /// # Errors
     ///

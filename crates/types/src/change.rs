@@ -40,6 +40,10 @@ use crate::{
 };
 
 /// One entry of the log.
+///
+/// The leader batches independent proposals into one entry, so that they share a disk sync. Each
+/// group succeeds or fails on its own. The entry carries the time because replicas must not read
+/// their own clocks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
     /// Level the changes are written at. A replica that does not know it stops.
@@ -77,18 +81,23 @@ pub fn act_as_level(level: u32) {
 pub struct HashCheck {
     /// Index of the entry after which the hash was taken.
     pub index: u64,
-    /// The hash.
+    /// The hash of the whole state after that entry. It is equal on all correct replicas.
     pub hash: [u8; 32],
 }
 
-/// Changes that happen together or not at all.
+/// A transaction: changes that are applied together or not at all.
+///
+/// To read, modify and write an object safely, put the version that you read into
+/// [`expect`](Self::expect). If the outcome of a proposal is unknown, propose the same group again:
+/// the state remembers recent request ids, and answers with the first result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Group {
     /// At most one group with this id is applied. A refused group leaves the id unused.
     pub request: RequestId,
-    /// Conditions for applying the changes.
+    /// Preconditions. If one fails, the group is refused and changes nothing. Empty for an
+    /// unconditional write.
     pub expect: Vec<Expect>,
-    /// In order.
+    /// Applied in order; each one sees the result of those before it.
     pub changes: Vec<Change>,
 }
 
@@ -119,16 +128,17 @@ impl Group {
     }
 }
 
-/// A condition on an object.
+/// A precondition of a [`Group`], for optimistic concurrency control.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expect {
-    /// The object.
+    /// The object to check; the group need not write it. A version check on a missing object fails
+    /// with [`Refusal::NotFound`].
     pub object: ObjectId,
-    /// The condition.
+    /// A version that differs fails with [`Refusal::Stale`].
     pub what: Expected,
 }
 
-/// A condition on an object.
+/// What an [`Expect`] requires of its object. The versions are those of [`Meta`](crate::Meta).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expected {
     /// There is no such object.
@@ -145,7 +155,10 @@ pub enum Expected {
     WithinQuota,
 }
 
-/// One change. `Create*` carry whole objects whose `meta` is ignored; `apply` stamps it.
+/// One write to the replicated state. Changes are proposed in a [`Group`].
+///
+/// Each variant names its writer: a user, the planner, the leader or a node. The `Create*` variants
+/// carry whole objects, whose `meta` is ignored and set when the change is applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
     /// Says where the other changes of the group come from, for the history. Changes no object.
@@ -390,7 +403,7 @@ pub struct OpenSession {
 /// Part of [`Change::CreateTask`]. The template is looked up, not carried.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateTask {
-    /// The new task.
+    /// Drawn by the planner. The change is refused if a task has this id.
     pub id: TaskId,
     /// Its template.
     pub template: NewTemplate,
@@ -404,7 +417,7 @@ pub struct CreateTask {
     pub replaces: Option<TaskId>,
     /// The earliest time at which the desired state may be raised from READY.
     pub start_after: ClusterTime,
-    /// Iteration of the job.
+    /// As in [`Task::job_iteration`](crate::Task::job_iteration).
     pub job_iteration: Option<u64>,
     /// As in [`Task::earlier_attempts`](crate::Task::earlier_attempts).
     pub earlier_attempts: u64,
@@ -431,9 +444,9 @@ pub enum NewTemplate {
 /// Part of [`Change::AssignTask`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AssignTask {
-    /// The task.
+    /// Must be unassigned and still [wanted](crate::Task::wanted).
     pub task: TaskId,
-    /// Its node.
+    /// Must exist. If the task was created for a node, it must be that one.
     pub node: NodeId,
     /// As in [`Task::primary`](crate::Task::primary).
     pub primary: Option<TaskId>,
@@ -448,7 +461,7 @@ pub struct AssignTask {
 /// Part of [`Change::ObserveTask`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObserveTask {
-    /// The task.
+    /// Must have been assigned already.
     pub task: TaskId,
     /// The reporting node; must be the task's.
     pub node: NodeId,

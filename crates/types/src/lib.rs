@@ -4,6 +4,43 @@
 //! ([`object`]) are what the cluster holds; a [`Group`] of [`Change`]s turns one into the other.
 //! [`validate()`] turns what a user typed into a [`Validated`] spec, complete and allowed, or says
 //! which rules it breaks; [`unsupported`] names what this version does not serve yet.
+//!
+//! # Where to start
+//!
+//! - [`ServiceSpec`](spec::service::ServiceSpec) is what a user writes, and [`Service`] stores it.
+//! - [`Task`] is one container of a service on one [`Node`]. [`TaskState`] is its life cycle.
+//! - [`Change`] lists every write to the replicated state, and [`Refusal`] the ways a write can
+//!   fail.
+//! - [`Meta`] explains the versions that make concurrent writes safe.
+//!
+//! # Example
+//!
+//! Validation fills in the defaults, or reports every broken rule at once.
+//!
+//! ```
+//! use swarm_types::spec::container::ContainerSpec;
+//! use swarm_types::spec::service::ServiceSpec;
+//! use swarm_types::spec::task::TaskRuntime;
+//! use swarm_types::{IdSource, validate};
+//!
+//! fn service(name: &str, image: &str) -> ServiceSpec {
+//!     let container = ContainerSpec { image: image.into(), ..ContainerSpec::default() };
+//!     let mut spec = ServiceSpec::default();
+//!     spec.annotations.name = name.into();
+//!     spec.task.runtime = TaskRuntime::Container(Box::new(container));
+//!     spec
+//! }
+//!
+//! let mut ids = IdSource::system();
+//!
+//! let web = validate(service("web", "nginx:1.27"), &mut ids)?.into_inner();
+//! assert_eq!(web.update.map(|update| update.parallelism), Some(1));
+//!
+//! let invalid = validate(service("my web", "Nginx"), &mut ids).unwrap_err();
+//! let fields: Vec<_> = invalid.violations.iter().map(|violation| violation.field).collect();
+//! assert_eq!(fields, ["Name", "TaskTemplate.ContainerSpec.Image"]);
+//! # Ok::<(), swarm_types::Invalid>(())
+//! ```
 
 #![warn(missing_docs)]
 

@@ -75,7 +75,8 @@ pub enum Submission {
 /// The circumstances of a [`Submission`].
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionContext<'a> {
-    /// The state.
+    /// The state that the submission is checked against. It may be outdated by the time the group
+    /// is applied.
     pub view: &'a Snapshot,
     /// Who submits.
     pub caller: &'a Caller,

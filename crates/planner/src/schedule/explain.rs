@@ -20,9 +20,9 @@ use crate::volumes::placement::TaskVolumes;
 /// Whether one node can run a task.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeVerdict {
-    /// The node.
+    /// The candidate that was checked.
     pub node: NodeId,
-    /// The result.
+    /// Whether the task fits there, or the first filter that excludes the node.
     pub verdict: Verdict,
     /// For the user: the missing resource and its amount, or the reasons for the node's rank.
     pub detail: String,

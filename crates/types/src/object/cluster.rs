@@ -9,16 +9,22 @@ use super::certificate::{AcmeAccount, KeyPair};
 use crate::spec::cluster::ClusterSpec;
 use crate::{ClusterId, ClusterTime, Node, NodeId, Sensitive, Timestamp, defaults};
 
-/// The whole cluster.
+/// The cluster's settings, certificate authority and keys. There is exactly one, created when the
+/// cluster is founded and never removed.
+///
+/// Users write [`spec`](Self::spec) with [`Change::UpdateCluster`](crate::Change::UpdateCluster).
+/// Managers write the other fields, except `removed_nodes`, with
+/// [`Change::SetCluster`](crate::Change::SetCluster), which refuses to lower `epoch`, `level` or
+/// `key_clock`. The object holds private keys and join tokens, so don't hand it to clients as it is.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cluster {
     /// Its id; also the organisation in every certificate.
     pub id: ClusterId,
-    /// Versions and times.
+    /// A user's update raises `spec_version`; a manager's write raises `decided_version`.
     pub meta: Meta,
-    /// Its settings.
+    /// The settings that users can change while the cluster runs.
     pub spec: ClusterSpec,
-    /// The certificate authority.
+    /// The root that signs node certificates, and the join tokens that pin it.
     pub root_ca: RootCa,
     /// The root for names under `.internal` and `.localhost`. The first leader makes it.
     pub internal_root: Option<KeyPair>,
@@ -38,7 +44,8 @@ pub struct Cluster {
     pub subnet_size: u8,
     /// UDP port of VXLAN.
     pub data_path_port: u16,
-    /// First VXLAN network identifier that is handed out.
+    /// The lowest VXLAN network identifier (24 bits) that the allocator uses. It is drawn at random
+    /// when the cluster is founded.
     pub vni_base: u32,
     /// Keys of encrypted networks, oldest first: one that is still accepted, the one that nodes send
     /// with, and the next. Empty without such a network.
@@ -233,7 +240,7 @@ pub struct Attempt {
 /// A node that was removed while its certificate is still valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RemovedNode {
-    /// The node.
+    /// The id whose certificates are refused.
     pub node: NodeId,
     /// When the entry can be forgotten.
     pub until: Timestamp,

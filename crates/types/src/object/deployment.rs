@@ -13,10 +13,15 @@ use crate::spec::Annotations;
 use crate::spec::service::{FailureAction, ServiceSpec};
 use crate::{ClusterTime, DeploymentId, ObjectId, Principal, TaskId, Timestamp};
 
-/// One release of a stack.
+/// One release of a stack: the specs before and after it, and the progress of its rollout.
+///
+/// A stack has no object of its own. It consists of the objects that carry its
+/// [`NAMESPACE_LABEL`](crate::spec::NAMESPACE_LABEL), and of its deployments. The specs can contain
+/// registry credentials, so clients get a [`DeploymentView`] instead.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Deployment {
-    /// Its id.
+    /// Unique in the cluster. Users refer to a deployment by stack and
+    /// [`revision`](Self::revision).
     pub id: DeploymentId,
     /// Versions and times. `spec_version` is the index of the entry that wrote its services.
     pub meta: Meta,
@@ -43,7 +48,8 @@ pub struct Deployment {
     /// Secrets and configs whose names were moved to other versions, by this deployment or by an unfinished
     /// one before it.
     pub versions: Vec<VersionChange>,
-    /// How far it has come.
+    /// The only field that changes after creation. The planner writes it while the deployment [is
+    /// active](DeploymentState::is_active).
     pub status: DeploymentStatus,
 }
 
@@ -81,7 +87,7 @@ impl Deployment {
 /// A service in a deployment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeployedService {
-    /// Its name.
+    /// The service's name in the cluster, which is the key for [`Deployment::service`].
     pub name: String,
     /// What the deployment does with it.
     pub action: DeployAction,
@@ -197,7 +203,7 @@ pub struct VersionChange {
 /// How far a deployment has come.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeploymentStatus {
-    /// Its state.
+    /// Final once it is no longer [active](DeploymentState::is_active).
     pub state: DeploymentState,
     /// One for each of [`Deployment::services`], in the same order.
     pub services: Vec<ServiceStatus>,

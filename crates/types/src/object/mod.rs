@@ -28,6 +28,11 @@ use std::time::Duration;
 use crate::{ClusterTime, Timestamp};
 
 /// Versions and times of an object. A version is the index of the log entry that wrote it.
+///
+/// Applying a change sets all fields; the values in a proposed object are ignored. A new object has
+/// the same index in all three versions. They are separate so that a node's status report
+/// invalidates neither a user's update nor a plan: a proposer names the version it depends on with
+/// [`Expected`](crate::Expected).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Meta {
     /// Last write of any kind; what users see.

@@ -6,16 +6,21 @@ use super::Meta;
 use crate::NetworkId;
 use crate::spec::network::{IpamConfig, NetworkSpec};
 
-/// A network of the cluster.
+/// A network that tasks on all nodes can attach to.
+///
+/// Users write [`spec`](Self::spec), and the allocator fills in the other fields with
+/// [`Change::SetNetwork`](crate::Change::SetNetwork). A network cannot be removed while it is in
+/// use.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Network {
-    /// Its id.
+    /// Stored service specs refer to the network by this id, not by name.
     pub id: NetworkId,
     /// Versions and times.
     pub meta: Meta,
-    /// The wanted state.
+    /// The settings at creation. Only the labels can change afterwards.
     pub spec: NetworkSpec,
-    /// The allocated subnets, fully specified.
+    /// The reserved subnets. Until the allocator has run, these are the subnets of the spec, if it
+    /// has any.
     pub ipam: Vec<IpamConfig>,
     /// VXLAN network identifiers, one per IPv4 subnet.
     pub vnis: Vec<u32>,

@@ -13,16 +13,19 @@ use crate::spec::node::{Availability, NodeRole, NodeSpec};
 use crate::spec::task::{GenericResource, Platform};
 use crate::{ClusterTime, NetworkId, NodeId, SessionId};
 
-/// A machine of the cluster.
+/// What a node reports about its host. Each [`OpenSession`](crate::OpenSession) replaces the whole
+/// description; it is empty until the first one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeDescription {
-    /// Host name.
+    /// The name from the daemon's configuration, or else from `uname`. Two nodes can report the
+    /// same one: see [`NodeStatus::hostname_taken`].
     pub hostname: String,
-    /// Operating system and processor.
+    /// `linux`, and the architecture as `uname -m` prints it, such as `x86_64`.
     pub platform: Platform,
-    /// Billionths of a CPU.
+    /// Total CPU capacity in billionths of a CPU: 4 CPUs are 4,000,000,000. Reservations are not
+    /// subtracted.
     pub nano_cpus: i64,
-    /// Bytes of memory.
+    /// Total memory in bytes. Reservations are not subtracted.
     pub memory_bytes: i64,
     /// User-defined resources.
     pub generic: Vec<GenericResource>,
@@ -55,7 +58,7 @@ pub struct NodeDescription {
 pub struct Plugin {
     /// Such as `Volume`, `Network` or `Log`.
     pub kind: String,
-    /// Its name.
+    /// The driver's name, such as `overlay` or `journald`.
     pub name: String,
 }
 
@@ -70,20 +73,26 @@ pub struct TlsInfo {
     pub issuer_public_key: Vec<u8>,
 }
 
-/// A machine of the cluster.
+/// A host that has joined the cluster, as a worker or a manager.
+///
+/// Users write [`spec`](Self::spec), the node reports its [`description`](Self::description) and
+/// [`volumes`](Self::volumes), and the managers write the rest. The object stays while the node is
+/// down, until a user removes it. A removed host must join again under a new id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Node {
     /// Its id; also the common name in its certificate.
     pub id: NodeId,
-    /// Versions and times.
+    /// A user's update raises `spec_version`. Opening a session raises only `version`.
     pub meta: Meta,
-    /// The wanted state.
+    /// The role, availability and labels that users have set.
     pub spec: NodeSpec,
     /// The node's own description, which each session updates.
     pub description: NodeDescription,
-    /// Its connection status.
+    /// Whether the managers hear from the node. It changes when a session opens, times out or
+    /// announces a stop, and not with each heartbeat.
     pub status: NodeStatus,
-    /// Its role as the cluster certifies it.
+    /// The role that the cluster certifies. It lags behind `spec.role` during a promotion or
+    /// demotion; [`Self::is_manager`] considers both.
     pub role: NodeRole,
     /// SHA-256 of the node's public key (its `SubjectPublicKeyInfo` in DER).
     pub key_fingerprint: Vec<u8>,
@@ -207,11 +216,12 @@ impl Node {
 /// Connection status of a node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeStatus {
-    /// Up or down.
+    /// Only a [`NodeState::Ready`] node gets new tasks; see [`Node::takes_tasks`].
     pub state: NodeState,
-    /// Why, for people.
+    /// Human-readable reason why the node is down or stopping; empty otherwise.
     pub message: String,
-    /// The address the managers see.
+    /// The node's IP address, without a port: the one it advertises, or else the source address of
+    /// its connection to the manager.
     pub addr: String,
     /// Whether another node has the host name that this one reports. Constraints on `node.hostname`
     /// do not select this node then.
@@ -235,7 +245,8 @@ pub enum StopNotice {
     Host,
 }
 
-/// Up or down.
+/// A node's liveness as the managers see it. [`Availability`] is the separate setting that users
+/// control.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum NodeState {
     /// No heartbeat since the leader changed.
@@ -262,14 +273,16 @@ impl NodeState {
     }
 }
 
-/// A node's session with a manager.
+/// A node's registration with a manager. Only the newest session counts: reports from an older one
+/// are refused as [`Refusal::Superseded`](crate::Refusal::Superseded).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeSession {
-    /// Its id.
+    /// Chosen by the manager. The node's reports carry it.
     pub id: SessionId,
     /// The manager that carries it.
     pub manager: NodeId,
-    /// The machine's boot id.
+    /// The contents of `/proc/sys/kernel/random/boot_id`. A different value in the next session
+    /// means that the host has rebooted.
     pub boot_id: String,
     /// When it was opened.
     pub opened_at: ClusterTime,
@@ -278,8 +291,8 @@ pub struct NodeSession {
 /// A node's address on a network.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeAttachment {
-    /// The network.
+    /// The network on which the address is reserved.
     pub network: NetworkId,
-    /// The address.
+    /// The node's own address there, as opposed to those of its tasks.
     pub address: IpNetwork,
 }

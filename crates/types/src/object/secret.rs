@@ -6,10 +6,13 @@ use super::Meta;
 use crate::spec::secret::{ConfigSpec, PayloadSpec, SecretSpec};
 use crate::{ConfigId, FreshId, SecretId};
 
-/// A secret.
+/// Confidential data that containers read as a file, such as a password or a private key.
+///
+/// The value is immutable: a rotation creates another secret and passes the name on to it. A secret
+/// cannot be removed while a service refers to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Secret {
-    /// Its id.
+    /// Identifies one value. The name can pass to a newer version; the id cannot.
     pub id: SecretId,
     /// Versions and times.
     pub meta: Meta,
@@ -19,10 +22,11 @@ pub struct Secret {
     pub internal: bool,
 }
 
-/// A config.
+/// Non-confidential data that containers read as a file. It is immutable and versioned like a
+/// [`Secret`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
-    /// Its id.
+    /// Identifies one version of the contents. The name can pass to a newer version; the id cannot.
     pub id: ConfigId,
     /// Versions and times.
     pub meta: Meta,

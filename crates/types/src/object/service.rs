@@ -8,24 +8,35 @@ use super::volume_image::{ImageOrder, OrderedImage};
 use crate::spec::service::{PortConfig, ServiceMode, ServiceSpec};
 use crate::{ClusterTime, NetworkId, Origin, ServiceId, Timestamp};
 
-/// A service.
+/// A workload that the cluster keeps running, or runs to completion if it is a job.
+///
+/// Users write [`spec`](Self::spec), and the managers derive the other fields. A service does not
+/// list its tasks: each [`Task`](crate::Task) refers to its service, and outlives a removed service
+/// until its node has stopped it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Service {
-    /// Its id.
+    /// Stays the same across updates and rollbacks. A service that is removed and created again
+    /// under the same name is a different service.
     pub id: ServiceId,
-    /// Versions and times; `spec_version` is what tasks are compared with.
+    /// Tasks record the `spec_version` they were created from. A rollback restores the earlier
+    /// `spec_version` with the earlier spec, so this version can decrease.
     pub meta: Meta,
-    /// The wanted state.
+    /// The desired state, validated and with its defaults filled in.
     pub spec: ServiceSpec,
-    /// The spec that a roll-back restores.
+    /// The spec that a rollback restores; `None` until the first update. A rollback swaps it with
+    /// [`spec`](Self::spec), so a second rollback undoes the first.
     pub previous: Option<PreviousSpec>,
     /// The last images that users gave it, newest first. An automatic rollback does not count.
     pub ordered_images: Vec<OrderedImage>,
-    /// Allocated ports and addresses.
+    /// The published ports and virtual IPs, written by the allocator. It can lag behind
+    /// `spec.endpoint`: an update keeps the ports that the new spec still asks for, and the
+    /// allocator adds the others in a later log entry.
     pub endpoint: Endpoint,
-    /// The running or last update.
+    /// The progress of the current or last rolling update; `None` if there was none.
+    /// [`Change::UpdateService`](crate::Change::UpdateService) clears it, and the planner sets it
+    /// again.
     pub update_status: Option<UpdateStatus>,
-    /// Only for jobs.
+    /// The current run and the schedule of a job; `None` for replicated and global services.
     pub job: Option<JobStatus>,
     /// The last deployer that chose what its containers run; empty if only admins did. An admin's update
     /// does not clear it, because the deployer's image and command may stay.
@@ -46,7 +57,8 @@ pub struct PendingRemoval {
 }
 
 impl Service {
-    /// A service as a user creates it.
+    /// A service for [`Change::CreateService`](crate::Change::CreateService), with nothing
+    /// allocated yet. `spec` should come from [`validate()`](crate::validate()).
     #[must_use]
     pub fn new(id: ServiceId, spec: ServiceSpec) -> Self {
         let (meta, endpoint) = (Meta::default(), Endpoint::default());
@@ -100,37 +112,41 @@ impl Service {
     }
 }
 
-/// A spec and its version.
+/// The target of a rollback.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PreviousSpec {
-    /// The spec.
+    /// The spec that the last update or rollback replaced.
     pub spec: ServiceSpec,
-    /// Its version.
+    /// The service's [`Meta::spec_version`] while it had that spec. A rollback restores it, so the
+    /// remaining tasks of that spec are up to date again.
     pub spec_version: u64,
 }
 
-/// Ports and addresses of a service.
+/// What the allocator has reserved for a service. The request is in
+/// [`EndpointSpec`](crate::spec::service::EndpointSpec).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Endpoint {
     /// Published ports, none of them 0.
     pub ports: Vec<PortConfig>,
-    /// Virtual addresses.
+    /// The addresses that balance connections over the service's tasks.
     pub virtual_ips: Vec<VirtualIp>,
 }
 
 /// A service's virtual address on a network.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VirtualIp {
-    /// The network.
+    /// The network on which the address is reserved. No task, node or other service can hold it
+    /// there.
     pub network: NetworkId,
     /// The address with the network's prefix length.
     pub address: IpNetwork,
 }
 
-/// Where an update stands.
+/// The progress of a service's rolling update or rollback. It is replicated, so a new leader
+/// continues where the old one stopped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpdateStatus {
-    /// Where it stands.
+    /// The direction of the rollout, and whether it is running, paused or finished.
     pub state: UpdateState,
     /// When it began.
     pub started_at: Option<ClusterTime>,
@@ -138,7 +154,7 @@ pub struct UpdateStatus {
     pub completed_at: Option<ClusterTime>,
     /// Number of new tasks that had no node when the update or rollback completed.
     pub unplaced_tasks: u64,
-    /// Why, for people.
+    /// Human-readable reason for the state. Don't parse it.
     pub message: String,
 }
 
@@ -171,7 +187,8 @@ impl UpdateStatus {
     }
 }
 
-/// Where an update stands.
+/// The phase of a rolling update. [`FailureAction`](crate::spec::service::FailureAction) decides
+/// whether failed tasks pause it or roll it back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpdateState {
     /// Under way.

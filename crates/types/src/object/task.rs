@@ -23,16 +23,24 @@ use crate::{
 /// follows it.
 pub const UNHEALTHY: &str = "dockerexec: unhealthy container";
 
-/// One run of a service's template.
+/// One attempt to run a service's container on one node; the unit of scheduling.
+///
+/// A task is assigned once and never moves. After a failure, an update or the loss of its node, the
+/// planner creates another task in the same [`slot`](Self::slot).
+///
+/// Managers write [`desired`](Self::desired). They also write [`status`](Self::status) up to
+/// [`TaskState::Assigned`]; from then on the task's node reports it. Both states only increase, so
+/// a late or repeated report cannot undo a newer one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Task {
     /// Its id; also the id of its container.
     pub id: TaskId,
-    /// Versions and times.
+    /// Status reports raise `version` but not `decided_version`, so they don't invalidate a plan.
     pub meta: Meta,
     /// Its template, shared by all tasks of the same service and spec version.
     pub template: Arc<Template>,
-    /// 1 and up; 0 for global services.
+    /// The replica that this task fills, counted from 1. A replacement keeps the slot. It is 0 for
+    /// global services, where the node identifies the replica, and for network attachments.
     pub slot: u64,
     /// Its node once chosen; set from the start for global services.
     pub node: Option<NodeId>,
@@ -42,7 +50,8 @@ pub struct Task {
     pub desired_reason: Option<Reason>,
     /// Observed state; never decreases.
     pub status: TaskStatus,
-    /// The task whose place this one takes.
+    /// The previous task in the slot; `None` if the slot was empty. That task may have been removed
+    /// since.
     pub replaces: Option<TaskId>,
     /// The earliest time at which the planner may raise the desired state from READY to RUNNING; 0 means at
     /// once.
@@ -61,17 +70,22 @@ pub struct Task {
     pub needs_folders: bool,
     /// The task in whose namespaces a sidecar runs; `None` before its assignment.
     pub primary: Option<TaskId>,
-    /// Addresses.
+    /// The task's addresses, one entry per network. The allocator writes them when the task becomes
+    /// [`TaskState::Pending`]; empty before.
     pub networks: Vec<NetworkAttachment>,
-    /// User-defined resources given to it.
+    /// The user-defined resources, such as GPUs, that the scheduler reserved on the node; empty
+    /// before the assignment.
     pub generic: Vec<GenericResource>,
     /// Its volumes that managers track; empty before its assignment.
     pub volumes: Vec<TaskVolume>,
-    /// Iteration of the job it belongs to.
+    /// The run of the job that this task belongs to; `None` if the service is not a job.
     pub job_iteration: Option<u64>,
 }
 
 /// Common part of all tasks of one service and spec version.
+///
+/// It is a copy of the service's spec at that version and never changes, so a task keeps its
+/// settings after the service is updated or removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Template {
     /// The service; `None` for containers that no service has.
@@ -80,7 +94,7 @@ pub struct Template {
     pub spec_version: u64,
     /// The service's name and labels.
     pub service_annotations: Annotations,
-    /// The service's endpoint spec.
+    /// The ports as the spec requested them. A port that the allocator chooses is 0 here.
     pub endpoint: EndpointSpec,
     /// True when the service runs a task on every node.
     pub global: bool,
@@ -322,15 +336,19 @@ impl Task {
 }
 
 /// Observed state of a task.
+///
+/// The node reports the whole status each time. The state keeps a report only if it
+/// [supersedes](Self::supersedes) the stored one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TaskStatus {
-    /// How far it came.
+    /// The furthest state that the task has reached. A report can skip states.
     pub state: TaskState,
     /// When, on the observer's clock.
     pub at: Timestamp,
     /// Last event, for people.
     pub message: String,
-    /// The error; empty when there is none.
+    /// Why the task failed or cannot proceed; empty otherwise. Before the assignment, the planner
+    /// explains here what the task is waiting for.
     pub err: String,
     /// Its container, once there is one.
     pub container: Option<ContainerStatus>,
@@ -440,7 +458,7 @@ pub struct ContainerStatus {
 /// A task's addresses on a network.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NetworkAttachment {
-    /// The network.
+    /// The network on which the addresses are reserved.
     pub network: NetworkId,
     /// One address per family.
     pub addresses: Vec<IpNetwork>,

@@ -24,9 +24,14 @@ pub const COMPOSE_RULES: &str = "compose";
 pub const MAX_REPORTED: usize = 2_000;
 
 /// A named volume that a service mounts or has mounted.
+///
+/// The object holds no data. It records which node has the data, so that the scheduler places tasks
+/// there and a task never starts on an empty or outdated copy. Managers create it when a task first
+/// mounts the name, and it outlives the service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Volume {
-    /// Its id.
+    /// Nodes store it in each [`CopyMark`], which tells this volume's copies from those of an
+    /// earlier volume with the same name.
     pub id: VolumeId,
     /// Versions and times.
     pub meta: Meta,
@@ -56,7 +61,7 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Its name.
+    /// The name that mounts use, with placeholders expanded. It is case-sensitive.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.annotations.name

@@ -7,9 +7,10 @@ use super::Annotations;
 pub struct NodeSpec {
     /// Name (empty: the host name shows) and labels.
     pub annotations: Annotations,
-    /// The role the node should have.
+    /// Change it to promote or demote the node; [`Node::role`](crate::Node::role) follows. Demoting
+    /// the last manager is refused.
     pub role: NodeRole,
-    /// Whether the node may join.
+    /// A pending node cannot open a session.
     pub membership: Membership,
     /// Whether tasks may run there.
     pub availability: Availability,

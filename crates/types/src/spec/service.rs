@@ -11,14 +11,21 @@ use crate::defaults::UPDATE_MONITOR;
 use crate::image::ImageRef;
 use crate::schedule::Schedule;
 
-/// Wanted state of a service. Defaults are filled in before it is stored.
+/// The desired state of a service; the counterpart of `ServiceSpec` in Docker's API.
+///
+/// The default is one replica without an image. [`validate()`](crate::validate()) checks a spec and
+/// fills in what was left out. An update replaces the whole spec, and
+/// [`Template::difference`](crate::Template::difference) decides whether running tasks must be
+/// replaced.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ServiceSpec {
-    /// Name and labels.
+    /// The name must be a DNS label of at most 63 characters; validation generates one if it is
+    /// empty. The labels belong to the service, not to its containers.
     pub annotations: Annotations,
-    /// Settings of each task.
+    /// The template for the service's tasks. Changing it normally starts a rolling update.
     pub task: TaskSpec,
-    /// How many tasks, and where.
+    /// Replicated, global or a job, with the number of tasks. Scaling does not replace the tasks
+    /// that remain.
     pub mode: ServiceMode,
     /// How a change of the task template rolls out; `None` for jobs.
     pub update: Option<UpdateConfig>,
@@ -222,6 +229,8 @@ impl ServiceMode {
 }
 
 /// How an update or a roll-back proceeds.
+///
+/// By default, one task is updated at a time, stop-first, and the first failure pauses the update.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpdateConfig {
     /// Tasks updated at a time; 0 means all at once.
@@ -282,7 +291,8 @@ pub enum UpdateOrder {
 pub struct EndpointSpec {
     /// Virtual address or DNS round robin.
     pub mode: EndpointMode,
-    /// Published ports.
+    /// The ports to publish outside the cluster. [`Service::endpoint`](crate::Service::endpoint)
+    /// has the allocated numbers.
     pub ports: Vec<PortConfig>,
 }
 

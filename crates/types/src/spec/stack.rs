@@ -27,7 +27,8 @@ impl ServiceSpec {
 /// the references, and ignore the ids there. A name that the stack does not define is external.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StackSpec {
-    /// Its name.
+    /// The value of [`NAMESPACE_LABEL`](super::NAMESPACE_LABEL) on the stack's objects. Deploying
+    /// an existing name updates that stack.
     pub name: String,
     /// The networks of its services.
     pub networks: Vec<StackNetwork>,

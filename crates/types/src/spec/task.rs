@@ -12,19 +12,22 @@ use crate::{ConfigId, NetworkId, ObjectId, SecretId};
 /// Settings of a task: its container, resources, placement and restart policy.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TaskSpec {
-    /// The kind of thing that runs.
+    /// A container, except for the tasks that only attach another program's container to a network.
     pub runtime: TaskRuntime,
-    /// Limits and reservations.
+    /// The kernel enforces the limits, and the scheduler counts the reservations. The default has
+    /// neither.
     pub resources: Resources,
-    /// Reaction to the end of a task.
+    /// When a stopped task is replaced. By default always, after
+    /// [`RESTART_DELAY`](crate::defaults::RESTART_DELAY).
     pub restart: RestartPolicy,
-    /// Where it may run.
+    /// Which nodes qualify, and how to spread over them. The default excludes no node.
     pub placement: Placement,
     /// Networks it is attached to, in order.
     pub networks: Vec<NetworkAttachmentConfig>,
     /// Log driver; `None` means the cluster's default.
     pub log_driver: Option<Driver>,
-    /// Counter that makes tasks dirty without any other difference.
+    /// Increment it to replace the tasks although nothing else has changed, as `service update
+    /// --force` does. The value itself has no meaning.
     pub force_update: u64,
     /// Secrets and configs to ship besides those the container mounts.
     pub references: Vec<ResourceReference>,
@@ -130,20 +133,21 @@ impl Resources {
 /// Upper bounds; 0 means none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Limits {
-    /// Billionths of a CPU.
+    /// CPU time in billionths of a CPU: 500,000,000 is half a CPU.
     pub nano_cpus: i64,
-    /// Bytes.
+    /// Memory in bytes, without swap; see [`Resources::swap_bytes`].
     pub memory_bytes: i64,
-    /// Processes.
+    /// Number of processes and threads.
     pub pids: i64,
 }
 
-/// Amounts set aside; 0 means none.
+/// Capacity that the scheduler sets aside on the task's node; 0 means none. It compares
+/// reservations with the node's total capacity, not with actual usage.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reservations {
     /// Billionths of a CPU.
     pub nano_cpus: i64,
-    /// Bytes.
+    /// Memory in bytes.
     pub memory_bytes: i64,
     /// Amounts of user-defined resources.
     pub generic: Vec<GenericResource>,
