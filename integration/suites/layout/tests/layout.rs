@@ -295,23 +295,41 @@ fn every_crate_inherits_the_lints() {
     }
 }
 
-/// `scripts/test` runs no examples in comments: rustdoc would check every crate again for that.
+/// Looking for examples costs rustdoc seconds per crate, so libraries without any set
+/// `doctest = false`. An example that is added to one of them would silently not run.
 #[test]
-fn examples_in_comments_are_text() {
-    let mut files = Vec::new();
-    for folder in ["cni", "crates", "integration"] {
-        rust_files(&root().join(folder), &mut files);
-    }
+fn doctests_are_enabled_exactly_for_crates_with_examples() {
+    for package in packages(&metadata()) {
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+        let mut files = Vec::new();
+        rust_files(manifest.parent().unwrap(), &mut files);
+        let example = files.iter().find(|file| has_doc_example(file));
+        let targets = package["targets"].as_array().unwrap();
+        let runs_doctests = targets.iter().any(|target| target["doctest"] == true);
 
-    for file in files {
-        let text = std::fs::read_to_string(&file).unwrap();
-        let comments = text.lines().filter_map(|line| line.trim_start().strip_prefix("//"));
-        let fences = comments
-            .filter_map(|it| it.trim_start_matches(['/', '!']).trim_start().strip_prefix("```"));
-        // Every second fence ends a block.
-        let mut kinds = fences.step_by(2);
-        assert!(kinds.all(|kind| kind == "text"), "{}: begin it with ```text", file.display());
+        match example {
+            Some(file) => assert!(
+                runs_doctests,
+                "{}: the example does not run: enable `doctest` under [lib], or mark it as `text`",
+                file.display()
+            ),
+            None => assert!(
+                !runs_doctests,
+                "{}: the crate has no examples: set `doctest = false` under [lib]",
+                manifest.display()
+            ),
+        }
     }
+}
+
+/// Whether a doc comment has a code block that is not marked as `text`.
+fn has_doc_example(file: &Path) -> bool {
+    let text = std::fs::read_to_string(file).unwrap();
+    let docs = text.lines().map(str::trim_start);
+    let docs = docs.filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
+    let fences = docs.filter_map(|line| line.trim_start().strip_prefix("```"));
+    // Every second fence ends a block.
+    fences.step_by(2).any(|language| language != "text")
 }
 
 /// A renamed story would leave the default tier unnoticed.
