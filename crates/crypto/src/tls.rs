@@ -10,7 +10,7 @@
 //! - [`serve_browsers`]: plain TLS for the web page, on a port of its own.
 //! - [`channel`]: connects to managers of the cluster and to no other servers.
 //! - [`channel_to_node`]: opens a peer connection to one node, worker or manager.
-//! - [`peer`]: tells a handler which node calls.
+//! - [`peer()`]: tells a handler which node calls.
 //!
 //! All other kinds of connection use one port. The server name in the handshake (SNI) tells them apart.
 //!

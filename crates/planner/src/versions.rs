@@ -2,7 +2,8 @@
 //!
 //! The data of an object never changes. Other data makes a new object, which gets the name; services that
 //! name it follow. The older version stays for tasks and rollbacks, as `NAME.vN`, with its old name in the
-//! label [`VERSION_OF_LABEL`]. So a name always leads to the present data, also for Docker's clients.
+//! label [`VERSION_OF_LABEL`](swarm_types::spec::VERSION_OF_LABEL).
+//! So a name always leads to the present data, also for Docker's clients.
 
 use swarm_types::Change;
 use swarm_types::spec::Annotations;

@@ -33,7 +33,7 @@ use crate::leader::heartbeat_timeout::Liveness;
 /// Maximum number of task ids in a queue. A longer queue is replaced by the order to compare all
 /// tasks.
 const MAX_MARKS: usize = 4096;
-/// Shortest interval between two computations of [`Sessions::networks_everywhere`].
+/// Shortest interval between two computations of [`SessionRegistry::networks_everywhere`].
 const EVERYWHERE_EVERY: Duration = Duration::from_millis(20);
 /// Added to that interval for each node, so that the computation takes about 2 % of a core.
 const EVERYWHERE_PER_NODE: Duration = Duration::from_micros(100);

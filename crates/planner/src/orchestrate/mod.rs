@@ -1,7 +1,7 @@
 //! Creates, replaces and removes the tasks of services.
 //!
 //! A task never moves to another node and never restarts: another task in the same slot replaces
-//! it. The scheduler chooses the nodes of replicated services. [`relocate`] replaces a task that could stay by
+//! it. The scheduler chooses the nodes of replicated services. [`relocate()`] replaces a task that could stay by
 //! one on another node, to make the cluster more even.
 
 mod attached_jobs;
