@@ -71,7 +71,8 @@ impl Caller {
             Stacks::Only(names) if names.is_empty() => "no stack".to_owned(),
             Stacks::Only(names) => Vec::from_iter(names.iter().map(String::as_str)).join(", "),
         };
-        let (role, remedy) = (self.rights.role.as_str(), self.remedy(grant));
+        let role = self.rights.role.as_str();
+        let remedy = self.remedy(grant);
         Denied(vec![format!("{self} ({role} of {stacks}) may not {action}; {remedy}")])
     }
 

@@ -96,7 +96,8 @@ pub fn authorize(caller: &Caller, action: Action<'_>) -> Result<(), Denied> {
         }
         Action::Change(stack) => ownership::check_stack(caller, "objects", stack),
         Action::Define(payload) => {
-            let (kind, name) = (payload.id().kind(), &payload.annotations().name);
+            let kind = payload.id().kind();
+            let name = &payload.annotations().name;
             ownership::check_owner(caller, kind, name, payload.stack())
         }
         Action::ChangePayload(payload, state) => {

@@ -198,7 +198,8 @@ impl<'a> Ownership<'a> {
 
     /// Checks a secret or config that a spec names, or that a write changes.
     pub(crate) fn check_payload(&self, payload: &Object) -> Result<(), Denied> {
-        let (id, annotations) = (payload.id(), payload.annotations());
+        let id = payload.id();
+        let annotations = payload.annotations();
         let object = format!("{} {}", id.kind(), annotations.name);
         check_owner(self.caller, id.kind(), &annotations.name, payload.stack())?;
         if let Some(user) =
@@ -254,7 +255,8 @@ impl<'a> Ownership<'a> {
             let mut copies = copies.filter(|it| overlap(source, &it.name));
             let is_unknown = |name| is_new && self.state.volume_by_name(name).is_none();
             if let Some(copy) = copies.find(|it| it.is_unmanaged || is_unknown(&it.name)) {
-                let (name, host) = (&copy.name, &node.description.hostname);
+                let name = &copy.name;
+                let host = &node.description.hostname;
                 let why = if copy.is_unmanaged { "has options" } else { "belongs to no stack" };
                 return Err(self
                     .caller

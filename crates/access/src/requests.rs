@@ -125,21 +125,24 @@ fn no_header() -> Denied {
 /// Checks the owner of the secret before the manager compares the data. Equal data causes no change and no
 /// write check, so a caller could test guesses of the secret.
 pub(crate) fn change_secret(cx: &Context<'_>, id: &[u8]) -> Checked {
-    let (id, state) = (field::id(id, "id").map_err(Denied::unreadable)?, cx.state()?);
+    let id = field::id(id, "id").map_err(Denied::unreadable)?;
+    let state = cx.state()?;
     let secret = state.secret(&id).cloned().map(Object::Secret);
     secret.map_or(Ok(()), |it| cx.authorize(Action::ChangePayload(&it, state)))
 }
 
 /// As [`change_secret`].
 pub(crate) fn change_config(cx: &Context<'_>, id: &[u8]) -> Checked {
-    let (id, state) = (field::id(id, "id").map_err(Denied::unreadable)?, cx.state()?);
+    let id = field::id(id, "id").map_err(Denied::unreadable)?;
+    let state = cx.state()?;
     let config = state.config(&id).cloned().map(Object::Config);
     config.map_or(Ok(()), |it| cx.authorize(Action::ChangePayload(&it, state)))
 }
 
 /// A deploy compares data too. It also tries new data for the backups' secret against the repository.
 pub(crate) fn deploy(cx: &Context<'_>, request: &v1::DeployStackRequest) -> Checked {
-    let (stack, state) = (request.stack.as_ref().ok_or_else(no_header)?, cx.state()?);
+    let stack = request.stack.as_ref().ok_or_else(no_header)?;
+    let state = cx.state()?;
     cx.authorize(Action::Change(&stack.name))?;
     if !stack.images_from.is_empty() {
         cx.authorize(Action::Change(&stack.images_from))?;

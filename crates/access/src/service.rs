@@ -26,7 +26,8 @@ pub(crate) fn check_write(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,
 ) -> Result<(), Denied> {
-    let (name, stack) = (&new.annotations.name, new.annotations.stack());
+    let name = &new.annotations.name;
+    let stack = new.annotations.stack();
     let object = format!("service {name}");
     check_owner(own.caller, "service", name, old.unwrap_or(new).annotations.stack())?;
     match old {
@@ -169,7 +170,8 @@ pub(crate) fn check_enter(own: &Ownership<'_>, task: &Template) -> Result<(), De
 /// Refuses a service with host access, or with data that is not the caller's.
 fn check_unreserved(own: &Ownership<'_>, spec: &ServiceSpec, verb: &str) -> Result<(), Denied> {
     if let Some(access) = service_host_access(spec).first() {
-        let (name, setting) = (&spec.annotations.name, &access.setting);
+        let name = &spec.annotations.name;
+        let setting = &access.setting;
         let action = format!("{verb} service {name}, which has host access ({setting})");
         return Err(own.caller.deny(action, ADMIN));
     }

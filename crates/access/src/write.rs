@@ -126,7 +126,8 @@ fn check_payload(
     };
     old.into_iter().chain([new]).try_for_each(|it| own.check_payload(it))?;
     // A version can take the name in its label, and the services that follow that name.
-    let (kind, name) = (new.id().kind(), new.name());
+    let kind = new.id().kind();
+    let name = new.name();
     let base = new.annotations().version_of().unwrap_or(&name);
     let holder = match new {
         Object::Secret(_) => own.state.secret_by_name(base).map(|it| &it.spec.annotations),

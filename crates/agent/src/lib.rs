@@ -277,7 +277,8 @@ impl Agent {
         let source = source.unwrap_or(Ipv4Addr::UNSPECIFIED);
         let progress = networks.enter_cluster(source, attachments.clone());
         // Containers can write to `files`, so it must not be on the small file system of `/run`.
-        let (files, payloads) = (state_dir.join("files"), Payloads::new(&run_dir));
+        let files = state_dir.join("files");
+        let payloads = Payloads::new(&run_dir);
         let containers = containers.map(|it| Arc::new(it) as Arc<dyn Standalone>);
         let jobs = Jobs::new(credentials.clone(), containers.clone(), peer_images.clone());
         let volumes =
@@ -300,7 +301,8 @@ impl Agent {
         let (host_stops, host_stopping) = watch::channel(false);
         let sessions = Sessions {
             dial: Box::new(move |manager| {
-                let (manager, credentials) = (manager.to_owned(), credentials.clone());
+                let manager = manager.to_owned();
+                let credentials = credentials.clone();
                 Box::pin(async move { Ok(tls::connected(&manager, &credentials).await?) })
             }),
             describe: {

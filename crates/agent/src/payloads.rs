@@ -215,7 +215,8 @@ fn write(
     mounts: &[Mount],
 ) -> io::Result<Vec<swarm_runtime::File>> {
     mount_ramfs(dir)?;
-    let (mut files, mut flags) = (Vec::new(), FLAGS);
+    let mut files = Vec::new();
+    let mut flags = FLAGS;
     for (position, (reference, content)) in references.iter().zip(contents).enumerate() {
         let source = dir.join(position.to_string());
         match content {

@@ -78,7 +78,8 @@ impl PeerImages {
         request: v1::ReadBlobRequest,
     ) -> Result<BlobStream, Status> {
         let v1::ReadBlobRequest { image, digest } = request;
-        let (node, key) = (field::put_id(peer.node), peer.key.to_vec());
+        let node = field::put_id(peer.node);
+        let key = peer.key.to_vec();
         let request = v1::AuthorizeImageReadRequest { image: image.clone(), node, key };
         if answer(self.manager().await?.authorize_image_read(request)).await?.only_if_loaded {
             let held = self.runtime.held_images(std::slice::from_ref(&image)).await;
@@ -157,7 +158,8 @@ impl PeerImages {
 
     /// Empty if this node is to ask the registry.
     async fn holders(&self, image: &str) -> Result<Vec<v1::ImageHolder>, Status> {
-        let (began, mut pullers) = (Instant::now(), BTreeSet::new());
+        let began = Instant::now();
+        let mut pullers = BTreeSet::new();
         loop {
             let request = v1::LocateImageRequest { image: image.to_owned() };
             let located = answer(self.manager().await?.locate_image(request)).await?;

@@ -54,7 +54,8 @@ impl Latest {
             self.due = now + self.recoveries.delay(now);
             self.recoveries.charge(now);
         }
-        (self.status, self.is_sent) = (status, false);
+        self.status = status;
+        self.is_sent = false;
     }
 }
 
@@ -70,7 +71,8 @@ impl Reporter {
                 .find(|end| text.is_char_boundary(*end));
             text.truncate(end.unwrap_or(0));
         }
-        let (mut latest, now) = (self.latest(), Instant::now());
+        let mut latest = self.latest();
+        let now = Instant::now();
         match latest.get_mut(&task) {
             Some(retained) if retained.status.progress() >= status.progress() => return,
             Some(retained) => retained.replace(status, now),
@@ -166,7 +168,8 @@ impl Reporter {
     }
 
     fn pending(&self) -> Batch {
-        let (latest, now) = (self.latest(), Instant::now());
+        let latest = self.latest();
+        let now = Instant::now();
         let unsent = latest.iter().filter(|(_, it)| !it.is_sent && it.due <= now);
         let mut bytes = 0;
         unsent
@@ -206,7 +209,8 @@ mod tests {
 
     #[test]
     fn an_overtaken_report_is_not_acknowledged() {
-        let (reporter, task) = (Reporter::default(), IdSource::seeded(1).draw());
+        let reporter = Reporter::default();
+        let task = IdSource::seeded(1).draw();
         reporter.observe(task, status(TaskState::Running));
         let sent = unsent(&reporter);
         reporter.observe(task, status(TaskState::Failed));
@@ -218,7 +222,8 @@ mod tests {
 
     #[test]
     fn statuses_with_many_ports_are_split_into_reports_that_managers_accept() {
-        let (reporter, mut ids) = (Reporter::default(), IdSource::seeded(1));
+        let reporter = Reporter::default();
+        let mut ids = IdSource::seeded(1);
         let large =
             TaskStatus { ports: vec![Default::default(); 5000], ..status(TaskState::Running) };
         (0..MAX_STATUSES_PER_REPORT).for_each(|_| reporter.observe(ids.draw(), large.clone()));
@@ -231,7 +236,8 @@ mod tests {
 
     #[test]
     fn new_session_resends_all_statuses() {
-        let (reporter, mut ids) = (Reporter::default(), IdSource::seeded(1));
+        let reporter = Reporter::default();
+        let mut ids = IdSource::seeded(1);
         let tasks: Vec<TaskId> = (0..3).map(|_| ids.draw()).collect();
         tasks.iter().for_each(|task| reporter.observe(*task, status(TaskState::Running)));
         reporter.acknowledge(&unsent(&reporter));
@@ -245,8 +251,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn flapping_task_is_reported_rarely_and_never_counts_as_healthy_while_it_is_not() {
-        let (reporter, task) = (Reporter::default(), IdSource::seeded(1).draw());
-        let (mut reports, mut is_known_unhealthy) = (0, false);
+        let reporter = Reporter::default();
+        let task = IdSource::seeded(1).draw();
+        let mut reports = 0;
+        let mut is_known_unhealthy = false;
 
         for revision in 0..=6000 {
             let unhealthy = revision % 2 == 1;
@@ -276,7 +284,8 @@ mod tests {
             let mut ids = IdSource::seeded(1);
             let tasks: Vec<TaskId> = (0..3).map(|_| ids.draw()).collect();
             let reporter = Reporter::default();
-            let (mut furthest, mut is_sent) = (BTreeMap::new(), BTreeMap::new());
+            let mut furthest = BTreeMap::new();
+            let mut is_sent = BTreeMap::new();
             let mut hear = |batch: &Batch| {
                 for (task, status) in batch {
                     let before = is_sent.insert(*task, status.state);

@@ -25,7 +25,8 @@ impl SessionClient {
         &mut self,
         wanted: v1::AttachNetworkRequest,
     ) -> Result<(), Status> {
-        let (session_id, epoch) = (self.id.clone(), self.epoch);
+        let session_id = self.id.clone();
+        let epoch = self.epoch;
         let request = v1::AttachNetworkRequest { session_id, epoch, ..wanted };
         let call = self.client.attach_network(request);
         let late = |_| Err(Status::unavailable("the managers do not answer in time: try again"));

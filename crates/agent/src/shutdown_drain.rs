@@ -130,7 +130,9 @@ mod tests {
     async fn a_host_without_managers_shuts_down_all_the_same() {
         let searching = AgentState::Searching { why: String::new(), managers: Vec::new() };
         assert_eq!(wait(searching).await, NOTICE_TIMEOUT);
-        let (manager, managers, tls) = (String::new(), Vec::new(), TlsInfo::default());
+        let manager = String::new();
+        let managers = Vec::new();
+        let tls = TlsInfo::default();
         let unread = AgentState::Connected { manager, managers, node: None, tls };
         assert_eq!(wait(unread).await, NOTICE_TIMEOUT);
     }

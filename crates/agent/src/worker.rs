@@ -216,12 +216,14 @@ impl<E: Executor> Worker<E> {
     /// Lists the containers of Swarm if the orphans are due, with retries. Otherwise the future
     /// stays pending. It may be dropped at any time.
     pub(crate) fn orphans(&self) -> impl Future<Output = Vec<Found>> + Send + use<E> {
-        let (executor, due) = (Arc::clone(&self.executor), self.orphans_due);
+        let executor = Arc::clone(&self.executor);
+        let due = self.orphans_due;
         async move {
             if !due {
                 return std::future::pending().await;
             }
-            let (mut backoff, mut logged) = (Backoff::default(), String::new());
+            let mut backoff = Backoff::default();
+            let mut logged = String::new();
             loop {
                 match executor.found().await {
                     Ok(found) => return found,
@@ -315,7 +317,8 @@ impl<E: Executor> Worker<E> {
     }
 
     fn pursue(&mut self, task: Task) {
-        let (id, status) = (task.id, task.status.clone());
+        let id = task.id;
+        let status = task.status.clone();
         let target = Target::Pursue(Arc::new(task));
         let is_updated = self.runners.get(&id).is_some_and(|running| {
             running.update_target(|now| {
@@ -357,9 +360,12 @@ impl<E: Executor> Worker<E> {
     fn spawn(&mut self, task: TaskId, status: TaskStatus, target: Target) {
         let (targets, mut receiver) = watch::channel(target);
         let closed = Closed::default();
-        let (executor, reporter) = (Arc::clone(&self.executor), self.reporter.clone());
-        let (store, closing) = (self.store.clone(), Arc::clone(&closed));
-        let (adoption, lease) = (self.adoption.clone(), self.lease.clone());
+        let executor = Arc::clone(&self.executor);
+        let reporter = self.reporter.clone();
+        let store = self.store.clone();
+        let closing = Arc::clone(&closed);
+        let adoption = self.adoption.clone();
+        let lease = self.lease.clone();
         let life = move |status| Runner {
             executor: Arc::clone(&executor),
             reporter: reporter.clone(),

@@ -78,8 +78,8 @@ impl Client {
         name: &'a str,
     ) -> BoxFuture<'a, Result<Option<String>, ClientError>> {
         Box::pin(async move {
-            let (mut control, request) =
-                (self.control(), v1::TestAlertRequest { name: name.to_owned() });
+            let mut control = self.control();
+            let request = v1::TestAlertRequest { name: name.to_owned() };
             let error = self.call_once(control.test_alert(request), CALL_DEADLINE).await?.error;
             Ok(Some(error).filter(|error| !error.is_empty()))
         })

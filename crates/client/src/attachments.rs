@@ -120,7 +120,8 @@ impl Client {
         interface: &'a str,
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            let (container, interface) = (container.to_owned(), interface.to_owned());
+            let container = container.to_owned();
+            let interface = interface.to_owned();
             let request = v1::DetachContainerRequest { container, interface };
             call!(self.attachment_service().detach(request)).map(drop)
         })

@@ -112,7 +112,8 @@ impl Client {
     /// [`ClientError::Refused`] unless the caller is an admin.
     pub fn build_caches(&self) -> BoxFuture<'_, Result<BTreeMap<String, u64>, ClientError>> {
         Box::pin(async move {
-            let (mut store, request) = (self.image_store(), v1::BuildCacheRequest { prune: false });
+            let mut store = self.image_store();
+            let request = v1::BuildCacheRequest { prune: false };
             Ok(self.call_once(store.build_cache(request), CACHE_DEADLINE).await?.size_bytes)
         })
     }
@@ -124,7 +125,8 @@ impl Client {
     /// As [`Self::build_caches`].
     pub fn prune_builds(&self) -> BoxFuture<'_, Result<BTreeMap<String, u64>, ClientError>> {
         Box::pin(async move {
-            let (mut store, request) = (self.image_store(), v1::BuildCacheRequest { prune: true });
+            let mut store = self.image_store();
+            let request = v1::BuildCacheRequest { prune: true };
             Ok(self.call_once(store.build_cache(request), CACHE_DEADLINE).await?.freed_bytes)
         })
     }

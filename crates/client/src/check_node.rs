@@ -36,7 +36,8 @@ impl Client {
         Box::pin(async move {
             let node = node.map(field::put_id).unwrap_or_default();
             let request = v1::CheckNodeRequest { node, managers: managers.to_vec() };
-            let (mut tasks, begun) = (self.task_service(), Instant::now());
+            let mut tasks = self.task_service();
+            let begun = Instant::now();
             let found = self.call_once(tasks.check_node(request), CHECK_DEADLINE).await?;
             let on_the_way = begun.elapsed().saturating_sub(Duration::from_nanos(found.took_ns));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -172,7 +172,8 @@ impl Client {
         scope: VolumeScope,
     ) -> BoxFuture<'_, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
-            let (id, scope) = (field::put_id(id), field::put_word(scope));
+            let id = field::put_id(id);
+            let scope = field::put_word(scope);
             let request = v1::SetVolumeScopeRequest { request_id: request_id(), id, scope };
             Ok(call!(self.control().set_volume_scope(request))?.warnings)
         })
@@ -232,7 +233,8 @@ impl Client {
         writers: Writers,
     ) -> BoxFuture<'_, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
-            let (id, force) = (field::put_id(id), writers == Writers::Stop);
+            let id = field::put_id(id);
+            let force = writers == Writers::Stop;
             let request = v1::ResetVolumeRequest { request_id: request_id(), id, force };
             Ok(call!(self.control().reset_volume(request))?.warnings)
         })

@@ -102,7 +102,8 @@ impl Client {
         let Some(holder) = wanted.find(|task| task.container_name() == Some(name)) else {
             return Ok(());
         };
-        let (id, service) = (holder.id.to_hex(), &holder.template.service_annotations.name);
+        let id = holder.id.to_hex();
+        let service = &holder.template.service_annotations.name;
         let status = tonic::Status::already_exists(format!(
             "Conflict. The container name \"/{name}\" is already in use by container \"{id}\" of \
              service {service}: choose another name, or remove that service"

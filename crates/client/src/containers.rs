@@ -213,7 +213,8 @@ impl Client {
         update: v1::change_container_request::Update,
     ) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
-            let (container, change) = (field::put_id(container), Some(Change::Update(update)));
+            let container = field::put_id(container);
+            let change = Some(Change::Update(update));
             let mut service = self.container_service();
             let call = service.change(v1::ChangeContainerRequest { container, change });
             self.call_once(call, CALL_DEADLINE).await.map(drop)

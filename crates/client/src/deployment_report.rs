@@ -19,7 +19,8 @@ pub fn table(deployment: &DeploymentView) -> Vec<String> {
     let header = ["SERVICE", "VERSION", "SERVING", "STATUS"].map(str::to_owned);
     let rows: Vec<[String; 4]> = [header].into_iter().chain(rows).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let (first, second) = (width(0).unwrap_or(0), width(1).unwrap_or(0));
+    let first = width(0).unwrap_or(0);
+    let second = width(1).unwrap_or(0);
     let line = |[name, versions, tasks, status]: &[String; 4]| {
         format!("{name:<first$}   {versions:<second$}   {tasks:<7}   {status}")
     };
@@ -126,7 +127,8 @@ fn not_undone(service: &ServiceView) -> Option<String> {
 }
 
 fn last_line(deployment: &DeploymentView) -> String {
-    let (stack, revision) = (&deployment.stack, deployment.revision);
+    let stack = &deployment.stack;
+    let revision = deployment.revision;
     let subject = format!("Revision {revision} of stack {stack}");
     let inspect = match deployment.failures.iter().find(|it| !it.service.is_empty()) {
         Some(it) if it.task.is_some() || it.reason == FailureReason::RequestsFailed => {
@@ -215,7 +217,8 @@ pub fn tasks(service: &ServiceView) -> String {
 /// How far a service has come, and what it waits for.
 #[must_use]
 pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
-    let (ready, desired) = (service.ready, service.desired);
+    let ready = service.ready;
+    let desired = service.desired;
     let failure = deployment.failures.iter().rfind(|it| it.service == service.name);
     let failure = failure.filter(|it| it.reason != FailureReason::Superseded);
     let state = match service.state {
@@ -358,7 +361,8 @@ mod tests {
     }
 
     fn failure_of(service: &str, is_of_rollback: bool) -> DeploymentFailure {
-        let (reason, service) = (FailureReason::TasksFailed, service.to_owned());
+        let reason = FailureReason::TasksFailed;
+        let service = service.to_owned();
         DeploymentFailure { reason, service, message: "why".to_owned(), task: None, is_of_rollback }
     }
 

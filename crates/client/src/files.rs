@@ -29,7 +29,8 @@ impl Client {
         path: &'a str,
     ) -> BoxFuture<'a, Result<v1::FileStat, ClientError>> {
         Box::pin(async move {
-            let (container, path) = (field::put_id(container), path.to_owned());
+            let container = field::put_id(container);
+            let path = path.to_owned();
             let mut service = self.file_service();
             let call = service.stat(v1::StatFileRequest { container, path });
             let answer = self.call_once(call, CALL_DEADLINE).await?;
@@ -49,7 +50,8 @@ impl Client {
         path: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(v1::FileStat, Tar), ClientError>> {
         Box::pin(async move {
-            let (container, path) = (field::put_id(container), path.map(str::to_owned));
+            let container = field::put_id(container);
+            let path = path.map(str::to_owned);
             let mut service = self.file_service();
             let call = service.read(v1::ReadFilesRequest { container, path });
             let mut stream = self.call_once(call, CALL_DEADLINE).await?;

@@ -135,8 +135,8 @@ impl Client {
         source: impl AsyncRead + Send + Unpin,
         name: &str,
     ) -> Result<Vec<Image>, ClientError> {
-        let (mut store, header) =
-            (self.direct_image_store(), Header { by_digest: true, ..header(Some(name)) });
+        let mut store = self.direct_image_store();
+        let header = Header { by_digest: true, ..header(Some(name)) };
         let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
         self.send_archive(source, header, load).await
     }
@@ -152,8 +152,8 @@ impl Client {
         name: Option<&str>,
         import: Import,
     ) -> Result<Image, ClientError> {
-        let (mut store, header) =
-            (self.direct_image_store(), Header { import: Some(import), ..header(name) });
+        let mut store = self.direct_image_store();
+        let header = Header { import: Some(import), ..header(name) };
         let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
         let lost = || ClientError::of(&self.target, Status::data_loss("the import made no image"));
         self.send_archive(source, header, load).await?.pop().ok_or_else(lost)
@@ -171,7 +171,8 @@ impl Client {
         name: Option<&str>,
         omitted: Vec<OmittedMember>,
     ) -> Result<Vec<Image>, ClientError> {
-        let (mut store, header) = (self.direct_image_store(), Header { omitted, ..header(name) });
+        let mut store = self.direct_image_store();
+        let header = Header { omitted, ..header(name) };
         let load = |parts| async move { Ok(store.load(parts).await?.into_inner().images) };
         self.send_archive(source, header, load).await
     }
@@ -215,7 +216,8 @@ impl Client {
         use v1::pull_response::What;
         let failed = |status| ClientError::of(&self.target, status);
         let registry_auth = Some(auth.into());
-        let (reference, platform) = (reference.to_owned(), platform.to_owned());
+        let reference = reference.to_owned();
+        let platform = platform.to_owned();
         let request = v1::PullRequest { reference, registry_auth, platform };
         let mut answers = self.image_store().pull(request).await.map_err(failed)?.into_inner();
         while let Some(answer) = answers.message().await.map_err(failed)? {

@@ -30,7 +30,8 @@ impl Client {
     async fn last_lines(&self, task: TaskId) -> Result<Vec<String>, ClientError> {
         let query = LogQuery { tasks: vec![task], tail: Some(LINES), ..LogQuery::default() };
         let mut logs = self.logs(&query).await?;
-        let (mut whole, mut lines) = (WholeLines::default(), Vec::new());
+        let mut whole = WholeLines::default();
+        let mut lines = Vec::new();
         while let Some(parts) = logs.next().await? {
             for part in parts {
                 if let LogPart::Line { task, stderr, data, partial, .. } = part {

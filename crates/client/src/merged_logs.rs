@@ -237,7 +237,8 @@ impl WholeLines {
 
     /// As [`Self::take_begun`], but only the lines that got no further part for half a second.
     pub fn take_due(&mut self) -> Vec<(TaskId, bool, Vec<u8>)> {
-        let (now, mut due) = (Instant::now(), Vec::new());
+        let now = Instant::now();
+        let mut due = Vec::new();
         self.0.retain(|&(task, stderr), line| {
             if line.due <= now {
                 due.push((task, stderr, std::mem::take(&mut line.text)));
@@ -263,7 +264,8 @@ mod tests {
     use super::*;
 
     fn line(task: TaskId, at: i64) -> LogPart {
-        let (at, data) = (Timestamp(at), Vec::new());
+        let at = Timestamp(at);
+        let data = Vec::new();
         LogPart::Line { task, at, stderr: false, data, partial: false }
     }
 
@@ -274,7 +276,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn lines_come_in_the_order_of_their_times() {
         let mut ids = IdSource::seeded(1);
-        let (a, b): (TaskId, TaskId) = (ids.draw(), ids.draw());
+        let a: TaskId = ids.draw();
+        let b: TaskId = ids.draw();
         let mut logs = MergedLogs::default();
         let senders = [(); 3].map(|()| {
             let (sender, receiver) = mpsc::channel(4);

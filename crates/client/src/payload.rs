@@ -104,7 +104,8 @@ macro_rules! payload_api {
                 spec: &'a Self::Spec,
             ) -> Call<'a, Self> {
                 Box::pin(async move {
-                    let (id, spec) = (field::put_id(id), Some(spec.into()));
+                    let id = field::put_id(id);
+                    let spec = Some(spec.into());
                     let request = v1::$Update { request_id: request_id(), id, spec_version, spec };
                     let updated = call!(client.control().$update(request))?.$one;
                     field::part(updated, Self::KIND).map_err(|error| client.unreadable(error))
@@ -117,7 +118,8 @@ macro_rules! payload_api {
                 spec: &'a Self::Spec,
             ) -> Call<'a, Self> {
                 Box::pin(async move {
-                    let (id, spec) = (field::put_id(id), Some(spec.into()));
+                    let id = field::put_id(id);
+                    let spec = Some(spec.into());
                     let request = v1::$Rotate { request_id: request_id(), id, spec };
                     let rotated = call!(client.control().$rotate(request))?;
                     field::part(rotated.$one, Self::KIND).map_err(|error| client.unreadable(error))
@@ -126,7 +128,8 @@ macro_rules! payload_api {
 
             fn remove(client: &Client, id: Self::Id) -> Call<'_, Vec<String>> {
                 Box::pin(async move {
-                    let (request_id, id) = (request_id(), field::put_id(id));
+                    let request_id = request_id();
+                    let id = field::put_id(id);
                     let request = v1::$Remove { request_id, id, prune: false };
                     Ok(call!(client.control().$remove(request))?.warnings)
                 })
@@ -134,7 +137,8 @@ macro_rules! payload_api {
 
             fn prune(client: &Client, id: Self::Id) -> Call<'_, ()> {
                 Box::pin(async move {
-                    let (request_id, id) = (request_id(), field::put_id(id));
+                    let request_id = request_id();
+                    let id = field::put_id(id);
                     let request = v1::$Remove { request_id, id, prune: true };
                     call!(client.control().$remove(request)).map(drop)
                 })

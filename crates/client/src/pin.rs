@@ -240,8 +240,8 @@ impl Client {
 /// build of its stack. A deployer may have chosen either, so a service that gains host access inherits no
 /// digest. Nor does a new sidecar, which has its primary's host access.
 fn digest_source<'s>(spec: &ServiceSpec, services: &[&'s ServiceSpec]) -> Option<&'s ServiceSpec> {
-    let (image, stack) =
-        (named(spec).filter(|it| it.digest().is_none())?, spec.annotations.stack());
+    let image = named(spec).filter(|it| it.digest().is_none())?;
+    let stack = spec.annotations.stack();
     let has_digest = |stored: &ServiceSpec| {
         stored.annotations.stack() == stack
             && named(stored).is_some_and(|it| {

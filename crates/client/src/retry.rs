@@ -130,7 +130,8 @@ impl Client {
     fn given_up(&self, last: Status, interrupted: Option<Status>) -> ClientError {
         let status = match interrupted {
             Some(earlier) if nobody_took(&last) && earlier.code() == Code::DeadlineExceeded => {
-                let (last, earlier) = (last.message(), earlier.message());
+                let last = last.message();
+                let earlier = earlier.message();
                 Status::unavailable(format!("{last}; an earlier attempt: {earlier}"))
             }
             Some(earlier) if nobody_took(&last) || broken(&last).is_some() => earlier,
@@ -220,7 +221,8 @@ mod tests {
     /// How long the call took, how many attempts it needed, and whether it succeeded.
     async fn made(mut answer: impl FnMut(u32) -> Result<(), Status>) -> (Duration, u32, bool) {
         let client = Client::unix(std::path::Path::new("/nowhere"));
-        let (began, mut made) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut made = 0;
         let done = client.call(|| {
             made += 1;
             std::future::ready(answer(made).map(Response::new))

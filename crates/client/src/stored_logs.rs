@@ -110,12 +110,14 @@ impl StoredLogs {
             answer.gaps.retain(|gap| gap.stack == *stack);
         }
         for log in answer.logs {
-            let (task, node) = (field::id(&log.task, "task")?, field::id(&log.node, "node")?);
+            let task = field::id(&log.task, "task")?;
+            let node = field::id(&log.node, "node")?;
             if let Some(cut) = log.cut_ns.filter(|cut| since.is_none_or(|since| since.0 <= *cut)) {
                 all.add_gap(&log.service, node, log.created_ns, cut);
             }
             let [service, service_id] = [&log.service, &log.service_id].map(|it| printable(it));
-            let (stack, slot) = (log.stack, log.slot);
+            let stack = log.stack;
+            let slot = log.slot;
             all.logs.push(StoredLog { task, node, stack, service, service_id, slot });
         }
         for gap in answer.gaps {
@@ -129,7 +131,8 @@ impl StoredLogs {
     }
 
     fn add_gap(&mut self, service: &str, node: NodeId, from_ns: i64, to_ns: i64) {
-        let (from, to) = (Timestamp(from_ns), Timestamp(to_ns));
+        let from = Timestamp(from_ns);
+        let to = Timestamp(to_ns);
         let span = self.gaps.entry((service.to_owned(), node)).or_insert((from, to));
         *span = (span.0.min(from), span.1.max(to));
     }
@@ -156,7 +159,8 @@ impl StoredLogs {
         let gaps = self.gaps.iter().map(|((service, id), (from, to))| {
             let node = nodes.iter().find(|node| node.id == *id);
             let host = node.map_or(id.as_str(), |node| &node.description.hostname);
-            let (from, to) = (time(*from), time(*to));
+            let from = time(*from);
+            let to = time(*to);
             format!("Lines of {service} are missing between {from} and {to}: node {host} deleted them to save space")
         });
         let others = self.other_stacks.iter().map(|(stack, task)| {

@@ -286,7 +286,8 @@ impl Client {
         size: Option<TerminalSize>,
     ) -> BoxFuture<'_, Result<(Exec, ExecSender), ClientError>> {
         Box::pin(async move {
-            let (task, size) = (field::put_id(task), size.map(self::size));
+            let task = field::put_id(task);
+            let size = size.map(self::size);
             let attach = true;
             self.begin(v1::ExecStart { task, stdin, tty, size, attach, ..v1::ExecStart::default() })
                 .await
@@ -304,7 +305,8 @@ impl Client {
         task: TaskId,
         port: u16,
     ) -> BoxFuture<'_, Result<(Exec, ExecSender), ClientError>> {
-        let (task, port) = (field::put_id(task), port.into());
+        let task = field::put_id(task);
+        let port = port.into();
         Box::pin(self.begin(v1::ExecStart { task, port, ..v1::ExecStart::default() }))
     }
 

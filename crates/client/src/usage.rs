@@ -100,7 +100,8 @@ impl Client {
                 }
                 UsageSubject::Stack(stack) => request.stack = Some(stack.to_owned()),
                 UsageSubject::Service { stack, name } => {
-                    (request.stack, request.service) = (Some(stack.to_owned()), name.to_owned());
+                    request.stack = Some(stack.to_owned());
+                    request.service = name.to_owned();
                 }
             }
             let answer = call!(self.task_service().usage(request))?;

@@ -145,7 +145,8 @@ impl Client {
         all: bool,
         is_selected: impl Fn(&LocalVolume) -> bool,
     ) -> Result<PrunedVolumes, ClientError> {
-        let (mut pruned, mut with_named) = (PrunedVolumes::default(), all);
+        let mut pruned = PrunedVolumes::default();
+        let mut with_named = all;
         for volume in self.measured_volumes().await? {
             let is_named = !volume.labels.contains_key(ANONYMOUS_LABEL);
             // As in Docker: the options of such a volume may be the only record of where its data is.
@@ -221,7 +222,8 @@ impl Client {
         missing: Missing,
     ) -> BoxFuture<'a, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
-            let (node, force) = (field::put_id(node), missing == Missing::Ignore);
+            let node = field::put_id(node);
+            let force = missing == Missing::Ignore;
             let request = v1::RemoveNodeVolumeRequest { node, name: name.to_owned(), force };
             let mut tasks = self.task_service();
             self.call_once(tasks.remove_volume(request), REMOVE_DEADLINE)

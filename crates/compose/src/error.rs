@@ -49,7 +49,8 @@ impl Path {
 
     /// The keys from the top down.
     pub(crate) fn keys(&self) -> Vec<&str> {
-        let (mut keys, mut at) = (Vec::new(), self);
+        let mut keys = Vec::new();
+        let mut at = self;
         while let Some(step) = &at.0 {
             keys.push(step.1.as_str());
             at = &step.0;

@@ -74,7 +74,8 @@ enum Error {
 
 fn expand(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<String, Error> {
     let depth = depth.checked_sub(1).ok_or(Error::Malformed)?;
-    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         out.push_str(before);
         if let Some(after) = after.strip_prefix('$') {
@@ -118,7 +119,8 @@ fn braced(inside: &str, variables: &mut Variables<'_>, depth: usize) -> Result<S
         None => (value, operator),
     };
     let mut letters = operator.chars();
-    let (kind, word) = (letters.next(), letters.as_str());
+    let kind = letters.next();
+    let word = letters.as_str();
     match (kind, value) {
         (Some('-' | '?'), Some(value)) => Ok(value),
         (Some('-'), None) | (Some('+'), Some(_)) => expand(word, variables, depth),
@@ -143,7 +145,8 @@ fn name(text: &str) -> (&str, &str) {
 
 /// Returns the offset of the `}` that closes a `${` directly before `text`.
 fn closing(text: &str) -> Option<usize> {
-    let (mut depth, mut last) = (0usize, '\0');
+    let mut depth = 0usize;
+    let mut last = '\0';
     for (at, letter) in text.char_indices() {
         match letter {
             '{' if last == '$' => depth += 1,

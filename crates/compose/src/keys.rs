@@ -245,7 +245,8 @@ pub(crate) fn screen(file: &mut Value) -> Screened {
 
 /// Removes all values with this path. Returns the places of those that ask for something.
 fn take(file: &mut Value, path: &str) -> Vec<Path> {
-    let (keys, mut found) = (path.split('.').collect::<Vec<_>>(), Vec::new());
+    let keys = path.split('.').collect::<Vec<_>>();
+    let mut found = Vec::new();
     take_below(file, &Path::default(), &keys, &mut found);
     found
 }

@@ -128,8 +128,12 @@ pub fn load(
     dialect: Dialect,
     interpolate: bool,
 ) -> Result<Project, ComposeError> {
-    let (dir, including, included) = (dir.to_owned(), Vec::new(), Vec::new());
-    let (warnings, refused, cleared) = (Vec::new(), Vec::new(), Vec::new());
+    let dir = dir.to_owned();
+    let including = Vec::new();
+    let included = Vec::new();
+    let warnings = Vec::new();
+    let refused = Vec::new();
+    let cleared = Vec::new();
     let mut context = Context {
         dir,
         host,
@@ -161,7 +165,8 @@ pub fn load(
     let config = merged.unwrap_or_default();
     let Context { warnings, refused, included, .. } = context;
     let sources = included.into_iter().chain(sources).collect();
-    let (disabled, leaves_out) = (BTreeSet::new(), false);
+    let disabled = BTreeSet::new();
+    let leaves_out = false;
     let build_secrets = build_secrets(&config);
     Ok(Project { config, dialect, disabled, refused, leaves_out, build_secrets, warnings, sources })
 }

@@ -68,7 +68,8 @@ fn without_notes(value: &Value) -> Value {
 
 #[test]
 fn conversion_matches_docker() {
-    let (mut compared, mut different) = (0, Vec::new());
+    let mut compared = 0;
+    let mut different = Vec::new();
     for entry in std::fs::read_dir(fixtures().join("recorded")).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap();

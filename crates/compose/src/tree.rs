@@ -54,7 +54,8 @@ pub(crate) fn read(file: &str, text: &[u8]) -> Result<Map<String, Value>, Compos
 
 /// Returns the deepest nesting of brackets. Brackets in strings count too.
 fn most_open(text: &[u8]) -> usize {
-    let (mut open, mut most) = (0_usize, 0);
+    let mut open = 0_usize;
+    let mut most = 0;
     for byte in text {
         match byte {
             b'[' | b'{' => open += 1,
@@ -168,7 +169,8 @@ impl<'de> Visitor<'de> for Tree<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Value, A::Error> {
         self.spend::<A::Error>(0)?;
-        let (mut map, mut merged) = (Map::new(), Vec::new());
+        let mut map = Map::new();
+        let mut merged = Vec::new();
         while let Some(key) = from.next_key::<String>()? {
             self.spend::<A::Error>(key.len())?;
             if map.contains_key(&key) {

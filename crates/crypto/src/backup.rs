@@ -174,7 +174,8 @@ impl<R: Read> LockedBackup<R> {
     ///
     /// [`BackupError::Foreign`], [`BackupError::Newer`], or when `input` fails.
     pub fn read(mut input: R) -> Result<Self, BackupError> {
-        let (mut head, mut check) = ([0; HEAD_LEN], [0; CHECK_LEN]);
+        let mut head = [0; HEAD_LEN];
+        let mut check = [0; CHECK_LEN];
         let read = input.read_exact(&mut head).and_then(|()| input.read_exact(&mut check));
         match (head.strip_prefix(MAGIC), read) {
             (Some([found, ..]), _) if *found > FORMAT => Err(BackupError::Newer { found: *found }),

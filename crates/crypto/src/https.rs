@@ -99,7 +99,8 @@ pub fn issue_internal(root: &KeyPair, names: &[String], now: Timestamp) -> Resul
     let first = names.first().filter(|_| names.iter().all(is_permitted)).ok_or(
         CaError::BadRequest("the internal root signs only .internal, .localhost and IP addresses"),
     )?;
-    let (root, key) = (RootCa::from_pem(&root.chain, &root.key)?, NodeKey::generate()?);
+    let root = RootCa::from_pem(&root.chain, &root.key)?;
+    let key = NodeKey::generate()?;
     let mut params = root.leaf(now, now.after(INTERNAL_LIFETIME))?;
     // No common name: some clients apply the name constraints to it.
     params.distinguished_name.push(DnType::OrganizationName, "Swarm");
@@ -134,7 +135,8 @@ pub fn generate_account_key() -> Result<(Sensitive, String), CaError> {
     // An uncompressed point on P-256: the byte 4, then x and y of 32 bytes each.
     let point = key.pair().public_key_raw().get(1..).and_then(|xy| xy.split_at_checked(32));
     let (x, y) = point.ok_or(CaError::BadKey)?;
-    let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));
+    let x = URL_SAFE_NO_PAD.encode(x);
+    let y = URL_SAFE_NO_PAD.encode(y);
     let jwk = format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#);
     Ok((Sensitive::new(key.pair().serialize_der()), URL_SAFE_NO_PAD.encode(Sha256::digest(jwk))))
 }
@@ -274,7 +276,8 @@ mod tests {
         roots.add(der(&root.chain)).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
-        let (verifier, name) = (verifier.build().unwrap(), ServerName::try_from(name).unwrap());
+        let verifier = verifier.build().unwrap();
+        let name = ServerName::try_from(name).unwrap();
         verifier.verify_server_cert(&der(chain), &[], &name, &[], UnixTime::now()).is_ok()
     }
 
@@ -293,7 +296,9 @@ mod tests {
 
     #[test]
     fn key_of_the_internal_root_cannot_forge_a_public_name() {
-        let (root, now, names) = (internal_root(), Timestamp::now(), ["bank.example".to_owned()]);
+        let root = internal_root();
+        let now = Timestamp::now();
+        let names = ["bank.example".to_owned()];
         let signer = RootCa::from_pem(&root.chain, &root.key).unwrap();
         let mut params = signer.leaf(now, now.after(INTERNAL_LIFETIME)).unwrap();
         params.distinguished_name.push(DnType::OrganizationName, "Swarm");
@@ -308,9 +313,11 @@ mod tests {
     #[test]
     fn check_needs_the_matching_key_and_a_covered_name() {
         let own = rcgen::generate_simple_self_signed(["*.example.com".to_owned()]).unwrap();
-        let (chain, key) = (own.cert.pem(), own.signing_key.serialize_pem());
+        let chain = own.cert.pem();
+        let key = own.signing_key.serialize_pem();
         let other = rcgen::KeyPair::generate().unwrap().serialize_pem();
-        let (both, junk) = (format!("{key}{chain}"), "junk".to_owned());
+        let both = format!("{key}{chain}");
+        let junk = "junk".to_owned();
         let uncovered = |host: &str| {
             let names = vec!["*.example.com".to_owned()];
             Some(InvalidKeyPair::OtherNames { host: host.to_owned(), names })
@@ -327,7 +334,8 @@ mod tests {
             ("shop.example.com", &key, &chain, Some(InvalidKeyPair::Chain)),
             ("shop.example.com", &chain, &chain, Some(InvalidKeyPair::Key)),
         ] {
-            let (key, source) = (Sensitive::new(key.clone().into()), CertificateSource::Secret);
+            let key = Sensitive::new(key.clone().into());
+            let source = CertificateSource::Secret;
             let checked = check(host, chain.as_bytes(), &key, source, String::new());
 
             if let Ok(Issued { pair, .. }) = &checked {
@@ -348,11 +356,11 @@ mod tests {
             ("shop", "b.example,bank.example", true),
         ] {
             let names = ["a.example", alternative].map(str::to_owned);
-            let (mut params, key) =
-                (CertificateParams::new(names).unwrap(), NodeKey::generate().unwrap());
+            let mut params = CertificateParams::new(names).unwrap();
+            let key = NodeKey::generate().unwrap();
             params.distinguished_name.push(DnType::CommonName, common);
-            let (chain, source) =
-                (params.self_signed(key.pair()).unwrap().pem(), CertificateSource::Secret);
+            let chain = params.self_signed(key.pair()).unwrap().pem();
+            let source = CertificateSource::Secret;
 
             let checked =
                 check("a.example", chain.as_bytes(), &key.to_pem(), source, String::new());

@@ -179,7 +179,8 @@ impl KeyFile {
     ///
     /// As [`KeyFile::relock`].
     pub fn rotate(&mut self, path: &Path, lock: UnlockKey) -> Result<(), KeyFileError> {
-        let (next, begins) = (self.next(), self.pending.is_none());
+        let next = self.next();
+        let begins = self.pending.is_none();
         self.pending.get_or_insert(next);
         let written = self.relock(path, Some(lock));
         match written {

@@ -356,7 +356,8 @@ mod tests {
     #[test]
     fn all_clones_follow_a_rotation_and_forget_the_older_key() {
         let store = sealer();
-        let (clone, frozen) = (store.clone(), store.as_it_is());
+        let clone = store.clone();
+        let frozen = store.as_it_is();
         let before = clone.seal(&position(), b"old");
 
         let next = Sealer::new(&Key::generate(), 2).also_opening(&Key::new([42; KEY_LEN]), 1);

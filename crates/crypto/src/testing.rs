@@ -12,7 +12,8 @@ pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A node of the cluster made from `cluster`; the same seeds make the same ids.
 pub(crate) fn identity(cluster: u64, node: u64, role: NodeRole) -> Identity {
-    let (cluster, node) = (IdSource::seeded(cluster).draw(), IdSource::seeded(node).draw());
+    let cluster = IdSource::seeded(cluster).draw();
+    let node = IdSource::seeded(node).draw();
     Identity { node, role, cluster }
 }
 

@@ -87,7 +87,8 @@ impl Cluster {
         let held = Lock::of_new(&self.paths.dir())?;
         if let Some(record) = Record::load(&self.paths.record())? {
             if record.shape != shape {
-                let (name, has) = (self.paths.name.clone(), record.shape.to_string());
+                let name = self.paths.name.clone();
+                let has = record.shape.to_string();
                 return Err(DevError::Exists { name, has });
             }
             return Ok((held, record));
@@ -289,7 +290,8 @@ impl Cluster {
     pub fn exec(&self, node: &str, words: &[OsString]) -> Result<Infallible, DevError> {
         let paths = self.paths.node(&self.node(node)?.name());
         if node::is_off(&paths)? {
-            let (cluster, node) = (self.paths.name.clone(), node.to_owned());
+            let cluster = self.paths.name.clone();
+            let node = node.to_owned();
             return Err(DevError::Off { cluster, node });
         }
         enter_node::command(&paths, node, &self.program, words)
@@ -322,7 +324,8 @@ impl Cluster {
     fn found(&self, record: &Record, name: &str) -> Result<Member, DevError> {
         record.node(name).ok_or_else(|| {
             let there: Vec<String> = record.shape.nodes().into_iter().map(Member::name).collect();
-            let (cluster, node) = (self.paths.name.clone(), name.to_owned());
+            let cluster = self.paths.name.clone();
+            let node = name.to_owned();
             DevError::NoNode { cluster, node, there: there.join(", ") }
         })
     }

@@ -112,7 +112,8 @@ mod tests {
         #[test]
         fn directions_add_up(group: BTreeSet<u8>, others: BTreeSet<u8>) {
             let names = |set: &BTreeSet<u8>| set.iter().map(u8::to_string).collect::<Vec<_>>();
-            let (group, others) = (names(&group), names(&others));
+            let group = names(&group);
+            let others = names(&others);
 
             let [both, inward, outward] = [Direction::Both, Direction::In, Direction::Out]
                 .map(|direction| cuts(&group, &others, direction).unwrap_or_default());

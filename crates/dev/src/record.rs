@@ -190,7 +190,8 @@ mod tests {
         assert_eq!(Record::load(&path).unwrap(), Some(record));
         assert_eq!(Record::load(&dir.path().join("absent")).unwrap(), None);
         let text = fs::read_to_string(&path).unwrap();
-        let (newer, huge) = (text.replace(":1,", ":2,"), text.replace(":2}", ":255}"));
+        let newer = text.replace(":1,", ":2,");
+        let huge = text.replace(":2}", ":255}");
         for damaged in ["", "{}", &newer, &huge] {
             fs::write(&path, damaged).unwrap();
             assert!(matches!(Record::load(&path), Err(DevError::Record { .. })), "{damaged}");

@@ -76,7 +76,8 @@ mod tests {
     #[test]
     fn write_replaces_file_and_draft_left_by_crash() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, draft) = (dir.path().join("key"), dir.path().join("key.new"));
+        let path = dir.path().join("key");
+        let draft = dir.path().join("key.new");
         fs::write(&path, "old").unwrap();
         fs::write(&draft, "left by a crash").unwrap();
 

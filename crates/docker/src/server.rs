@@ -66,7 +66,9 @@ pub struct Server {
 impl Server {
     /// Starts to record the events of the cluster. All work runs in `running`, and ends with `stopping`.
     pub fn start(node: impl Node, running: TaskTracker, stopping: CancellationToken) -> Self {
-        let (node, execs, events) = (Arc::new(node), Arc::default(), Arc::default());
+        let node = Arc::new(node);
+        let execs = Arc::default();
+        let events = Arc::default();
         let server = Self {
             node,
             router: routes::router(),
@@ -91,7 +93,8 @@ impl Server {
     where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let (router, api) = (self.router.clone(), self.api(principal, closed.clone()));
+        let router = self.router.clone();
+        let api = self.api(principal, closed.clone());
         let served =
             connections::connection(stream, move |it| answer(router.clone(), api.clone(), it));
         closed.run_until_cancelled(served).await;

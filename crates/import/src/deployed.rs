@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn standalone_service_is_found_by_its_name_in_the_file() {
-        let (import, services) = (import(&[]), json!([{ "ID": "id", "Spec": { "Name": "web" } }]));
+        let import = import(&[]);
+        let services = json!([{ "ID": "id", "Spec": { "Name": "web" } }]);
 
         assert!(
             Deployed::new(&import, &services, &[&import.objects.services[0]]).ids.contains("id")
@@ -123,8 +124,10 @@ mod tests {
             let mut node = node();
             node.status.addr = address.to_owned();
             node.description.host.tcp_ports = vec![22, 8080];
-            let (there, file) = (import(&[8080]), import(published));
-            let (specs, nodes) = ([&file.objects.services[0]], [node]);
+            let there = import(&[8080]);
+            let file = import(published);
+            let specs = [&file.objects.services[0]];
+            let nodes = [node];
             let deployed = Deployed::new(&there, &Value::Null, &specs);
             let held = deployed.ports_of_docker(&there, &specs, &nodes);
             assert_eq!(held, expected, "{published:?} {address}");

@@ -56,7 +56,8 @@ impl Downtime {
     pub fn new(services: &Value, copies: Vec<Copy>, deployed: &Deployed, deploy: Deploy) -> Self {
         let users: BTreeSet<&str> =
             copies.iter().flat_map(|copy| &copy.volume.services).map(String::as_str).collect();
-        let (mut stopped, mut jobs) = (BTreeMap::new(), BTreeMap::new());
+        let mut stopped = BTreeMap::new();
+        let mut jobs = BTreeMap::new();
         for service in services.as_array().into_iter().flatten() {
             let Service { id, spec, .. } = listed::one(service);
             let moves = deployed.ids.contains(&id);
@@ -154,7 +155,8 @@ impl Downtime {
         note: &mut dyn FnMut(String),
     ) -> anyhow::Result<()> {
         for copy in &self.copies {
-            let (volume, node) = (&copy.volume.name, &copy.volume.node.hostname);
+            let volume = &copy.volume.name;
+            let node = &copy.volume.node.hostname;
             copy.prepare().await.with_context(|| format!("create volume {volume} on {node}"))?;
         }
         // A job may need the services to finish.
@@ -171,7 +173,8 @@ impl Downtime {
         // A scheduler such as swarm-cronjob may have started another run.
         self.await_jobs(docker).await?;
         for copy in &self.copies {
-            let (volume, node) = (&copy.volume.name, &copy.volume.node.hostname);
+            let volume = &copy.volume.name;
+            let node = &copy.volume.node.hostname;
             copy.carry_out().await.with_context(|| format!("copy volume {volume} of {node}"))?;
             note(format!("volume {volume} of {node}: {}", decimal_size(copy.bytes)));
         }
@@ -189,7 +192,8 @@ impl Downtime {
     /// their writes would be missing from the copies that are already renamed.
     async fn commit(&self) -> anyhow::Result<()> {
         for copy in &self.copies {
-            let (volume, node) = (&copy.volume.name, &copy.volume.node.hostname);
+            let volume = &copy.volume.name;
+            let node = &copy.volume.node.hostname;
             copy.commit().await.with_context(|| {
                 format!(
                     "rename the copy of {volume} on {node}; to try again, remove the copied volumes here, \

@@ -242,7 +242,8 @@ async fn clean(docker: &mut Docker) -> anyhow::Result<()> {
 
 /// The standard output in a log: frames with the stream, the length, and the bytes.
 fn output(log: &[u8]) -> String {
-    let (mut rest, mut text) = (log, Vec::new());
+    let mut rest = log;
+    let mut text = Vec::new();
     while let Some((&[stream, _, _, _, a, b, c, d], frame)) = rest.split_first_chunk() {
         let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
         let (data, next) = frame.split_at_checked(length).unwrap_or((frame, &[]));
@@ -256,7 +257,8 @@ fn output(log: &[u8]) -> String {
 
 /// Puts the lines of the script together. Returns the files that are complete, in order.
 fn decrypted(output: &str, pad: &[u8]) -> anyhow::Result<Vec<Sensitive>> {
-    let (mut parts, mut sizes) = (BTreeMap::new(), BTreeMap::new());
+    let mut parts = BTreeMap::new();
+    let mut sizes = BTreeMap::new();
     for line in output.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         let parsed = match words[..] {
@@ -275,7 +277,8 @@ fn decrypted(output: &str, pad: &[u8]) -> anyhow::Result<Vec<Sensitive>> {
         parsed
             .with_context(|| format!("the service {NAME} has printed something else: {line:?}"))?;
     }
-    let (mut files, mut at) = (Vec::new(), 0_usize);
+    let mut files = Vec::new();
+    let mut at = 0_usize;
     for (number, (file, size)) in sizes.into_iter().enumerate() {
         let encrypted: String = parts.range((file, 0)..(file + 1, 0)).map(|(_, it)| *it).collect();
         let key = pad.get(at..at.saturating_add(size)).unwrap_or_default();

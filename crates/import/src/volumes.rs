@@ -98,7 +98,8 @@ pub async fn copies(
     let address = docker.address();
     let mut copies = Vec::new();
     for volume in volumes {
-        let (name, node) = (&volume.name, &volume.node);
+        let name = &volume.name;
+        let node = &volume.node;
         // A host that has joined again is listed twice.
         let heirs = target.nodes.iter().filter(|it| it.description.hostname == node.hostname);
         let heir = heirs.max_by_key(|it| it.status.state == NodeState::Ready);
@@ -145,7 +146,8 @@ pub async fn copies(
             node.hostname
         );
         let bytes = size.parse::<u64>().unwrap_or_default().saturating_mul(1024);
-        let (data, environment) = (data.to_owned(), target.environment.clone());
+        let data = data.to_owned();
+        let environment = target.environment.clone();
         copies.push(Copy { volume, bytes, is_per_node: false, data, from, to, environment });
     }
     let names: Vec<String> = copies.iter().map(|copy| copy.volume.name.clone()).collect();
@@ -177,7 +179,8 @@ impl Copy {
 
     /// Creates the empty volume for the partial copy. It replaces one left by a failed import.
     pub(super) async fn prepare(&self) -> anyhow::Result<()> {
-        let (swarm, partial) = (swarm_function(), partial_name(&self.volume.name));
+        let swarm = swarm_function();
+        let partial = partial_name(&self.volume.name);
         let script = format!(
             "{swarm}swarm volume rm --force {partial} && swarm volume create {} {partial}",
             self.labels()
@@ -193,7 +196,8 @@ impl Copy {
 
     /// Fills the partial copy, and syncs it.
     pub(super) async fn carry_out(&self) -> anyhow::Result<()> {
-        let (data, find_dir) = (quoted(&self.data), find_partial(&self.volume.name));
+        let data = quoted(&self.data);
+        let find_dir = find_partial(&self.volume.name);
         if self.from == self.to {
             let script = format!("{find_dir}$s cp -a {data}/. \"$dir\" && $s sync -f \"$dir\"");
             return run(&self.from, &script, &self.environment).await.map(drop);

@@ -165,7 +165,8 @@ impl Entry {
         if crc32fast::hash(&bytes[4..]).to_le_bytes() != bytes[..4] {
             return None;
         }
-        let (mut offset, mut latest) = ([0; 8], [0; 8]);
+        let mut offset = [0; 8];
+        let mut latest = [0; 8];
         offset.copy_from_slice(&bytes[4..12]);
         latest.copy_from_slice(&bytes[12..]);
         Some(Self { offset: u64::from_le_bytes(offset), latest: i64::from_le_bytes(latest) })
@@ -198,7 +199,8 @@ mod tests {
                 kind: Kind::Stderr, partial: *partial, continues: *continues, at: *at, data,
             });
             let records_in: Vec<Record<'_>> = records_in.collect();
-            let (mut bytes, mut ends) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut ends = Vec::new();
             for record in &records_in {
                 encode(&mut bytes, record);
                 ends.push(bytes.len());

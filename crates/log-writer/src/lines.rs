@@ -94,7 +94,8 @@ mod tests {
     use crate::frame::records;
 
     fn cut(pieces: &[&[u8]]) -> Vec<(usize, bool, bool)> {
-        let (mut lines, mut out) = (Lines::new(Kind::Stdout), Vec::new());
+        let mut lines = Lines::new(Kind::Stdout);
+        let mut out = Vec::new();
         pieces.iter().for_each(|piece| lines.push(piece, 1, &mut out));
         lines.end(1, &mut out);
         records(&out).map(|(one, _)| (one.data.len(), one.partial, one.continues)).collect()
@@ -118,7 +119,8 @@ mod tests {
             repeat in 1..400usize, size in 1..70_000usize,
         ) {
             let stream = stream.repeat(repeat);
-            let (mut lines, mut out) = (Lines::new(Kind::Stderr), Vec::new());
+            let mut lines = Lines::new(Kind::Stderr);
+            let mut out = Vec::new();
             stream.chunks(size).for_each(|piece| lines.push(piece, 1, &mut out));
             lines.end(1, &mut out);
 

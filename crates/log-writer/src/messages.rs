@@ -98,7 +98,9 @@ impl Messages {
             let at = Timestamp::from_nanosecond(at.into()).unwrap_or_default();
             at.to_zoned_datetime(self.zone.clone()).strftime(form).to_string()
         };
-        let (host, tag, pid) = (&self.host, &self.origin.tag, std::process::id());
+        let host = &self.host;
+        let tag = &self.origin.tag;
+        let pid = std::process::id();
         let rfc5424 = |time: String| format!("<{priority}>1 {time} {host} {tag} {pid} {tag} - ");
         match format {
             SyslogFormat::Local => {
@@ -226,7 +228,9 @@ mod tests {
         messages.zone = TimeZone::UTC;
         let mut all = Vec::new();
         for (kind, partial, data) in lines {
-            let (kind, partial, at) = (*kind, *partial, 1_700_000_000_123_456_000);
+            let kind = *kind;
+            let partial = *partial;
+            let at = 1_700_000_000_123_456_000;
             let record = Record { kind, partial, continues: false, at, data };
             let line = messages.line(&record);
             all.extend(line.into_iter().flat_map(|line| messages.encode(&record, &line)));
@@ -236,7 +240,8 @@ mod tests {
 
     #[test]
     fn each_line_is_a_syslog_message() {
-        let (out, error) = (Kind::Stdout, Kind::Stderr);
+        let out = Kind::Stdout;
+        let error = Kind::Stderr;
         let lines: &[(Kind, bool, &[u8])] =
             &[(out, true, b"a"), (error, false, b"e"), (out, false, b"b"), (out, false, b"")];
         let pid = std::process::id();

@@ -223,7 +223,8 @@ impl ServerLink {
         let later = Instant::now() + PAUSE;
         self.connection = match std::mem::replace(&mut self.connection, Connection::None(later)) {
             Connection::None(from) if from <= Instant::now() => {
-                let (server, resolve) = (self.messages.server().clone(), self.resolve);
+                let server = self.messages.server().clone();
+                let resolve = self.resolve;
                 // Looking up a name can take many seconds.
                 let begun = thread::Builder::new().spawn(move || connect(&server, resolve));
                 begun.map_or(Connection::None(later), Connection::Begun)
@@ -348,7 +349,8 @@ mod tests {
     fn frames(lines: &[String]) -> Vec<u8> {
         let mut frames = Vec::new();
         for line in lines {
-            let (kind, data) = (Kind::Stdout, line.as_bytes());
+            let kind = Kind::Stdout;
+            let data = line.as_bytes();
             encode(&mut frames, &Record { kind, partial: false, continues: false, at: 0, data });
         }
         frames

@@ -85,7 +85,8 @@ impl Store {
             self.report_dropped(now);
         }
         // Write as many records at once as fit into the segment.
-        let (mut from, mut to) = (0, 0);
+        let mut from = 0;
+        let mut to = 0;
         for (_, length) in records(frames) {
             if self.is_full(to - from, length) {
                 self.write(&frames[from..to]);
@@ -100,7 +101,9 @@ impl Store {
     fn report_dropped(&mut self, now: i64) {
         let Dropped { lines, bytes } = self.dropped;
         let data = [lines.to_le_bytes(), bytes.to_le_bytes()].concat();
-        let (kind, partial, continues) = (Kind::Dropped, false, false);
+        let kind = Kind::Dropped;
+        let partial = false;
+        let continues = false;
         let mut frame = Vec::new();
         encode(&mut frame, &Record { kind, partial, continues, at: now, data: &data });
         if self.is_full(0, frame.len()) {
@@ -194,7 +197,8 @@ impl Segment {
     fn resume(dir: &Path, number: u32) -> Option<Self> {
         let file = File::options().read(true).write(true).open(dir::segment(dir, number)).ok()?;
         let indexed = dir::entries(dir, number).last().map_or(0, |entry| entry.offset);
-        let (from, length) = (indexed.max(START), file.metadata().ok()?.len());
+        let from = indexed.max(START);
+        let length = file.metadata().ok()?.len();
         let mut tail = vec![0; usize::try_from(length.checked_sub(from)?).ok()?];
         file.read_exact_at(&mut tail, from).ok()?;
         let whole: usize = records(&tail).map(|(_, length)| length).sum();

@@ -55,7 +55,8 @@ impl Refusals {
     /// the last one; `None` if the limit is reached.
     fn line(&mut self, now: Instant) -> Option<u64> {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= PERIOD) {
-            (self.since, self.lines) = (Some(now), 0);
+            self.since = Some(now);
+            self.lines = 0;
         }
         if self.lines >= MAX_LINES {
             self.omitted += 1;
@@ -88,8 +89,9 @@ impl Audit {
         object: &Result<impl Display, Status>,
     ) -> Self {
         let is_stranger = matches!(caller, Ok(Caller::Stranger(_)) | Err(_));
-        let [caller, request, object] =
-            [named(caller), format_field(request), format_field(object)];
+        let caller = named(caller);
+        let request = format_field(request);
+        let object = format_field(object);
         Self { call, caller, request: Some(request), object, outcome: None, is_stranger }
     }
 
@@ -99,7 +101,8 @@ impl Audit {
         caller: &Result<Caller, Status>,
         object: &Result<impl Display, Status>,
     ) -> Self {
-        let (caller, object) = (named(caller), format_field(object));
+        let caller = named(caller);
+        let object = format_field(object);
         Self { call, caller, request: None, object, outcome: None, is_stranger: false }
     }
 
@@ -107,7 +110,8 @@ impl Audit {
     /// id.
     #[must_use]
     pub fn local(call: &'static str, object: &str) -> Self {
-        let (caller, object) = (named(&Ok(Caller::Local)), format_field(&Ok(object)));
+        let caller = named(&Ok(Caller::Local));
+        let object = format_field(&Ok(object));
         Self { call, caller, request: None, object, outcome: None, is_stranger: false }
     }
 
@@ -190,9 +194,11 @@ mod tests {
     /// Every call must be logged, even a failed one. Most of these calls fail.
     #[tokio::test]
     async fn every_call_that_changes_something_leaves_its_trace() {
-        let (world, mut ids) = (World::new().await, IdSource::system());
+        let world = World::new().await;
+        let mut ids = IdSource::system();
         let mut control = ControlClient::new(crate::control_server(&world.core, Access::Local));
-        let (request, service) = (ids.draw::<RequestId>(), ids.draw::<ServiceId>());
+        let request = ids.draw::<RequestId>();
+        let service = ids.draw::<ServiceId>();
         let node = world.node;
         let request_id = || field::put_id(request);
 

@@ -192,7 +192,8 @@ mod tests {
         let answers = service_fn(|_: Request<Body>| async {
             Ok::<_, Infallible>(Response::new(Body::empty()))
         });
-        let (mut first, mut second) = (limits.layer(hangs), limits.layer(answers));
+        let mut first = limits.layer(hangs);
+        let mut second = limits.layer(answers);
         let mut held = [1, 1].map(|from| first.call(request(from)));
         assert!(held.iter_mut().all(|call| call.now_or_never().is_none()));
 

@@ -56,7 +56,8 @@ pub fn metric_family<const N: usize>(
 /// Services, nodes and volumes are left out while this manager has no contact with a leader that has a quorum:
 /// its replica may be old, and other managers report the present state.
 pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
-    let (snapshot, is_fit) = (core.raft.snapshot(), core.is_fit());
+    let snapshot = core.raft.snapshot();
+    let is_fit = core.is_fit();
     let mut families = vec![
         tasks(&snapshot),
         gauge(

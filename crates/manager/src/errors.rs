@@ -218,7 +218,9 @@ mod tests {
     #[test]
     fn last_resort_is_advised_only_after_a_long_silence() {
         for (seconds, is_advised) in [(2, false), (29, false), (30, true)] {
-            let (reachable, missing, silence) = (vec![], vec![], Duration::from_secs(seconds));
+            let reachable = vec![];
+            let missing = vec![];
+            let silence = Duration::from_secs(seconds);
 
             let status = not_read(&ReadError::NoQuorum { reachable, missing, silence });
 

@@ -63,7 +63,8 @@ impl LeaderContact {
     /// Records the log index whose networks every READY node has applied, and the nodes that are
     /// behind.
     pub(crate) fn record_network_progress(&mut self, everywhere: u64, behind: BTreeSet<NodeId>) {
-        (self.networks_everywhere, self.behind) = (everywhere, behind);
+        self.networks_everywhere = everywhere;
+        self.behind = behind;
     }
 
     /// Log index from the leader's last answer whose networks every READY node has applied.

@@ -262,7 +262,8 @@ impl Manager {
     /// Receives the log index whose unlock key encrypts the node's key file.
     #[must_use]
     pub fn key_file_index(&self) -> watch::Sender<u64> {
-        let (index, credentials) = (watch::Sender::default(), self.credentials.clone());
+        let index = watch::Sender::default();
+        let credentials = self.credentials.clone();
         self.core
             .key_file
             .get_or_init(|| key_file::KeyFileStatus { index, credentials })

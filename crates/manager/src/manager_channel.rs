@@ -52,7 +52,8 @@ impl Core {
         node: NodeId,
         credentials: &Credentials,
     ) -> Option<Result<Channel, InvalidAddress>> {
-        let (to, raft) = (Member { node, addr: self.address_of(node)? }, self.raft.clone());
+        let to = Member { node, addr: self.address_of(node)? };
+        let raft = self.raft.clone();
         Some(manager_channel(&to, credentials, Arc::new(move || raft.snapshot())))
     }
 }
@@ -79,7 +80,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_manager_calls_no_server_with_another_key_than_the_member_has() {
         let many = Many::of(2).await;
-        let (caller, member) = (&many.seats[0], &many.seats[1]);
+        let caller = &many.seats[0];
+        let member = &many.seats[1];
         let cluster = many.cluster;
         let identity = Identity { node: member.node, role: NodeRole::Manager, cluster };
         let until = Timestamp::now().after(Duration::from_secs(3600));

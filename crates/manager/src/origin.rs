@@ -68,7 +68,8 @@ pub(crate) fn of<T>(
 /// long to answer.
 pub(crate) fn user_of<T>(request: &Request<T>) -> Option<String> {
     let peer = request.extensions().get::<UdsConnectInfo>()?.peer_cred?;
-    let (id, users) = (peer.uid().to_string(), fs::read_to_string("/etc/passwd"));
+    let id = peer.uid().to_string();
+    let users = fs::read_to_string("/etc/passwd");
     let users = users.unwrap_or_default();
     let mut names = users.lines().filter_map(|line| {
         let mut fields = line.split(':');

@@ -39,7 +39,8 @@ impl LastProblems {
 
 /// The problems according to this manager's replica. In a large cluster they are up to [`MAX_AGE`] old.
 pub(crate) fn list(core: &Core) -> Vec<Problem> {
-    let (began, is_fit) = (Instant::now(), core.is_fit());
+    let began = Instant::now();
+    let is_fit = core.is_fit();
     if is_fit && let Some(last) = core.last_problems.get(began) {
         return last;
     }
@@ -62,11 +63,13 @@ pub(crate) fn of_confirmed(core: &Core, snapshot: &Snapshot) -> Vec<Problem> {
 
 /// What a manager with a leader observes.
 pub(crate) fn observations(core: &Core, snapshot: &Snapshot) -> Observations {
-    let (info, reachable) = (core.raft.info(), core.reachable());
+    let info = core.raft.info();
+    let reachable = core.reachable();
     let voters = info.voters.iter().filter_map(|id| info.members.get(id));
     let unreachable = voters.filter(|member| !reachable.contains(&member.node));
     let unreachable: BTreeMap<_, _> = unreachable.map(|it| (it.node, it.addr.clone())).collect();
-    let (voters, behind) = (info.voters.len(), core.behind());
+    let voters = info.voters.len();
+    let behind = core.behind();
     Observations { voters, unreachable, behind, ..local_observations(core, snapshot) }
 }
 
@@ -84,7 +87,9 @@ mod tests {
     #[test]
     fn only_an_expensive_list_is_used_again() {
         for (took_ms, expected) in [(1, 100), (100, 5), (1000, 2)] {
-            let (last, began, mut lists) = (LastProblems::default(), Instant::now(), 0);
+            let last = LastProblems::default();
+            let began = Instant::now();
+            let mut lists = 0;
 
             for now in (0..100).map(|tick| began + Duration::from_millis(100) * tick) {
                 if last.get(now).is_none() {

@@ -270,7 +270,8 @@ async fn a_manager_without_a_quorum_renews_nothing_and_serves_no_node() {
     let mut spec = many.seats[0].snapshot().node(&demoted).unwrap().spec.clone();
     spec.role = NodeRole::Worker;
     many.change(Change::UpdateNode(demoted, spec)).await;
-    let (leader, follower) = (many.leader().await.node, many.follower().await.node);
+    let leader = many.leader().await.node;
+    let follower = many.follower().await.node;
     let key = NodeKey::generate().unwrap();
     assert_eq!(join(&many, many.of_node(leader), &key).await, Code::Ok);
     let knows = |seat: &Seat| {

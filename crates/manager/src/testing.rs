@@ -37,8 +37,10 @@ pub(crate) struct World {
 impl World {
     pub(crate) async fn new() -> Self {
         log_capture::listen();
-        let (dir, mut ids) = (tempfile::tempdir().unwrap(), IdSource::seeded(1));
-        let (cluster, node) = (ids.draw(), ids.draw());
+        let dir = tempfile::tempdir().unwrap();
+        let mut ids = IdSource::seeded(1);
+        let cluster = ids.draw();
+        let node = ids.draw();
         let changes = vec![
             Change::CreateCluster(Box::new(empty_cluster(cluster))),
             Change::CreateNode(Box::new(manager(node))),
@@ -93,7 +95,8 @@ pub(crate) fn credentials(world: &World) -> Credentials {
     let root = world.core.raft.snapshot().cluster().unwrap().root_ca.clone();
     let authority = swarm_crypto::ca::RootCa::from_pem(&root.cert, &root.key).unwrap();
     let identity = Identity { node: world.node, role: NodeRole::Manager, cluster: world.cluster };
-    let (key, now) = (key(), Timestamp::now());
+    let key = key();
+    let now = Timestamp::now();
     let chain = authority.issue(&key.csr().unwrap(), &identity, Duration::from_secs(3600), now);
     let node = swarm_crypto::ca::NodeCertificate::new(chain.unwrap(), key).unwrap();
     Credentials::node(&node, &root.cert).unwrap()

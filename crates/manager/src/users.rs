@@ -73,7 +73,8 @@ pub(crate) fn admit(
 }
 
 fn check(core: &Core, certificate: &UserCertificate) -> Result<(), Status> {
-    let (snapshot, now) = (core.raft.snapshot(), Timestamp::now());
+    let snapshot = core.raft.snapshot();
+    let now = Timestamp::now();
     admit(&snapshot, certificate.user, certificate.fingerprint, now)?;
     if certificate.not_after < now {
         return Err(Status::unauthenticated("the certificate has expired: repeat the command"));
@@ -90,7 +91,8 @@ pub(crate) fn accept(
     closed: CancellationToken,
     node: &mpsc::Sender<UserConnection>,
 ) {
-    let (owner, node) = (core.clone(), node.clone());
+    let owner = core.clone();
+    let node = node.clone();
     core.tracker.spawn(async move {
         let _close = closed.clone().drop_guard();
         closed.run_until_cancelled(attend(&owner, stream, certificate, &node)).await;

@@ -45,7 +45,8 @@ async fn main() -> Result<(), Failure> {
     let mark = Mark::now()?;
     let mut work = JoinSet::new();
     for number in 0..count {
-        let (net, request) = (net.clone(), request.clone());
+        let net = net.clone();
+        let request = request.clone();
         work.spawn(async move { net.attach(&format!("t{number}"), &request).await.map(drop) });
     }
     finish(work).await?;

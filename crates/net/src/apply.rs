@@ -91,7 +91,8 @@ fn on_host(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
             route::isolate(link)
         }
         Op::Pin(link, address, mac) => {
-            let (bridge, mac) = (bridge(kernel, scope)?, *mac);
+            let bridge = bridge(kernel, scope)?;
+            let mac = *mac;
             let link = index(&mut kernel.route, link)?;
             let entry = Forwarding { mac, link, remote: None };
             let neighbour = Neighbour { address: *address, link: bridge, mac };
@@ -99,7 +100,8 @@ fn on_host(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
             return kernel.route.send(messages);
         }
         Op::Unpin(address) => {
-            let (link, mac) = (bridge(kernel, scope)?, mac::of(*address));
+            let link = bridge(kernel, scope)?;
+            let mac = mac::of(*address);
             let neighbour = Neighbour { address: *address, link, mac };
             return absent(kernel.route.send([delete_neighbour(&neighbour)]));
         }
@@ -115,7 +117,8 @@ fn on_host(kernel: &mut Kernel, scope: Scope<'_>, op: &Op) -> io::Result<()> {
             let inside = inside(kernel)?;
             let netns = inside.netns.as_fd();
             let name = link_of(scope.id);
-            let (alias, inside) = (scope.id, scope.inside);
+            let alias = scope.id;
+            let inside = scope.inside;
             let pair = Pair { name: &name, alias, master, netns, inside, mac: *mac, mtu: *mtu };
             let messages = route::create_pair(&pair);
             return kernel.route.send(messages);

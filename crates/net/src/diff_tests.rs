@@ -30,7 +30,8 @@ fn whole() -> Task {
 }
 
 fn ops(seen: &Task) -> Vec<Op> {
-    let (lease, gateway) = (lease(), gateway());
+    let lease = lease();
+    let gateway = gateway();
     task(&DesiredTask { id: "a", lease: &lease, gateway, mtu: None, dropped: &[] }, seen)
 }
 

@@ -90,8 +90,10 @@ impl HostNetwork {
         });
         let gateway = Ipv4Network::new(leases.gateway(), subnet.prefix()).unwrap_or(subnet);
         let bridge = options.bridge.clone();
-        let (leases, kernels) = (Mutex::new(leases), Mutex::new(vec![kernel]));
-        let (networks, leaving) = (Networks::default(), Mutex::default());
+        let leases = Mutex::new(leases);
+        let kernels = Mutex::new(vec![kernel]);
+        let networks = Networks::default();
+        let leaving = Mutex::default();
         let manager_port = AtomicU16::new(options.manager_port);
         let balancer = Balancer::choose(options.mesh, &namespaces.join(names::ingress()))?;
         let host = Self {
@@ -170,7 +172,8 @@ impl HostNetwork {
         let seen = observe::host(kernel, &self.bridge, settings)?;
         let ops = {
             let leases = self.leases();
-            let (subnet, leases) = (leases.subnet(), leases.all());
+            let subnet = leases.subnet();
+            let leases = leases.all();
             let desired =
                 DesiredHost { bridge: &self.bridge, subnet, gateway: self.gateway, leases };
             diff::host(&desired, &seen)
@@ -265,7 +268,8 @@ impl HostNetwork {
                 // Create the links of cluster networks first: programs that use a host's first link
                 // should find a cluster network.
                 apply(kernel, scope, &diff::namespace(&seen))?;
-                (seen.netns, seen.loopback_up) = (true, true);
+                seen.netns = true;
+                seen.loopback_up = true;
                 self.link_task(kernel, id, &lease, &links)?;
             }
             apply(kernel, scope, &diff::task(&task, &seen))?;

@@ -30,7 +30,8 @@ const NAMED: usize = 3;
 
 /// Checks the host until it is cancelled.
 pub(crate) async fn watch(shared: Arc<Shared>) {
-    let (mut failures, mut pause) = (0_u32, Duration::ZERO);
+    let mut failures = 0_u32;
+    let mut pause = Duration::ZERO;
     loop {
         sleep(pause).await;
         let start = Instant::now();
@@ -71,7 +72,8 @@ pub(crate) async fn look(shared: &Arc<Shared>) -> Result<bool, NetError> {
 
 fn see(host: &HostNetwork) -> Result<Seen, NetError> {
     let mut facts = host.facts()?;
-    let (bridge, subnet) = (host.bridge(), host.subnet());
+    let bridge = host.bridge();
+    let subnet = host.subnet();
     let mut warnings = Vec::new();
     warnings.extend(host.clash()?.map(|route| {
         format!(
@@ -87,7 +89,8 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
     facts.drops_forwarded = !closed.is_empty();
     warnings.extend(closed.into_iter().map(|Lack { what, fix }| format!("{what}; open it: {fix}")));
     warnings.extend(host.shadowed().into_iter().map(|port| {
-        let (protocol, port) = (port.protocol.as_str(), port.published);
+        let protocol = port.protocol.as_str();
+        let port = port.published;
         format!(
             "port {port}/{protocol} is published by a service: connections no longer reach the \
              process or container of this host that uses it; move one of them to another port"

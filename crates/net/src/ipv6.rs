@@ -167,7 +167,8 @@ pub(crate) fn sync_task(
         sync_link(route, &lease.link(place), address, &neighbours(network, own.address))?;
     }
     let Some(own) = lease.address.filter(|_| is_routed(lease, networks)) else { return Ok(()) };
-    let (name, router) = (lease.link(networks.len()), gateway.ip());
+    let name = lease.link(networks.len());
+    let router = gateway.ip();
     let bridge = Neighbours::from([(counterpart(router), mac::of(router))]);
     let Some(link) = route::link(route, &name)?.map(|link| link.index) else { return Ok(()) };
     // The route is set once, before the neighbour. A VPN client may replace or remove it later.

@@ -54,7 +54,9 @@ pub fn arm(program: &Path, path: &Path, owner: u32) -> io::Result<()> {
 /// An error of the kernel.
 pub fn run() -> io::Result<()> {
     setns(io::stdout().as_fd(), CloneFlags::CLONE_NEWNET)?;
-    let (mut socket, table, owner) = (Socket::open()?, table(), io::stdin());
+    let mut socket = Socket::open()?;
+    let table = table();
+    let owner = io::stdin();
     retry_on_intr(|| poll(&mut [PollFd::new(&owner, PollFlags::IN)], None))?;
     table.sync(&mut socket).map(drop)
 }

@@ -70,7 +70,8 @@ impl ListeningPorts {
 
     /// Facts for the managers: the reported ports and these subnets of the host.
     pub(crate) fn facts(&self, subnets: Vec<Ipv4Network>) -> HostFacts {
-        let (tcp_ports, udp_ports) = (self.of(Protocol::Tcp), self.of(Protocol::Udp));
+        let tcp_ports = self.of(Protocol::Tcp);
+        let udp_ports = self.of(Protocol::Udp);
         let mut facts = HostFacts { tcp_ports, udp_ports, subnets, ..HostFacts::default() };
         facts.limit();
         facts
@@ -82,7 +83,8 @@ impl ListeningPorts {
 fn sockets_of_containers() -> BTreeSet<u32> {
     let namespace = |process: &Path, kind| fs::read_link(process.join("ns").join(kind)).ok();
     let own = Path::new("/proc/thread-self");
-    let (network, processes) = (namespace(own, "net"), namespace(own, "pid"));
+    let network = namespace(own, "net");
+    let processes = namespace(own, "pid");
     let is_container = |process: &PathBuf| {
         let pid = namespace(process, "pid");
         pid.is_some() && pid != processes && namespace(process, "net") == network

@@ -30,7 +30,8 @@ fn sync_link(
     place: &mut OverlayNetns,
     network: &ClusterNetwork,
 ) -> io::Result<bool> {
-    let (name, port) = (names::local_link(network.vni), names::link(names::HOST));
+    let name = names::local_link(network.vni);
+    let port = names::link(names::HOST);
     let mac = mac::of(network.gateway);
     // A network that was removed may have had the same number.
     let is_whole = route::link(&mut place.route, &port)?.is_some()
@@ -39,8 +40,10 @@ fn sync_link(
         apply::absent(host.send([route::delete_link(&name)]))?;
         apply::absent(place.route.send([route::delete_link(&port)]))?;
         let bridge = route::link(&mut place.route, overlay::BRIDGE)?;
-        let (master, own) = (bridge.ok_or(io::ErrorKind::NotFound)?.index, netns::own()?);
-        let (netns, mtu) = (own.as_fd(), Some(network.mtu));
+        let master = bridge.ok_or(io::ErrorKind::NotFound)?.index;
+        let own = netns::own()?;
+        let netns = own.as_fd();
+        let mtu = Some(network.mtu);
         let pair = Pair { name: &port, alias: "", master, netns, inside: &name, mac, mtu };
         place.route.send(route::create_pair(&pair))?;
     }

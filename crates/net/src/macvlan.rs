@@ -157,7 +157,8 @@ impl HostNetwork {
         }
         let _turn = self.networks.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(index) = parent(&mut kernel.route, &macvlan.parent).map_err(failed)? else {
-            let (network, parent) = (network.name.clone(), macvlan.parent.clone());
+            let network = network.name.clone();
+            let parent = macvlan.parent.clone();
             return Err(NetError::NoParent { network, parent });
         };
         create(&mut kernel.route, inside, index, &macvlan.mode, &network.id, link).map_err(failed)

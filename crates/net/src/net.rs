@@ -92,7 +92,8 @@ impl Net {
     ///
     /// [`NetError::External`] if it cannot be connected; [`Net::detach`] removes partial results.
     pub async fn adopt(&self, id: &str, netns: &Path, interface: &str) -> Result<u64, NetError> {
-        let (id, netns) = (names::checked(id)?.to_owned(), netns.to_owned());
+        let id = names::checked(id)?.to_owned();
+        let netns = netns.to_owned();
         let interface = interface.to_owned();
         self.shared.work(move |host| host.adopt(&id, &netns, &interface)).await
     }
@@ -105,7 +106,8 @@ impl Net {
     }
 
     async fn try_attach(&self, id: &str, request: &AttachRequest) -> Result<Attached, NetError> {
-        let (id, request) = (id.to_owned(), request.clone());
+        let id = id.to_owned();
+        let request = request.clone();
         self.shared.work(move |host| host.attach(&id, &request)).await
     }
 

@@ -234,11 +234,13 @@ mod tests {
     fn a_former_node_does_not_hide_the_node_with_its_address() {
         let mut ingress = network("ingress", 0);
         let address = |number: u8| Ipv4Addr::new(10, 0, 0, number);
-        (ingress.ingress, ingress.own_address) = (true, Some(address(2)));
+        ingress.ingress = true;
+        ingress.own_address = Some(address(2));
         for (number, host) in [(2, 1), (3, 2), (4, 2)] {
             add_task(&mut ingress, "", address(number).octets(), false);
             let endpoint = ingress.endpoints.get_mut(&address(number)).unwrap();
-            (endpoint.task, endpoint.node_addr) = (None, Ipv4Addr::new(192, 0, 2, host));
+            endpoint.task = None;
+            endpoint.node_addr = Ipv4Addr::new(192, 0, 2, host);
         }
 
         let probe = probe(&ingress, Path::new("/nowhere")).unwrap();

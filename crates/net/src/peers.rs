@@ -38,10 +38,12 @@ pub(crate) fn none() -> Table {
 /// Records the peers of TCP on cluster networks, and the tasks behind virtual addresses. Other entries
 /// of conntrack do no harm when their peer is gone.
 fn table(lease: &Lease, networks: &[Arc<ClusterNetwork>]) -> Table {
-    let (mut arrive, mut leave) = (Vec::new(), Vec::new());
+    let mut arrive = Vec::new();
+    let mut leave = Vec::new();
     for (version, set, key) in [(Expr::Ipv4, IPV4, Type::PEER), (Expr::Ipv6, IPV6, Type::IPV6_PEER)]
     {
-        let (source, destination) = (Expr::AddSource(set, key), Expr::AddDestination(set, key));
+        let source = Expr::AddSource(set, key);
+        let destination = Expr::AddDestination(set, key);
         leave.push(Rule(vec![version.clone(), Expr::Translated, destination.clone()]));
         for (place, network) in networks.iter().enumerate() {
             if network.ingress || (set == IPV6 && network.ipv6_gateway.is_none()) {

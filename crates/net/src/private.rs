@@ -37,9 +37,8 @@ mod tests {
     #[test]
     fn files_and_directories_are_owner_only() {
         let dir = tempfile::tempdir().unwrap();
-        let (inner, mode) = (dir.path().join("networks"), |path: &Path| {
-            fs::metadata(path).unwrap().permissions().mode() & 0o777
-        });
+        let inner = dir.path().join("networks");
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
 
         create_dir(&inner).unwrap();
         write(&inner.join("back.json"), b"{}").unwrap();

@@ -200,7 +200,8 @@ impl Stale {
 
     /// Whether the remote end of a connection is gone.
     fn ends(&self, connection: &Connection) -> bool {
-        let (caller, callee) = (connection.call.from.0, connection.reply.from.0);
+        let caller = connection.call.from.0;
+        let callee = connection.reply.from.0;
         self.has_ended(caller)
             || self.has_ended(callee)
             // A caller outside the cluster may have an address from the same subnet, so check only
@@ -241,9 +242,11 @@ impl Scope {
             before.get(*id).is_none_or(|old| old != *network)
         };
         let changed = named.iter().filter(differs).map(|(id, _)| id.clone()).collect();
-        let (mut ended, mut lost, mut leaving) =
-            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        let (mut leaving_mesh, mut ipv6) = (BTreeSet::new(), BTreeMap::new());
+        let mut ended = BTreeSet::new();
+        let mut lost = BTreeSet::new();
+        let mut leaving = BTreeSet::new();
+        let mut leaving_mesh = BTreeSet::new();
+        let mut ipv6 = BTreeMap::new();
         let mut not_ready = BTreeSet::new();
         for (id, old) in before {
             let Some(new) = named.get(id).filter(|new| *new != old) else { continue };
@@ -338,13 +341,15 @@ mod tests {
             from: (from.0.into(), from.1),
             to: (to.0.into(), to.1),
         };
-        let (call, reply) = (flow((from, 1), (to, 2)), flow((callee, 2), (from, 1)));
+        let call = flow((from, 1), (to, 2));
+        let reply = flow((callee, 2), (from, 1));
         Connection::new(protocol, call, reply)
     }
 
     #[test]
     fn tasks_leave_before_they_end() {
-        let (both, one) = (named(&[(A, true), (B, true)]), named(&[(A, true), (B, false)]));
+        let both = named(&[(A, true), (B, true)]);
+        let one = named(&[(A, true), (B, false)]);
         let fates = |scope: &Scope| {
             let virtual_ip = [10, 0, 1, 2];
             let calls =
@@ -372,7 +377,8 @@ mod tests {
     #[test]
     fn only_peers_that_sockets_cannot_show_cost_a_walk() {
         use Search::{Nowhere, Sockets, Table};
-        let (both, one) = (named(&[(A, true), (B, true)]), named(&[(A, true), (B, false)]));
+        let both = named(&[(A, true), (B, true)]);
+        let one = named(&[(A, true), (B, false)]);
         let searches = |before: &Named, after: Named| {
             let stale = Scope::between(before, after).stale;
             assert_eq!(stale.search(None), Table);
@@ -397,7 +403,8 @@ mod tests {
 
     #[test]
     fn a_task_that_got_a_stale_address_keeps_its_connections() {
-        let (none, one) = (named(&[]), named(&[(A, true)]));
+        let none = named(&[]);
+        let one = named(&[(A, true)]);
         let ended = Scope::between(&one, none.clone()).stale;
         for mut stale in [ended, Scope::first(none).stale] {
             let fate = |stale: &Stale| stale.fate(&connection(6, B, A, A));
@@ -411,7 +418,8 @@ mod tests {
 
     #[test]
     fn a_reused_address_is_vacated_until_it_is_swept() {
-        let (one, both) = (named(&[(A, true)]), named(&[(A, true), (B, true)]));
+        let one = named(&[(A, true)]);
+        let both = named(&[(A, true), (B, true)]);
         let mut replaced = both.clone();
         let back = Arc::make_mut(replaced.values_mut().next().unwrap());
         back.endpoints.get_mut(&B.into()).unwrap().task = Some("other".to_owned());

@@ -22,12 +22,14 @@ pub(crate) fn table(task: &str, networks: &[Arc<ClusterNetwork>]) -> Table {
     let services: BTreeMap<_, _> = networks.flat_map(|network| backends(task, network)).collect();
     let (idle, busy): (Vec<_>, Vec<_>) =
         services.into_iter().partition(|(_, backends): &(_, Vec<IpAddr>)| backends.is_empty());
-    let (mut refuse, mut leads) = (Vec::new(), Vec::new());
+    let mut refuse = Vec::new();
+    let mut leads = Vec::new();
     for (version, is_ipv6) in [(Expr::Ipv4, false), (Expr::Ipv6, true)] {
         let of = |all: &[(IpAddr, Vec<IpAddr>)]| -> Vec<IpAddr> {
             all.iter().map(|(address, _)| *address).filter(|it| it.is_ipv6() == is_ipv6).collect()
         };
-        let (idle, busy) = (of(&idle), of(&busy));
+        let idle = of(&idle);
+        let busy = of(&busy);
         if !idle.is_empty() {
             refuse.push(Rule(vec![Expr::New, version.clone(), Expr::ToOneOf(idle), Expr::Reject]));
         }
@@ -181,7 +183,9 @@ mod tests {
         ] {
             let mut network = ClusterNetwork::clone(&network([other_serves, false]));
             let new = network.endpoints.get_mut(&Ipv4Addr::new(10, 0, 1, 4)).unwrap();
-            (new.task, new.awaits_health, new.running) = (Some("new".to_owned()), true, runs);
+            new.task = Some("new".to_owned());
+            new.awaits_health = true;
+            new.running = runs;
 
             let backends = network.backends(caller).remove("web").unwrap_or_default();
 

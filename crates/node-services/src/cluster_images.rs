@@ -112,7 +112,8 @@ pub(crate) async fn remove(
     reference: &str,
     force: bool,
 ) -> Result<Removed, Status> {
-    let (runtime, spare) = (&local.runtime, if force { Spare::Running } else { Spare::Used });
+    let runtime = &local.runtime;
+    let spare = if force { Spare::Running } else { Spare::Used };
     if let Some((image, pinned)) = last_name(runtime, reference).await {
         let is_needed = match local.member().await.ok().flatten() {
             Some(member) => member.images.is_needed(pinned.clone()).await.ok(),
@@ -146,7 +147,8 @@ pub(crate) async fn remove(
 async fn last_name(runtime: &Runtime, reference: &str) -> Option<(Image, String)> {
     let image = runtime.find_image(reference).await.ok()??;
     let repository = image.name.parse::<ImageRef>().ok()?.repository();
-    let (pinned, tags) = (format!("{repository}@{}", image.digest), format!("{repository}:"));
+    let pinned = format!("{repository}@{}", image.digest);
+    let tags = format!("{repository}:");
     let all = runtime.images().await.ok()?;
     let stays = all
         .iter()

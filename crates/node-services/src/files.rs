@@ -81,16 +81,19 @@ impl files_server::Files for Files {
         request: Request<v1::ReadFilesRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let permit = self.copies.take(&request)?;
-        let (owner, request) = (owner_to_relay(&request), request.into_inner());
+        let owner = owner_to_relay(&request);
+        let request = request.into_inner();
         if let Some(remote) = self.remote(id(&request.container)?, owner).await? {
             let answers = self.local.answer(|sender| async move {
-                let (_permit, mut client) = (permit, remote.files());
+                let _permit = permit;
+                let mut client = remote.files();
                 remote.forward(client.read(remote.request(request)?), sender).await
             });
             return Ok(Response::new(answers.boxed()));
         }
         let v1::ReadFilesRequest { container, path } = request;
-        let (id, runtime) = (id(&container)?, &self.local.runtime);
+        let id = id(&container)?;
+        let runtime = &self.local.runtime;
         let read = match &path {
             Some(path) => {
                 let read = runtime.read_files(id.as_str(), path).await;
@@ -118,7 +121,8 @@ impl files_server::Files for Files {
         &self,
         request: Request<Streaming<v1::WriteFilesRequest>>,
     ) -> Result<Response<Self::WriteStream>, Status> {
-        let (permit, owner) = (self.copies.take(&request)?, owner_to_relay(&request));
+        let permit = self.copies.take(&request)?;
+        let owner = owner_to_relay(&request);
         let mut parts = request.into_inner();
         let first = timeout(PIECE_DEADLINE, parts.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no header came"))??;
@@ -126,7 +130,8 @@ impl files_server::Files for Files {
             return Err(Status::invalid_argument("a tar must begin with a header"));
         };
         let id = id(&header.container)?;
-        let (local, remote) = (self.local.clone(), self.remote(id, owner).await?);
+        let local = self.local.clone();
+        let remote = self.remote(id, owner).await?;
         let audit =
             (self.callers == Callers::Users).then(|| Audit::local("WriteFiles", &id.to_hex()));
         Ok(Response::new(self.local.answer(|sender| async move {
@@ -134,8 +139,8 @@ impl files_server::Files for Files {
             let (answer, mut answered) = tokio::sync::mpsc::channel(1);
             let written = async {
                 let Some(remote) = remote else { return write(&local, id, header, parts).await };
-                let (first, mut client) =
-                    (v1::WriteFilesRequest { part: Some(Sent::Header(header)) }, remote.files());
+                let first = v1::WriteFilesRequest { part: Some(Sent::Header(header)) };
+                let mut client = remote.files();
                 remote.upload(first, parts, |request| client.write(request), answer).await?;
                 answered.try_recv().unwrap_or_else(|_| {
                     Err(Status::data_loss("the node did not confirm the files"))
@@ -178,7 +183,8 @@ impl files_server::Files for Files {
         let id = id(&request.into_inner().container)?;
         let size = self.local.runtime.container_size(id.as_str()).await;
         let size = size.map_err(|error| refused(&error))?;
-        let (written_bytes, image_bytes) = (size.written, size.image);
+        let written_bytes = size.written;
+        let image_bytes = size.image;
         Ok(Response::new(v1::ContainerSizeResponse { written_bytes, image_bytes }))
     }
 
@@ -211,7 +217,8 @@ async fn write(
 ) -> Result<v1::WriteFilesResponse, Status> {
     let Header { path, keep_kinds, for_user, .. } = header;
     let tar = tokio_stream::StreamExt::timeout(parts, PIECE_DEADLINE).map(chunk);
-    let (tar, how) = (StreamReader::new(Box::pin(tar)), Unpacking { keep_kinds, for_user });
+    let tar = StreamReader::new(Box::pin(tar));
+    let how = Unpacking { keep_kinds, for_user };
     let written = local.runtime.write_files(id.as_str(), &path, how, tar).await;
     written.map_err(|error| refused(&error))?;
     local.publish(id, "extract-to-dir");

@@ -162,7 +162,8 @@ impl Images for Store {
         &self,
         request: Request<v1::InspectImageRequest>,
     ) -> Result<Response<v1::InspectImageResponse>, Status> {
-        let (runtime, reference) = (&self.0.runtime, request.into_inner().reference);
+        let runtime = &self.0.runtime;
+        let reference = request.into_inner().reference;
         let document = runtime.image_document(&reference).await.map_err(|error| refused(&error))?;
         let tagged_at = runtime.tagged_at(&reference).await.map_err(|error| refused(&error))?;
         let tagged_at_ns = tagged_at.map(|at| at.0);
@@ -380,7 +381,8 @@ mod tests {
             why: "log in first".into(),
         };
 
-        let (junk, denied) = (refused(&junk), refused(&denied.into()));
+        let junk = refused(&junk);
+        let denied = refused(&denied.into());
 
         let expected = "bad image archive: holds neither an OCI layout nor a docker archive";
         assert_eq!((junk.code(), junk.message()), (Code::InvalidArgument, expected));

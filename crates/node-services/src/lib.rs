@@ -79,7 +79,8 @@ pub struct LocalNode {
 impl LocalNode {
     /// Records CPU and memory of this node's tasks in `dir`, until the daemon stops.
     pub fn record_usage(&self, dir: PathBuf) {
-        let (recorded, stopping) = (tasks::usage::record(self.clone(), dir), self.stopping.clone());
+        let recorded = tasks::usage::record(self.clone(), dir);
+        let stopping = self.stopping.clone();
         self.tracker.spawn(async move {
             stopping.run_until_cancelled(recorded).await;
         });

@@ -35,7 +35,8 @@ impl peers_server::Peers for Peers {
         &self,
         request: Request<Streaming<v1::TransferRequest>>,
     ) -> Result<Response<Self::TransferStream>, Status> {
-        let (peer, requests) = (caller(&request)?, request.into_inner());
+        let peer = caller(&request)?;
+        let requests = request.into_inner();
         let member = self.0.member().await?;
         let member = member.ok_or_else(|| Status::unavailable("this node's agent does not run"))?;
         let receive =

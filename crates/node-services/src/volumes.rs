@@ -114,7 +114,8 @@ pub(crate) async fn remove(
     local: &LocalNode,
     request: &v1::RemoveLocalVolumeRequest,
 ) -> Result<v1::RemoveLocalVolumeResponse, Status> {
-    let (runtime, name) = (&local.runtime, &request.name);
+    let runtime = &local.runtime;
+    let name = &request.name;
     // After a timeout, the volume is reported as in use.
     wait_for_cleanup(|| task_states(local, name)).await;
     let volume = runtime.volume(name).await.map_err(|error| refused(&error))?;
@@ -278,7 +279,8 @@ async fn task_advice(local: &LocalNode, users: &[String]) -> Option<String> {
     let tasks = member.tasks.borrow();
     let found = users.iter().filter_map(|id| tasks.get(&id.parse::<TaskId>().ok()?));
     let task = found.map(|it| &it.task).min_by_key(|it| it.status.state.is_terminal())?;
-    let (name, service) = (task.name(), &task.template.service_annotations.name);
+    let name = task.name();
+    let service = &task.template.service_annotations.name;
     Some(if task.desired == TaskState::Remove {
         format!("; task {name} of service {service} is being removed: try again when it is gone")
     } else if task.status.state.is_terminal() {

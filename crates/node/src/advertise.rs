@@ -325,7 +325,8 @@ mod tests {
         let one = [("eth0", "10.0.0.5"), ("lo", "127.0.0.1")];
         let two = [("eth0", "10.0.0.5"), ("eth1", "10.1.0.5")];
         let moved = |advertise: &str, listened: &str, addresses: &[(&str, &str)]| {
-            let (advertise, listened) = (advertise.parse().unwrap(), listened.parse().unwrap());
+            let advertise = advertise.parse().unwrap();
+            let listened = listened.parse().unwrap();
             moved(advertise, listened, &[], &host(addresses)).map(|it| it.to_string())
         };
         let anywhere = "0.0.0.0:2377";
@@ -343,8 +344,8 @@ mod tests {
     #[test]
     fn address_that_reaches_no_manager_is_not_advertised() {
         let docker = host(&[("docker0", "172.17.0.1"), ("lo", "127.0.0.1")]);
-        let (advertised, listened) =
-            ("10.0.0.9:99".parse().unwrap(), "0.0.0.0:2377".parse().unwrap());
+        let advertised = "10.0.0.9:99".parse().unwrap();
+        let listened = "0.0.0.0:2377".parse().unwrap();
         let moved = |manager: &str| moved(advertised, listened, &[manager.to_owned()], &docker);
 
         assert_eq!(moved("255.255.255.255:2377"), None, "there is no way to it");

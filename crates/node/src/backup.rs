@@ -173,7 +173,8 @@ pub(crate) fn restored_cluster(
     let chain = chain.map_err(|refusal| NodeError::certificates(refusal.message()))?;
     let certificate = NodeCertificate::new(chain, key).map_err(NodeError::certificates)?;
 
-    let (id, root_pem) = (node.id, cluster.root_ca.cert.clone());
+    let id = node.id;
+    let root_pem = cluster.root_ca.cert.clone();
     let refused = |why: &dyn ToString| BackupError::Refused(why.to_string());
     state.forget_sessions().map_err(|error| refused(&error))?;
     let restored = Some(RestorePoint {
@@ -249,8 +250,8 @@ mod tests {
     use crate::new_cluster::{NetworkSettings, bootstrap_objects};
 
     fn cluster() -> (NewCluster, State) {
-        let (spec, networks) =
-            (ClusterSpec { autolock: true, ..ClusterSpec::default() }, NetworkSettings::default());
+        let spec = ClusterSpec { autolock: true, ..ClusterSpec::default() };
+        let networks = NetworkSettings::default();
         let new = bootstrap_objects(
             Availability::Active,
             spec,

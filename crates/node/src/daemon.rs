@@ -82,7 +82,8 @@ impl Daemon {
             agent_dir: dir.worker(),
         });
         let containers = containers.map_err(unread())?;
-        let (tracker, stopping) = (TaskTracker::new(), CancellationToken::new());
+        let tracker = TaskTracker::new();
+        let stopping = CancellationToken::new();
         let memory =
             runtime.watch_memory(options.memory_reserve, options.run_dir.join(MEMORY_LIMIT));
         tracker.spawn(stopping.clone().run_until_cancelled_owned(memory));

@@ -106,7 +106,8 @@ mod tests {
     fn an_interface_may_get_another_address_or_lose_it() {
         let before = host(&[("eth0", "192.0.2.1"), ("eth1", "10.1.0.5")]);
         let chosen = |requested| DataPath::choose(requested, &before).unwrap().unwrap();
-        let (named, fixed) = (chosen("eth1"), chosen("10.1.0.5"));
+        let named = chosen("eth1");
+        let fixed = chosen("10.1.0.5");
 
         let moved = host(&[("eth0", "192.0.2.1"), ("eth1", "10.1.0.9")]);
         let stored = Ipv4Addr::new(10, 1, 0, 5);

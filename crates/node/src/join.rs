@@ -152,7 +152,8 @@ async fn admitted(with: &Joining, key: NodeKey) -> Result<Admitted, NodeError> {
         availability: field::put_word(with.availability),
     };
     let mut last = Status::unavailable("no manager was contacted");
-    let (start, mut is_reached) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut is_reached = false;
     for round in 0..MAX_JOIN_ROUNDS {
         if round > 0 {
             if !is_reached && start.elapsed() >= UNREACHABLE_TIMEOUT {
@@ -224,10 +225,8 @@ fn read(
     key: NodeKey,
 ) -> Result<Admitted, NodeError> {
     let unreadable = |error: DecodeError| NodeError::certificates(error);
-    let (node, cluster) = (
-        field::id(&answer.node_id, "node_id").map_err(unreadable)?,
-        field::id(&answer.cluster_id, "cluster_id").map_err(unreadable)?,
-    );
+    let node = field::id(&answer.node_id, "node_id").map_err(unreadable)?;
+    let cluster = field::id(&answer.cluster_id, "cluster_id").map_err(unreadable)?;
     let certificate = NodeCertificate::new(answer.chain, key).map_err(NodeError::certificates)?;
     let identity = certificate.certificate.identity;
     let role: NodeRole = field::word(answer.role, "role").map_err(unreadable)?;
@@ -241,7 +240,8 @@ fn read(
     if managers.is_empty() {
         managers.clone_from(&with.remotes);
     }
-    let (root_pem, epoch) = (answer.root, answer.epoch);
+    let root_pem = answer.root;
+    let epoch = answer.epoch;
     Ok(Admitted {
         node,
         cluster,

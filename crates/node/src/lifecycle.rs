@@ -312,7 +312,8 @@ impl Lifecycle {
         }
         let manager = parts.manager.as_ref().ok_or(NodeError::NoManager)?;
         refuse_with_majority(&manager.raft).await?;
-        let (before, interfaces) = (parts.view.config.clone(), advertise::interfaces());
+        let before = parts.view.config.clone();
+        let interfaces = advertise::interfaces();
         let advertise = match (addresses.advertise.as_str(), before.part.advertise()) {
             ("", Some(present)) => present,
             (requested, _) => advertise::choose(requested, manager.server.address(), &interfaces)?,
@@ -459,7 +460,9 @@ impl Lifecycle {
         let mut parts = Parts::new(config, agent, manager, events);
         parts.serve_peers(peers, self.containers.clone(), &identity);
         parts.watch(&daemon, &identity, rotation, keys, self.role_attempts);
-        (self.parts, self.events, self.state) = (Some(parts), receiver, state);
+        self.parts = Some(parts);
+        self.events = receiver;
+        self.state = state;
         if state == NodeState::Locked {
             tracing::warn!("this manager is locked: run `swarm unlock`; its tasks keep running");
         }
@@ -511,7 +514,8 @@ impl Lifecycle {
             None if matches!(self.state, NodeState::Inactive) => Membership::None,
             None => Membership::Stopped,
         });
-        let (state, failure) = (self.state, self.failure.clone());
+        let state = self.state;
+        let failure = self.failure.clone();
         self.view.send_replace(Some(View { state, failure, member }));
     }
 }

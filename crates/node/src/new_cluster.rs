@@ -153,7 +153,8 @@ impl NetworkSettings {
         let prefix = if pool.prefix() < INGRESS_SIZE { INGRESS_SIZE } else { self.subnet_size };
         let usual = Ipv4Network::new_checked([10, 255, 0, 0].into(), INGRESS_SIZE);
         let usual = usual.filter(|_| self.pools == Self::default().pools);
-        let (end, count) = (u32::from(pool.broadcast()), 1_u32 << (prefix - pool.prefix()));
+        let end = u32::from(pool.broadcast());
+        let count = 1_u32 << (prefix - pool.prefix());
         let subnet = |index: u32| {
             let address = end - (index << (32 - prefix));
             let subnet = Ipv4Network::new(address.into(), prefix).ok()?;
@@ -189,7 +190,8 @@ pub(crate) fn bootstrap_objects(
     ids: &mut IdSource,
     now: Timestamp,
 ) -> Result<NewCluster, NodeError> {
-    let (node, cluster) = (ids.draw(), ids.draw());
+    let node = ids.draw();
+    let cluster = ids.draw();
     let root = RootCa::generate(now).map_err(NodeError::certificates)?;
     let identity = Identity { node, role: NodeRole::Manager, cluster };
     let key = NodeKey::generate().map_err(NodeError::certificates)?;
@@ -315,7 +317,8 @@ mod tests {
 
     #[test]
     fn the_first_group_holds_a_cluster_and_its_manager() {
-        let (active, spec) = (Availability::Active, ClusterSpec::default());
+        let active = Availability::Active;
+        let spec = ClusterSpec::default();
         let new_cluster = bootstrap_objects(
             active,
             spec,

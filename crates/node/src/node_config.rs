@@ -137,7 +137,8 @@ impl NodeConfig {
     /// Writes `founding.toml`, before the node joins the cluster. Durable when it returns. Files that
     /// are written before [`Self::confirm`] may be removed by the next attempt.
     pub(crate) fn announce(&self, dir: &Path) -> Result<(), NodeError> {
-        let (file, fresh) = (dir.join(ANNOUNCED), dir.join(FRESH));
+        let file = dir.join(ANNOUNCED);
+        let fresh = dir.join(FRESH);
         let stored = Stored {
             format: FORMAT,
             node: self.node.to_string(),
@@ -268,7 +269,8 @@ mod tests {
         ] {
             let data_path = loopback.clone().filter(|_| part.role() == NodeRole::Worker);
             let listen = Some(advertise).filter(|_| part.role() == NodeRole::Worker);
-            let (node, cluster) = (ids.draw(), ids.draw());
+            let node = ids.draw();
+            let cluster = ids.draw();
             let is_drill = part.managers().is_empty();
             let config = NodeConfig { node, cluster, part, data_path, listen, is_drill };
             assert_eq!(NodeConfig::load(dir.path()).unwrap(), None);

@@ -105,8 +105,10 @@ impl Parts {
         keys: Option<KeyFile>,
         role_attempts: u32,
     ) {
-        let (background, agent) = (&self.background, self.agent.state());
-        let (files, credentials) = (identity.files.clone(), identity.credentials.clone());
+        let background = &self.background;
+        let agent = self.agent.state();
+        let files = identity.files.clone();
+        let credentials = identity.credentials.clone();
         let signer = match &self.manager {
             Some(manager) => Signer::Own(manager.server.authority()),
             None => Signer::Session(agent.clone(), credentials.clone()),
@@ -126,7 +128,8 @@ impl Parts {
 
     fn watch_manager(&mut self, daemon: &Daemon, identity: &NodeIdentity, keys: Option<KeyFile>) {
         let (Some(manager), config) = (&self.manager, &self.view.config) else { return };
-        let (background, raft) = (&self.background, manager.raft.clone());
+        let background = &self.background;
+        let raft = manager.raft.clone();
         let failure = manager.failure();
         background.report(async { Event::Failed(failure.await) });
         let join = RaftJoin::new(daemon, config, &raft, identity);
@@ -143,8 +146,10 @@ impl Parts {
             credentials: identity.manager.clone(),
             committed: None,
         };
-        let (index, path) = (manager.server.key_file_index(), daemon.dir.key_file());
-        let (mut agent, stop) = (self.agent.state(), background.stop.clone());
+        let index = manager.server.key_file_index();
+        let path = daemon.dir.key_file();
+        let mut agent = self.agent.state();
+        let stop = background.stop.clone();
         self.keys = Some(background.tasks.spawn(async move {
             let follow =
                 autolock::follow(&raft, &mut keys, &path, &mut own_key, &index, &mut agent);

@@ -37,7 +37,8 @@ pub(crate) async fn config(
     if !has_lost_managers {
         return Err(NodeError::Member);
     }
-    let (addresses, interfaces) = (&joining.addresses, advertise::interfaces());
+    let addresses = &joining.addresses;
+    let interfaces = advertise::interfaces();
     let listen = match addresses.listen.as_str() {
         "" => before.listen,
         _ => addresses.listen(&daemon.options)?,

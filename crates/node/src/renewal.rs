@@ -56,7 +56,8 @@ pub(crate) async fn keep_valid(
     mut agent: watch::Receiver<AgentState>,
     rotation: RootRotation,
 ) {
-    let (mut share, mut logged) = (IdSource::system().between(SHARE.0, SHARE.1), String::new());
+    let mut share = IdSource::system().between(SHARE.0, SHARE.1);
+    let mut logged = String::new();
     let mut pause = INVALID_CERT_RETRY_DELAY;
     while let Some(certificate) = credentials.certificate() {
         let needs_issuer = rotation.follow(&files, &agent.borrow_and_update());

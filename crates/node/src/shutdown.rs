@@ -43,7 +43,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tasks_are_waited_for_but_not_for_ever() {
-        let (quick, stuck) = (TaskTracker::new(), TaskTracker::new());
+        let quick = TaskTracker::new();
+        let stuck = TaskTracker::new();
         quick.spawn(tokio::time::sleep(Duration::from_secs(1)));
         stuck.spawn(std::future::pending::<()>());
         let began = Instant::now();

@@ -33,7 +33,8 @@ pub(crate) struct CrashRule {
 
 impl CrashRule {
     pub(crate) fn of(service: &Service, purpose: Purpose) -> Self {
-        let (restart, monitor) = (&service.spec.task.restart, monitor_of(service));
+        let restart = &service.spec.task.restart;
+        let monitor = monitor_of(service);
         let may_complete = match (purpose, restart.condition) {
             (Purpose::Completes, _) => true,
             // With a long restart delay, a service runs periodically.

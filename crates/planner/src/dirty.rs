@@ -383,7 +383,8 @@ impl Dirty {
             self.mark(Scope::Node(new.id));
         }
         if old.unreported_since != new.unreported_since {
-            (self.capacity_changed, self.all_volumes) = (true, true);
+            self.capacity_changed = true;
+            self.all_volumes = true;
         }
         if old.volumes != new.volumes {
             self.capacity_changed = true;

@@ -25,11 +25,13 @@ pub(crate) fn node(builder: &mut PlanBuilder<'_>, id: NodeId) -> Vec<ServiceId> 
         view.tasks_on_node(&id).map(|task| &**task).filter(counts).collect();
     builder.examined += tasks.len();
     tasks.sort_by_key(|task| (task.meta.spec_version, task.id));
-    let (mut cpus, mut memory) = (node.description.nano_cpus, node.description.memory_bytes);
+    let mut cpus = node.description.nano_cpus;
+    let mut memory = node.description.memory_bytes;
     let mut services = Vec::new();
     for task in tasks {
         let reserved = &task.spec().resources.reservations;
-        let (wants_cpus, wants_memory) = (reserved.nano_cpus, reserved.memory_bytes);
+        let wants_cpus = reserved.nano_cpus;
+        let wants_memory = reserved.memory_bytes;
         let fits = |wanted: i64, left: i64| wanted <= 0 || wanted <= left;
         if fits(wants_cpus, cpus) && fits(wants_memory, memory) {
             cpus = cpus.saturating_sub(wants_cpus);

@@ -539,7 +539,8 @@ mod tests {
 
     #[test]
     fn requests_of_a_plan_differ_but_share_a_prefix() {
-        let (view, mut ids) = (State::new().snapshot(), IdSource::seeded(1));
+        let view = State::new().snapshot();
+        let mut ids = IdSource::seeded(1);
         let about = ObjectId::Task(ids.draw());
         let mut builder = PlanBuilder::new(&view, &mut ids, ClusterTime::default());
         for _ in 0..100 {
@@ -553,7 +554,8 @@ mod tests {
 
     #[test]
     fn oversized_group_gets_its_own_plan() {
-        let (view, mut ids) = (State::new().snapshot(), IdSource::seeded(1));
+        let view = State::new().snapshot();
+        let mut ids = IdSource::seeded(1);
         let task: TaskId = ids.draw();
         let mut builder = PlanBuilder::new(&view, &mut ids, ClusterTime::default());
         let mut decide = |count| {

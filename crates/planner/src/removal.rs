@@ -68,7 +68,8 @@ pub fn remove_stack(
 
 /// The service itself, and those of its stack that depend on it or join it, also through others.
 fn dependents(view: &Snapshot, service: &Service) -> BTreeSet<ServiceId> {
-    let (mut found, mut unvisited) = (BTreeSet::from([service.id]), vec![service]);
+    let mut found = BTreeSet::from([service.id]);
+    let mut unvisited = vec![service];
     while let Some(next) = unvisited.pop() {
         let followers = view.followers(&next.spec.annotations.name);
         let own =

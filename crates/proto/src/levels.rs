@@ -58,7 +58,8 @@ pub fn level_of<T: Leveled>(value: &T) -> u32 {
 #[must_use]
 pub fn erased<T: Leveled>(level: u32, old: &T, new: &T) -> Option<String> {
     let schema = older(level)?;
-    let (old, new) = (old.encoded(), new.encoded());
+    let old = old.encoded();
+    let new = new.encoded();
     let [mut old, mut new] = [&old, &new].map(|it| schema.all_unknown(T::MESSAGE, it));
     old.sort_unstable();
     new.sort_unstable();
@@ -73,7 +74,8 @@ pub fn erased<T: Leveled>(level: u32, old: &T, new: &T) -> Option<String> {
 #[must_use]
 pub fn group_at(group: Arc<Group>, level: u32) -> Option<Arc<Group>> {
     let Some(schema) = older(level) else { return Some(group) };
-    let (mut changes, mut is_same) = (Vec::with_capacity(group.changes.len()), true);
+    let mut changes = Vec::with_capacity(group.changes.len());
+    let mut is_same = true;
     for change in &group.changes {
         let bytes = v1::Change::from(change).encode_to_vec();
         if schema.first_unknown("Change", &bytes).is_none() {
@@ -124,7 +126,9 @@ mod tests {
 
     fn opened(description: NodeDescription) -> Arc<Group> {
         let mut ids = IdSource::seeded(2);
-        let (node, manager, session) = (ids.draw(), ids.draw(), ids.draw());
+        let node = ids.draw();
+        let manager = ids.draw();
+        let session = ids.draw();
         group(Change::OpenSession(Box::new(OpenSession {
             node,
             session,
@@ -164,7 +168,8 @@ mod tests {
 
     #[test]
     fn other_changes_wait_until_all_managers_know_them() {
-        let (node, session) = (NodeId::MIN, IdSource::seeded(3).draw());
+        let node = NodeId::MIN;
+        let session = IdSource::seeded(3).draw();
         let stop = group(Change::StopNode { node, session, notice: StopNotice::Daemon });
         let down = Change::NodeDown { node, session: None, message: "silent".to_owned() };
         let down = group(down);

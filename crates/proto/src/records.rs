@@ -79,7 +79,9 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
 /// times its bytes.
 fn read_entry(bytes: &[u8]) -> Result<(v1::Entry, Vec<Arc<Group>>), DecodeError> {
     let damaged = |error| DecodeError::new("entry", Why::Damaged(error));
-    let (mut head, mut groups, mut len) = (v1::Entry::default(), Vec::new(), 0);
+    let mut head = v1::Entry::default();
+    let mut groups = Vec::new();
+    let mut len = 0;
     let mut rest = bytes;
     while !rest.is_empty() {
         let field = rest;
@@ -291,7 +293,9 @@ impl RecordDecoder {
 pub fn records<C: AsRef<[u8]>, E: From<DecodeError>>(
     mut next_chunk: impl FnMut() -> Result<Option<C>, E>,
 ) -> impl Iterator<Item = Result<Record, E>> {
-    let (mut decoder, mut chunk, mut at) = (RecordDecoder::new(), None::<C>, 0);
+    let mut decoder = RecordDecoder::new();
+    let mut chunk = None::<C>;
+    let mut at = 0;
     std::iter::from_fn(move || {
         loop {
             let bytes = chunk.as_ref().map_or(&[][..], AsRef::as_ref);
@@ -305,7 +309,10 @@ pub fn records<C: AsRef<[u8]>, E: From<DecodeError>>(
                 Err(error) => return Some(Err(error.into())),
             }
             match next_chunk() {
-                Ok(Some(next)) => (chunk, at) = (Some(next), 0),
+                Ok(Some(next)) => {
+                    chunk = Some(next);
+                    at = 0;
+                }
                 Ok(None) => return None,
                 Err(error) => return Some(Err(error)),
             }

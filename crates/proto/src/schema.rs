@@ -83,7 +83,8 @@ impl Schema {
         mut known: Option<&mut Vec<u8>>,
         unknown: &mut dyn FnMut(Unknown<'a>),
     ) -> Option<()> {
-        let (fields, depth) = (self.0.get(message), depth.checked_sub(1)?);
+        let fields = self.0.get(message);
+        let depth = depth.checked_sub(1)?;
         while !bytes.is_empty() {
             let start = bytes;
             let (number, form) = decode_key(&mut bytes).ok()?;

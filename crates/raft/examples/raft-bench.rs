@@ -128,7 +128,8 @@ async fn sequential(raft: &Raft, ids: &mut IdSource) -> Result<Vec<Duration>, Fa
 
 /// Creates per second, and the processor time of each.
 async fn crowd(raft: &Raft) -> Result<(f64, Duration), Failure> {
-    let (began, cpu) = (Instant::now(), cpu_time()?);
+    let began = Instant::now();
+    let cpu = cpu_time()?;
     let mut clients = tokio::task::JoinSet::new();
     for client in 0..CLIENTS {
         let raft = raft.clone();
@@ -199,7 +200,8 @@ async fn leads(raft: &Raft) -> Result<(), Failure> {
 
 /// The longest commit until the first snapshot is complete, and the time until then.
 async fn during_snapshot(raft: &Raft, ids: &mut IdSource) -> Result<(Duration, Duration), Failure> {
-    let (began, mut longest) = (Instant::now(), Duration::ZERO);
+    let began = Instant::now();
+    let mut longest = Duration::ZERO;
     while raft.info().snapshot.is_none() {
         let group = config(ids);
         let sent = Instant::now();

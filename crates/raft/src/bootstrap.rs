@@ -105,7 +105,8 @@ impl Raft {
         let member = rand::random_range(1..=MemberId::MAX);
         let opened = log::create(store.clone(), member, epoch).await?;
         let this = Self::start(store, opened, &options).await?;
-        let (metrics, log) = (this.0.raft.metrics(), this.0.log.clone());
+        let metrics = this.0.raft.metrics();
+        let log = this.0.log.clone();
         drop(this.spawn(complete(member, metrics, log, this.completion())));
         Ok(this)
     }

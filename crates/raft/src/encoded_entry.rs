@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn take_frees_the_decoded_entry_and_can_decode_it_again() {
         let group = create("web", b"data");
-        let (at, groups) = (ClusterTime::from_wall(Timestamp::now()), vec![group.clone()]);
+        let at = ClusterTime::from_wall(Timestamp::now());
+        let groups = vec![group.clone()];
         let entry = Entry { level: LEVEL, at, groups, check: None, clock_ahead: Duration::ZERO };
         let encoded = EncodedEntry::new(entry);
 

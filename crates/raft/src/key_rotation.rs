@@ -34,7 +34,8 @@ impl Raft {
     }
 
     async fn replace_key(&self, with: &Sealer) -> Result<(), StopReason> {
-        let (log, snapshots) = (&self.0.log, self.snapshots());
+        let log = &self.0.log;
+        let snapshots = self.snapshots();
         snapshots.sealer().follow(with);
         let last = log.reseal().await?;
         let mut metrics = self.0.raft.metrics();

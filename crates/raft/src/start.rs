@@ -47,7 +47,8 @@ impl Raft {
         OpenedLog { log, manifest }: OpenedLog,
         options: &Options,
     ) -> Result<Self, OpenError> {
-        let (limits, fault) = (options.limits, store.fault.clone());
+        let limits = options.limits;
+        let fault = store.fault.clone();
         let (snapshots, restored) = open_snapshots(store, log.clone(), &manifest).await?;
         let state_machine =
             StateMachine::new(restored, snapshots.clone(), limits.watch_backlog, fault.clone());
@@ -119,7 +120,8 @@ impl Raft {
         };
         let mut tasks = JoinSet::new();
         tasks.spawn({
-            let (granted_lease, heartbeat) = (granted_lease.clone(), options.heartbeat);
+            let granted_lease = granted_lease.clone();
+            let heartbeat = options.heartbeat;
             let (shortest, longest) = options.election;
             async move { granted_lease.run(heartbeat, shortest + longest).await }
         });
@@ -128,7 +130,8 @@ impl Raft {
         tasks.spawn(batcher.run());
         tasks.spawn(compactor.clone().run());
         tasks.spawn(log.clone().watch_free_space());
-        let (changed, led) = (raft.clone(), leadership.clone());
+        let changed = raft.clone();
+        let led = leadership.clone();
         tasks.spawn(finish_interrupted_changes(changed, led, fault.clone()));
         let inner = Inner {
             raft,
@@ -174,7 +177,9 @@ pub(crate) async fn open_snapshots(
     manifest: &Manifest,
 ) -> Result<(Snapshots, Restored), OpenError> {
     let seal = Seal { sealer: store.sealer.clone(), store: manifest.store };
-    let (dir, disk, current) = (store.snapshots(), store.disk.clone(), manifest.snapshot);
+    let dir = store.snapshots();
+    let disk = store.disk.clone();
+    let current = manifest.snapshot;
     let opened =
         tokio::task::spawn_blocking(move || Snapshots::open(dir, disk, seal, log, current));
     opened

@@ -159,7 +159,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_image_that_did_not_fit_is_not_tried_again_at_once() {
-        let (disk, mut tries) = (disk(u64::MAX), 0);
+        let disk = disk(u64::MAX);
+        let mut tries = 0;
         let mut seen = Vec::new();
 
         for pause in [Duration::ZERO, PAUSE / 2, PAUSE] {

@@ -37,7 +37,8 @@ impl Event {
     /// An event of this moment, for admins.
     #[must_use]
     pub fn new(kind: &'static str, action: &str, id: String) -> Self {
-        let (action, attributes) = (action.to_owned(), BTreeMap::new());
+        let action = action.to_owned();
+        let attributes = BTreeMap::new();
         Self { kind, action, id, attributes, stack: None, at: Timestamp::now() }
     }
 

@@ -175,7 +175,8 @@ impl LeaseWatchdog {
 pub fn run(args: impl Iterator<Item = OsString>) -> io::Result<()> {
     let mut paths = args.map(PathBuf::from);
     let dir = paths.next().ok_or(ErrorKind::InvalidInput)?;
-    let (watchdog, lock) = (LeaseWatchdog { dir, cgroups: paths.collect() }, io::stdin());
+    let watchdog = LeaseWatchdog { dir, cgroups: paths.collect() };
+    let lock = io::stdin();
     // The name is only for `ps`.
     let _ = fs::write("/proc/self/comm", COMMAND);
     let is_idle = || watchdog.tasks().is_ok_and(|tasks| tasks.is_empty());
@@ -222,7 +223,8 @@ fn try_lock(file: impl AsFd) -> io::Result<bool> {
 
 /// A cgroup and all that an init system in its container has made below it.
 fn subtree(root: PathBuf) -> Vec<PathBuf> {
-    let (mut all, mut open) = (Vec::new(), vec![root]);
+    let mut all = Vec::new();
+    let mut open = vec![root];
     while let Some(cgroup) = open.pop() {
         let entries = fs::read_dir(&cgroup).into_iter().flatten().flatten();
         open.extend(entries.map(|it| it.path()).filter(|it| it.is_dir()));

@@ -254,7 +254,8 @@ mod tests {
         name.clone_into(&mut spec.annotations.name);
         spec.depends_on = vec![Dependency { service: awaited.to_owned(), ..Dependency::default() }];
         if let TaskRuntime::Container(container) = &mut spec.task.runtime {
-            let (kind, source) = (MountKind::Volume, volume.to_owned());
+            let kind = MountKind::Volume;
+            let source = volume.to_owned();
             container.mounts = vec![Mount { kind, source, ..Mount::default() }];
         }
         spec

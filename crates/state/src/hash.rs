@@ -27,7 +27,8 @@ impl Sum {
         for (limb, other) in self.0.iter_mut().zip(other.0) {
             let (sum, first) = limb.overflowing_add(other);
             let (sum, second) = sum.overflowing_add(u64::from(carry));
-            (*limb, carry) = (sum, first || second);
+            *limb = sum;
+            carry = first || second;
         }
     }
 
@@ -37,7 +38,8 @@ impl Sum {
         for (limb, other) in self.0.iter_mut().zip(other.0) {
             let (rest, first) = limb.overflowing_sub(other);
             let (rest, second) = rest.overflowing_sub(u64::from(borrow));
-            (*limb, borrow) = (rest, first || second);
+            *limb = rest;
+            borrow = first || second;
         }
     }
 

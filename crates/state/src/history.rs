@@ -75,8 +75,8 @@ impl History {
     pub(crate) fn record(&mut self, events: &[Event], group: &Group, index: u64, at: Timestamp) {
         let mut origin = None;
         for run in events.chunk_by(|a, b| a.object() == b.object()) {
-            let (before, after) =
-                (run.first().and_then(Event::before), run.last().and_then(Event::after));
+            let before = run.first().and_then(Event::before);
+            let after = run.last().and_then(Event::after);
             let Some(object) = before.or(after).map(Object::id) else { continue };
             if !is_recorded(before, after) {
                 continue;
@@ -179,7 +179,8 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
         Object::Node(it) => {
             let hostname = it.description.hostname.clone();
             let description = NodeDescription { hostname, ..NodeDescription::default() };
-            let (attachments, volumes) = (Vec::new(), Vec::new());
+            let attachments = Vec::new();
+            let volumes = Vec::new();
             let node = Node { description, session: None, attachments, volumes, ..Node::clone(it) };
             Object::Node(node.into())
         }
@@ -188,7 +189,9 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
             if let TaskRuntime::Container(container) = &mut spec.task.runtime {
                 container.pull.registry_auth = Sensitive::default();
             }
-            let (id, meta, endpoint) = (it.id, it.meta, Default::default());
+            let id = it.id;
+            let meta = it.meta;
+            let endpoint = Default::default();
             let service = Service {
                 id,
                 meta,

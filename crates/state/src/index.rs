@@ -135,7 +135,8 @@ impl NodeTaskKey {
     }
 
     fn of(task: &Task) -> Option<Self> {
-        let (service, created) = (task.service(), created(task));
+        let service = task.service();
+        let created = created(task);
         task.node.map(|node| Self { node, service, created, task: task.id })
     }
 }
@@ -153,7 +154,8 @@ impl Tables {
         first: u64,
         last: u64,
     ) -> impl Iterator<Item = Row> {
-        let (first, last) = (SlotKey::first(service, first), SlotKey::last(service, last));
+        let first = SlotKey::first(service, first);
+        let last = SlotKey::last(service, last);
         self.slots.range(first, last).map(|(_, row)| *row)
     }
 
@@ -164,8 +166,8 @@ impl Tables {
         service: Option<ServiceId>,
     ) -> impl Iterator<Item = Row> {
         let last = service.unwrap_or(ServiceId::MAX);
-        let (first, last) =
-            (NodeTaskKey::first(node, service), NodeTaskKey::last(node, Some(last)));
+        let first = NodeTaskKey::first(node, service);
+        let last = NodeTaskKey::last(node, Some(last));
         self.placed.range(first, last).map(|(_, row)| *row)
     }
 
@@ -181,8 +183,8 @@ impl Tables {
         &'t self,
         prefix: &str,
     ) -> impl Iterator<Item = &'t Arc<Volume>> + use<'t> {
-        let (first, last) =
-            (Claim::volume(prefix), Claim::volume(&format!("{prefix}{}", char::MAX)));
+        let first = Claim::volume(prefix);
+        let last = Claim::volume(&format!("{prefix}{}", char::MAX));
         self.claims.range(first, last).filter_map(|(_, holder)| match holder {
             ObjectId::Volume(id) => self.volumes.get(id),
             _ => None,
@@ -345,7 +347,8 @@ impl Tables {
             (Some(task), None) => self.leave_task(task),
             _ => {}
         }
-        let (before, after) = (old.and_then(NodeTaskKey::of), new.and_then(NodeTaskKey::of));
+        let before = old.and_then(NodeTaskKey::of);
+        let after = new.and_then(NodeTaskKey::of);
         if before != after {
             before.map(|key| self.placed.remove(&key));
             after.map(|key| self.placed.insert(key, row));

@@ -304,9 +304,11 @@ mod tests {
                 1..8,
             )
         ) {
-            let (mut map, mut model) = (Map::<u16, usize>::default(), Model::new());
+            let mut map = Map::<u16, usize>::default();
+            let mut model = Model::new();
             let mut clones = Vec::new();
-            let (fill, empty) = ((0, runs[0].1, 3000, true), (9, runs[0].1, 4096, false));
+            let fill = (0, runs[0].1, 3000, true);
+            let empty = (9, runs[0].1, 4096, false);
             for (mut key, step, count, writes) in [fill].into_iter().chain(runs).chain([empty]) {
                 for value in 0..count {
                     key = (key + step) % 4096;

@@ -90,7 +90,8 @@ fn check_scope(
             break;
         }
         let old = usage(before, cluster, scope, counts_tasks).amounts();
-        let (mut needed, mut allowed) = (Vec::new(), Vec::new());
+        let mut needed = Vec::new();
+        let mut allowed = Vec::new();
         for (((name, limit), (_, old)), (_, new)) in limits.into_iter().zip(old).zip(new) {
             if new > limit.max(old) {
                 needed.push(format!("{name}={new}"));
@@ -98,7 +99,8 @@ fn check_scope(
             }
         }
         if !needed.is_empty() {
-            let (needed, allowed) = (needed.join(","), allowed.join(" and "));
+            let needed = needed.join(",");
+            let allowed = allowed.join(" and ");
             return Err(Refusal::Invalid(format!(
                 "quota exceeded: {scope} would use {needed}, and may use {allowed}; an admin can \
                  raise that with `swarm update --stack-quota {needed}`"

@@ -118,7 +118,8 @@ impl fmt::Display for Referrer<'_> {
 }
 
 fn describe_revision(deployment: &Deployment) -> String {
-    let (stack, revision) = (deployment.stack(), deployment.revision);
+    let stack = deployment.stack();
+    let revision = deployment.revision;
     format!(
         "revision {revision} of stack {stack}, for a rollback: to give up its revisions, run `swarm \
          stack forget {stack}`"

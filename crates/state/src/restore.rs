@@ -78,7 +78,8 @@ impl State {
             return Err(RestoreError::NoHeader);
         };
         let mut state = Self { applied: header.applied, at: header.at, ..Self::default() };
-        let (mut newest, mut last) = (ClusterTime::default(), 0);
+        let mut newest = ClusterTime::default();
+        let mut last = 0;
         let mut side = SideTables::default();
         for record in records {
             match record {
@@ -137,7 +138,8 @@ impl State {
         change(&mut txn)?;
         let Txn { mut tables, events, index, .. } = txn;
         tables.account(&events);
-        (self.tables, self.applied) = (tables, index);
+        self.tables = tables;
+        self.applied = index;
         Ok(())
     }
 
@@ -150,8 +152,8 @@ impl State {
     }
 
     fn verify(&self, header: &SnapshotHeader) -> Result<(), RestoreError> {
-        let (services, deployments) =
-            (self.tables.services.into_iter(), self.tables.deployments.into_iter());
+        let services = self.tables.services.into_iter();
+        let deployments = self.tables.deployments.into_iter();
         let services =
             services.map(|(id, it)| (ObjectId::Service(*id), service_references(&it.spec)));
         let deployments =

@@ -48,7 +48,8 @@ impl Snapshot {
     ///
     /// A login cannot be set up, so the routes are closed.
     pub fn route_auth(&self, spec: &ServiceSpec) -> Result<RouteAuth<'_>, RouteClosed> {
-        let (options, mut auth) = (&spec.annotations.fields.route_options, RouteAuth::default());
+        let options = &spec.annotations.fields.route_options;
+        let mut auth = RouteAuth::default();
         if let Some(forward) = &options.forward_auth {
             auth.service = Some(self.auth_service(spec, &forward.service)?);
         }

@@ -12,7 +12,8 @@ use crate::index::Tables;
 pub(crate) type RouteKey = (String, String, ServiceId);
 
 fn entries(service: &Service) -> impl Iterator<Item = (RouteKey, Route)> + use<> {
-    let (id, routes) = (service.id, service.spec.routes());
+    let id = service.id;
+    let routes = service.spec.routes();
     routes.into_iter().map(move |route| ((route.host.to_string(), route.path.clone(), id), route))
 }
 

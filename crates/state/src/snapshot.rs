@@ -89,7 +89,8 @@ impl Snapshot {
     #[must_use]
     pub fn fork(&self) -> crate::State {
         let View { tables, requests, applied, at } = &*self.0;
-        let (tables, requests) = (tables.clone(), requests.clone());
+        let tables = tables.clone();
+        let requests = requests.clone();
         crate::State { tables, requests, applied: *applied, at: *at, checks: Vec::new() }
     }
 
@@ -202,7 +203,8 @@ impl Snapshot {
     ///
     /// The refusal that the group would get.
     pub fn effects(&self, changes: &[Change]) -> Result<(Self, Vec<Event>), Refusal> {
-        let (applied, at) = (self.applied() + 1, self.at());
+        let applied = self.applied() + 1;
+        let at = self.at();
         let mut txn = Txn::new(self.0.tables.clone(), applied, at, self.level());
         apply::changes(&mut txn, changes)?;
         let after = View { tables: txn.tables, requests: self.0.requests.clone(), applied, at };

@@ -123,8 +123,10 @@ impl State {
         requests.forget(at);
 
         let passed = index / CHECK_EVERY != self.applied / CHECK_EVERY;
-        (self.tables, self.requests) = (txn.tables, requests);
-        (self.applied, self.at) = (index, at);
+        self.tables = txn.tables;
+        self.requests = requests;
+        self.applied = index;
+        self.at = at;
         if passed {
             self.keep_hash();
         }
@@ -232,7 +234,8 @@ impl Pass {
 
         let careful = savepoints == Savepoints::EveryGroup;
         let savepoint = careful.then(|| self.txn.tables.clone());
-        let (written, side) = (self.txn.events.len(), Arc::clone(&self.txn.tables.side));
+        let written = self.txn.events.len();
+        let side = Arc::clone(&self.txn.tables.side);
 
         let guarded = catch_unwind(AssertUnwindSafe(|| {
             act(&mut self.txn, group)?;

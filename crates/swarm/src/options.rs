@@ -258,7 +258,8 @@ fn add_to_leaves(command: Words, options: &[Arg]) -> Words {
 
 /// The full name of the innermost subcommand, and its arguments.
 fn innermost(matches: &ArgMatches) -> (String, &ArgMatches) {
-    let (mut path, mut leaf) = (Vec::new(), matches);
+    let mut path = Vec::new();
+    let mut leaf = matches;
     while let Some((name, below)) = leaf.subcommand() {
         path.push(name);
         leaf = below;

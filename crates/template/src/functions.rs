@@ -39,7 +39,8 @@ impl<'a> Functions<'a> {
     /// is an error.
     #[must_use]
     pub fn placeholders() -> Self {
-        let (functions, methods) = (BTreeMap::new(), BTreeMap::new());
+        let functions = BTreeMap::new();
+        let methods = BTreeMap::new();
         let none = Self { functions, methods, missing: Missing::Error };
         none.with("join", |args| {
             let (separator, words) = args.split_first().ok_or("wants a separator")?;
@@ -72,7 +73,8 @@ impl<'a> Functions<'a> {
                     Ok("".into())
                 }
                 [word, before, after] => {
-                    let (before, after) = (whole(before)?, whole(after)?);
+                    let before = whole(before)?;
+                    let after = whole(after)?;
                     Ok(format!("{:before$}{}{:after$}", "", text(word)?, "").into())
                 }
                 _ => Err("wants a text and two numbers".to_owned()),

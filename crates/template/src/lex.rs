@@ -42,9 +42,13 @@ pub(crate) enum Token {
 }
 
 pub(crate) fn lex(text: &str) -> Result<Vec<Piece>, ParseError> {
-    let (mut pieces, mut rest, mut line, mut trim) = (Vec::new(), text, 1, false);
+    let mut pieces = Vec::new();
+    let mut rest = text;
+    let mut line = 1;
+    let mut trim = false;
     while let Some(at) = rest.find("{{") {
-        let (before, action) = (&rest[..at], &rest[at + 2..]);
+        let before = &rest[..at];
+        let action = &rest[at + 2..];
         let opens_trimmed = action.starts_with('-') && action[1..].starts_with(is_blank);
         push_text(&mut pieces, before, trim, opens_trimmed);
         line += newlines(before);

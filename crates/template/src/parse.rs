@@ -226,7 +226,9 @@ impl Parser {
 
     /// Splits the words at the pipes that are outside of parentheses.
     fn split<'w>(&self, words: &'w [Word]) -> Result<Vec<&'w [Word]>, ParseError> {
-        let (mut parts, mut depth, mut from) = (Vec::new(), 0_usize, 0);
+        let mut parts = Vec::new();
+        let mut depth = 0_usize;
+        let mut from = 0;
         for (at, word) in words.iter().enumerate() {
             match word.token {
                 Token::Open => depth += 1,
@@ -249,7 +251,8 @@ impl Parser {
     }
 
     fn operands(&mut self, words: &[Word]) -> Result<Vec<Operand>, ParseError> {
-        let (mut operands, mut at) = (Vec::new(), 0);
+        let mut operands = Vec::new();
+        let mut at = 0;
         while let Some(word) = words.get(at) {
             if at > 0 && !word.apart && word.token != Token::Open {
                 return Err(error(self.line, "a space is missing between two values"));

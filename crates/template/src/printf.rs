@@ -36,7 +36,9 @@ struct Spec {
 
 /// `None` when the text would be longer than [`MAX_OUTPUT`]: widths add up.
 pub(crate) fn printf(format: &str, args: &[Value]) -> Option<String> {
-    let (mut text, mut rest, mut args) = (String::new(), format, args.iter());
+    let mut text = String::new();
+    let mut rest = format;
+    let mut args = args.iter();
     while let Some((before, after)) = rest.split_once('%') {
         text.push_str(before);
         let (spec, after) = spec(after);
@@ -79,7 +81,8 @@ fn spec(mut text: &str) -> (Spec, &str) {
     (spec.width, text) = digits(text);
     if let Some(after) = text.strip_prefix('.') {
         let (precision, after) = digits(after);
-        (spec.precision, text) = (Some(precision), after);
+        spec.precision = Some(precision);
+        text = after;
     }
     (spec, text)
 }

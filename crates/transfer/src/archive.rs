@@ -88,7 +88,8 @@ pub async fn import(folder: &Path, mut input: impl AsyncRead + Send + Unpin) -> 
     command.args(["--block-number", "--warning=no-timestamp"]).args(compression);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut process = Process::spawn("tar", command)?;
-    let (stdin, stdout) = (process.child.stdin.take(), process.child.stdout.take());
+    let stdin = process.child.stdin.take();
+    let stdout = process.child.stdout.take();
 
     let mut input = magic.as_slice().chain(input);
     let mut outputs =
@@ -102,7 +103,8 @@ pub async fn import(folder: &Path, mut input: impl AsyncRead + Send + Unpin) -> 
     };
     check_end(&end)?;
     // The sender would see an error if the padding after the end marker stayed unread.
-    let (mut padding, mut sink) = (input.take(MAX_PADDING), tokio::io::sink());
+    let mut padding = input.take(MAX_PADDING);
+    let mut sink = tokio::io::sink();
     within(STALL_TIMEOUT, READ_INPUT, tokio::io::copy(&mut padding, &mut sink)).await.map(drop)
 }
 

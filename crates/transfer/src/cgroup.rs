@@ -100,7 +100,8 @@ fn writable_inode(pid: &str, line: &str, device: u64) -> Option<u64> {
 impl Cgroup {
     /// Never returns a cgroup that contains the daemon.
     fn find(version: Version, writer: &ProcessInfo, daemon: &ProcessInfo) -> Option<Self> {
-        let (path, own) = (writer.cgroup(version)?, daemon.cgroup(version)?);
+        let path = writer.cgroup(version)?;
+        let own = daemon.cgroup(version)?;
         // An init system in a container moves itself to a child cgroup. The container's own mount
         // of the hierarchy still begins at the container's cgroup.
         let roots = writer.mounts(version).map(|mount| PathBuf::from(mount.root));

@@ -113,8 +113,11 @@ async fn walk(source: &Path, part: &Path, filter: Option<Filter>) -> Result<Chan
 }
 
 fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Result<Changes, Error> {
-    let (mut dense, mut sparse, mut folders) = (List::default(), List::default(), Folders::new());
-    let (mut names, mut count) = (vec![0; XATTR_LIST_MAX], 0);
+    let mut dense = List::default();
+    let mut sparse = List::default();
+    let mut folders = Folders::new();
+    let mut names = vec![0; XATTR_LIST_MAX];
+    let mut count = 0;
     for record in BufReader::new(output).split(0) {
         let record = record.map_err(Error::io(ACTION))?;
         let entry = Entry::parse(&record).ok_or(io::ErrorKind::InvalidData.into());
@@ -139,7 +142,8 @@ fn read_entries(source: &Path, output: File, mut filter: Option<Filter>) -> Resu
             }
         }
     }
-    let (dense, sparse) = (dense.into_file()?, sparse.into_file()?);
+    let dense = dense.into_file()?;
+    let sparse = sparse.into_file()?;
     Ok(Changes { dense, sparse, folders: Arc::new(folders), count, error: None })
 }
 
@@ -194,9 +198,13 @@ impl<'a> Entry<'a> {
     fn parse(record: &'a [u8]) -> Option<Self> {
         let mut fields = record.splitn(8, |&byte| byte == b' ');
         let mut text = || str::from_utf8(fields.next()?).ok();
-        let (kind, depth, inode) = (text()?, text()?, text()?);
-        let (size, blocks): (u64, u64) = (text()?.parse().ok()?, text()?.parse().ok()?);
-        let (ctime, mtime) = (text()?, text()?);
+        let kind = text()?;
+        let depth = text()?;
+        let inode = text()?;
+        let size: u64 = text()?.parse().ok()?;
+        let blocks: u64 = text()?.parse().ok()?;
+        let ctime = text()?;
+        let mtime = text()?;
         Some(Self {
             is_folder: kind == "d",
             is_special: !matches!(kind, "f" | "d" | "l"),

@@ -130,7 +130,8 @@ impl Mirror {
 
     /// Returns the changes since the baseline, and the inodes that are mapped now.
     async fn scan(&mut self, writers: &Writers) -> Result<(Changes, BTreeSet<u64>), Error> {
-        let (writers, source) = (writers.clone(), self.sender.source.clone());
+        let writers = writers.clone();
+        let source = self.sender.source.clone();
         let mapped = blocking("list mapped files", move || writers.mapped_inodes(&source)).await?;
         let since = match &mut self.baseline {
             Baseline::Since(checkpoint) => {

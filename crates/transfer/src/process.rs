@@ -44,7 +44,8 @@ impl Process {
         self,
         mut is_message: impl FnMut(&str) -> bool,
     ) -> Result<Exit, Error> {
-        let (program, mut messages) = (self.program, Excerpt::default());
+        let program = self.program;
+        let mut messages = Excerpt::default();
         let status = self.watch(|line| {
             if is_message(line) {
                 messages.push(line.trim_start_matches("/usr/bin/"));

@@ -231,7 +231,8 @@ impl Sender {
     ) -> Result<T, Error> {
         const ACTION: &str = "finish the copy";
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
-        let (mut sender, mut receiver) = (pin!(run(near)), self.destination.receive(pass, far));
+        let mut sender = pin!(run(near));
+        let mut receiver = self.destination.receive(pass, far);
         let timeout = |is_ok| if is_ok { STALL_TIMEOUT } else { ERROR_TIMEOUT };
         tokio::select! {
             sent = &mut sender => {

@@ -99,12 +99,16 @@ pub fn decode(data: &[u8]) -> Result<Vec<Entry>, ArchiveError> {
     let mut reader = Reader(data);
     let count = reader.number()? as usize;
     require(count <= MAX_ENTRIES + 1, ArchiveError::TooManyEntries)?;
-    let (mut entries, mut content_bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut content_bytes = 0;
     let mut is_folder_at = BTreeMap::<&[u8], bool>::new();
     for _ in 0..count {
         let is_folder = reader.number()? != 0;
-        let (mode, uid, gid) = (reader.number()?, reader.number()?, reader.number()?);
-        let (path, content) = (reader.bytes()?, reader.bytes()?);
+        let mode = reader.number()?;
+        let uid = reader.number()?;
+        let gid = reader.number()?;
+        let path = reader.bytes()?;
+        let content = reader.bytes()?;
         content_bytes += content.len();
         require(content_bytes <= MAX_CONTENT_BYTES, ArchiveError::TooLarge)?;
         let is_in_tree = match entries.is_empty() {

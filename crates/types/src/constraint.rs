@@ -96,7 +96,8 @@ impl FromStr for Constraint {
             (None, Some((key, value))) => (key, Op::Ne, value),
             (None, None) => return Err(InvalidConstraint::Operator),
         };
-        let (key, value) = (key.trim(), value.trim());
+        let key = key.trim();
+        let value = value.trim();
         if !is_key(key) {
             return Err(InvalidConstraint::Key { key: key.to_owned() });
         }

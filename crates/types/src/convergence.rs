@@ -50,7 +50,8 @@ impl WaitCursor {
     /// The start of a wait for this version of the service.
     #[must_use]
     pub fn after_change(service: &Service) -> Self {
-        let (changed_at, initial_update) = (service.meta.updated_at, service.update_status.clone());
+        let changed_at = service.meta.updated_at;
+        let initial_update = service.update_status.clone();
         Self { index: service.meta.version, changed_at, initial_update, ..Self::default() }
     }
 }

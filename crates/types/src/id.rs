@@ -133,7 +133,8 @@ ids! {
 /// always decides, which is cheaper than calling `memcmp`.
 #[inline]
 fn order(a: &[u8; ID_LEN], b: &[u8; ID_LEN]) -> Ordering {
-    let ((a, a_rest), (b, b_rest)) = (a.as_chunks::<8>(), b.as_chunks::<8>());
+    let (a, a_rest) = a.as_chunks::<8>();
+    let (b, b_rest) = b.as_chunks::<8>();
     for (a, b) in a.iter().zip(b) {
         if a != b {
             return u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b));
@@ -325,7 +326,8 @@ mod tests {
         let mut names = BTreeSet::new();
         for _ in 0..100_000 {
             let id: TaskId = ids.draw();
-            let (hex, name) = (id.to_hex(), id.short_hex());
+            let hex = id.to_hex();
+            let name = id.short_hex();
             assert!(hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()), "{hex}");
             assert!(name.len() == 12 && name.starts_with('c') && hex.starts_with(&name), "{name}");
             assert!(names.insert(name), "{hex}");

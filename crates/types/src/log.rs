@@ -129,7 +129,8 @@ fn options(driver: &str) -> Option<&'static (&'static str, &'static str, &'stati
 }
 
 fn files(driver: &Driver) -> Result<LogFiles, String> {
-    let (mut files, options) = (LogFiles::DEFAULT, &driver.options);
+    let mut files = LogFiles::DEFAULT;
+    let options = &driver.options;
     let is_local = driver.name == "local";
     if !is_local && options.contains_key(MAX_FILE) && !options.contains_key(MAX_SIZE) {
         return Err(format!("{MAX_FILE} needs {MAX_SIZE}"));

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn label_allows_dots_and_long_names_and_is_added_only_where_needed() {
-        let (long, too_long) = ("a".repeat(128), "a".repeat(129));
+        let long = "a".repeat(128);
+        let too_long = "a".repeat(129);
         for (rule, name, before, after) in [
             (NameRule::Dns, "s_web", true, true),
             (NameRule::Dns, "s_wazuh.manager", false, true),

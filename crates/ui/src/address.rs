@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn every_link_leads_to_its_page() {
-        let (name, mut ids) = (|| "a/b c?=&\"ä".to_owned(), IdSource::seeded(1));
+        let name = || "a/b c?=&\"ä".to_owned();
+        let mut ids = IdSource::seeded(1);
         for address in [
             Address::Overview,
             Address::Stacks,

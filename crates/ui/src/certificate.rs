@@ -35,7 +35,8 @@ impl Certificates {
 
     /// `None` until the leader of a new cluster has made the internal root.
     pub(crate) fn choose(&self, name: Option<&str>, local: IpAddr) -> Option<BrowserIdentity> {
-        let (snapshot, now) = (self.manager.raft().snapshot(), Timestamp::now());
+        let snapshot = self.manager.raft().snapshot();
+        let now = Timestamp::now();
         let cluster = snapshot.cluster()?;
         let host = cluster.spec.https.ui_host();
         let host =

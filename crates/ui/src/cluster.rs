@@ -61,7 +61,8 @@ impl Cluster {
             client.managers(),
             client.problems(),
         )?;
-        let (mut services, mut nodes) = (services.value, nodes.value);
+        let mut services = services.value;
+        let mut nodes = nodes.value;
         services.sort_by(|a, b| {
             let by_stack = stack(a).is_empty().cmp(&stack(b).is_empty());
             by_stack.then(natural_cmp(stack(a), stack(b))).then(natural_cmp(name(a), name(b)))
@@ -278,7 +279,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failed_lookup_of_a_task_is_an_error_and_not_a_missing_task() {
-        let (client, cluster) = (Client::unix("/nowhere".as_ref()), Cluster::default());
+        let client = Client::unix("/nowhere".as_ref());
+        let cluster = Cluster::default();
 
         let filter = cluster.task_filter(&client, &Address::Task(TaskId::MIN), &cluster).await;
 

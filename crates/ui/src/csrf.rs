@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn other_sites_and_ports_may_only_link_to_a_page() {
-        let (site, dest) = ("sec-fetch-site", "sec-fetch-dest");
+        let site = "sec-fetch-site";
+        let dest = "sec-fetch-dest";
         let cases: [(&str, Headers<'_>, bool); 13] = [
             ("GET", &[], true),
             ("GET", &[(site, "same-origin"), (dest, "empty")], true),

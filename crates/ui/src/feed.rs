@@ -151,7 +151,9 @@ mod tests {
         attributes: &[(&str, &str)],
     ) -> ObjectEvent {
         let attributes = attributes.iter().map(|(key, value)| ((*key).into(), (*value).into()));
-        let (at, id, name) = (Timestamp(1), "id".to_owned(), name.to_owned());
+        let at = Timestamp(1);
+        let id = "id".to_owned();
+        let name = name.to_owned();
         ObjectEvent { at, kind, action, id, name, attributes: attributes.collect() }
     }
 

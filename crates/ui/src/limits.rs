@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn a_user_at_its_limit_blocks_no_other_user() {
-        let (limits, mut ids) = (Limits::default(), IdSource::seeded(1));
+        let limits = Limits::default();
+        let mut ids = IdSource::seeded(1);
         let all_of = |user| std::iter::from_fn(|| limits.admit(user)).collect::<Vec<_>>();
 
         let greedy = all_of(None);

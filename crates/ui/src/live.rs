@@ -82,7 +82,8 @@ async fn send_pages(
         let earlier = latest.borrow().clone();
         let cluster = Arc::new(Cluster::read(client, address, &earlier).await?);
         let page = {
-            let (readings, now) = (readings.borrow_and_update(), Timestamp::now());
+            let readings = readings.borrow_and_update();
+            let now = Timestamp::now();
             let feed = Some(&feed);
             view::update(
                 address,
@@ -153,8 +154,9 @@ async fn read_forecasts(
 ) {
     let shows_stacks = matches!(address, Address::Overview | Address::Stacks | Address::Stack(_));
     while shows_stacks && clusters.changed().await.is_ok() {
-        let (cluster, began, mut forecasts) =
-            (clusters.borrow().clone(), Instant::now(), Vec::new());
+        let cluster = clusters.borrow().clone();
+        let began = Instant::now();
+        let mut forecasts = Vec::new();
         let mut nodes: Vec<_> = cluster.nodes.iter().filter(|it| it.is_up()).collect();
         nodes.sort_by_key(|it| std::cmp::Reverse((it.volumes.len(), it.is_manager())));
         for node in nodes.into_iter().take(MAX_FORECASTS) {

@@ -42,7 +42,8 @@ pub(crate) async fn answer(server: Arc<Server>, request: Parts) -> Result<Respon
 }
 
 async fn route(server: &Server, request: &Parts) -> Response {
-    let (path, headers) = (request.uri.path(), &request.headers);
+    let path = request.uri.path();
+    let headers = &request.headers;
     let is_post = request.method == Method::POST;
     if !is_post && request.method != Method::GET {
         return refusal(StatusCode::METHOD_NOT_ALLOWED, "The page takes only GET and POST.");
@@ -83,7 +84,8 @@ async fn route(server: &Server, request: &Parts) -> Response {
 
 /// Answers with a page, or with one of its streams.
 async fn read(streams: Streams<'_>, visitor: Visitor, request: &Parts) -> Response {
-    let (path, query) = (request.uri.path(), request.uri.query().unwrap_or_default());
+    let path = request.uri.path();
+    let query = request.uri.query().unwrap_or_default();
     if let Some(address) = path.strip_prefix("/live/").and_then(Address::parse) {
         return streams.answer("text/event-stream", |sender| async move {
             tokio::select! {

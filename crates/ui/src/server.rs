@@ -60,7 +60,8 @@ pub(crate) struct Server {
 /// Serves the page until the manager stops. Dropping the future closes all connections too.
 pub async fn serve(options: Options) {
     let Options { listener, manager, advertised, connect, tracker } = options;
-    let (sessions, stopping) = (manager.page_sessions(), manager.stopping());
+    let sessions = manager.page_sessions();
+    let stopping = manager.stopping();
     let _close_all = stopping.clone().drop_guard();
     let server = Arc::new(Server { sessions, connect, limits: Limits::default() });
     let certificates = Certificates::new(manager, advertised);
@@ -68,7 +69,8 @@ pub async fn serve(options: Options) {
         serve_browsers(listener, move |name, local| certificates.choose(name, local), stopping);
     let mut accepted = pin!(accepted);
     while let Some(connection) = accepted.next().await {
-        let (server, revoked) = (server.clone(), connection.permit.revocation());
+        let server = server.clone();
+        let revoked = connection.permit.revocation();
         tracker.spawn(async move { revoked.run_until_cancelled(attend(server, connection)).await });
     }
 }

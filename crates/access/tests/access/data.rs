@@ -29,8 +29,8 @@ fn a_spec_names_only_the_deployers_own_data() {
         assert_spec(&world, |it| world.add_secret(it, name), expected, name);
         assert_spec(&world, |it| world.add_config(it, name), expected, name);
     }
-    let (label, own_volume) =
-        ("with --label com.docker.stack.namespace=STACK", "use a volume that");
+    let label = "with --label com.docker.stack.namespace=STACK";
+    let own_volume = "use a volume that";
     assert_spec(&world, |it| world.add_secret(it, "shop_loose"), label, "secret");
     assert_spec(&world, |it| world.add_config(it, "shop_loose"), label, "config");
     for (source, expected) in [

@@ -65,8 +65,10 @@ fn a_service_with_host_access_can_only_be_scaled_and_restarted() {
     for (setting, give) in HOST_ACCESS {
         let mut world = World::new();
         world.apply(&[world.update("shop_web", give)]);
-        let (service, task) = (world.service("shop_web").id, world.task("shop_web").id);
-        let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+        let service = world.service("shop_web").id;
+        let task = world.task("shop_web").id;
+        let desired = TaskState::Shutdown;
+        let reason = Reason::Restarted;
         let refused = "which has host access";
         for (change, expected) in [
             (world.update("shop_web", |it| it.mode = ServiceMode::Replicated { replicas: 0 }), ""),

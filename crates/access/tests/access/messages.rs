@@ -100,7 +100,8 @@ fn viewer_gets_no_output_of_a_debug_session() {
     if let swarm_types::spec::task::TaskRuntime::Container(it) = &mut session.spec.runtime {
         it.target_task = Some(web.id);
     }
-    let (session, session_id) = (std::sync::Arc::new(session), id());
+    let session = std::sync::Arc::new(session);
+    let session_id = id();
     let logs = |tasks: &[swarm_types::TaskId]| {
         let tasks = tasks.iter().copied().map(field::put_id).collect();
         v1::LogsRequest { tasks, ..Default::default() }.encode_to_vec()
@@ -109,7 +110,8 @@ fn viewer_gets_no_output_of_a_debug_session() {
         let cx = Context { caller, state: Some(&world.0), local_task: &|_| Some(session.clone()) };
         call("/swarm.v1.Tasks/Logs").request.unwrap()(&cx, &logs(tasks))
     };
-    let (viewer, both) = (user(Role::Viewer, &["shop"]), [web.id, session_id]);
+    let viewer = user(Role::Viewer, &["shop"]);
+    let both = [web.id, session_id];
 
     assert_eq!(passed(&ann(), &both), Ok(Some(logs(&both))));
     assert_eq!(passed(&viewer, &both), Ok(Some(logs(&[web.id]))));
@@ -118,7 +120,8 @@ fn viewer_gets_no_output_of_a_debug_session() {
 
 #[test]
 fn logs_and_usage_of_removed_tasks_need_their_stack() {
-    let (world, viewer) = (World::new(), user(Role::Viewer, &["shop"]));
+    let world = World::new();
+    let viewer = user(Role::Viewer, &["shop"]);
     let cx = Context { caller: &viewer, state: Some(&world.0), local_task: &|_| None };
     let passes = |path, request: Vec<u8>| call(path).request.unwrap()(&cx, &request).is_ok();
     let logs = |stack: &str, tasks| {
@@ -277,7 +280,8 @@ fn a_deployer_cannot_try_guesses_of_other_secrets() {
 
 #[test]
 fn a_new_object_gets_the_stack_that_its_name_begins_with() {
-    let (world, caller) = (World::new(), user(Role::Deployer, &["shop", "shop_eu", "pr-*"]));
+    let world = World::new();
+    let caller = user(Role::Deployer, &["shop", "shop_eu", "pr-*"]);
     for (name, label, expected) in [
         ("pr-7_db_key", "", Some("pr-7")),
         ("pr-*_key", "", None),
@@ -304,13 +308,13 @@ fn a_new_object_gets_the_stack_that_its_name_begins_with() {
 fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
     let (name, config) =
         if stack == "shop" { ("shop_web", "shop_own") } else { ("bank_db", "bank_data") };
-    let (stored, config) =
-        (world.0.service_by_name(name).unwrap(), world.0.config_by_name(config).unwrap());
+    let stored = world.0.service_by_name(name).unwrap();
+    let config = world.0.config_by_name(config).unwrap();
     let error = format!("{UNHEALTHY}: {PASSWORD}");
     let mut task = world.task(name).clone();
     task.status.err.clone_from(&error);
-    let (service, one_task) =
-        (|| Some(v1::Service::from(stored.as_ref())), || v1::Task::from(&task));
+    let service = || Some(v1::Service::from(stored.as_ref()));
+    let one_task = || v1::Task::from(&task);
     let listed = || v1::ListedService { service: service(), ..Default::default() };
     let mut writer = TemplateWriter::new();
     let tasks = vec![writer.task(&task)];
@@ -331,7 +335,8 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
     let failure = v1::DeploymentFailure { message: error.clone(), ..Default::default() };
     let view =
         v1::DeploymentView { stack: stack.into(), failures: vec![failure], ..Default::default() };
-    let (kind, attributes) = (v1::ObjectKind::Task.into(), [("error".into(), error)].into());
+    let kind = v1::ObjectKind::Task.into();
+    let attributes = [("error".into(), error)].into();
     let event = v1::ObjectEvent { kind, attributes, stack: stack.into(), ..Default::default() };
     let history = |object: Object| {
         let change = v1::PastChange { before: encode_object(&object), ..Default::default() };
@@ -339,7 +344,8 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
             vec![v1::HistoryEntry { change: Some(change), after: encode_object(&object) }];
         v1::ListHistoryResponse { entries, ..Default::default() }.encode_to_vec()
     };
-    let (config_message, templates) = (Some(config.as_ref().into()), writer.into_templates());
+    let config_message = Some(config.as_ref().into());
+    let templates = writer.into_templates();
     vec![
         (
             "Control/ListServices",
@@ -436,10 +442,8 @@ fn lists_of_objects_without_values_show_only_own_stacks() {
     };
     let local = |name: &str| v1::LocalVolume { name: name.into(), ..Default::default() };
     let networks = || state.networks().map(|it| it.as_ref().into()).collect();
-    let (secrets, configs) = (
-        state.secrets().map(|it| it.as_ref().into()),
-        state.configs().map(|it| it.as_ref().into()),
-    );
+    let secrets = state.secrets().map(|it| it.as_ref().into());
+    let configs = state.configs().map(|it| it.as_ref().into());
     let mut node = v1::Node::from(state.nodes().next().unwrap().as_ref());
     node.volumes.push(v1::ReportedVolume { name: "shop_own".into(), ..Default::default() });
     for (name, message) in [
@@ -514,7 +518,8 @@ fn visible_tasks_keep_their_templates() {
 
 #[test]
 fn plain_containers_and_images_lose_their_environment() {
-    let (world, viewer) = (World::new(), user(Role::Viewer, &["*"]));
+    let world = World::new();
+    let viewer = user(Role::Viewer, &["*"]);
     let task = world.task("loose");
     let annotations = [("token".to_owned(), PASSWORD.to_owned())].into();
     let options = Some(v1::HostOptions { annotations, ..Default::default() });
@@ -540,7 +545,8 @@ fn plain_containers_and_images_lose_their_environment() {
 
 #[test]
 fn stats_events_and_images_of_others_are_left_out() {
-    let (world, viewer) = (World::new(), user(Role::Viewer, &["shop"]));
+    let world = World::new();
+    let viewer = user(Role::Viewer, &["shop"]);
     let stats = |services: &[&str]| {
         let sample = |it: &&str| v1::TaskStats {
             task: field::put_id(world.task(it).id),

@@ -200,12 +200,14 @@ impl World {
     }
 
     pub(crate) fn add_secret(&self, spec: &mut ServiceSpec, name: &str) {
-        let (id, name) = (self.0.secret_by_name(name).unwrap().id, name.to_owned());
+        let id = self.0.secret_by_name(name).unwrap().id;
+        let name = name.to_owned();
         container(spec).secrets.push(SecretReference { id, name, target: FileTarget::default() });
     }
 
     pub(crate) fn add_config(&self, spec: &mut ServiceSpec, name: &str) {
-        let (id, name) = (self.0.config_by_name(name).unwrap().id, name.to_owned());
+        let id = self.0.config_by_name(name).unwrap().id;
+        let name = name.to_owned();
         container(spec).configs.push(ConfigReference { id, name, target: None });
     }
 
@@ -248,7 +250,8 @@ pub(crate) fn publish(spec: &mut ServiceSpec, published: u16, mode: PublishMode)
 }
 
 pub(crate) fn bind(spec: &mut ServiceSpec, source: &str) {
-    let (source, target) = (source.to_owned(), "/host".to_owned());
+    let source = source.to_owned();
+    let target = "/host".to_owned();
     container(spec).mounts.push(Mount {
         kind: MountKind::Bind,
         source,

@@ -79,7 +79,8 @@ fn a_container_keeps_the_ports_and_networks_that_an_admin_has_written() {
         publish(it, 80, PublishMode::Ingress);
         world.join(it, "bank_data");
     })]);
-    let (name, rights) = ("updater".to_owned(), ann().rights);
+    let name = "updater".to_owned();
+    let rights = ann().rights;
     let principal = Principal::Container(Box::new(ContainerPrincipal { name, rights }));
     let updater = Caller { principal, ..ann() };
 
@@ -130,8 +131,8 @@ fn only_unreserved_objects_of_own_stacks_can_be_changed() {
         ("bank_data", "bank"),
         ("shop_loose", "outside"),
     ] {
-        let (secret, config) =
-            (world.0.secret_by_name(name).unwrap(), world.0.config_by_name(name).unwrap());
+        let secret = world.0.secret_by_name(name).unwrap();
+        let config = world.0.config_by_name(name).unwrap();
         let volume = world.0.volume_by_name(name).unwrap().id;
         let mut older = secret.spec.annotations.clone();
         older.fields.version_of = Some(std::mem::take(&mut older.name));
@@ -159,8 +160,9 @@ fn only_unreserved_objects_of_own_stacks_can_be_changed() {
         }
     }
     let node = world.0.nodes().next().unwrap().id;
-    let (task, desired, reason) =
-        (world.task("bank_db").id, TaskState::Shutdown, Reason::Restarted);
+    let task = world.task("bank_db").id;
+    let desired = TaskState::Shutdown;
+    let reason = Reason::Restarted;
     for (change, expected) in [
         (Change::RemoveService(world.service("shop_web").id), ""),
         (Change::RemoveService(world.service("bank_db").id), "bank"),

@@ -252,7 +252,8 @@ impl Attachments {
     pub fn list(&self) -> Vec<v1::Attachment> {
         let tasks = self.tasks.subscribe();
         let tasks = tasks.borrow();
-        let (records, networks) = (self.records.all(), self.networks());
+        let records = self.records.all();
+        let networks = self.networks();
         let of_others = records.iter().filter(|record| !record.is_own());
         of_others.map(|it| self.to_attached(it, tasks.get(&it.task), &networks)).collect()
     }

@@ -195,7 +195,8 @@ mod tests {
             netns,
         };
         let there = netns::number(Path::new(&own)).unwrap();
-        let (alive, lost) = (record("a", there), record("b", there + 1));
+        let alive = record("a", there);
+        let lost = record("b", there + 1);
         let keys = ["a", "b"].map(|container| Key::of(container, "eth0").unwrap());
         records.keep(&keys[0], &alive).unwrap();
         records.keep(&keys[1], &lost).unwrap();

@@ -229,7 +229,8 @@ mod tests {
 
     #[test]
     fn valid_ports_and_volumes_of_the_image_are_added() {
-        let (exposed, volumes) = (words("80/tcp 53/udp http"), words("/data relative /"));
+        let exposed = words("80/tcp 53/udp http");
+        let volumes = words("/data relative /");
         let image = ImageConfig { exposed, volumes, ..ImageConfig::default() };
         let mut request =
             ContainerSettings { exposed_ports: words("80"), ..ContainerSettings::default() };
@@ -242,7 +243,8 @@ mod tests {
 
     #[test]
     fn first_mount_keeps_its_path() {
-        let (mut request, mut spec) = (ContainerSettings::default(), ContainerSpec::default());
+        let mut request = ContainerSettings::default();
+        let mut spec = ContainerSpec::default();
 
         add_mount(&mut request, &mut spec, volume("db", "/data"), Form::Inherited);
         add_mount(&mut request, &mut spec, volume("", "/data/"), Form::Declared);
@@ -252,7 +254,8 @@ mod tests {
 
     #[test]
     fn shared_mount_has_the_data_of_its_owner_and_no_more_rights() {
-        let (owner, anonymous) = (TaskId::MIN, volume("", "/data"));
+        let owner = TaskId::MIN;
+        let anonymous = volume("", "/data");
 
         let shared = shared_mount(&anonymous, owner, true);
         let passed_on = shared_mount(&shared, TaskId::MAX, false);
@@ -265,7 +268,8 @@ mod tests {
 
     #[test]
     fn other_volume_driver_is_refused_only_with_a_volume() {
-        let (mut request, mut spec) = (ContainerSettings::default(), ContainerSpec::default());
+        let mut request = ContainerSettings::default();
+        let mut spec = ContainerSpec::default();
         request.notation.get_or_insert_default().volume_driver = "rexray".into();
         assert!(check_volume_driver(&request, &spec).is_ok());
 

@@ -83,7 +83,8 @@ impl Owner {
     /// Connects a container that runs, or one that is about to start with [`Phase::Created`].
     pub(super) async fn connect_in(&mut self, phase: Phase) -> Result<(), ExecError> {
         let request = self.record.settings.clone().unwrap_or_default();
-        let (networks, executor) = (&self.parts.networks, &self.parts.executor);
+        let networks = &self.parts.networks;
+        let executor = &self.parts.executor;
         if let Some(of) = self.network_of() {
             let is_there = netns::number(&networks.netns(of.container)).is_some();
             return if is_there { Ok(()) } else { Err(not_running(of.container)) };
@@ -105,7 +106,8 @@ impl Owner {
         self.live.endpoints = self.endpoints(attached.as_ref()).await?;
         let ports = config::bound(&task, attached.as_ref());
         let has_ipv6 = attached.is_some_and(|it| it.has_ipv6);
-        (self.live.ports, self.live.hosts) = (by_version(ports, has_ipv6), hosts);
+        self.live.ports = by_version(ports, has_ipv6);
+        self.live.hosts = hosts;
         Ok(())
     }
 
@@ -126,7 +128,8 @@ impl Owner {
         &self,
         attached: Option<&Attached>,
     ) -> Result<Vec<ContainerEndpoint>, ExecError> {
-        let (networks, mut attachments) = (&self.parts.networks, self.task.networks.iter());
+        let networks = &self.parts.networks;
+        let mut attachments = self.task.networks.iter();
         let mut endpoints = Vec::new();
         for wanted in self.networks() {
             let chosen = mac_of(&wanted).ok().flatten();
@@ -136,8 +139,10 @@ impl Owner {
                 (None, attached.address, prefix, attached.gateway, chosen)
             } else {
                 let Some(attachment) = attachments.next() else { break };
-                let (id, own) = (attachment.network, attachment.addresses.first());
-                let (address, prefix) = (own.map(IpNetwork::ip), own.map_or(0, IpNetwork::prefix));
+                let id = attachment.network;
+                let own = attachment.addresses.first();
+                let address = own.map(IpNetwork::ip);
+                let prefix = own.map_or(0, IpNetwork::prefix);
                 let chosen = chosen.filter(|_| networks.is_local(id));
                 (Some(id), address, prefix, networks.gateway_of(id, IpAddr::is_ipv4), chosen)
             };
@@ -217,7 +222,8 @@ impl Owner {
         }
         let wanted = self.parts.checked(wanted)?;
         if self.runs() && networks.iter().any(|it| it.network == wanted.network) {
-            let (name, network) = (self.task.name(), wanted.network);
+            let name = self.task.name();
+            let network = wanted.network;
             let why = format!("endpoint with name {name} already exists in network {network}");
             return Err(ContainerError::EndpointTaken(why));
         }
@@ -228,7 +234,8 @@ impl Owner {
     }
 
     pub(super) async fn remove_network(&mut self, wanted: &str) -> Result<(), ContainerError> {
-        let (before, mut networks) = (self.networks(), self.networks());
+        let before = self.networks();
+        let mut networks = self.networks();
         let name = self.parts.network_name(wanted).unwrap_or_else(|_| wanted.to_owned());
         networks.retain(|it| it.network != name);
         if networks == before {
@@ -268,7 +275,8 @@ impl Owner {
         if on_host || self.network_of().is_some() {
             return Err(ContainerError::Invalid(ON_HOST.to_owned()));
         }
-        let (before, had_links) = (self.record.clone(), !self.bridge_links().is_empty());
+        let before = self.record.clone();
+        let had_links = !self.bridge_links().is_empty();
         let request = self.record.settings.get_or_insert_default();
         request.networks = networks;
         request.spec.get_or_insert_default().networks = others;

@@ -97,7 +97,8 @@ impl Owner {
 
     /// Gives the container the variables of its links on `bridge`, before it starts.
     pub(super) async fn set_env_of_links(&self) -> Result<(), ContainerError> {
-        let (linked, runtime) = (self.linked(), &self.parts.executor.runtime);
+        let linked = self.linked();
+        let runtime = &self.parts.executor.runtime;
         let mut pairs = Vec::new();
         for Linked { alias, peer, .. } in linked.iter().filter(|it| it.peer.pid != 0) {
             let Some((address, spec)) = peer.on_bridge.zip(peer.template.spec.container()) else {

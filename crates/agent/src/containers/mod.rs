@@ -267,7 +267,8 @@ impl Containers {
         });
         let peers = watch::Sender::new(peers.collect());
         let parts = Arc::new(Parts { executor, networks, files_of_tasks, records, peers });
-        let (all, reserved) = (Mutex::default(), Arc::default());
+        let all = Mutex::default();
+        let reserved = Arc::default();
         let containers = Self(Arc::new(Inner { parts, all, reserved, _resolv: resolv }));
         for record in known {
             let id = record.id.clone();
@@ -294,7 +295,8 @@ impl Containers {
         let view = Arc::new(view);
         let readers = Arc::new(RwLock::default());
         let parts = Arc::clone(&self.0.parts);
-        let (live, of_owner) = (Live::default(), Arc::clone(&readers));
+        let live = Live::default();
+        let of_owner = Arc::clone(&readers);
         let mut owner =
             Owner { parts, record, task, requests: inbox, view, readers: of_owner, live };
         owner.publish();
@@ -356,7 +358,8 @@ impl Containers {
         let mut reserved = self.0.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         let holder = all.iter().find(|(_, entry)| entry.has_name(name)).map(|(id, _)| *id);
         if let Some(holder) = holder.or_else(|| reserved.get(name).copied()) {
-            let (name, holder) = (name.to_owned(), holder.to_hex());
+            let name = name.to_owned();
+            let holder = holder.to_hex();
             return Err(ContainerError::NameTaken { name, holder });
         }
         reserved.insert(name.to_owned(), id);

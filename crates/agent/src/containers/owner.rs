@@ -196,8 +196,10 @@ impl Owner {
     }
 
     async fn event(&mut self, peers: &mut watch::Receiver<Peers>) -> Event {
-        let (phase, due) = (self.record.phase(), self.live.due.unwrap_or_else(Instant::now));
-        let (needs_peers, may_start) = (self.needs_peers(), !self.waits_for_peer());
+        let phase = self.record.phase();
+        let due = self.live.due.unwrap_or_else(Instant::now);
+        let needs_peers = self.needs_peers();
+        let may_start = !self.waits_for_peer();
         let ended = self.parts.executor.wait_plain(self.task.id);
         tokio::select! {
             biased;
@@ -246,7 +248,8 @@ impl Owner {
             }
             Command::Start if runs => Ok(false),
             Command::Start => {
-                (self.record.restarts, self.live.pause) = (0, Duration::ZERO);
+                self.record.restarts = 0;
+                self.live.pause = Duration::ZERO;
                 let started = self.start().await;
                 let request = self.record.settings.as_ref();
                 if started.is_err() && request.is_some_and(|it| it.auto_remove) {
@@ -273,7 +276,8 @@ impl Owner {
                     self.stop(how).await?;
                     self.live.events.push(events::container_event(&self.task, "stop"));
                 }
-                (self.record.restarts, self.live.pause) = (0, Duration::ZERO);
+                self.record.restarts = 0;
+                self.live.pause = Duration::ZERO;
                 self.start().await.map(|()| true)
             }
             Command::Pause if phase == Phase::Running => {
@@ -379,7 +383,8 @@ impl Owner {
             let runs = matches!(phase, Phase::Running | Phase::Paused);
             let goes_on = view.container.started_at_ns == started && runs;
             view.health = view.health.take().filter(|_| goes_on);
-            (view.exits, view.exit_code) = (self.live.exits, self.record.exit_code);
+            view.exits = self.live.exits;
+            view.exit_code = self.record.exit_code;
             view.failed_starts = self.live.failed_starts;
             view.container = LocalContainer {
                 task: Some((&task).into()),

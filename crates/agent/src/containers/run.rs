@@ -115,7 +115,8 @@ impl Owner {
 
     /// Connects the container while runc creates its process. The command runs only after both.
     async fn connect_during_start(&mut self) -> Result<(), ExecError> {
-        let (parts, id) = (Arc::clone(&self.parts), self.id());
+        let parts = Arc::clone(&self.parts);
+        let id = self.id();
         parts.networks.create_namespace(id).await?;
         let (permission, permitted) = oneshot::channel();
         let connect = async {
@@ -178,7 +179,8 @@ impl Owner {
         // It did not run, so the pauses grow.
         let failed = ContainerRecord { finished_at_ns: 0, ..self.record.clone() };
         let Some(pause) = restart::pause(&failed, self.live.pause) else { return };
-        (self.live.pause, self.live.due) = (pause, Some(Instant::now() + pause));
+        self.live.pause = pause;
+        self.live.due = Some(Instant::now() + pause);
         self.record.set_phase(Phase::Restarting);
         if let Err(error) = self.keep() {
             warn!(container = %self.id(), %error, "cannot record a restart");
@@ -201,7 +203,8 @@ impl Owner {
         let own = self.task.spec().container().map(|it| it.stop_grace_period);
         let grace = how.grace.or(own).unwrap_or_default();
         let own = self.task.spec().container().and_then(|it| it.stop_signal.parse().ok());
-        let (signal, began) = (how.signal.or(own).unwrap_or(Signal::TERM), Instant::now());
+        let signal = how.signal.or(own).unwrap_or(Signal::TERM);
+        let began = Instant::now();
         self.publish_kill(signal);
         if how.signal.is_some() {
             self.parts.executor.runtime.stop(self.id().as_str(), how.signal, grace).await?;
@@ -217,7 +220,8 @@ impl Owner {
 
     /// Notes the end of the process, and what follows.
     pub(super) async fn ended(&mut self, exit: Option<Exit>) {
-        let (executor, id) = (&self.parts.executor, self.id());
+        let executor = &self.parts.executor;
+        let id = self.id();
         let (reaped, freed) = tokio::join!(executor.reap(id), executor.free(id));
         if let Err(error) = reaped {
             info!(container = %self.id(), error = error.in_full(), "cannot stop the shim");
@@ -231,7 +235,8 @@ impl Owner {
         let request = self.record.settings.as_ref();
         let phase = match restart::pause(&self.record, self.live.pause) {
             Some(pause) => {
-                (self.live.pause, self.live.due) = (pause, Some(Instant::now() + pause));
+                self.live.pause = pause;
+                self.live.due = Some(Instant::now() + pause);
                 Phase::Restarting
             }
             None if request.is_some_and(|it| it.auto_remove) => Phase::Removing,
@@ -267,7 +272,8 @@ impl Owner {
     /// Removes a container in phase `Removing`. Its ports are released after its process has ended.
     pub(super) async fn complete_removal(&mut self) -> Result<(), ContainerError> {
         // An earlier daemon, or a start that containerd did not answer, may have left an unknown process.
-        let (executor, id) = (&self.parts.executor, self.id());
+        let executor = &self.parts.executor;
+        let id = self.id();
         let exit = executor.stop_process(id, Some(Signal::KILL), Duration::ZERO).await?;
         if self.live.pid != 0 {
             self.note_exit(exit);

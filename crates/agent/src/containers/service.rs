@@ -135,7 +135,8 @@ fn next_start_fails(
     before: &ContainerView,
     mut view: watch::Receiver<ContainerView>,
 ) -> Option<BoxFuture<'static, bool>> {
-    let (started, failures) = (before.container.started_at_ns, before.failed_starts);
+    let started = before.container.started_at_ns;
+    let failures = before.failed_starts;
     let fails = async move {
         let is_over = view
             .wait_for(|it| it.container.started_at_ns != started || it.failed_starts != failures);
@@ -228,7 +229,8 @@ impl Session {
 
     /// The error, and a session that has ended.
     fn failed(mut self, error: Error) -> (Result<v1::AttachResponse, Status>, Self) {
-        (self.log, self.attached) = (None, None);
+        self.log = None;
+        self.attached = None;
         (Err(refused(error.into())), self)
     }
 }

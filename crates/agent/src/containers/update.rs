@@ -30,7 +30,8 @@ impl Owner {
         let task = records::task(&record)?;
         validate::limits(&task.spec().resources, &request, &host)
             .map_err(ContainerError::Invalid)?;
-        let (limits, cgroup) = (resources(task.spec()), cgroup(task.spec(), &request));
+        let limits = resources(task.spec());
+        let cgroup = cgroup(task.spec(), &request);
         let updated =
             self.parts.executor.runtime.update(self.task.id.as_str(), limits, &cgroup).await;
         updated.map_err(|error| refusal("update", error))?;

@@ -158,7 +158,8 @@ pub(super) fn limits(
 }
 
 fn memory(resources: &Resources) -> Checked {
-    let (limit, reserved) = (resources.limits.memory_bytes, resources.reservations.memory_bytes);
+    let limit = resources.limits.memory_bytes;
+    let reserved = resources.reservations.memory_bytes;
     refuse(limit != 0 && limit < MIN_MEMORY_BYTES, "Minimum memory limit allowed is 6MB")?;
     refuse(
         limit > 0 && resources.swap_bytes.is_some_and(|swap| swap < -1),

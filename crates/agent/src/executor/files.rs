@@ -204,7 +204,8 @@ mod tests {
 
         let node = Ipv4Addr::new(172, 29, 0, 1);
         let wanted = |spec, name, connected| wanted(spec, name, connected, node);
-        let (cluster, bridge) = (connected(true), connected(false));
+        let cluster = connected(true);
+        let bridge = connected(false);
         assert_eq!(names(wanted(&plain, None, None)), ["resolv.conf"]);
         let hosts = list(&["1.2.3.4 x", "host-gateway gw"]);
         let asks = ContainerSpec { hosts, ..ContainerSpec::default() };

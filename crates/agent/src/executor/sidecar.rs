@@ -61,7 +61,8 @@ impl Containerd {
                     && directory == Some(self.files.as_path())
             };
             config.files = shared.files.into_iter().filter(is_generated).collect();
-            (config.network, config.hostname) = (shared.network, shared.hostname);
+            config.network = shared.network;
+            config.hostname = shared.hostname;
         }
         let list = self.sidecar_list(primary);
         let listed =

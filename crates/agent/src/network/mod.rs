@@ -267,7 +267,8 @@ impl Networks {
         for update in changes.received {
             // The manager sends a complete assignment again later, which repairs this.
             let source = received.source.unwrap_or(Ipv4Addr::UNSPECIFIED);
-            let (id, digest) = (update.id.clone(), update.digest.clone());
+            let id = update.id.clone();
+            let digest = update.digest.clone();
             let is_in_sync = received.digests.remove(&id).is_some() || update.network.is_some();
             match merge(&mut received.networks, update, source) {
                 Ok(urgency) => {

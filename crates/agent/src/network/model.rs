@@ -36,7 +36,8 @@ pub(crate) fn merge(
     source: Ipv4Addr,
 ) -> Result<Urgency, DecodeError> {
     let id: NetworkId = field::id(&update.id, "network")?;
-    let (endpoints, services) = (endpoint_changes(&update)?, service_changes(&update)?);
+    let endpoints = endpoint_changes(&update)?;
+    let services = service_changes(&update)?;
     let mut urgency = Urgency::Low;
     if let Some(network) = update.network {
         let port = u16::try_from(update.data_path_port).ok().filter(|port| *port != 0);
@@ -246,7 +247,8 @@ mod tests {
         Arc::make_mut(network).endpoints.values_mut().next().unwrap().serving = true;
         let before = Arc::as_ptr(network);
         let mut remove = |address: &str| {
-            let (id, endpoints_removed) = (full().id, vec![address.to_owned()]);
+            let id = full().id;
+            let endpoints_removed = vec![address.to_owned()];
             let update =
                 v1::NetworkUpdate { id, endpoints_removed, ..v1::NetworkUpdate::default() };
             merge(&mut networks, update, SOURCE).unwrap()

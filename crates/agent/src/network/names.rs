@@ -27,7 +27,8 @@ impl Names {
     /// Writes the files for these networks, and starts the resolver once there is a network.
     pub(super) fn write(&mut self, networks: &ClusterNetworks) -> Result<(), NetError> {
         if !networks.is_empty() && self.process.is_none() {
-            let (program, run_dir) = (self.program.clone(), self.run_dir.clone());
+            let program = self.program.clone();
+            let run_dir = self.run_dir.clone();
             let process = async move { dns::keep_running(&program, &run_dir).await };
             self.process = Some(AbortOnDropHandle::new(tokio::spawn(process)));
         }

@@ -30,7 +30,8 @@ pub(crate) struct Progress {
 
 impl Default for Progress {
     fn default() -> Self {
-        let (applied, everywhere) = (watch::Sender::new(0), watch::Sender::new(0));
+        let applied = watch::Sender::new(0);
+        let everywhere = watch::Sender::new(0);
         Self {
             applied,
             everywhere,
@@ -80,7 +81,8 @@ impl Progress {
     /// `period`, or earlier if networks were applied or a task waits for other nodes.
     pub(crate) async fn heartbeat_due(&self, sent: u64, period: Duration) {
         let due = Instant::now() + period;
-        let (mut applied, mut waiting) = (self.applied.subscribe(), self.waiting.subscribe());
+        let mut applied = self.applied.subscribe();
+        let mut waiting = self.waiting.subscribe();
         let applied = async { drop(applied.wait_for(|applied| *applied != sent).await) };
         let waiting = async { drop(waiting.wait_for(|waiting| *waiting > 0).await) };
         let early = tokio::select! {
@@ -107,7 +109,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_wait_ends_when_all_nodes_are_there_or_after_ten_seconds() {
-        let (progress, begun) = (Progress::default(), Instant::now());
+        let progress = Progress::default();
+        let begun = Instant::now();
         progress.set_everywhere(5);
 
         progress.everywhere(5).await;
@@ -120,7 +123,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn heartbeat_is_early_when_progress_is_pending() {
-        let (progress, period) = (Progress::default(), Duration::from_secs(5));
+        let progress = Progress::default();
+        let period = Duration::from_secs(5);
         let timed = async |sent| {
             let begun = Instant::now();
             progress.heartbeat_due(sent, period).await;

@@ -32,9 +32,11 @@ fn task() -> Task {
     samples::task(1, |task| {
         let TaskRuntime::Container(spec) = &mut task.runtime else { panic!("no container") };
         spec.env.push("STAGE=test".to_owned());
-        let (id, name) = (secret(1), "key".to_owned());
+        let id = secret(1);
+        let name = "key".to_owned();
         spec.secrets.push(SecretReference { id, name, target: file("../key") });
-        let (id, name) = (config(2), "site".to_owned());
+        let id = config(2);
+        let name = "site".to_owned();
         spec.configs.push(ConfigReference { id, name, target: Some(file("/etc/site")) });
     })
 }
@@ -46,7 +48,9 @@ fn received(payloads: &Payloads, received: Vec<Payload>) {
 #[test]
 fn a_task_waits_for_its_secrets_and_finds_them_on_a_file_system_of_its_own() {
     let dir = tempfile::tempdir().unwrap();
-    let (payloads, task, node) = (Payloads::new(dir.path()), task(), NodeFacts::default());
+    let payloads = Payloads::new(dir.path());
+    let task = task();
+    let node = NodeFacts::default();
     received(&payloads, vec![payload(ObjectId::Secret(secret(1)), "canary")]);
 
     let waits = payloads.files(&task, &node).unwrap_err();
@@ -90,7 +94,9 @@ fn full_assignment_drops_unlisted_payloads() {
 #[test]
 fn a_template_that_fails_quotes_no_secret() {
     let dir = tempfile::tempdir().unwrap();
-    let (payloads, task, node) = (Payloads::new(dir.path()), task(), NodeFacts::default());
+    let payloads = Payloads::new(dir.path());
+    let task = task();
+    let node = NodeFacts::default();
     received(&payloads, vec![payload(ObjectId::Secret(secret(1)), "canary")]);
     let fails = |template| {
         received(&payloads, vec![payload(ObjectId::Config(config(2)), template)]);
@@ -106,7 +112,8 @@ fn a_template_that_fails_quotes_no_secret() {
 
 #[test]
 fn many_references_to_a_large_config_fail_the_task() {
-    let (payloads, id) = (Payloads::new(Path::new("/nonexistent")), config(1));
+    let payloads = Payloads::new(Path::new("/nonexistent"));
+    let id = config(1);
     received(&payloads, vec![payload(ObjectId::Config(id), &"x".repeat(1 << 20))]);
     let task = samples::task(1, |task| {
         let TaskRuntime::Container(spec) = &mut task.runtime else { panic!("no container") };
@@ -131,7 +138,8 @@ fn task_with_archives(payloads: &Payloads, archives: &[(&str, &Sensitive)]) -> T
         let TaskRuntime::Container(spec) = &mut task.runtime else { panic!("no container") };
         spec.mounts.push(Mount { target: "/app/var/data".to_owned(), ..Mount::default() });
         for (seed, &(target, data)) in (1..).zip(archives) {
-            let (id, templating) = (secret(seed), archive::DRIVER.to_owned());
+            let id = secret(seed);
+            let templating = archive::DRIVER.to_owned();
             let empty = payload(ObjectId::Secret(id), "");
             received(payloads, vec![Payload { data: data.clone(), templating, ..empty }]);
             spec.secrets.push(SecretReference { id, name: "site".into(), target: file(target) });

@@ -52,7 +52,8 @@ pub(super) fn add_mount_points(files: &[File], mounts: &[Mount]) -> io::Result<(
 
 /// `source` is the path of the host that will be mounted at `rest`, if there is one.
 fn add_mount_point(top: &Path, rest: &Path, source: Option<&Path>) -> io::Result<()> {
-    let (mut path, point) = (top.to_owned(), top.join(rest));
+    let mut path = top.to_owned();
+    let point = top.join(rest);
     for name in rest {
         if !path.is_dir() {
             // runc reports this, with the target in its message.

@@ -65,7 +65,8 @@ impl AssignmentStream {
         }
         let kind = message.kind();
         if kind == Kind::Incremental && self.last.as_ref() != Some(&message.applies_to) {
-            let (applies_to, last) = (message.applies_to, self.last.clone());
+            let applies_to = message.applies_to;
+            let last = self.last.clone();
             return Err(RejectedAssignment::Gap { applies_to, last });
         }
         let results_in = message.results_in.clone();
@@ -92,8 +93,11 @@ fn assignment(
         Kind::Incremental => Extent::Changes,
         Kind::Unspecified => return Err(RejectedAssignment::Unknown),
     };
-    let (mut tasks, mut unreadable, mut removed) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut networks, mut payloads) = (NetworkChanges::default(), PayloadChanges::default());
+    let mut tasks = Vec::new();
+    let mut unreadable = Vec::new();
+    let mut removed = Vec::new();
+    let mut networks = NetworkChanges::default();
+    let mut payloads = PayloadChanges::default();
     let mut skipped = 0;
     let templates: Vec<_> = message.templates.into_iter().map(template).collect();
     for update in message.updates {

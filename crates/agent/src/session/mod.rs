@@ -105,7 +105,8 @@ impl<E: Executor> Sessions<E> {
     /// Keeps a session open until `end` has a value or the store fails, then stops the runners.
     /// Containers keep running unless the node leaves the cluster.
     pub(crate) async fn run(mut self, end: watch::Receiver<Option<End>>) {
-        let (store, volumes) = (self.store.clone(), self.volumes.clone());
+        let store = self.store.clone();
+        let volumes = self.volumes.clone();
         let last = tokio::select! {
             how = ended(end) => {
                 match how {
@@ -160,7 +161,8 @@ impl<E: Executor> Sessions<E> {
     }
 
     async fn forever(&mut self) -> Infallible {
-        let (mut logged, mut heartbeat_period) = (LoggedErrors::default(), HEARTBEAT_PERIOD);
+        let mut logged = LoggedErrors::default();
+        let mut heartbeat_period = HEARTBEAT_PERIOD;
         loop {
             let Some((manager, channel)) = self.reached(&mut logged).await else {
                 // Half the time after which the managers declare this node down.
@@ -198,7 +200,8 @@ impl<E: Executor> Sessions<E> {
     /// Managers are dialed in parallel if one does not answer. Otherwise, after the loss of several
     /// managers, this node would be declared down before it found a working one.
     async fn reached(&mut self, logged: &mut LoggedErrors) -> Option<(String, Channel)> {
-        let (mut dialed, mut waited_for) = (FuturesUnordered::new(), Vec::new());
+        let mut dialed = FuturesUnordered::new();
+        let mut waited_for = Vec::new();
         loop {
             if dialed.is_empty() || self.managers.has_next() {
                 let manager = self.managers.next()?;
@@ -246,7 +249,8 @@ impl<E: Executor> Sessions<E> {
     /// Runs one session with `manager`. Returns its heartbeat period, if the session was opened,
     /// and why it ended.
     async fn session(&mut self, manager: &str, to: Channel) -> (Option<Duration>, Ended) {
-        let (description, sent_at) = ((self.describe)(), Instant::now());
+        let description = (self.describe)();
+        let sent_at = Instant::now();
         let open = match self.open(to, &description).await {
             Ok(open) => open,
             Err(ended) => return (None, ended),
@@ -268,7 +272,9 @@ impl<E: Executor> Sessions<E> {
             description,
             streams.clone(),
         );
-        let (managers, state, store) = (&mut self.managers, &self.state, &self.store);
+        let managers = &mut self.managers;
+        let state = &self.state;
+        let store = &self.store;
         let mut on_message = |message| learn(manager, message, managers, state, store);
         on_message(first);
         self.reporter.resend_all();
@@ -353,7 +359,8 @@ fn learn(
     if managers.replace(known) {
         store.hint(Change::Managers(managers.known()));
     }
-    let (manager, managers) = (manager.to_owned(), managers.known());
+    let manager = manager.to_owned();
+    let managers = managers.known();
     let tls = message.tls.and_then(|tls| tls.try_into().ok()).unwrap_or_default();
     state.send_replace(AgentState::Connected { manager, managers, node, tls });
 }

@@ -142,7 +142,8 @@ pub(crate) async fn open(
     let opened = timeout(OPEN_DEADLINE, opening).await.map_err(|_| Ended::Silent { what })?;
     let (first, messages) = opened.map_err(Ended::refused(what))?;
     let first = first.ok_or_else(|| Ended::closed(what))?;
-    let (id, epoch) = (first.session_id.clone(), first.epoch);
+    let id = first.session_id.clone();
+    let epoch = first.epoch;
     let period = period(first.heartbeat_period_ms, swarm_types::defaults::HEARTBEAT_PERIOD);
     Ok(Open { client, relay, id, epoch, period, first, messages })
 }

@@ -37,10 +37,12 @@ pub(super) async fn redescribe(
     mut reported: NodeDescription,
     mut session: SessionClient,
 ) -> Ended {
-    let (mut pause, mut last) = (NODE_UPDATE_PERIOD, Instant::now());
+    let mut pause = NODE_UPDATE_PERIOD;
+    let mut last = Instant::now();
     let mut ports = held_ports.subscribe();
     // The ports may have changed while the session was opened.
-    let (mut is_urgent, mut budget) = (true, URGENT_REPORTS);
+    let mut is_urgent = true;
+    let mut budget = URGENT_REPORTS;
     let mut compare = std::pin::pin!(sleep(NODE_UPDATE_PERIOD));
     loop {
         let present = describe();

@@ -55,7 +55,8 @@ impl SessionClient {
                 epoch: self.epoch,
                 networks_applied,
             };
-            let (sent_at, call) = (Instant::now(), self.client.heartbeat(request));
+            let sent_at = Instant::now();
+            let call = self.client.heartbeat(request);
             match timeout((*every).max(HEARTBEAT_DEADLINE), call).await {
                 Ok(Ok(answer)) if answer.get_ref().r#move => return Ended::Moved,
                 Ok(Ok(answer)) => {
@@ -117,7 +118,8 @@ impl SessionClient {
         loop {
             let batch = reporter.unsent().await;
             let updates = batch.iter().map(|(task, status)| {
-                let (task, status) = (task.bytes().to_vec(), Some(v1::TaskStatus::from(status)));
+                let task = task.bytes().to_vec();
+                let status = Some(v1::TaskStatus::from(status));
                 field::put_message(&v1::TaskUpdate { task, status })
             });
             let request = v1::UpdateTaskStatusRequest {

@@ -49,7 +49,8 @@ impl Agent {
         let described = Arc::clone(&description);
         let (store, stored) = Store::in_test(dir.path());
         let applied = stored.applied;
-        let (fake, reporter) = (Arc::new(Fake::new(World::default())), Reporter::default());
+        let fake = Arc::new(Fake::new(World::default()));
+        let reporter = Reporter::default();
         let (host_stops, host_stopping) = watch::channel(false);
         let (state, receiver) =
             watch::channel(AgentState::Searching { why: String::new(), managers: Vec::new() });
@@ -153,7 +154,8 @@ async fn assignments_are_carried_out_and_reported() {
 
 #[tokio::test]
 async fn task_starts_beside_an_unreadable_item_of_70_mib() {
-    let (web, api) = (plain(1), plain(2));
+    let web = plain(1);
+    let api = plain(2);
     let manager = Manager::start(&[&web]).await;
     let agent = Agent::start(&[&manager]);
     manager.until(|recorded| recorded.reports.contains(&(web.id, TaskState::Running))).await;
@@ -258,7 +260,8 @@ async fn lost_session_reopens_and_resends_statuses() {
 
 #[tokio::test]
 async fn a_gap_reopens_the_assignments_and_not_the_session() {
-    let (web, late) = (plain(1), plain(2));
+    let web = plain(1);
+    let late = plain(2);
     let manager = Manager::start(&[&web]).await;
     let agent = Agent::start(&[&manager]);
     manager.until(|recorded| recorded.reports.contains(&(web.id, TaskState::Running))).await;
@@ -303,7 +306,8 @@ async fn a_report_is_repeated_until_it_is_committed() {
 #[tokio::test]
 async fn move_request_switches_manager() {
     let web = plain(1);
-    let (first, second) = (Manager::start(&[&web]).await, Manager::start(&[&web]).await);
+    let first = Manager::start(&[&web]).await;
+    let second = Manager::start(&[&web]).await;
     let mut agent = Agent::start(&[&first, &second]);
     agent.connected_to(&first).await;
     first.until(|recorded| recorded.reports.contains(&(web.id, TaskState::Running))).await;
@@ -320,7 +324,8 @@ async fn move_request_switches_manager() {
 #[tokio::test]
 async fn a_manager_that_falls_silent_is_left_for_another_at_once() {
     let web = plain(1);
-    let (first, second) = (Manager::start(&[&web]).await, Manager::start(&[&web]).await);
+    let first = Manager::start(&[&web]).await;
+    let second = Manager::start(&[&web]).await;
     let mut agent = Agent::start(&[&first, &second]);
     first.until(|recorded| recorded.heartbeats > 0).await;
 
@@ -364,7 +369,8 @@ async fn short_heartbeat_period_retries_often() {
 #[tokio::test]
 async fn a_slow_manager_serves_when_a_fast_one_is_not_fit() {
     let web = plain(1);
-    let (slow, fast) = (Manager::start(&[&web]).await, Manager::start(&[]).await);
+    let slow = Manager::start(&[&web]).await;
+    let fast = Manager::start(&[]).await;
     fast.change(|recorded| recorded.unfit = true);
 
     let behind = slow.addr.replace("127.0.0.1", SLOW);

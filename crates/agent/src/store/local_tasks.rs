@@ -98,7 +98,8 @@ impl LocalHealth {
         failing_streak: u32,
         probe: Option<ProbeRecord>,
     ) {
-        (self.state, self.failing_streak) = (state, failing_streak);
+        self.state = state;
+        self.failing_streak = failing_streak;
         self.log.extend(probe);
         while self.log.len() > MAX_HEALTH_LOG_ENTRIES {
             self.log.pop_front();
@@ -211,7 +212,8 @@ fn apply(tasks: &mut BTreeMap<TaskId, LocalTask>, change: &Change) -> bool {
             if let Some(LocalTask { task: known, .. }) = known
                 && known.status.progress() > task.status.progress()
             {
-                (task.status, task.ran_at) = (known.status.clone(), known.ran_at);
+                task.status = known.status.clone();
+                task.ran_at = known.ran_at;
             }
             let health = known.and_then(|known| known.health.clone());
             let earlier = known.map_or_else(|| earlier(tasks, &task), |known| known.earlier);

@@ -175,7 +175,8 @@ impl Table {
 
     /// Makes all earlier writes durable.
     pub(super) fn sync(&mut self) -> Result<(), StoreError> {
-        let (syncs, mut batch) = (self.syncs + 1, Batch::default());
+        let syncs = self.syncs + 1;
+        let mut batch = Batch::default();
         self.put(&mut batch, Name::Syncs, &syncs.to_be_bytes())?;
         self.db.apply_batch(batch).map_err(|error| damaged(&self.dir, error))?;
         self.db.flush().map_err(|error| damaged(&self.dir, error))?;
@@ -220,7 +221,8 @@ impl Table {
     }
 
     const fn place(&self, chunk: u16, chunks: u16) -> RecordPosition {
-        let (chunk, chunks) = (chunk as u32, chunks as u32);
+        let chunk = chunk as u32;
+        let chunks = chunks as u32;
         RecordPosition { store: self.store, kind: Kind::Worker, index: 0, term: 0, chunk, chunks }
     }
 
@@ -357,7 +359,8 @@ fn decode(name: Name, clear: &[u8], stored: &mut StoredState) -> Result<(), Stri
         Name::Applied => {
             let (epoch, index) = clear.split_first_chunk().ok_or("a number is truncated")?;
             let index = index.try_into().map_err(|_| "a number is truncated")?;
-            let (epoch, index) = (u64::from_be_bytes(*epoch), u64::from_be_bytes(index));
+            let epoch = u64::from_be_bytes(*epoch);
+            let index = u64::from_be_bytes(index);
             stored.applied = AppliedIndex { epoch, index };
         }
         Name::Syncs => {

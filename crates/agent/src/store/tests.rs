@@ -36,14 +36,12 @@ async fn after(dir: &Path, changes: Vec<Change>) -> StoredState {
 async fn orders_statuses_and_managers_are_found_again() {
     let dir = tempfile::tempdir().unwrap();
     let long = "x".repeat(40_000);
-    let (web, gone) = (
-        task(1, |task| {
-            if let TaskRuntime::Container(container) = &mut task.runtime {
-                container.env = vec![long];
-            }
-        }),
-        task(2, |_| {}),
-    );
+    let web = task(1, |task| {
+        if let TaskRuntime::Container(container) = &mut task.runtime {
+            container.env = vec![long];
+        }
+    });
+    let gone = task(2, |_| {});
     let managers = vec!["a:2377".to_owned(), "b:2377".to_owned()];
     let applied = AppliedIndex { epoch: 3, index: 70 };
 
@@ -73,7 +71,8 @@ async fn orders_statuses_and_managers_are_found_again() {
 #[tokio::test]
 async fn a_task_ordered_anew_is_not_forgotten() {
     let dir = tempfile::tempdir().unwrap();
-    let (web, gone) = (task(1, |_| {}), task(2, |_| {}));
+    let web = task(1, |_| {});
+    let gone = task(2, |_| {});
     after(dir.path(), vec![remove(&web), remove(&gone)]).await;
     after(dir.path(), vec![pursue(&web)]).await;
 

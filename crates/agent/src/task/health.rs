@@ -217,7 +217,8 @@ mod tests {
 
     #[test]
     fn failures_in_a_row_make_it_unhealthy() {
-        let (check, mut health) = (check(3, 0), Health::HEALTHY);
+        let check = check(3, 0);
+        let mut health = Health::HEALTHY;
         let mut take = |probed: Probed| health.take(&check, SECOND, &probed);
 
         assert_eq!(take(failed()), Verdict::Same);
@@ -242,7 +243,8 @@ mod tests {
 
     #[test]
     fn the_start_period_forgives_until_the_first_success() {
-        let (check, mut health) = (check(1, 10), Health::STARTING);
+        let check = check(1, 10);
+        let mut health = Health::STARTING;
 
         assert_eq!(health.pause(&check, SECOND), 5 * SECOND);
         assert_eq!(health.take(&check, 9 * SECOND, &failed()), Verdict::Same);
@@ -263,7 +265,8 @@ mod tests {
             retries in 1u32..5,
             passed in prop::collection::vec(any::<bool>(), 0..30),
         ) {
-            let (check, mut health) = (check(retries, 0), Health::STARTING);
+            let check = check(retries, 0);
+            let mut health = Health::STARTING;
             let mut row = 0;
             for passes in passed {
                 row = if passes { 0 } else { row + 1 };

@@ -112,7 +112,8 @@ async fn probe<E: Executor>(
     show(health.summary(check), None);
     loop {
         sleep(health.pause(check, age.now())).await;
-        let (began, started_at) = (age.now(), Timestamp::now());
+        let began = age.now();
+        let started_at = Timestamp::now();
         let probed = executor.probe(task, &check.command, check.timeout).await;
         log_probe(task, &mut row, &probed);
         let verdict = health.take(check, began, &probed);

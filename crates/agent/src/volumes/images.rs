@@ -44,7 +44,8 @@ impl NodeVolumes {
         let report = async {
             for volume in &task.volumes {
                 let Some(guard) = &volume.image_guard else { continue };
-                let (name, service) = (volume.mount.name.as_str(), guard.service.clone());
+                let name = volume.mount.name.as_str();
+                let service = guard.service.clone();
                 if let Err(error) = self.runtime.compare_checkpoints(name, service).await {
                     warn!(volume = name, %error, "cannot look for changes of a volume");
                 }

@@ -118,8 +118,10 @@ impl NodeVolumes {
 
     /// Reports every change while a session is open.
     pub(crate) async fn keep_reported(&self) -> Infallible {
-        let (mut changes, mut backoff) = (self.runtime.volume_changes(), Backoff::default());
-        let (mut last_error, mut advanced_at) = (String::new(), Instant::now());
+        let mut changes = self.runtime.volume_changes();
+        let mut backoff = Backoff::default();
+        let mut last_error = String::new();
+        let mut advanced_at = Instant::now();
         loop {
             if advanced_at.elapsed() >= REVISION_INTERVAL {
                 self.advance_running().await;
@@ -165,7 +167,8 @@ impl NodeVolumes {
         is_prune: bool,
     ) -> Result<Result<Vec<String>, String>, Status> {
         let SessionClient { mut client, id: session_id, epoch } = self.session()?;
-        let (volume, prune) = (Some(volume.into()), is_prune);
+        let volume = Some(volume.into());
+        let prune = is_prune;
         let request = v1::ReleaseVolumeRequest { session_id, epoch, volume, prune };
         let released = answer(client.release_volume(request)).await?.into_inner();
         Ok(released.refusal.map_or(Ok(released.warnings), Err))

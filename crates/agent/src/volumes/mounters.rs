@@ -27,7 +27,8 @@ pub(super) struct Mounters {
 impl Mounters {
     pub(super) async fn of(runtime: &Runtime, volumes: Vec<String>) -> Result<Self, CopyFailure> {
         let starts = starts(runtime, &volumes);
-        let (mut users, mut containers) = (runtime.volume_users().await?, BTreeMap::new());
+        let mut users = runtime.volume_users().await?;
+        let mut containers = BTreeMap::new();
         let ids: Vec<String> =
             volumes.iter().filter_map(|name| users.remove(name)).flatten().collect();
         for id in ids {
@@ -102,8 +103,8 @@ impl LocalSnapshot {
         staging: &StagingDir,
         max_pause: Duration,
     ) -> Result<Self, CopyFailure> {
-        let (names, mut attempts): (Vec<String>, _) =
-            (volumes.iter().map(|it| it.0.clone()).collect(), 0);
+        let names: Vec<String> = volumes.iter().map(|it| it.0.clone()).collect();
+        let mut attempts = 0;
         loop {
             let mut pairs = Vec::new();
             for (index, (_, source)) in volumes.iter().enumerate() {
@@ -111,9 +112,11 @@ impl LocalSnapshot {
                 pairs.push((source.clone(), copy));
             }
             let mounters = Mounters::of(runtime, names.clone()).await?;
-            let (writers, progress) = (mounters.writers(), Progress::default());
+            let writers = mounters.writers();
+            let progress = Progress::default();
             let pause = swarm_transfer::snapshot(&pairs, &writers, max_pause, &progress, &mounters);
-            let (pause, taken_at) = (pause.await, Instant::now());
+            let pause = pause.await;
+            let taken_at = Instant::now();
             if !mounters.needs_retry(&mut attempts).await? {
                 let folders = pairs.into_iter().map(|(_, copy)| copy).collect();
                 return Ok(Self {

@@ -79,7 +79,8 @@ impl NodeVolumes {
         let Some(first) = unknown.first().cloned().filter(|_| keeps_new) else { return Ok(()) };
         let reported = async {
             let SessionClient { mut client, id: session_id, epoch } = self.session()?;
-            let (task, paths) = (field::put_id(task.id), unknown);
+            let task = field::put_id(task.id);
+            let paths = unknown;
             let request = v1::ReportImageVolumesRequest { session_id, epoch, task, paths };
             answer(client.report_image_volumes(request)).await
         };
@@ -117,7 +118,8 @@ impl NodeVolumes {
     /// started.
     pub(super) async fn advance_running(&self) {
         let running: Vec<(TaskId, Copies)> = {
-            let (tasks, started) = (self.tasks.subscribe(), self.started());
+            let tasks = self.tasks.subscribe();
+            let started = self.started();
             let tasks = tasks.borrow();
             let running = tasks.values().map(|it| &it.task).filter(|it| it.status.has_process());
             let assigned = |task| {
@@ -227,7 +229,8 @@ fn copies(task: &Task) -> BTreeMap<&str, &RequiredCopy> {
 
 /// Names of the volumes to which a task may write.
 fn written<'t>(task: &'t Task, config: &'t ContainerConfig) -> BTreeSet<&'t str> {
-    let (mut written, mut read_only) = (BTreeSet::new(), BTreeSet::new());
+    let mut written = BTreeSet::new();
+    let mut read_only = BTreeSet::new();
     for mount in &config.mounts {
         if let Mount::Volume { name, read_only: is_read_only, .. } = mount {
             (if *is_read_only { &mut read_only } else { &mut written }).insert(name.as_str());

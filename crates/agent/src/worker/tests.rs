@@ -26,7 +26,8 @@ struct Bench {
 impl Bench {
     fn new(world: World) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (fake, reporter) = (Arc::new(Fake::new(world)), Reporter::default());
+        let fake = Arc::new(Fake::new(world));
+        let reporter = Reporter::default();
         let (store, stored) = Store::in_test(dir.path());
         let worker =
             Worker::adopt(Arc::clone(&fake), reporter.clone(), store, stored, Default::default());
@@ -72,7 +73,8 @@ impl Bench {
 
     async fn apply(&mut self, extent: Extent, tasks: &[&Task], removed: &[TaskId]) {
         let tasks = tasks.iter().map(|task| (*task).clone()).collect();
-        let (unreadable, removed) = (Vec::new(), removed.to_vec());
+        let unreadable = Vec::new();
+        let removed = removed.to_vec();
         let assignment = Assignment {
             extent,
             tasks,
@@ -109,7 +111,8 @@ fn plain(slot: u64) -> Task {
 
 #[tokio::test]
 async fn assigned_task_runs_and_reports_exit() {
-    let (mut bench, task) = (Bench::new(World::default()), plain(1));
+    let mut bench = Bench::new(World::default());
+    let task = plain(1);
 
     bench.assign(&[&task]).await;
 
@@ -134,7 +137,9 @@ async fn a_task_that_needs_a_client_lives_as_long_as_it() {
             }
         })
     };
-    let (mut bench, served, forsaken) = (Bench::new(World::default()), attached(1), attached(2));
+    let mut bench = Bench::new(World::default());
+    let served = attached(1);
+    let forsaken = attached(2);
     bench.assign(&[&served, &forsaken]).await;
     bench.reached(&served, TaskState::Starting).await;
     assert_eq!(bench.fake.get(&served), Some(Container::Made));
@@ -153,7 +158,8 @@ async fn a_task_that_needs_a_client_lives_as_long_as_it() {
 
 #[tokio::test]
 async fn a_task_is_held_ready_until_it_may_run() {
-    let (mut bench, task) = (Bench::new(World::default()), plain(1));
+    let mut bench = Bench::new(World::default());
+    let task = plain(1);
 
     bench.assign(&[&wanted(&task, TaskState::Ready)]).await;
     assert_eq!(bench.reached(&task, TaskState::Ready).await.message, "prepared");
@@ -165,7 +171,8 @@ async fn a_task_is_held_ready_until_it_may_run() {
 
 #[tokio::test]
 async fn shut_down_task_keeps_container_until_removed() {
-    let (mut bench, task) = (Bench::new(World::default()), plain(1));
+    let mut bench = Bench::new(World::default());
+    let task = plain(1);
     bench.assign(&[&task]).await;
     bench.reached(&task, TaskState::Running).await;
 
@@ -182,7 +189,8 @@ async fn shut_down_task_keeps_container_until_removed() {
 #[tokio::test(start_paused = true)]
 async fn an_absent_containerd_does_not_shorten_the_drain() {
     let drain = Duration::from_secs(8);
-    let (mut bench, task) = (Bench::new(World { drain, ..World::default() }), plain(1));
+    let mut bench = Bench::new(World { drain, ..World::default() });
+    let task = plain(1);
     bench.assign(&[&task]).await;
     bench.reached(&task, TaskState::Running).await;
     bench.fake.change(|world| world.away = true);
@@ -196,7 +204,8 @@ async fn an_absent_containerd_does_not_shorten_the_drain() {
 
 #[tokio::test]
 async fn a_task_without_image_is_rejected_with_the_reason() {
-    let (mut bench, task) = (Bench::new(World { no_image: true, ..World::default() }), plain(1));
+    let mut bench = Bench::new(World { no_image: true, ..World::default() });
+    let task = plain(1);
 
     bench.assign(&[&task]).await;
 
@@ -207,7 +216,8 @@ async fn a_task_without_image_is_rejected_with_the_reason() {
 
 #[tokio::test(start_paused = true)]
 async fn tasks_wait_for_containerd_to_come_back() {
-    let (mut bench, task) = (Bench::new(World { away: true, ..World::default() }), plain(1));
+    let mut bench = Bench::new(World { away: true, ..World::default() });
+    let task = plain(1);
     bench.assign(&[&task]).await;
     bench.fake.until(|world| world.count("prepare", task.id) >= 3).await;
 
@@ -224,7 +234,8 @@ async fn tasks_wait_for_containerd_to_come_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_to_wait_ends_no_task() {
-    let (mut bench, task) = (Bench::new(World { no_wait: true, ..World::default() }), plain(1));
+    let mut bench = Bench::new(World { no_wait: true, ..World::default() });
+    let task = plain(1);
 
     bench.assign(&[&task]).await;
     bench.fake.until(|world| world.count("wait", task.id) >= 3).await;
@@ -238,8 +249,10 @@ async fn a_refusal_to_wait_ends_no_task() {
 
 #[tokio::test]
 async fn containers_of_an_earlier_agent_are_adopted() {
-    let (mut bench, runs, ended, early) =
-        (Bench::new(World::default()), plain(1), plain(2), plain(3));
+    let mut bench = Bench::new(World::default());
+    let runs = plain(1);
+    let ended = plain(2);
+    let early = plain(3);
     bench.fake.set(&runs, Container::Running);
     bench.fake.set(&ended, Container::Ended(9));
     bench.fake.set(&early, Container::Running);
@@ -257,7 +270,8 @@ async fn containers_of_an_earlier_agent_are_adopted() {
 
 #[tokio::test]
 async fn a_running_task_without_container_is_interrupted() {
-    let (mut bench, task) = (Bench::new(World::default()), plain(1));
+    let mut bench = Bench::new(World::default());
+    let task = plain(1);
 
     bench.assign(&[&observed(&task, TaskState::Running)]).await;
 
@@ -268,8 +282,10 @@ async fn a_running_task_without_container_is_interrupted() {
 
 #[tokio::test]
 async fn complete_assignment_stops_unlisted_tasks() {
-    let (mut bench, stored, dropped, orphan) =
-        (Bench::new(World::default()), plain(1), plain(2), plain(3));
+    let mut bench = Bench::new(World::default());
+    let stored = plain(1);
+    let dropped = plain(2);
+    let orphan = plain(3);
     bench.fake.set(&orphan, Container::Running);
     bench.assign(&[&stored, &dropped]).await;
     bench.reached(&stored, TaskState::Running).await;
@@ -284,7 +300,9 @@ async fn complete_assignment_stops_unlisted_tasks() {
 
 #[tokio::test]
 async fn task_terminal_on_managers_is_stopped() {
-    let (mut bench, known, found) = (Bench::new(World::default()), plain(1), plain(2));
+    let mut bench = Bench::new(World::default());
+    let known = plain(1);
+    let found = plain(2);
     bench.fake.set(&found, Container::Running);
     bench.assign(&[&known]).await;
     bench.reached(&known, TaskState::Running).await;
@@ -301,7 +319,8 @@ async fn task_terminal_on_managers_is_stopped() {
 
 #[tokio::test(start_paused = true)]
 async fn repeated_orders_do_not_restart_the_grace_period() {
-    let (mut bench, task) = (Bench::new(World::default()), with_grace(10));
+    let mut bench = Bench::new(World::default());
+    let task = with_grace(10);
     bench.fake.change(|world| {
         world.stubborn.insert(task.id);
     });
@@ -325,7 +344,8 @@ async fn repeated_orders_do_not_restart_the_grace_period() {
 #[tokio::test(start_paused = true)]
 async fn a_task_that_ends_later_than_is_waited_for_ends_all_the_same() {
     let grace = CLEAR_DEADLINE + Duration::from_secs(10);
-    let (mut bench, task) = (Bench::new(World::default()), with_grace(grace.as_secs()));
+    let mut bench = Bench::new(World::default());
+    let task = with_grace(grace.as_secs());
     bench.fake.change(|world| {
         world.stubborn.insert(task.id);
     });
@@ -344,7 +364,8 @@ async fn a_task_that_ends_later_than_is_waited_for_ends_all_the_same() {
 async fn leave_kills_tasks_whose_grace_exceeds_deadline() {
     for is_removed in [false, true] {
         let grace = 2 * CLEAR_DEADLINE;
-        let (mut bench, task) = (Bench::new(World::default()), with_grace(grace.as_secs()));
+        let mut bench = Bench::new(World::default());
+        let task = with_grace(grace.as_secs());
         bench.fake.change(|world| {
             world.stubborn.insert(task.id);
         });
@@ -364,7 +385,8 @@ async fn leave_kills_tasks_whose_grace_exceeds_deadline() {
 
 #[tokio::test]
 async fn stopping_the_worker_leaves_containers_alone() {
-    let (mut bench, task) = (Bench::new(World::default()), plain(1));
+    let mut bench = Bench::new(World::default());
+    let task = plain(1);
     bench.assign(&[&task]).await;
     bench.reached(&task, TaskState::Running).await;
 
@@ -376,7 +398,9 @@ async fn stopping_the_worker_leaves_containers_alone() {
 
 #[tokio::test]
 async fn an_unreadable_task_is_rejected_unless_it_runs() {
-    let (mut bench, runs, other) = (Bench::new(World::default()), plain(1), plain(2));
+    let mut bench = Bench::new(World::default());
+    let runs = plain(1);
+    let other = plain(2);
     bench.assign(&[&runs]).await;
     bench.reached(&runs, TaskState::Running).await;
 

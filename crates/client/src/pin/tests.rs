@@ -114,7 +114,8 @@ fn messages_match_docker() {
 #[test]
 fn failed_lookup_takes_only_the_own_digest_or_a_build_of_the_own_stack() {
     let service = |name: &str, image: &str| {
-        let (mut spec, stack) = (spec(image, image), name.split_once('_').unwrap_or_default().0);
+        let mut spec = spec(image, image);
+        let stack = name.split_once('_').unwrap_or_default().0;
         name.clone_into(&mut spec.annotations.name);
         spec.annotations.labels.insert(swarm_types::spec::NAMESPACE_LABEL.into(), stack.into());
         swarm_types::labels::derive(&mut spec);

@@ -157,7 +157,8 @@ impl<S: Fn(&UserContext)> Session<S> {
         &self,
     ) -> Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<S>, RemoteError> {
         let mut context = self.context.lock().await;
-        let (certificate, now) = (context.certificate()?, Timestamp::now());
+        let certificate = context.certificate()?;
+        let now = Timestamp::now();
         let is_expired = certificate.not_after <= now;
         if is_expired && !context.is_renewable {
             return Err(RemoteError::Expired);

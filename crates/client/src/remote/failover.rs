@@ -19,11 +19,13 @@ pub(super) async fn first<T, F>(
 where
     F: Future<Output = Result<T, String>>,
 {
-    let (mut waiting, mut running) = (addresses.iter(), FuturesUnordered::new());
+    let mut waiting = addresses.iter();
+    let mut running = FuturesUnordered::new();
     let mut failures = Vec::new();
     loop {
         if let Some(address) = waiting.next() {
-            let (address, started) = (address.clone(), attempt(address.clone()));
+            let started = attempt(address.clone());
+            let address = address.clone();
             running.push(async move { started.await.map_err(|why| format!("{address}: {why}")) });
         }
         match timeout(HEAD_START, running.next()).await {

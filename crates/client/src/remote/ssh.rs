@@ -139,8 +139,8 @@ impl Client {
     ///
     /// [`RemoteError::Ssh`].
     pub async fn ssh(host: SshHost) -> Result<Self, RemoteError> {
-        let (first, target) =
-            (Mutex::new(Some(host.connect().await?)), format!("the daemon at {host}"));
+        let first = Mutex::new(Some(host.connect().await?));
+        let target = format!("the daemon at {host}");
         let remote_host = Some(host.host.clone());
         let connect = move || {
             let first = first.lock().unwrap_or_else(PoisonError::into_inner).take();

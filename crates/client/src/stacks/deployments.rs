@@ -27,7 +27,8 @@ impl Client {
         consistency: Consistency,
     ) -> BoxFuture<'a, Result<Answer<Vec<DeploymentView>>, ClientError>> {
         Box::pin(async move {
-            let (stale, stack) = (consistency == Consistency::Stale, stack.to_owned());
+            let stale = consistency == Consistency::Stale;
+            let stack = stack.to_owned();
             let request = v1::ListDeploymentsRequest { stale, stack, revision: 0 };
             let listed = call!(self.control().list_deployments(request))?;
             let views: Result<_, _> =
@@ -48,7 +49,8 @@ impl Client {
         deployment: &DeploymentView,
         mut progress: impl FnMut(&DeploymentView),
     ) -> Result<Option<DeploymentView>, ClientError> {
-        let (mut answered, mut ended) = (Instant::now(), None);
+        let mut answered = Instant::now();
+        let mut ended = None;
         loop {
             match self.look_at(deployment).await {
                 Ok((None, _)) => return Ok(None),
@@ -96,7 +98,8 @@ impl Client {
         deployment: &'a DeploymentView,
     ) -> BoxFuture<'a, Result<(Option<DeploymentView>, bool), ClientError>> {
         Box::pin(async move {
-            let (stack, revision) = (deployment.stack.clone(), deployment.revision);
+            let stack = deployment.stack.clone();
+            let revision = deployment.revision;
             let request = v1::ListDeploymentsRequest { stale: false, stack, revision };
             let mut listed = call!(self.control().list_deployments(request))?;
             let view = listed.deployments.pop().map(DeploymentView::try_from).transpose();

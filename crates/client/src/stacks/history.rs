@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn changes_of_one_command_belong_together() {
-        let (first, second) = (origin("ann", "stack deploy", 1), origin("ann", "stack deploy", 2));
+        let first = origin("ann", "stack deploy", 1);
+        let second = origin("ann", "stack deploy", 2);
         let docker = origin("root", "", 0);
         let o = |image| Some(object(1, image));
         let entries = vec![

@@ -137,7 +137,8 @@ impl Client {
         Box::pin(async move {
             let mut attempts = 1;
             loop {
-                let (request_id, stack) = (request_id(), stack.to_owned());
+                let request_id = request_id();
+                let stack = stack.to_owned();
                 let request = v1::RemoveStackServicesRequest { request_id, stack };
                 match call!(self.control().remove_stack_services(request)) {
                     Err(error) if error.is_missing() && attempts < MAX_ATTEMPTS => attempts += 1,
@@ -157,19 +158,23 @@ impl Client {
         let all = self.tasks(&TaskFilter::default(), Consistency::Linearizable).await?.value;
         let own = all.iter().filter(|task| is_of(&task.template.service_annotations, stack));
         let services: BTreeSet<ServiceId> = own.filter_map(Task::service).collect();
-        let (started, mut pending) = (Instant::now(), self.pending_removals(stack).await?);
+        let started = Instant::now();
+        let mut pending = self.pending_removals(stack).await?;
         if services.is_empty() && pending.is_empty() {
             return Ok(None);
         }
         let services = services.into_iter().chain(pending.iter().copied()).collect();
         let filter = TaskFilter { services, ..TaskFilter::default() };
         // The grace period of a task begins when its service is removed.
-        let (mut last_removal, mut idle_since) = (started, None);
+        let mut last_removal = started;
+        let mut idle_since = None;
         loop {
             if !pending.is_empty() {
                 let left = self.pending_removals(stack).await?;
                 if left != pending {
-                    (pending, last_removal, idle_since) = (left, Instant::now(), None);
+                    pending = left;
+                    last_removal = Instant::now();
+                    idle_since = None;
                 }
             }
             let mut tasks = self.tasks(&filter, Consistency::Linearizable).await?.value;
@@ -262,7 +267,8 @@ mod tests {
 
     #[test]
     fn network_may_stay_only_for_lost_tasks() {
-        let (web, mut ids) = (service(2), swarm_types::IdSource::seeded(1));
+        let web = service(2);
+        let mut ids = swarm_types::IdSource::seeded(1);
         let network: NetworkId = ids.draw();
         let mut tasks = [1, 2].map(|slot| task(&web, slot, TaskState::Running));
         tasks[0].node = Some(ids.draw());

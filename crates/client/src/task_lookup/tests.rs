@@ -41,9 +41,12 @@ fn name_resolves_to_running_task_or_newest_live_task_for_explain() {
 #[test]
 fn a_name_wins_over_the_id_prefix_of_the_other_kind() {
     let id = |start: &str| format!("{start:0<25}");
-    let [mut db, mut web] = [service(1), service(1)];
-    (db.id, db.spec.annotations.name) = (id("a1").parse().unwrap(), "db".to_owned());
-    (web.id, web.spec.annotations.name) = (id("b1").parse().unwrap(), "web".to_owned());
+    let mut db = service(1);
+    let mut web = service(1);
+    db.id = id("a1").parse().unwrap();
+    db.spec.annotations.name = "db".to_owned();
+    web.id = id("b1").parse().unwrap();
+    web.spec.annotations.name = "web".to_owned();
     let tasks = [("db", 1), ("a2", 2)].map(|(start, slot)| {
         let mut task = task(&web, slot, TaskState::Running);
         task.id = id(start).parse().unwrap();

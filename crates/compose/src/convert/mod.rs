@@ -187,12 +187,14 @@ impl StackService {
         let TaskRuntime::Container(container) = &mut spec.task.runtime else { return Ok(spec) };
         for (name, target) in &self.secrets {
             let id = *ids.secrets.get(name).ok_or_else(|| MissingObject::new("secret", name))?;
-            let (name, target) = (name.clone(), target.clone());
+            let name = name.clone();
+            let target = target.clone();
             container.secrets.push(SecretReference { id, name, target });
         }
         for (name, target) in &self.configs {
             let id = *ids.configs.get(name).ok_or_else(|| MissingObject::new("config", name))?;
-            let (name, target) = (name.clone(), Some(target.clone()));
+            let name = name.clone();
+            let target = Some(target.clone());
             container.configs.push(ConfigReference { id, name, target });
         }
         Ok(spec)

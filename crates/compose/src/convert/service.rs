@@ -296,7 +296,8 @@ fn waits_for_itself(name: &str, config: &Config) -> bool {
         let all = service.into_iter().flat_map(|it| &it.depends_on);
         all.filter(|(_, it)| !it.condition.is_empty()).map(|(name, _)| name.as_str())
     };
-    let (mut open, mut seen) = (Vec::from_iter(conditions(name)), BTreeSet::new());
+    let mut open = Vec::from_iter(conditions(name));
+    let mut seen = BTreeSet::new();
     while let Some(next) = open.pop() {
         if next == name {
             return true;
@@ -340,8 +341,8 @@ fn networks(
         if !is_predefined(&network) {
             aliases.push(key.to_owned());
         }
-        let (driver_options, mut addresses) =
-            (options.driver_opts, vec![options.ipv4_address, options.ipv6_address]);
+        let driver_options = options.driver_opts;
+        let mut addresses = vec![options.ipv4_address, options.ipv6_address];
         addresses.retain(|address| !address.is_empty());
         networks.push(Attachment { network, aliases, driver_options, addresses });
     }

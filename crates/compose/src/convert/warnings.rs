@@ -61,7 +61,8 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
         keys.iter().filter(is_set).map(|(key, _)| *key).collect()
     };
     let mut warnings = Vec::new();
-    let (ignored, deprecated) = (set(&IGNORED), set(&DEPRECATED));
+    let ignored = set(&IGNORED);
+    let deprecated = set(&DEPRECATED);
     if !ignored.is_empty() {
         warnings.push(format!("Ignoring unsupported options: {}", ignored.join(", ")));
     }

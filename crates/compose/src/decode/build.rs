@@ -10,7 +10,8 @@ use crate::fields::{Item, Read};
 /// Keys that are not read here stay as they are: `swarm up` decides which builder can serve them.
 pub(super) fn build(item: Item, context: &Context<'_>) -> Read<Value> {
     if !item.value.is_object() {
-        let (path, value) = (item.path.clone(), json!({ "context": item.text()? }));
+        let path = item.path.clone();
+        let value = json!({ "context": item.text()? });
         return build(Item { path, value }, context);
     }
     if context.dialect != Dialect::Compose {

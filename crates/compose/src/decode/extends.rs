@@ -16,7 +16,8 @@ const MAX_DEPTH: usize = 16;
 
 pub(super) fn services(item: Item, context: &mut Context<'_>) -> Read<BTreeMap<String, Service>> {
     let all = item.fields()?;
-    let (mut services, mut cleared) = (BTreeMap::new(), Vec::new());
+    let mut services = BTreeMap::new();
+    let mut cleared = Vec::new();
     for name in all.map.keys() {
         let mut empty = Vec::new();
         let service = resolved(name, &all.map, &all.path, context, MAX_DEPTH, &mut empty)?;
@@ -103,7 +104,8 @@ fn from_file(
     let folder = std::path::Path::new(&path).parent().map(Into::into).unwrap_or_default();
     let outer = std::mem::replace(&mut context.dir, folder);
     let found = resolved(service, &all, &Path::of(&["services"]), context, depth, empty);
-    (context.dir, context.cleared) = (outer, cleared);
+    context.dir = outer;
+    context.cleared = cleared;
     let inner = std::mem::replace(&mut context.refused, refused);
     let inherited = refusals_of(service, &inner);
     context.refused.extend(inherited.into_iter().map(fail));

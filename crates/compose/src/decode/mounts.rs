@@ -12,7 +12,8 @@ use crate::fields::{Item, Read};
 use crate::model::{Bind, FileReference, Port, ServiceVolume, Tmpfs, VolumeOptions};
 
 pub(super) fn volume(item: Item, context: &Context<'_>) -> Read<ServiceVolume> {
-    let (path, is_long) = (item.path.clone(), item.value.is_object());
+    let path = item.path.clone();
+    let is_long = item.value.is_object();
     let creates = context.dialect == Dialect::Compose;
     let mut volume = if is_long { long_volume(item, creates)? } else { short_volume(item)? };
     if volume.target.is_empty() {
@@ -131,7 +132,8 @@ pub(super) fn reference(item: Item) -> Read<FileReference> {
 
 /// Reads one entry, which may be a range of ports.
 pub(super) fn ports(item: Item, context: &mut Context<'_>) -> Read<Vec<Port>> {
-    let (path, is_long) = (item.path.clone(), item.value.is_object());
+    let path = item.path.clone();
+    let is_long = item.value.is_object();
     let (address, mut ports) = if is_long { long_ports(item)? } else { short_ports(item)? };
     if is_long || context.dialect == Dialect::Compose {
         one_of_range(&path, &mut ports, context);
@@ -161,7 +163,8 @@ pub(super) fn ports(item: Item, context: &mut Context<'_>) -> Read<Vec<Port>> {
     }
     for port in &mut ports {
         // An address belongs to one node, so the mesh of all nodes cannot have it.
-        (port.mode, port.host_ip) = ("host".to_owned(), ip.to_string());
+        port.mode = "host".to_owned();
+        port.host_ip = ip.to_string();
     }
     Ok(ports)
 }
@@ -222,7 +225,8 @@ fn long_ports(item: Item) -> Read<(String, Vec<Port>)> {
 
 /// `PORT` or `FIRST-LAST`
 fn published(item: Item) -> Read<RangeInclusive<u16>> {
-    let (path, text) = (item.path.clone(), item.text()?);
+    let path = item.path.clone();
+    let text = item.text()?;
     let (first, last) = text.split_once('-').unwrap_or((&text, &text));
     let port = |text: &str| text.trim().parse::<u16>().ok();
     let ports = port(first).zip(port(last)).map(|(first, last)| first..=last);

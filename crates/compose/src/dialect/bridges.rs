@@ -50,7 +50,8 @@ pub(super) fn translate(config: &mut Config) -> Read<Vec<String>> {
         for (name, network) in open {
             let Some(address) = host_binding(&name, network)? else { continue };
             for port in service.ports.iter_mut().filter(|port| port.host_ip.is_empty()) {
-                (port.mode, port.host_ip) = ("host".to_owned(), address.to_string());
+                port.mode = "host".to_owned();
+                port.host_ip = address.to_string();
             }
         }
         join_families(&mut service.ports);

@@ -176,7 +176,8 @@ networks: {n: {ipam: {config: [{subnet: 10.5.0.0/24}]}}}";
 
 #[test]
 fn an_address_that_its_network_cannot_give_is_refused() {
-    let (v4, v6) = ("ipv4_address: 10.5.0.5", "ipv6_address: 'fd00::5'");
+    let v4 = "ipv4_address: 10.5.0.5";
+    let v6 = "ipv6_address: 'fd00::5'";
     for (address, network, is_refused) in [
         (v4, "ipam: {config: [{subnet: 10.6.0.0/24}]}", true),
         (v4, "internal: true", false),

@@ -465,7 +465,8 @@ secrets: {{s: {{environment: WORD}}}}"
 
 #[test]
 fn every_honoured_key_is_in_the_specs() {
-    let (mut tried, mut missing) = (BTreeSet::new(), Vec::new());
+    let mut tried = BTreeSet::new();
+    let mut missing = Vec::new();
     for (mapping, frame, examples) in EXAMPLES {
         let without = if *frame == "@" { specs(mapping, "") } else { String::new() };
         for (example, expected) in *examples {

@@ -67,7 +67,8 @@ list is made from the code: `SWARM_WRITE_DOCS=1 cargo test -p swarm-compose docu
         let names: Vec<String> = names.map(|name| format!("`{name}`")).collect();
         writeln!(expected, "| {mapping} | {} |", names.join(", ")).unwrap();
     }
-    let (mut ignored, mut unsupported) = (Vec::new(), Vec::new());
+    let mut ignored = Vec::new();
+    let mut unsupported = Vec::new();
     for (path, support) in not_honoured() {
         match support {
             Honoured => {}

@@ -57,7 +57,9 @@ impl Lists {
 
     /// Stores the lists, and drops the entries of all lists that later entries replace.
     pub(super) fn put(mut self, to: &mut Service) {
-        (to.ports, to.secrets, to.configs) = (self.ports, self.secrets, self.configs);
+        to.ports = self.ports;
+        to.secrets = self.secrets;
+        to.configs = self.configs;
         keep_last(&mut to.ports, |it| {
             let protocol = it.protocol.replace("tcp", "");
             let address = if it.host_ip == "0.0.0.0" { "" } else { it.host_ip.as_str() };

@@ -17,7 +17,8 @@ pub(super) fn service(container: &ContainerSpec, label: Option<&String>) -> Serv
         None => (entry.clone(), None),
     });
     let ulimits = container.ulimits.iter().map(|it| {
-        let (soft, hard) = (it.soft, it.hard);
+        let soft = it.soft;
+        let hard = it.hard;
         let limit = if soft == hard { Ulimit::Single(soft) } else { Ulimit::Both { soft, hard } };
         (it.name.clone(), limit)
     });
@@ -61,7 +62,8 @@ pub(super) fn service(container: &ContainerSpec, label: Option<&String>) -> Serv
 /// `running`.
 fn image(running: &str, label: Option<&String>) -> String {
     let is_same = |label: &&String| {
-        let (running, label) = (running.parse::<ImageRef>(), label.parse::<ImageRef>());
+        let running = running.parse::<ImageRef>();
+        let label = label.parse::<ImageRef>();
         running.is_ok() && running == label
     };
     label.filter(is_same).map_or(running, String::as_str).to_owned()

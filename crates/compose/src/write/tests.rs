@@ -13,7 +13,8 @@ fn stack(text: &str) -> Stack {
 
 /// The objects that a deploy creates.
 fn deployed(stack: &Stack) -> Objects {
-    let (mut ids, mut names) = (IdSource::seeded(1), Ids::default());
+    let mut ids = IdSource::seeded(1);
+    let mut names = Ids::default();
     let mut objects = Objects::default();
     for network in &stack.networks {
         let spec = match network {

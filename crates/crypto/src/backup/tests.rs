@@ -59,10 +59,14 @@ fn other_files_and_newer_formats_are_named() {
 
 #[test]
 fn chunk_moved_within_or_between_files_is_rejected() {
-    let (one, other) = (vec![vec![1; 9], vec![2; 9]], vec![vec![3; 9], vec![4; 9]]);
-    let (file, foreign) = (written(1, &one), written(2, &other));
-    let (head, len) = (HEAD_LEN + CHECK_LEN, 4 + 9 + Sealer::OVERHEAD);
-    let (first, second) = (head..head + len, head + len..head + 2 * len);
+    let one = vec![vec![1; 9], vec![2; 9]];
+    let other = vec![vec![3; 9], vec![4; 9]];
+    let file = written(1, &one);
+    let foreign = written(2, &other);
+    let head = HEAD_LEN + CHECK_LEN;
+    let len = 4 + 9 + Sealer::OVERHEAD;
+    let first = head..head + len;
+    let second = head + len..head + 2 * len;
 
     let part = |from: &[u8], range: &std::ops::Range<usize>| from[range.clone()].to_vec();
     let end = &file[second.end..];

@@ -54,7 +54,8 @@ impl Challenges {
             IpAddr::V4(ip) => ip.to_ipv6_mapped(),
             IpAddr::V6(ip) => ip,
         };
-        let (given, port) = (given_ms.to_be_bytes(), peer.port().to_be_bytes());
+        let given = given_ms.to_be_bytes();
+        let port = peer.port().to_be_bytes();
         let mac = self.0.hmac(&[&given, &host.octets(), &port]).finalize().into_bytes();
         let mut word = format!("{given_ms:0width$x}", width = TIME_LEN);
         for byte in mac.iter().take(MAC_LEN) {

@@ -57,8 +57,11 @@ mod tests {
 
     #[test]
     fn the_same_join_has_the_same_key_until_it_is_forgotten() {
-        let (dir, token) = (tempfile::tempdir().unwrap(), || JoinToken::generate(&root().digest()));
-        let (path, one, other) = (dir.path().join("key"), token().unwrap(), token().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let token = || JoinToken::generate(&root().digest());
+        let path = dir.path().join("key");
+        let one = token().unwrap();
+        let other = token().unwrap();
         let key =
             |token: &JoinToken, request| joining_key(&path, token, request).unwrap().fingerprint();
 

@@ -73,7 +73,8 @@ pub fn tls_info(root_pem: &str) -> Result<TlsInfo, CaError> {
 pub fn own_tls_info(chain_pem: &str, root_pem: &str) -> Result<TlsInfo, CaError> {
     let chain = from_pem(chain_pem).ok_or(CaError::BadRequest("the chain is not PEM"))?;
     let (leaf, others) = chain.split_first().ok_or(CaError::BadRequest("the chain is empty"))?;
-    let (leaf, roots) = (parse(leaf)?, from_pem(root_pem).unwrap_or_default());
+    let leaf = parse(leaf)?;
+    let roots = from_pem(root_pem).unwrap_or_default();
     for issuer in others.iter().chain(&roots) {
         let issuer = parse(issuer)?;
         if issuer.subject().as_raw() == leaf.issuer().as_raw()

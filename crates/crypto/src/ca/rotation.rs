@@ -65,7 +65,8 @@ impl RootCa {
     ///
     /// [`CaError::BadRoot`] when the next root's subject cannot be repeated, [`CaError::Sign`].
     pub fn cross_sign(&self, next: &Self, now: Timestamp) -> Result<String, CaError> {
-        let (own, next_der) = (single(self.cert_pem())?, single(next.cert_pem())?);
+        let own = single(self.cert_pem())?;
+        let next_der = single(next.cert_pem())?;
         let next_root = parse(&next_der)?;
         let since = Timestamp(now.0.saturating_sub(BACKDATE));
         let mut params = params(since, self.not_after().min(next.not_after()))?;
@@ -139,8 +140,8 @@ mod tests {
     fn certificates_of_the_next_root_are_valid_under_both_and_older_ones_only_before() {
         let [old, next, last] = [(); 3].map(|()| root());
         let now = Timestamp::now();
-        let (second, third) =
-            (old.cross_sign(&next, now).unwrap(), next.cross_sign(&last, now).unwrap());
+        let second = old.cross_sign(&next, now).unwrap();
+        let third = next.cross_sign(&last, now).unwrap();
         let is_valid = |node: &NodeCertificate, root: &RootCa| {
             Credentials::node(node, root.cert_pem()).is_ok()
         };
@@ -164,7 +165,8 @@ mod tests {
             rotation,
             ..StoredRoot::default()
         };
-        let (before, during) = (issued(&old, &[]), issued(&next, &[&cross]));
+        let before = issued(&old, &[]);
+        let during = issued(&next, &[&cross]);
         let own = |node: &NodeCertificate| own_tls_info(&node.chain, old.cert_pem()).unwrap();
 
         assert_eq!(own(&before), wanted_tls_info(&stored(None)).unwrap());
@@ -174,7 +176,9 @@ mod tests {
 
     #[test]
     fn a_given_root_keeps_its_subject_and_must_last() {
-        let (old, key, now) = (root(), NodeKey::generate().unwrap(), Timestamp::now());
+        let old = root();
+        let key = NodeKey::generate().unwrap();
+        let now = Timestamp::now();
         let made = |life: Duration| {
             let mut params = params(now, now.after(life)).unwrap();
             params
@@ -196,7 +200,8 @@ mod tests {
 
     #[test]
     fn given_root_must_sign_certificates_that_nodes_accept() {
-        let (key, now) = (NodeKey::generate().unwrap(), Timestamp::now());
+        let key = NodeKey::generate().unwrap();
+        let now = Timestamp::now();
         let mut params = params(now, now.after(2 * MIN_VALIDITY)).unwrap();
         params.distinguished_name.push(DnType::CommonName, "Example CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn keys_are_on_disk_only_sealed_and_open_as_long_as_their_store() {
-        let (dir, root) = (tempfile::tempdir().unwrap(), root());
+        let dir = tempfile::tempdir().unwrap();
+        let root = root();
         let [first, second] = [(); 2].map(|()| issued(&root, &identity(1, 1, NodeRole::Manager)));
         let [old, new] = [7, 8].map(|byte| Key::new([byte; KEY_LEN]));
         let path = dir.path().join("manager");
@@ -135,7 +136,8 @@ mod tests {
             let keys = found.certificates.iter().map(|it| it.certificate.fingerprint);
             (keys.collect::<Vec<_>>(), found.is_newest)
         };
-        let (before, after) = (Sealer::new(&old, 1), Sealer::new(&new, 2));
+        let before = Sealer::new(&old, 1);
+        let after = Sealer::new(&new, 2);
         assert_eq!(contents(&before), (vec![], false));
 
         file.save(&before, &[&first, &second]).unwrap();

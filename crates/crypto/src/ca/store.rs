@@ -126,9 +126,11 @@ impl CertificateFiles {
     ///
     /// [`FilesError::Damaged`] when no certificate here belongs to the key.
     pub fn load(&self) -> Result<Option<NodeCertificate>, FilesError> {
-        let (chain_path, key_path) = (self.path(CHAIN), self.path(KEY));
+        let chain_path = self.path(CHAIN);
+        let key_path = self.path(KEY);
         let next_path = files::beside(&chain_path);
-        let (chain, next) = (read(&chain_path)?, read(&next_path)?);
+        let chain = read(&chain_path)?;
+        let next = read(&next_path)?;
         let Some(key) = read(&key_path)? else {
             return match chain {
                 None => Ok(None),
@@ -162,7 +164,8 @@ impl CertificateFiles {
     ///
     /// [`FilesError::Io`]. [`CertificateFiles::load`] then finds either the old or the new pair.
     pub fn save(&self, node: &NodeCertificate) -> Result<(), FilesError> {
-        let (chain, key) = (self.path(CHAIN), self.path(KEY));
+        let chain = self.path(CHAIN);
+        let key = self.path(KEY);
         let next = files::beside(&chain);
         let written = files::write_synced(&next, node.chain.as_bytes(), PUBLIC)
             .and_then(|()| files::sync_folder(&next));

@@ -52,7 +52,8 @@ fn certificate_holds_only_node_cluster_and_role() {
 #[test]
 fn invalid_certificate_reports_the_cause() {
     let certificate = issued(&root(), &identity(1, 2, WORKER)).certificate;
-    let (from, until) = (certificate.not_before, certificate.not_after);
+    let from = certificate.not_before;
+    let until = certificate.not_after;
 
     assert_eq!([from, until].map(|at| certificate.flaw(at)), [None, None]);
     assert_eq!(certificate.flaw(Timestamp(until.0 + 1)), Some("had expired"));
@@ -138,8 +139,10 @@ fn a_request_on_another_curve_is_refused_whatever_hash_it_is_signed_with() {
 
 #[test]
 fn a_request_proves_possession_of_its_key() {
-    let (mine, other) = (NodeKey::generate().unwrap(), NodeKey::generate().unwrap());
-    let (csr, foreign) = (mine.csr().unwrap(), other.pair().public_key_raw().to_vec());
+    let mine = NodeKey::generate().unwrap();
+    let other = NodeKey::generate().unwrap();
+    let csr = mine.csr().unwrap();
+    let foreign = other.pair().public_key_raw().to_vec();
     let own = mine.pair().public_key_raw();
     let at = csr.windows(own.len()).position(|part| part == own).unwrap();
     let mut stolen = csr.clone();
@@ -169,7 +172,8 @@ fn a_life_under_an_hour_is_the_default_and_none_outlives_the_root() {
 
 #[test]
 fn two_certificates_never_share_a_serial_number() {
-    let (ca, key) = (root(), NodeKey::generate().unwrap());
+    let ca = root();
+    let key = NodeKey::generate().unwrap();
     let serial = || {
         let csr = key.csr().unwrap();
         let chain = ca.issue(&csr, &identity(1, 2, WORKER), DAY, Timestamp::now()).unwrap();
@@ -205,7 +209,8 @@ fn root_reports_its_issuer_info() {
 
 #[test]
 fn invalid_root_is_refused() {
-    let (ca, other) = (root(), root());
+    let ca = root();
+    let other = root();
     let node = issued(&ca, &identity(1, 2, WORKER));
     let two = format!("{}{}", ca.cert_pem(), other.cert_pem());
 

@@ -45,7 +45,8 @@ impl UserCertificate {
     #[must_use]
     pub fn from_der(der: &[u8]) -> Option<Self> {
         let (rest, parsed) = X509Certificate::from_der(der).ok()?;
-        let (subject, validity) = (parsed.subject(), parsed.validity());
+        let subject = parsed.subject();
+        let validity = parsed.validity();
         if !rest.is_empty() || only(subject.iter_organizational_unit())? != USER_NAME {
             return None;
         }

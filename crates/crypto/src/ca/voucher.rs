@@ -148,9 +148,11 @@ mod tests {
 
     #[test]
     fn newest_vouchers_survive_restart() {
-        let (dir, key) = (tempfile::tempdir().unwrap(), NodeKey::generate().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let key = NodeKey::generate().unwrap();
         let path = dir.path().join("vouchers");
-        let (vouchers, again) = (Vouchers::default(), Vouchers::default());
+        let vouchers = Vouchers::default();
+        let again = Vouchers::default();
         vouchers.keep_in(&path);
         let vouch = |name: u8, as_of| key.vouch(Fingerprint([name; 32]), as_of).unwrap();
 

@@ -97,7 +97,8 @@ fn format_0_never_was_so_no_newer_version_is_asked_for() {
 
 #[test]
 fn a_wrapped_key_is_known_as_locked() {
-    let (mark, key) = ("0f".repeat(8), "0f".repeat(WRAPPED_LEN));
+    let mark = "0f".repeat(8);
+    let key = "0f".repeat(WRAPPED_LEN);
     let text = with_sum(&format!("swarm-key-file 1\nkey 1 wrapped {mark} {key}\n"));
 
     assert_eq!(parse(text.as_bytes(), None), Err(Locked));
@@ -133,7 +134,8 @@ fn neither_debug_nor_errors_show_a_key() {
 #[test]
 fn a_locked_file_opens_with_its_unlock_key_only() {
     let (_folder, path) = folder();
-    let (right, wrong) = (UnlockKey::generate(), UnlockKey::generate());
+    let right = UnlockKey::generate();
+    let wrong = UnlockKey::generate();
     let mut file = rotating();
 
     file.relock(&path, Some(right.clone())).unwrap();
@@ -150,7 +152,8 @@ fn a_locked_file_opens_with_its_unlock_key_only() {
 #[test]
 fn taking_the_lock_off_leaves_the_keys_as_they_were() {
     let (_folder, path) = folder();
-    let (first, second) = (UnlockKey::generate(), UnlockKey::generate());
+    let first = UnlockKey::generate();
+    let second = UnlockKey::generate();
     let mut file = rotating();
     for lock in [Some(first.clone()), Some(second), None] {
         file.relock(&path, lock).unwrap();
@@ -167,7 +170,8 @@ fn taking_the_lock_off_leaves_the_keys_as_they_were() {
 #[test]
 fn a_relock_cut_short_opens_with_the_key_before_or_after() {
     let (folder, path) = folder();
-    let (before, after) = (UnlockKey::generate(), UnlockKey::generate());
+    let before = UnlockKey::generate();
+    let after = UnlockKey::generate();
     let mut file = rotating();
     file.relock(&path, Some(after.clone())).unwrap();
     let next = fs::read(&path).unwrap();
@@ -205,7 +209,8 @@ fn a_relock_that_fails_leaves_the_lock_before() {
 fn a_rotation_seals_with_a_key_that_the_file_before_did_not_have_and_then_drops_that_one() {
     let (_folder, path) = folder();
     let mut file = KeyFile::load_or_create(&path).unwrap();
-    let (before, lock) = (file.sealer(), UnlockKey::generate());
+    let before = file.sealer();
+    let lock = UnlockKey::generate();
     let old = before.seal(&PLACE, b"old");
 
     file.rotate(&path, lock.clone()).unwrap();
@@ -228,7 +233,8 @@ fn a_rotation_seals_with_a_key_that_the_file_before_did_not_have_and_then_drops_
 fn a_rotation_under_way_is_followed_by_another_for_another_unlock_key() {
     let (_folder, path) = folder();
     let mut file = KeyFile::load_or_create(&path).unwrap();
-    let (first, second) = (UnlockKey::generate(), UnlockKey::generate());
+    let first = UnlockKey::generate();
+    let second = UnlockKey::generate();
     file.rotate(&path, first.clone()).unwrap();
     let copied = KeyFile::unlock(&path, &first).unwrap().sealer();
 
@@ -249,7 +255,8 @@ fn a_rotation_under_way_is_followed_by_another_for_another_unlock_key() {
 fn a_rotation_that_is_not_written_has_not_begun_and_one_that_does_not_end_goes_on() {
     let (folder, path) = folder();
     let mut file = KeyFile::load_or_create(&path).unwrap();
-    let (in_the_way, lock) = (folder.path().join(".key.tmp"), UnlockKey::generate());
+    let in_the_way = folder.path().join(".key.tmp");
+    let lock = UnlockKey::generate();
 
     fs::create_dir(&in_the_way).unwrap();
     file.rotate(&path, lock.clone()).unwrap_err();
@@ -267,7 +274,8 @@ fn a_rotation_that_is_not_written_has_not_begun_and_one_that_does_not_end_goes_o
 #[test]
 fn a_rotation_that_a_restart_finds_is_followed_by_another() {
     let (_folder, path) = folder();
-    let (mut file, lock) = (KeyFile::load_or_create(&path).unwrap(), UnlockKey::generate());
+    let mut file = KeyFile::load_or_create(&path).unwrap();
+    let lock = UnlockKey::generate();
     file.rotate(&path, lock.clone()).unwrap();
 
     let mut found = KeyFile::unlock(&path, &lock).unwrap();

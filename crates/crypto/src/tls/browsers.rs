@@ -75,7 +75,8 @@ pub fn serve_browsers(
         ConnectionLimiter::until(shutdown.clone(), MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
     let identity = Arc::new(identity);
     let handshake = move |stream: TcpStream, addr: SocketAddr| {
-        let (identity, limiter) = (identity.clone(), limiter.clone());
+        let identity = identity.clone();
+        let limiter = limiter.clone();
         async move {
             stream.set_nodelay(true)?;
             let local = stream.local_addr()?.ip().to_canonical();

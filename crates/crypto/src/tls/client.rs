@@ -172,9 +172,12 @@ fn prepared(
     if !complete || endpoint.uri().authority().is_none_or(|found| found.as_str() != addr) {
         return Err(invalid());
     }
-    let (addr, credentials) = (addr.to_owned(), credentials.clone());
+    let addr = addr.to_owned();
+    let credentials = credentials.clone();
     let connector = service_fn(move |_| {
-        let (addr, credentials, accept) = (addr.clone(), credentials.clone(), accept.clone());
+        let addr = addr.clone();
+        let credentials = credentials.clone();
+        let accept = accept.clone();
         async move {
             let connected = timeout(HANDSHAKE_DEADLINE, connect(&addr, &credentials, name)).await;
             let stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;

@@ -153,7 +153,8 @@ impl ConnectionLimiter {
         {
             lost.cancel();
         }
-        let (number, lost) = (taken.next, self.shutdown.child_token());
+        let number = taken.next;
+        let lost = self.shutdown.child_token();
         taken.next += 1;
         taken.connections.insert(number, (client, lost.clone()));
         drop(taken);
@@ -230,7 +231,8 @@ mod tests {
     fn a_node_with_too_many_connections_loses_its_oldest() {
         let limiter = ConnectionLimiter::new(usize::MAX, 2);
         let mut ids = swarm_types::IdSource::seeded(1);
-        let (greedy, other) = (ClientKey::Node(ids.draw()), ClientKey::Node(ids.draw()));
+        let greedy = ClientKey::Node(ids.draw());
+        let other = ClientKey::Node(ids.draw());
 
         let mut inside = [other, greedy, greedy, greedy, other].map(|client| limiter.enter(client));
 
@@ -240,7 +242,8 @@ mod tests {
     #[test]
     fn a_user_with_many_keys_closes_only_its_own_connections() {
         let limiter = ConnectionLimiter::new(5, 5);
-        let (admin, ci) = (UserId::MIN, UserId::MAX);
+        let admin = UserId::MIN;
+        let ci = UserId::MAX;
         let keys = [(admin, 0), (admin, 0), (ci, 1), (ci, 2), (ci, 3), (ci, 4)];
 
         let mut inside =

@@ -72,7 +72,8 @@ pub fn serve_with_docker(
 ) -> impl Stream<Item = Result<Connection, Infallible>> + Send {
     let limiters = Limiters::new(shutdown.clone());
     let of_any = move |stream: TcpStream, addr| {
-        let (credentials, certificate) = (credentials.clone(), certificate.clone());
+        let credentials = credentials.clone();
+        let certificate = certificate.clone();
         let limiters = limiters.clone();
         async move {
             stream.set_nodelay(true)?;

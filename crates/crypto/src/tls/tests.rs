@@ -146,7 +146,8 @@ async fn client_without_certificate_connects_as_anonymous() {
 
 #[tokio::test]
 async fn a_joiner_trusts_the_root_its_token_names_and_no_other() {
-    let (ca, other) = (root(), root());
+    let ca = root();
+    let other = root();
     let server = start(&node(&ca, 1, MANAGER)).await;
     let joining =
         |ca: &RootCa| Credentials::joining(&JoinToken::generate(&ca.digest()).unwrap()).unwrap();
@@ -172,7 +173,8 @@ async fn a_worker_cannot_pass_for_a_manager() {
 
 #[tokio::test]
 async fn another_cluster_is_refused_on_both_sides() {
-    let (ca, other) = (root(), root());
+    let ca = root();
+    let other = root();
     let server = start(&node(&ca, 1, MANAGER)).await;
     let elsewhere = identity(9, 2, WORKER);
     let foreign_root = Credentials::node(&issued(&other, &elsewhere), other.cert_pem()).unwrap();
@@ -190,7 +192,8 @@ async fn another_cluster_is_refused_on_both_sides() {
 
 #[tokio::test]
 async fn a_foreign_certificate_is_refused_by_the_server_too() {
-    let (ca, other) = (root(), root());
+    let ca = root();
+    let other = root();
     let server = start(&node(&ca, 1, MANAGER)).await;
 
     // Trusts the server, but shows a certificate of another cluster.
@@ -213,7 +216,8 @@ async fn an_expired_certificate_is_refused_on_both_sides() {
         let node = issued_at(&ca, &identity(1, seed, role), long_ago);
         Credentials::node(&node, ca.cert_pem()).unwrap()
     };
-    let (good, bad) = (start(&node(&ca, 1, MANAGER)).await, start(&expired(2, MANAGER)).await);
+    let good = start(&node(&ca, 1, MANAGER)).await;
+    let bad = start(&expired(2, MANAGER)).await;
 
     let as_client = good.asked_by(&expired(3, WORKER)).await.unwrap_err();
     let as_server = bad.asked_by(&node(&ca, 3, WORKER)).await.unwrap_err();
@@ -253,7 +257,8 @@ async fn a_certificate_is_good_an_hour_early_for_clocks_that_differ() {
 #[tokio::test]
 async fn a_replaced_certificate_is_seen_by_the_next_connection_only() {
     let ca = root();
-    let (manager, worker) = (node(&ca, 1, MANAGER), node(&ca, 2, WORKER));
+    let manager = node(&ca, 1, MANAGER);
+    let worker = node(&ca, 2, WORKER);
     let server = start(&manager).await;
     let live = channel(&server.addr.to_string(), &worker).unwrap();
     ask(&live).await.unwrap();
@@ -272,7 +277,8 @@ async fn a_replaced_certificate_is_seen_by_the_next_connection_only() {
 
 #[test]
 fn credentials_that_do_not_fit_together_are_refused() {
-    let (ca, other) = (root(), root());
+    let ca = root();
+    let other = root();
     let node = issued(&ca, &identity(1, 2, WORKER));
 
     for (root_pem, why) in [("", "no root"), ("-----BEGIN", "no PEM")] {
@@ -286,7 +292,8 @@ fn credentials_that_do_not_fit_together_are_refused() {
 /// A manager reads the expired certificate that a node sends in addition to the handshake.
 #[test]
 fn expired_certificate_is_recognized_only_if_once_valid() {
-    let (ca, other) = (root(), root());
+    let ca = root();
+    let other = root();
     let who = identity(1, 2, WORKER);
     let days = |days: i64| Timestamp(Timestamp::now().0 + days * 86_400_000_000_000);
 

@@ -55,7 +55,8 @@ fn subnet(spec: &wire::IpamConfig) -> Result<IpamConfig, ReadError> {
     let reserved = spec.auxiliary_addresses.iter();
     let reserved =
         reserved.map(|(name, at)| Ok((name.clone(), address("auxiliary address", name, at)?)));
-    let (range, gateway) = (&spec.ip_range, &spec.gateway);
+    let range = &spec.ip_range;
+    let gateway = &spec.gateway;
     Ok(IpamConfig {
         subnet: block("subnet", &spec.subnet)?,
         range: (!range.is_empty()).then(|| block("ip-range", range)).transpose()?,

@@ -89,7 +89,8 @@ pub fn plain(body: &Value, name: &str) -> Result<Creation> {
     let is_unknown = |field: &String| field.contains('.') || beside_config.contains(field);
     let warnings = warnings(beside_create.into_iter().filter(is_unknown), host);
     let HostConfig { network_mode, pid_mode, ipc_mode, .. } = create.host_config;
-    let (image, has_wide_mac_address) = (config.image, !config.mac_address.is_empty());
+    let image = config.image;
+    let has_wide_mac_address = !config.mac_address.is_empty();
     Ok(Creation {
         request,
         image,
@@ -243,7 +244,8 @@ fn notation(config: &Config, host: &HostConfig) -> Notation {
 
 /// The mounts, and the notation of each by its target.
 fn mounts(host: &HostConfig) -> Result<(Vec<Mount>, BTreeMap<String, MountNotation>)> {
-    let (mut mounts, mut notations) = (Vec::new(), BTreeMap::new());
+    let mut mounts = Vec::new();
+    let mut notations = BTreeMap::new();
     let mut add = |mount: Mount, form: Form, mode: &str| {
         notations.insert(
             mount.target.clone(),

@@ -57,7 +57,8 @@ fn is_bridge(name: &str) -> bool {
 
 /// Reads a container's endpoint settings for one network.
 pub fn endpoint(network: String, settings: EndpointSettings) -> Result<ContainerNetwork> {
-    let (ipam, is_bridge) = (settings.ipam_config.unwrap_or_default(), is_bridge(&network));
+    let ipam = settings.ipam_config.unwrap_or_default();
+    let is_bridge = is_bridge(&network);
     let unsupported = [
         (is_bridge && !settings.aliases.is_empty(), "Aliases", OWN_ONLY),
         (is_bridge && !ipam.ipv4_address.is_empty(), "IPAMConfig.IPv4Address", OWN_ONLY),
@@ -91,7 +92,8 @@ fn link(text: &str) -> String {
 
 /// The published ports, and the last port of each range by its first.
 pub(super) fn ports(host: &HostConfig) -> Result<(Vec<PortConfig>, BTreeMap<u32, u32>)> {
-    let (mut ports, mut ranges) = (Vec::new(), BTreeMap::new());
+    let mut ports = Vec::new();
+    let mut ranges = BTreeMap::new();
     let invalid = |text: &str| InvalidValue::from(format!("invalid port specification: {text:?}"));
     for (key, bindings) in &host.port_bindings {
         let (target, protocol) = port_key(key).map_err(|_| invalid(key))?;
@@ -104,7 +106,8 @@ pub(super) fn ports(host: &HostConfig) -> Result<(Vec<PortConfig>, BTreeMap<u32,
             let host_ip =
                 Some(&binding.host_ip).filter(|it| !it.is_empty()).map(|it| it.parse::<IpAddr>());
             let host_ip = host_ip.transpose().map_err(|_| invalid(&binding.host_ip))?;
-            let (name, mode) = (String::new(), PublishMode::Host);
+            let name = String::new();
+            let mode = PublishMode::Host;
             ports.push(PortConfig { name, protocol, target, published, mode, host_ip });
         }
     }

@@ -86,7 +86,8 @@ fn mode(spec: &docker::ServiceMode) -> Result<ServiceMode, ReadError> {
 fn update(spec: &docker::UpdateConfig, path: &str) -> Result<UpdateConfig, ReadError> {
     let actions = [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback];
     let orders = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
-    let (action, monitor) = (&spec.failure_action, spec.monitor.0);
+    let action = &spec.failure_action;
+    let monitor = spec.monitor.0;
     Ok(UpdateConfig {
         parallelism: spec.parallelism,
         delay: spec.delay.0,

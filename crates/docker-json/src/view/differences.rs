@@ -55,7 +55,8 @@ impl Difference {
 /// be public. So a variable is only `added`, `removed` or `changed`, unless the format is `{:#}`.
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (path, hides_values) = (&self.path, self.variable().is_some() && !f.alternate());
+        let path = &self.path;
+        let hides_values = self.variable().is_some() && !f.alternate();
         match &self.edit {
             Edit::Changed(old, _) if hides_values && old == NONE => write!(f, "{path}: added"),
             Edit::Changed(_, new) if hides_values && new == NONE => write!(f, "{path}: removed"),
@@ -140,7 +141,8 @@ fn collect(path: &mut Vec<String>, old: &Value, new: &Value, found: &mut Vec<Dif
     let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let is_set = !is_env && (old.is_array() || new.is_array());
     for key in keys {
-        let (old, new) = (before.get(key), after.get(key));
+        let old = before.get(key);
+        let new = after.get(key);
         // Entries of a list that have no key of their own.
         if is_set {
             collect_entry(path, old, new, &before, &after, found);
@@ -276,7 +278,8 @@ mod tests {
     #[test]
     fn values_of_variables_appear_only_on_request() {
         let spec = |env: &[&str]| json!({"TaskTemplate": {"ContainerSpec": {"Env": env}}});
-        let (old, mut new) = (spec(&["A=1", "B=2"]), spec(&["B=3", "C=4=5"]));
+        let old = spec(&["A=1", "B=2"]);
+        let mut new = spec(&["B=3", "C=4=5"]);
 
         let found = super::differences(&old, &new);
         remove_variable_values(&mut new);

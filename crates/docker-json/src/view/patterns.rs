@@ -55,7 +55,8 @@ fn build(expression: &str, limit: usize) -> Result<Regex, regex::Error> {
 /// The regular expression for a glob; `None` if it ends with a backslash.
 fn translate(glob: &str) -> Option<String> {
     let literal = |letter: char| regex::escape(letter.encode_utf8(&mut [0; 4]));
-    let (mut expression, mut is_class) = ("^".to_owned(), false);
+    let mut expression = "^".to_owned();
+    let mut is_class = false;
     let mut letters = glob.chars();
     while let Some(letter) = letters.next() {
         match (letter, is_class) {

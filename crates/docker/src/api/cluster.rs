@@ -45,7 +45,8 @@ async fn tokens(api: &Api) -> Result<[Sensitive; 2], ApiError> {
 
 pub(crate) async fn init(Extension(api): Shared, body: Json) -> Outcome {
     let body: Init = decode(&body.0)?;
-    let (advertise, listen) = (body.advertise_addr, listen(body.listen_addr));
+    let advertise = body.advertise_addr;
+    let listen = listen(body.listen_addr);
     let data_path = body.data_path_addr;
     // Without a cluster there is nothing to take over, and Docker founds one as usual.
     if body.force_new_cluster && api.client.info().await?.state != LocalState::Inactive {

@@ -139,7 +139,9 @@ mod tests {
 
     #[test]
     fn totals_come_with_api_1_52_and_saturate() {
-        let (old, brief, verbose) = (answer(51, true), answer(52, false), answer(52, true));
+        let old = answer(51, true);
+        let brief = answer(52, false);
+        let verbose = answer(52, true);
 
         assert_eq!((&old["Volumes"], old.get("VolumeUsage")), (&json!(["a", "b"]), None));
         assert_eq!(brief["Volumes"], old["Volumes"]);

@@ -19,7 +19,8 @@ use crate::view::json;
 pub(crate) async fn info(Extension(api): Shared, version: Version) -> Outcome {
     let (node, images, (running, paused, stopped)) =
         tokio::join!(api.client.info(), api.client.images(), containers(&api));
-    let (node, installation) = (node?, api.node.installation());
+    let node = node?;
+    let installation = api.node.installation();
     let commit =
         |id: &str| Commit { id: id.to_owned(), expected: (version.0 < 49).then(|| id.to_owned()) };
     let containerd = Containerd {
@@ -147,7 +148,8 @@ fn registries(version: Version) -> RegistryConfig {
 async fn containers(api: &Api) -> (usize, usize, usize) {
     let tasks = super::containers::own(&api.client).await.unwrap_or_default();
     let count = |state| tasks.iter().filter(|it| json::container_state(it) == state).count();
-    let (running, paused) = (count("running"), count("paused"));
+    let running = count("running");
+    let paused = count("paused");
     (running, paused, tasks.len() - running - paused)
 }
 
@@ -169,7 +171,8 @@ async fn swarm(api: &Api, info: &swarm_client::Info) -> Swarm {
                 addr: addr.clone(),
             };
             swarm.remote_managers = managers.addrs.iter().map(peer).collect();
-            (swarm.nodes, swarm.managers) = (info.nodes, info.managers);
+            swarm.nodes = info.nodes;
+            swarm.managers = info.managers;
             swarm.cluster = json::cluster(&settings, None);
         }
     }

@@ -130,7 +130,8 @@ impl Reader {
             broken: [(); 2].map(|()| BTreeSet::new()),
         };
         let mut consistency = Consistency::Linearizable;
-        let (mut may_grow, mut look) = (true, Instant::now());
+        let mut may_grow = true;
+        let mut look = Instant::now();
         while may_grow || !logs.is_empty() {
             if query.follow {
                 self.send_begun(lines.whole.take_due(), &known, sender).await;
@@ -234,7 +235,9 @@ impl Lines {
         logs: &mut MergedLogs,
         tasks: &BTreeMap<TaskId, Task>,
     ) -> (Vec<Bytes>, Result<(), ClientError>) {
-        let (mut frames, mut size, mut next) = (Vec::new(), 0, first);
+        let mut frames = Vec::new();
+        let mut size = 0;
+        let mut next = first;
         while let Ok(Some(part)) = next {
             if let Some(frame) = self.frame(part, tasks) {
                 size += frame.len();

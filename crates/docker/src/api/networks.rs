@@ -86,7 +86,8 @@ fn answer(mut network: wire::Network, version: Version) -> wire::Network {
 pub(crate) async fn list(Extension(api): Shared, query: Query, version: Version) -> Outcome {
     let filters = query.filters(KEYS)?;
     filters.word("type", "", &["builtin", "custom"])?;
-    let (names, ids) = (filters.expressions("name")?, filters.expressions("id")?);
+    let names = filters.expressions("name")?;
+    let ids = filters.expressions("id")?;
     let dangling = filters.flag("dangling")?;
     let used = if dangling.is_some() { used(&api).await? } else { BTreeSet::new() };
     let networks = all(&api).await?.into_iter().filter(|it| {
@@ -195,7 +196,8 @@ pub(crate) async fn create(Extension(api): Shared, body: Json) -> Outcome {
         && !is_of_cluster
         && (is_of_node || api.client.info().await?.state == swarm_client::LocalState::Inactive);
     spec.attachable |= spec.is_macvlan() && !is_of_cluster && !is_local_macvlan;
-    let (name, driver) = (&spec.annotations.name, &spec.driver.name);
+    let name = &spec.annotations.name;
+    let driver = &spec.driver.name;
     if json::node_network_id(name).is_some() {
         let text = format!("operation is not permitted on predefined {name} network");
         return Err(ApiError::new(StatusCode::FORBIDDEN, text));

@@ -45,8 +45,10 @@ pub(crate) async fn ping(Extension(api): Shared, method: Method) -> Response {
 }
 
 pub(crate) async fn version(Extension(api): Shared) -> Outcome {
-    let (versions, host) = (api.client.versions().await?, HostInfo::read());
-    let (newest, oldest) = (MAX_API_VERSION.to_string(), MIN_API_VERSION.to_string());
+    let versions = api.client.versions().await?;
+    let host = HostInfo::read();
+    let newest = MAX_API_VERSION.to_string();
+    let oldest = MIN_API_VERSION.to_string();
     let details = [
         ("ApiVersion", newest.as_str()),
         ("Arch", host.go_architecture()),

@@ -129,7 +129,8 @@ const fn dockers_text(code: RefusalCode) -> Option<&'static str> {
 }
 
 fn refused(status: &Status) -> ApiError {
-    let (message, cause) = (status.message(), RefusalCode::of(status));
+    let message = status.message();
+    let cause = RefusalCode::of(status);
     if cause == Some(RefusalCode::OutOfSequence) {
         return ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, OUT_OF_SEQUENCE);
     }

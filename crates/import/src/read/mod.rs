@@ -211,7 +211,8 @@ impl Import {
 
     /// The stacks in an order in which they can be deployed: each after those whose networks it uses.
     fn deploy_order(&self) -> Vec<&str> {
-        let (mut left, mut ordered) = (self.objects.stacks(), Vec::new());
+        let mut left = self.objects.stacks();
+        let mut ordered = Vec::new();
         let owner = |network: &NetworkAttachmentConfig| match network.target {
             NetworkTarget::Network(id) => Some(self.objects.networks.get(&id)?.annotations.stack()),
             NetworkTarget::Host | NetworkTarget::None => None,

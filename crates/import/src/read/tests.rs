@@ -142,7 +142,8 @@ fn service_on(stack: &str, network: &str) -> Value {
 
 #[test]
 fn a_stack_is_deployed_after_those_whose_networks_it_uses() {
-    let [own, shared] = ["7rdd7xzqm1afp5ilhuenavhn7", "8mw8i83g5vmznom9cx7bh8gt3"];
+    let own = "7rdd7xzqm1afp5ilhuenavhn7";
+    let shared = "8mw8i83g5vmznom9cx7bh8gt3";
     let network = |id: &str, stack: &str| {
         let labels = json!({ "com.docker.stack.namespace": stack });
         json!({ "Name": format!("{stack}_net"), "Id": id, "Scope": "swarm", "Labels": labels })

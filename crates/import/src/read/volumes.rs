@@ -38,7 +38,8 @@ pub struct ImportedVolume {
 pub fn volumes(answers: &Answers) -> Vec<ImportedVolume> {
     let nodes = nodes(answers);
     let mut volumes = BTreeMap::<(&str, String), ImportedVolume>::new();
-    let (services, unknown) = (listed::all::<Service>(&answers.services), Spec::default());
+    let services = listed::all::<Service>(&answers.services);
+    let unknown = Spec::default();
     let is_current = |task: &Task| matches!(task.desired_state.as_str(), "running" | "complete");
     for task in listed::all::<Task>(&answers.tasks).into_iter().filter(is_current) {
         let Some(node) = nodes.iter().find(|node| node.id == task.node_id) else { continue };
@@ -182,7 +183,8 @@ impl Import {
 /// The ids of the services that will have a `per-node` volume, each with the ids of its nodes. A service
 /// with 0 replicas gets the nodes on which other services have all of its `per-node` volumes.
 pub(super) fn per_node_holders(answers: &Answers) -> BTreeMap<String, BTreeSet<String>> {
-    let (all, services) = (volumes(answers), listed::all::<Service>(&answers.services));
+    let all = volumes(answers);
+    let services = listed::all::<Service>(&answers.services);
     let mut holders = BTreeMap::<String, BTreeSet<String>>::new();
     let mut nodes_of_volume = BTreeMap::<&str, BTreeSet<String>>::new();
     for volume in &all {
@@ -341,8 +343,8 @@ mod tests {
     #[test]
     fn service_with_0_replicas_is_pinned_or_named_in_a_warning() {
         let check = |hosts: &[&str], expected: &[&str], is_unlocated: bool| {
-            let (mut answers, mut idle) =
-                (swarm("pg", hosts), swarm("pg", &[]).services[0].clone());
+            let mut answers = swarm("pg", hosts);
+            let mut idle = swarm("pg", &[]).services[0].clone();
             idle["ID"] = json!("idle");
             idle["Spec"]["Name"] = json!("shop_idle");
             answers.services.as_array_mut().unwrap().push(idle);
@@ -410,7 +412,8 @@ mod tests {
         let labels = |keys: &[&str]| -> BTreeMap<String, String> {
             keys.iter().map(|key| ((*key).to_owned(), "true".to_owned())).collect()
         };
-        let (bare, holder) = (labels(&["ssd"]), labels(&["ssd", "imported.shop_db"]));
+        let bare = labels(&["ssd"]);
+        let holder = labels(&["ssd", "imported.shop_db"]);
 
         for (host, before, after) in [("vm1", &bare, &holder), ("vm2", &holder, &bare)] {
             let mut labels = before.clone();

@@ -14,7 +14,8 @@ fn by(identity: Identity) -> Request<()> {
 
 /// A request with this certificate and these vouchers.
 fn with(certificate: Certificate, vouchers: &[Voucher]) -> Request<()> {
-    let (addr, certificate) = (([127, 0, 0, 1], 1).into(), Some(certificate));
+    let addr = ([127, 0, 0, 1], 1).into();
+    let certificate = Some(certificate);
     let mut request = Request::new(());
     request.extensions_mut().insert(Peer { addr, certificate, vouchers: vouchers.into() });
     request
@@ -23,13 +24,15 @@ fn with(certificate: Certificate, vouchers: &[Voucher]) -> Request<()> {
 #[tokio::test]
 async fn the_lower_role_counts_and_strangers_are_turned_away() {
     let mut world = World::new().await;
-    let (node, cluster) = (world.node, world.cluster);
+    let node = world.node;
+    let cluster = world.cluster;
     let as_manager = Identity { node, role: NodeRole::Manager, cluster };
     let as_worker = Identity { role: NodeRole::Worker, ..as_manager };
     let removed = Identity { node: world.ids.draw(), ..as_manager };
     let foreign = Identity { cluster: world.ids.draw(), ..as_manager };
     let mut worker = crate::testing::manager(world.ids.draw());
-    (worker.role, worker.spec.role) = (NodeRole::Worker, NodeRole::Worker);
+    worker.role = NodeRole::Worker;
+    worker.spec.role = NodeRole::Worker;
     let demoted = Identity { node: worker.id, ..as_manager };
     world.change(Change::CreateNode(Box::new(worker))).await;
     let snapshot = world.core.raft.snapshot();
@@ -46,15 +49,18 @@ async fn the_lower_role_counts_and_strangers_are_turned_away() {
 #[tokio::test]
 async fn a_certificate_alone_makes_no_manager_also_where_a_replica_may_be_behind() {
     let mut world = World::new().await;
-    let [demoted, removed] = [world.ids.draw(), world.ids.draw()];
+    let demoted = world.ids.draw();
+    let removed = world.ids.draw();
     for id in [demoted, removed] {
         let mut worker = crate::testing::manager(id);
-        (worker.role, worker.spec.role) = (NodeRole::Worker, NodeRole::Worker);
+        worker.role = NodeRole::Worker;
+        worker.spec.role = NodeRole::Worker;
         world.change(Change::CreateNode(Box::new(worker))).await;
     }
     let refuse_until = Timestamp::now();
     world.change(Change::RemoveNode { node: removed, refuse_until }).await;
-    let (cluster, newcomer) = (world.cluster, world.ids.draw());
+    let cluster = world.cluster;
+    let newcomer = world.ids.draw();
     let of = |node, role| Identity { node, role, cluster };
     let foreign = Identity { cluster: world.ids.draw(), ..of(newcomer, NodeRole::Manager) };
     let snapshot = world.core.raft.snapshot();
@@ -84,7 +90,8 @@ async fn a_certificate_alone_makes_no_manager_also_where_a_replica_may_be_behind
 async fn a_key_that_a_replica_does_not_know_needs_the_voucher_of_a_manager_that_it_knows() {
     let mut world = World::new().await;
     let snapshot = world.core.raft.snapshot();
-    let (applied, known) = (snapshot.applied(), key().fingerprint());
+    let applied = snapshot.applied();
+    let known = key().fingerprint();
     let [new, between, stranger] = [7, 8, 9].map(|byte| Fingerprint([byte; 32]));
     let voucher = |by, key, as_of| Voucher { by, key, as_of };
     let cluster = world.cluster;
@@ -117,17 +124,21 @@ async fn a_key_that_a_replica_does_not_know_needs_the_voucher_of_a_manager_that_
 async fn a_server_needs_the_key_of_the_manager_that_is_called() {
     let mut world = World::new().await;
     let mut worker = crate::testing::manager(world.ids.draw());
-    (worker.role, worker.spec.role) = (NodeRole::Worker, NodeRole::Worker);
+    worker.role = NodeRole::Worker;
+    worker.spec.role = NodeRole::Worker;
     let demoted = worker.id;
     world.change(Change::CreateNode(Box::new(worker))).await;
-    let (snapshot, cluster, unknown) =
-        (world.core.raft.snapshot(), world.cluster, world.ids.draw());
-    let (known, other) = (key().fingerprint(), Fingerprint([7; 32]));
+    let snapshot = world.core.raft.snapshot();
+    let cluster = world.cluster;
+    let unknown = world.ids.draw();
+    let known = key().fingerprint();
+    let other = Fingerprint([7; 32]);
     let vouched = Voucher { by: known, key: other, as_of: snapshot.applied() + 1 };
     let accepts = |called, node, key, vouchers: &[Voucher]| {
         let identity = Identity { node, role: NodeRole::Manager, cluster };
         let peer_certificate = Certificate { fingerprint: key, ..certificate(identity) };
-        let (addr, certificate) = (([127, 0, 0, 1], 1).into(), Some(peer_certificate));
+        let addr = ([127, 0, 0, 1], 1).into();
+        let certificate = Some(peer_certificate);
         server(&Peer { addr, certificate, vouchers: vouchers.into() }, called, &snapshot).is_ok()
     };
 
@@ -170,7 +181,8 @@ async fn a_node_whose_manager_has_its_own_key_is_a_worker_by_the_other() {
         let peer_certificate = Certificate { fingerprint: key, ..certificate(identity) };
         judge(&peer_certificate, snapshot).map(|(_, role)| role)
     };
-    let (first, second) = (certificate(identity).fingerprint, Fingerprint([9; 32]));
+    let first = certificate(identity).fingerprint;
+    let second = Fingerprint([9; 32]);
     assert!(role(&world.core.raft.snapshot(), second).is_err());
 
     world.change(Change::SetManagerKey(world.node, second.0.to_vec())).await;

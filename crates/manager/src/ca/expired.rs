@@ -50,7 +50,8 @@ impl Ca {
         let flaw = peer_certificate.flaw(Timestamp::now());
         let flaw = flaw.unwrap_or("was valid by the clock here (check that of the node)");
         tracing::info!(node = %id, %peer, "a node whose certificate {flaw} gets the next one");
-        let (root, epoch) = (cluster.root_ca.cert.clone(), cluster.epoch);
+        let root = cluster.root_ca.cert.clone();
+        let epoch = cluster.epoch;
         Ok(v1::RenewNodeCertificateResponse { chain, root, epoch })
     }
 }

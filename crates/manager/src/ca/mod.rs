@@ -68,7 +68,8 @@ impl Ca {
         let cluster = snapshot.cluster().ok_or_else(missing)?;
         let node = snapshot.node(&node).ok_or_else(missing)?;
         let chain = sign(cluster, node, csr)?;
-        let (root, epoch) = (cluster.root_ca.cert.clone(), cluster.epoch);
+        let root = cluster.root_ca.cert.clone();
+        let epoch = cluster.epoch;
         Ok(v1::RenewNodeCertificateResponse { chain, root, epoch })
     }
 }

@@ -53,7 +53,8 @@ impl Issuers {
         rules.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         rules.set_issuer(&[&identity.issuer]);
         rules.set_audience(&[cluster.as_str()]);
-        (rules.leeway, rules.validate_nbf) = (CLOCK_SKEW_SECS, true);
+        rules.leeway = CLOCK_SKEW_SECS;
+        rules.validate_nbf = true;
         accept(token, &key, &rules, &identity.subject)
     }
 }

@@ -51,7 +51,8 @@ impl Joiner {
 async fn tokens(world: &World) -> [v1::Sensitive; 2] {
     let control = Control::new(world.core.clone(), crate::access::Access::Local);
     let [worker, manager] = [NodeRole::Worker, NodeRole::Manager].map(field::put_word);
-    let (worker, manager) = (control.join_token(worker).await, control.join_token(manager).await);
+    let worker = control.join_token(worker).await;
+    let manager = control.join_token(manager).await;
     [worker, manager].map(|answer| answer.unwrap().token.unwrap())
 }
 
@@ -112,7 +113,8 @@ async fn tokens_that_do_not_let_in_change_nothing() {
     let rotated = control.rotate_join_token(request, role).await.unwrap();
     let repeated = control.rotate_join_token(request, role).await.unwrap();
 
-    let (rotated, joiner) = (rotated.token.unwrap(), Joiner::new());
+    let rotated = rotated.token.unwrap();
+    let joiner = Joiner::new();
     assert_eq!(rotated, repeated.token.unwrap());
     let text = |text: &str| v1::Sensitive { value: text.into() };
     for (token, code, word) in [

@@ -127,7 +127,8 @@ impl Ca {
         key: Fingerprint,
         csr: &[u8],
     ) -> Result<v1::IssueUserCertificateResponse, Status> {
-        let (snapshot, now) = (self.core.raft.snapshot(), Timestamp::now());
+        let snapshot = self.core.raft.snapshot();
+        let now = Timestamp::now();
         let (user, end) = users::admit(&snapshot, id, key, now)?;
         let cluster = snapshot.cluster();
         let cluster = cluster.ok_or_else(|| Status::unavailable("there is no cluster yet"))?;
@@ -201,7 +202,8 @@ pub(crate) fn docker_certificate(core: Arc<Core>) -> DockerCertificate {
         let advertised = core.address_of(core.node);
         let advertised = advertised.and_then(|it| it.parse::<std::net::SocketAddr>().ok());
         names.extend(advertised.map(|it| it.ip().to_string()));
-        let (snapshot, key) = (core.raft.snapshot(), NodeKey::generate().ok()?);
+        let snapshot = core.raft.snapshot();
+        let key = NodeKey::generate().ok()?;
         let issued = chain(snapshot.cluster()?, |root| {
             root.issue_docker_server(&key, names, Timestamp::now())
         });
@@ -251,7 +253,8 @@ mod tests {
 
     #[test]
     fn an_oidc_token_is_remembered_until_it_expires() {
-        let (long, later) = (token(7, 4 * OIDC_CERT_EXPIRY), NOW.after(2 * OIDC_CERT_EXPIRY));
+        let long = token(7, 4 * OIDC_CERT_EXPIRY);
+        let later = NOW.after(2 * OIDC_CERT_EXPIRY);
         let add = |user: &User, key, token: &UserToken, now| {
             with_job_key(user, std::iter::once(user), key, token, now)
         };

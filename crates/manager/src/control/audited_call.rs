@@ -87,7 +87,9 @@ impl<R: Clone + Send + Sync, O: Clone + Send + Sync> AuditedCall<'_, R, O> {
         let Self { control, audit, origin, client, target: (id, object), request, is_replicated } =
             self;
         let done = async move {
-            let (origin, id, object) = (origin?, id?, object?);
+            let origin = origin?;
+            let id = id?;
+            let object = object?;
             let attempt = || change(id, object.clone(), request.clone());
             let change = CLIENT.scope(client, async move {
                 match is_replicated {

@@ -41,7 +41,8 @@ impl Control {
             check_version(view, &stack.name, deploy.stack_version)?;
             Ok(Submission::Deploy(stack.clone(), options, origin))
         };
-        let (version, secrets) = (stack_version(&snapshot, &stack.name), &stack.secrets);
+        let version = stack_version(&snapshot, &stack.name);
+        let secrets = &stack.secrets;
         let response =
             self.release(request, snapshot, deploy.dry_run, &policy, secrets, &submission).await?;
         Ok(v1::DeployStackResponse { stack_version: version, ..response })
@@ -52,8 +53,8 @@ impl Control {
         request: RequestId,
         rollback: v1::RollbackStackRequest,
     ) -> Result<v1::DeployStackResponse, Status> {
-        let (stack, deadline) =
-            (&*rollback.stack, Duration::from_nanos(rollback.progress_deadline_ns));
+        let stack = &*rollback.stack;
+        let deadline = Duration::from_nanos(rollback.progress_deadline_ns);
         let policy = self.conflict_policy(rollback.allow_port_conflict);
         let submission = |view: &Snapshot, origin| {
             check_version(view, stack, rollback.stack_version)?;
@@ -110,8 +111,8 @@ impl Control {
                 return Err(RefusalCode::Blocked.on(Status::failed_precondition(cause)));
             }
             if !self.upload_large_payloads(&snapshot, &plan.changes).await? {
-                let (expect, changes) =
-                    (std::mem::take(&mut plan.expect), std::mem::take(&mut plan.changes));
+                let expect = std::mem::take(&mut plan.expect);
+                let changes = std::mem::take(&mut plan.changes);
                 match self.propose(request, expect, changes).await? {
                     Ok(()) => return Ok(response(&self.core.raft.snapshot(), id, plan, false)),
                     // The plan was checked against its snapshot, so the state has changed.
@@ -250,7 +251,8 @@ fn response(
 ) -> v1::DeployStackResponse {
     let object = |mut it: PlannedObject| {
         if !dry_run {
-            (it.spec, it.replaced_tasks) = (None, Vec::new());
+            it.spec = None;
+            it.replaced_tasks = Vec::new();
         }
         let object = v1::PlannedObject::from(&it);
         v1::PlannedObject { spec: object.spec.map(credentials::without_in_spec), ..object }

@@ -43,7 +43,8 @@ impl Control {
         task: TaskId,
         force: bool,
     ) -> Result<(), Status> {
-        let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+        let desired = TaskState::Shutdown;
+        let reason = Reason::Restarted;
         for _ in 0..retry::MAX_ATTEMPTS {
             let view = self.view(false).await?.snapshot;
             if was_applied(&view, request)? {

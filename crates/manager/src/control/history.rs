@@ -58,7 +58,8 @@ mod tests {
         control.create_service(request).await.unwrap();
 
         let mut list = async |stack: &str, object: &str| {
-            let (stack, object) = (stack.to_owned(), object.to_owned());
+            let stack = stack.to_owned();
+            let object = object.to_owned();
             let request = v1::ListHistoryRequest { stale: true, stack, object };
             control.list_history(request).await.unwrap().into_inner().entries
         };

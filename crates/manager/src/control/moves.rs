@@ -36,7 +36,8 @@ fn explained(snapshot: &Snapshot, it: &Move<'_>) -> Option<v1::TaskMove> {
     let task = snapshot.task(&it.task)?;
     let service = &task.template.service_annotations.name;
     let host = |node| Some(snapshot.node(&node)?.description.hostname.clone());
-    let (from, to) = (host(it.from)?, host(it.to)?);
+    let from = host(it.from)?;
+    let to = host(it.to)?;
     let [here, there] = it.tasks;
     let reason = match it.evens {
         Evens::Nodes => format!("{from} has {here} tasks, {to} has {there}"),

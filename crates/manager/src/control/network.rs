@@ -15,7 +15,8 @@ impl Control {
         request: RequestId,
         spec: Option<v1::NetworkSpec>,
     ) -> Result<v1::CreateNetworkResponse, Status> {
-        let (id, spec) = (request.created(), field::part(spec, "spec").map_err(invalid)?);
+        let id = request.created();
+        let spec = field::part(spec, "spec").map_err(invalid)?;
         let submission = Submission::CreateNetwork(id, spec);
         let warnings = self.submit(request, submission, &ConflictPolicy::default()).await?;
         let snapshot = self.core.raft.snapshot();
@@ -81,7 +82,8 @@ fn left_user(snapshot: &Snapshot, id: NetworkId) -> Option<String> {
     };
     snapshot.tasks().filter(|task| uses_it(task)).find_map(|task| {
         let node = task.node.and_then(|node| snapshot.node(&node))?;
-        let (name, host) = (task.name(), &node.description.hostname);
+        let name = task.name();
+        let host = &node.description.hostname;
         let kind = if task.service().is_none() { "container" } else { "task" };
         let remedy = match node.status.state {
             NodeState::Down => {

@@ -78,7 +78,8 @@ impl Control {
         let seen = Expect { object: ObjectId::Node(id), what };
         for _ in 0..retry::MAX_ATTEMPTS {
             let snapshot = self.view(false).await?.snapshot;
-            let (mut expect, mut warnings) = (vec![seen], Vec::new());
+            let mut expect = vec![seen];
+            let mut warnings = Vec::new();
             let mut drain = Drain::default();
             // A repeated request gets the first answer, even if the node has changed since.
             if !was_applied(&snapshot, request)? {
@@ -145,7 +146,8 @@ impl Control {
         force: bool,
     ) -> Result<v1::RemoveNodeResponse, Status> {
         let snapshot = self.settled(id).await?;
-        let (mut expect, mut warnings) = (Vec::new(), Vec::new());
+        let mut expect = Vec::new();
+        let mut warnings = Vec::new();
         // A repeated request gets the first answer, even if the node has changed since.
         if !was_applied(&snapshot, request)? {
             let node = snapshot.node(&id).ok_or_else(|| not_found(id))?;
@@ -290,7 +292,8 @@ mod tests {
             it.availability = Availability::Drain;
             it.annotations.labels.insert("rack".to_owned(), "r1".to_owned());
         });
-        let (request, seen) = (world.request(), update(&world, &drained));
+        let request = world.request();
+        let seen = update(&world, &drained);
 
         let first = control.update_node(request, world.node, seen.clone()).await.unwrap();
         let again = control.update_node(request, world.node, seen.clone()).await.unwrap();
@@ -322,7 +325,8 @@ mod tests {
             assert_eq!(refused.code(), code, "{refused}");
             assert!(refused.message().contains(word), "{refused}");
         }
-        let (request, stranger) = (world.request(), world.ids.draw());
+        let request = world.request();
+        let stranger = world.ids.draw();
         let refused = control.update_node(request, stranger, update(&world, &spec(|_| {}))).await;
         assert_eq!(refused.unwrap_err().code(), Code::NotFound);
         let refused = control.update_node(request, world.node, Default::default()).await;
@@ -359,9 +363,11 @@ mod tests {
         let mut world = World::new().await;
         let control = Control::new(world.core.clone(), Access::Local);
         let mut worker = crate::testing::manager(world.ids.draw());
-        (worker.role, worker.spec.role) = (NodeRole::Worker, NodeRole::Worker);
+        worker.role = NodeRole::Worker;
+        worker.spec.role = NodeRole::Worker;
         worker.status.state = NodeState::Ready;
-        let (id, own) = (worker.id, world.node);
+        let id = worker.id;
+        let own = world.node;
         world.change(Change::CreateNode(Box::new(worker))).await;
 
         for (node, force, word) in [

@@ -73,7 +73,8 @@ impl PageSessions {
         caller: &Caller,
         request: &Request<T>,
     ) -> Result<Sensitive, Status> {
-        let (token, now) = (UserSecret::generate().0, Timestamp::now());
+        let token = UserSecret::generate().0;
+        let now = Timestamp::now();
         let mut link = PageSession {
             user: None,
             key: Vec::new(),
@@ -91,7 +92,8 @@ impl PageSessions {
                 // The key of a CI job lasts minutes, and a session would outlast it.
                 let key = user.keys.iter().find(|key| key.expires_at.is_none());
                 let key = key.filter(|_| user.oidc.is_none()).ok_or_else(|| no_person(caller))?;
-                (link.user, link.key) = (Some(id), key.fingerprint.clone());
+                link.user = Some(id);
+                link.key = key.fingerprint.clone();
             }
             Principal::Container(_) => return Err(no_person(caller)),
         }
@@ -145,7 +147,8 @@ impl PageSessions {
             Principal::User(id) => Some(id),
             Principal::Container(_) => return Err(no_person(caller)),
         };
-        let (snapshot, now) = (self.control().view(false).await?.snapshot, Timestamp::now());
+        let snapshot = self.control().view(false).await?.snapshot;
+        let now = Timestamp::now();
         let all = snapshot.page_sessions().iter();
         let own: Vec<_> = all.filter(|it| it.user == user && it.expires_at > now).collect();
         if !own.is_empty() {
@@ -185,7 +188,8 @@ fn find(snapshot: &Snapshot, token_hash: &[u8], now: Timestamp) -> Option<(PageS
         Some(id) => {
             let user = users::active(snapshot, id, now).ok()?;
             user.key(&session.key)?;
-            let (name, rights) = (user.name().to_owned(), user.rights.clone());
+            let name = user.name().to_owned();
+            let rights = user.rights.clone();
             Caller { principal: Principal::User(id), name, rights }
         }
     };

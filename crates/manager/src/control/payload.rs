@@ -73,7 +73,8 @@ impl Served for Secret {
             templating: templating.as_ref().map(Into::into),
             driver: driver.as_ref().map(Into::into),
         });
-        let (id, meta) = (field::put_id(self.id), Some((&self.meta).into()));
+        let id = field::put_id(self.id);
+        let meta = Some((&self.meta).into());
         v1::Secret { id, meta, spec, internal: self.internal }
     }
 

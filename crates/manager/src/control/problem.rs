@@ -18,8 +18,8 @@ impl Control {
         let id = field::id(&request.node, "node").map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
         let node = snapshot.node(&id).cloned().ok_or_else(|| node::not_found(id))?;
-        let (observed, turn) =
-            (problems::observations(&self.core, &snapshot), FORECAST.lock().await);
+        let observed = problems::observations(&self.core, &snapshot);
+        let turn = FORECAST.lock().await;
         let forecast = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             swarm_planner::forecast(&snapshot, &observed, &node)

@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn a_forced_rotation_makes_a_root_and_the_next_one_replaces_it() {
-        let (old, now) = (empty_cluster(IdSource::seeded(1).draw()), Timestamp::now());
+        let old = empty_cluster(IdSource::seeded(1).draw());
+        let now = Timestamp::now();
         let ask = |old: &Cluster, force_rotate| {
             let spec = CaConfig { force_rotate, ..old.spec.ca.clone() };
             with(requested(old, &spec, now).unwrap(), old, spec)
@@ -103,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_given_root_needs_its_key_and_the_present_one_ends_a_rotation() {
-        let (old, now) = (empty_cluster(IdSource::seeded(1).draw()), Timestamp::now());
+        let old = empty_cluster(IdSource::seeded(1).draw());
+        let now = Timestamp::now();
         let given = ca::RootCa::generate(now).unwrap();
         let of = |root: &ca::RootCa| CaConfig {
             signing_cert: root.cert_pem().to_owned(),

@@ -16,7 +16,8 @@ impl Control {
         let view = self.view(request.stale).await?;
         let root = cluster(&view.snapshot)?.internal_root.as_ref();
         let mut routes = route_statuses(&view.snapshot, Timestamp::now());
-        let (history, now) = (self.core.requests.history(), self.core.raft.now());
+        let history = self.core.requests.history();
+        let now = self.core.raft.now();
         routes.iter_mut().for_each(|route| add_requests(route, &history, now));
         Ok(v1::ListRoutesResponse {
             routes: routes.iter().map(Into::into).collect(),

@@ -391,8 +391,9 @@ impl v1::control_server::Control for Control {
     ) -> Answer<v1::ListConfigsResponse> {
         self.caller(&request)?;
         let view = self.view(request.get_ref().stale).await?;
-        let (configs, applied_index, age_ms) =
-            (view.payloads::<Config>(), view.index(), view.age_ms);
+        let configs = view.payloads::<Config>();
+        let applied_index = view.index();
+        let age_ms = view.age_ms;
         Ok(Response::new(v1::ListConfigsResponse { configs, applied_index, age_ms }))
     }
 
@@ -403,7 +404,8 @@ impl v1::control_server::Control for Control {
         self.caller(&request)?;
         let id = object_id(&request.get_ref().id)?;
         let view = self.view(request.get_ref().stale).await?;
-        let (config, applied_index) = (Some(view.payload::<Config>(id)?), view.index());
+        let config = Some(view.payload::<Config>(id)?);
+        let applied_index = view.index();
         Ok(Response::new(v1::GetConfigResponse { config, applied_index, age_ms: view.age_ms }))
     }
 
@@ -453,8 +455,9 @@ impl v1::control_server::Control for Control {
     ) -> Answer<v1::ListSecretsResponse> {
         self.caller(&request)?;
         let view = self.view(request.get_ref().stale).await?;
-        let (secrets, applied_index, age_ms) =
-            (view.payloads::<Secret>(), view.index(), view.age_ms);
+        let secrets = view.payloads::<Secret>();
+        let applied_index = view.index();
+        let age_ms = view.age_ms;
         Ok(Response::new(v1::ListSecretsResponse { secrets, applied_index, age_ms }))
     }
 
@@ -465,7 +468,8 @@ impl v1::control_server::Control for Control {
         self.caller(&request)?;
         let id = object_id(&request.get_ref().id)?;
         let view = self.view(request.get_ref().stale).await?;
-        let (secret, applied_index) = (Some(view.payload::<Secret>(id)?), view.index());
+        let secret = Some(view.payload::<Secret>(id)?);
+        let applied_index = view.index();
         Ok(Response::new(v1::GetSecretResponse { secret, applied_index, age_ms: view.age_ms }))
     }
 

@@ -59,7 +59,8 @@ impl Control {
         policy: &ConflictPolicy,
     ) -> Result<v1::UpdateServiceResponse, Status> {
         let warnings = self.submit(request, submission, policy).await?;
-        let (service, cursor) = (self.stored(&id)?, self.cursor(&request));
+        let service = self.stored(&id)?;
+        let cursor = self.cursor(&request);
         Ok(v1::UpdateServiceResponse { service, warnings, cursor })
     }
 
@@ -68,7 +69,8 @@ impl Control {
         request: RequestId,
         id: ServiceId,
     ) -> Result<v1::RemoveServiceResponse, Status> {
-        let (before, change) = (self.core.raft.snapshot(), Change::RemoveService(id));
+        let before = self.core.raft.snapshot();
+        let change = Change::RemoveService(id);
         self.change(request, Vec::new(), change.clone()).await?;
         // Under a used request id the call succeeds without a check, and must not name other stacks.
         let changes = [change];
@@ -152,7 +154,8 @@ impl Control {
     fn cursor(&self, request: &RequestId) -> Option<v1::WaitCursor> {
         let snapshot = self.core.raft.snapshot();
         let done = snapshot.request(request)?;
-        let (index, changed_at) = (*done.outcome.as_ref().ok()?, done.at);
+        let index = *done.outcome.as_ref().ok()?;
+        let changed_at = done.at;
         Some((&WaitCursor { index, changed_at, ..WaitCursor::default() }).into())
     }
 

@@ -16,16 +16,20 @@ use swarm_types::{Object, ObjectId, PastChange};
 /// deploy created the stack.
 pub(super) fn rollback_target(view: &Snapshot, stack: &str) -> Option<RollbackTarget> {
     let since = view.deployments_of(stack).last().map_or(0, |it| it.meta.spec_version);
-    let (history, mut specs) = (view.history(), BTreeMap::<String, EarlierSpec>::new());
-    let (mut later, mut versions) = (None::<&PastChange>, Vec::new());
+    let history = view.history();
+    let mut specs = BTreeMap::<String, EarlierSpec>::new();
+    let mut later = None::<&PastChange>;
+    let mut versions = Vec::new();
     for entry in history.iter().take_while(|entry| entry.change.index > since) {
-        let (change, origin) = (entry.change, &entry.change.origin);
+        let change = entry.change;
+        let origin = &entry.change.origin;
         // Commands of `swarm` have a run, and the managers have no caller.
         let is_single_call = origin.run.is_none() && !origin.caller.is_empty();
         if !is_single_call || !matches!(change.object, ObjectId::Service(_)) {
             continue;
         }
-        let (before, after) = (service_spec(&change.before), service_spec(&entry.after));
+        let before = service_spec(&change.before);
+        let after = service_spec(&entry.after);
         let Some(spec) = after.as_ref().or(before.as_ref()) else { continue };
         if spec.annotations.stack() != stack {
             continue;

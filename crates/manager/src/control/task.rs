@@ -22,7 +22,8 @@ impl Control {
             request.services.iter().map(|id| field::id(id, "services")).collect();
         let nodes: Result<BTreeSet<NodeId>, _> =
             request.nodes.iter().map(|id| field::id(id, "nodes")).collect();
-        let (services, nodes) = (services.map_err(invalid)?, nodes.map_err(invalid)?);
+        let services = services.map_err(invalid)?;
+        let nodes = nodes.map_err(invalid)?;
         let view = self.view(request.stale).await?;
 
         let mut found = select(&view.snapshot, &services, &nodes);

@@ -87,7 +87,9 @@ fn present<'s>(
 /// Number of slots that these tasks occupy. During an update a slot may have two tasks. The tasks must
 /// be ordered by slot.
 fn count_slots<'t>(tasks: impl Iterator<Item = &'t Arc<Task>>) -> u64 {
-    let (mut count, mut last, mut nodes) = (0, None, BTreeSet::new());
+    let mut count = 0;
+    let mut last = None;
+    let mut nodes = BTreeSet::new();
     for task in tasks {
         let is_new = match task.template.global {
             true => nodes.insert(task.node),

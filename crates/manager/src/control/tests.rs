@@ -39,7 +39,8 @@ fn rollback(spec_version: u64) -> v1::RollbackServiceRequest {
 #[tokio::test]
 async fn a_retry_answers_like_the_first_call_and_does_nothing_more() {
     let mut world = World::new().await;
-    let (control, id) = (control(&world), world.request());
+    let control = control(&world);
+    let id = world.request();
 
     let first = create(&control, id, "web").await.unwrap();
     let again = create(&control, id, "web").await.unwrap();
@@ -53,7 +54,8 @@ async fn a_retry_answers_like_the_first_call_and_does_nothing_more() {
 #[tokio::test]
 async fn an_unnamed_service_keeps_its_made_up_name_when_the_call_is_repeated() {
     let mut world = World::new().await;
-    let (control, id) = (control(&world), world.request());
+    let control = control(&world);
+    let id = world.request();
 
     let first = create(&control, id, "").await.unwrap();
     let again = create(&control, id, "").await.unwrap();
@@ -84,7 +86,8 @@ async fn retried_update_gets_the_cursor_of_its_own_change() {
     let mut world = World::new().await;
     let control = control(&world);
     let web = create(&control, world.request(), "web").await.unwrap();
-    let (id, request) = (field::id(&web.id, "id").unwrap(), world.request());
+    let id = field::id(&web.id, "id").unwrap();
+    let request = world.request();
     let version =
         |world: &World| world.core.raft.snapshot().service(&id).unwrap().meta.spec_version;
     let seen = version(&world);
@@ -107,7 +110,8 @@ async fn retried_update_of_removed_service_reports_already_applied() {
     let web = create(&control, world.request(), "web").await.unwrap();
     let id: ServiceId = field::id(&web.id, "id").unwrap();
     let seen = world.core.raft.snapshot().service(&id).unwrap().meta.spec_version;
-    let (request, removal) = (world.request(), world.request());
+    let request = world.request();
+    let removal = world.request();
     control.update(request, id, update(&web, seen, 5)).await.unwrap();
     control.remove(removal, id).await.unwrap();
 
@@ -282,7 +286,8 @@ pub(super) async fn report(
     slot: u64,
     state: TaskState,
 ) -> TaskId {
-    let (task, node): (TaskId, _) = (world.ids.draw(), world.node);
+    let task: TaskId = world.ids.draw();
+    let node = world.node;
     let snapshot = world.core.raft.snapshot();
     let stored = snapshot.service(&service).unwrap();
     let spec_version = stored.meta.spec_version;
@@ -301,7 +306,8 @@ pub(super) async fn report(
         is_move: false,
         earlier_starts: Vec::new(),
     };
-    let (generic, message) = (Vec::new(), String::new());
+    let generic = Vec::new();
+    let message = String::new();
     let status = TaskStatus { state, ..TaskStatus::default() };
     let changes = vec![
         Change::CreateTask(Box::new(new)),
@@ -348,7 +354,8 @@ async fn a_global_job_has_the_nodes_on_which_it_failed() {
     world.change(Change::UpdateService(id, Box::new(job))).await;
 
     let task = report(&mut world, id, 0, TaskState::Failed).await;
-    let (desired, reason) = (TaskState::Shutdown, Reason::TaskEnded);
+    let desired = TaskState::Shutdown;
+    let reason = Reason::TaskEnded;
     world.change(Change::SetDesired { task, desired, reason }).await;
 
     let listed = control.services(v1::ListServicesRequest { stale: true }).await.unwrap();

@@ -71,7 +71,8 @@ impl Control {
             ..User::clone(old)
         };
         if let Some(token) = token(update.token_hash)? {
-            (user.token, user.keys) = (Some(token), Vec::new());
+            user.token = Some(token);
+            user.keys = Vec::new();
         }
         check(&user)?;
         // The second condition keeps this write from undoing a login at the same time.
@@ -93,8 +94,8 @@ impl Control {
 
     fn user_response(&self, id: UserId) -> Result<v1::UserResponse, Status> {
         let snapshot = self.core.raft.snapshot();
-        let (user, cluster) =
-            (snapshot.user(&id).ok_or_else(|| not_found(id))?, cluster(&snapshot)?);
+        let user = snapshot.user(&id).ok_or_else(|| not_found(id))?;
+        let cluster = cluster(&snapshot)?;
         Ok(v1::UserResponse {
             user: Some((&user.redacted()).into()),
             root_digest: cluster.root_ca.digest.clone(),

@@ -95,7 +95,8 @@ impl Control {
         force: bool,
     ) -> Result<v1::ChangeVolumeResponse, Status> {
         self.change_volume(request, id, |snapshot, volume| {
-            let (mut changes, now) = (Vec::new(), self.core.raft.now());
+            let mut changes = Vec::new();
+            let now = self.core.raft.now();
             check_reset(snapshot, volume, now)?;
             for volume in lost_with(snapshot, volume).into_iter().chain([volume]) {
                 changes.extend(stop_writers(snapshot, volume, force, now, |_| false)?);
@@ -129,7 +130,8 @@ impl Control {
         decide: impl FnOnce(&Snapshot, &Volume) -> Result<Vec<Change>, String>,
     ) -> Result<v1::ChangeVolumeResponse, Status> {
         let snapshot = self.view(false).await?.snapshot;
-        let (mut changes, mut warnings) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut warnings = Vec::new();
         // A repeated request gets the first answer, even if the volume has changed since.
         if !was_applied(&snapshot, request)? {
             let volume = snapshot.volume(&id);
@@ -154,7 +156,8 @@ fn listed(snapshot: &Snapshot, status: VolumeStatus, clock: ClockReading) -> v1:
     use v1::listed_volume::State;
     let mut faults = status.faults(clock);
     faults.extend(missing_repository(snapshot, status.volume.name(), status.volume.policy()));
-    let (failover, restore) = (status.failover_node(snapshot), status.restore_node(snapshot));
+    let failover = status.failover_node(snapshot);
+    let restore = status.restore_node(snapshot);
     let VolumeStatus { volume, state, node, problem, services, copies, standby_problem } = status;
     let state = match state {
         VolumeState::New => State::New,
@@ -241,7 +244,8 @@ fn stop_writers(
     let mut changes = Vec::new();
     for task in snapshot.tasks_mounting(name).filter(|task| !stays(task)) {
         let service = &task.template.service_annotations.name;
-        let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+        let desired = TaskState::Shutdown;
+        let reason = Reason::Restarted;
         let stop = Change::SetDesired { task: task.id, desired, reason };
         if !force {
             check_disruption(snapshot, &[stop], now).map_err(|over| over.refusal("add --force"))?;
@@ -266,7 +270,8 @@ fn stop_writers(
 /// What happens to the old copy and its tasks, for the user.
 fn consequences(snapshot: &Snapshot, volume: &Volume, changes: &[Change]) -> Vec<String> {
     let Some(old) = snapshot.volume_node(volume) else { return Vec::new() };
-    let (name, host) = (volume.name(), hostname(snapshot, volume, old));
+    let name = volume.name();
+    let host = hostname(snapshot, volume, old);
     let has_copy = snapshot.node(&old).is_some_and(|node| node.volume(name).is_some());
     let stays = match changes.last() {
         Some(Change::AdoptVolume { node, name: copy, .. }) => *node != old || copy != name,
@@ -318,7 +323,8 @@ pub(super) fn check_removal(
 ) -> Result<Vec<String>, Status> {
     let names: Vec<String> =
         on_node(snapshot, node.id).map(|it| it.volume.name().to_owned()).collect();
-    let (host, names) = (&node.description.hostname, names.join(", "));
+    let host = &node.description.hostname;
+    let names = names.join(", ");
     let tied = tied_services(snapshot, node.id).into_iter();
     let tied = tied.map(|it| format!("{it}, so its tasks wait until that host joins again"));
     if names.is_empty() {

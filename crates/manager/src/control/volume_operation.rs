@@ -16,7 +16,8 @@ use crate::errors;
 
 /// Names an operation for the audit log: `restore of pg`, or `restore of pg as pg-monday`.
 pub(super) fn describe(start: &v1::StartVolumeOperationRequest) -> String {
-    let (volume, new_volume) = (start.volume.escape_debug(), start.new_volume.escape_debug());
+    let volume = start.volume.escape_debug();
+    let new_volume = start.new_volume.escape_debug();
     match field::word(start.kind, "kind") {
         Ok(OperationKind::RestoreAs) => format!("restore of {volume} as {new_volume}"),
         Ok(kind) => format!("{} of {volume}", kind.as_str()),

@@ -48,7 +48,8 @@ impl Control {
             events: vec![],
         };
         let past = request.since_ns.map(|since| {
-            let (view, kinds) = (view.clone(), kinds.clone());
+            let view = view.clone();
+            let kinds = kinds.clone();
             // A long history takes a while to decode.
             tokio::task::spawn_blocking(move || past::events(&view, Timestamp(since), &kinds))
         });
@@ -129,7 +130,8 @@ impl Watcher {
             events.extend(leader_event(new, true));
         }
         events.retain(|event| self.kinds.is_empty() || self.kinds.contains(&event.kind));
-        let (applied_index, at_ns) = (snapshot.applied(), Timestamp::now().0);
+        let applied_index = snapshot.applied();
+        let at_ns = Timestamp::now().0;
         v1::WatchResponse { applied_index, at_ns, events }
     }
 }
@@ -205,7 +207,9 @@ fn to_object_event(event: &Event) -> Option<v1::ObjectEvent> {
     };
     let (kind, id, name) = identity(object)?;
     let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    let (action, kind, stack) = (action.into(), kind.into(), object.stack().to_owned());
+    let action = action.into();
+    let kind = kind.into();
+    let stack = object.stack().to_owned();
     Some(v1::ObjectEvent { action, kind, id, name, attributes, stack })
 }
 

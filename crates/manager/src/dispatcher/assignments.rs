@@ -49,7 +49,8 @@ async fn feed(
     mut networks: SentNetworks,
     sender: &mpsc::Sender<Result<Bytes, Status>>,
 ) {
-    let (mut sent, mut proxy) = (Sent::default(), SentProxy::default());
+    let mut sent = Sent::default();
+    let mut proxy = SentProxy::default();
     loop {
         let pacer = tokio::select! {
             biased;
@@ -83,7 +84,8 @@ async fn feed(
             }
             core.metrics.assignments.inc();
             // Secrets and configs may need several messages.
-            let (changes, networks) = (ChangeSet::default(), NetworkChanges::default());
+            let changes = ChangeSet::default();
+            let networks = NetworkChanges::default();
             message = sent.next(&snapshot, live.node, &changes, networks);
         }
         live.compared_networks(snapshot.applied(), has_networks);
@@ -180,7 +182,8 @@ impl Sent {
             let is_gone = |id: &&TaskId| snapshot.task(id).filter(theirs).is_none();
             return (all.cloned().collect(), self.tasks.keys().filter(is_gone).copied().collect());
         }
-        let (mut changed, mut gone) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut gone = Vec::new();
         for id in &changes.tasks {
             match snapshot.task(id).filter(theirs) {
                 Some(task) if is_news(&task) => changed.push(task.clone()),

@@ -231,10 +231,12 @@ mod tests {
         let mut spec = NetworkSpec { attachable: true, ..NetworkSpec::default() };
         "back".clone_into(&mut spec.annotations.name);
         let mut network = Network::new(world.ids.draw(), spec);
-        let (subnet, reserved) = ("10.9.0.0/29".parse().unwrap(), Default::default());
+        let subnet = "10.9.0.0/29".parse().unwrap();
+        let reserved = Default::default();
         network.ipam = vec![IpamConfig { subnet, range: None, gateway: None, reserved }];
         world.change(Change::CreateNetwork(Box::new(network))).await;
-        let (network, container) = ("back".to_owned(), "mine".to_owned());
+        let network = "back".to_owned();
+        let container = "mine".to_owned();
         let request = v1::AttachNetworkRequest { network, container, ..Default::default() };
         let spec = super::spec(&world.core.raft.snapshot(), request).unwrap();
 

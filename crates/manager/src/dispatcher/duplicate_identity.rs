@@ -56,7 +56,8 @@ mod tests {
     #[test]
     fn only_a_boot_id_that_comes_back_is_of_another_host() {
         let mut ids = IdSource::seeded(1);
-        let (node, other) = (ids.draw(), ids.draw());
+        let node = ids.draw();
+        let other = ids.draw();
         let mut boot_ids = BootIds::new();
 
         let mut detect = |node, boots: &[&str]| -> Vec<bool> {
@@ -74,7 +75,8 @@ mod tests {
 
     #[test]
     fn remembered_boot_ids_are_bounded() {
-        let (mut boot_ids, node) = (BootIds::new(), IdSource::seeded(1).draw());
+        let mut boot_ids = BootIds::new();
+        let node = IdSource::seeded(1).draw();
 
         for boot in 0..100 {
             boot_ids.opened(node, &boot.to_string());

@@ -225,7 +225,8 @@ mod tests {
     #[test]
     fn a_node_is_waited_for_until_it_has_been_behind_for_ten_seconds() {
         let mut ids = swarm_types::IdSource::seeded(1);
-        let (good, hangs): (NodeId, NodeId) = (ids.draw(), ids.draw());
+        let good: NodeId = ids.draw();
+        let hangs: NodeId = ids.draw();
         let mut lag = NetworkLag::default();
         let hanging = |second| vec![(good, second), (hangs, 100)];
 
@@ -245,7 +246,8 @@ mod tests {
     #[test]
     fn a_node_that_becomes_ready_and_a_new_leader_begin_anew() {
         let mut ids = swarm_types::IdSource::seeded(1);
-        let (good, comes): (NodeId, NodeId) = (ids.draw(), ids.draw());
+        let good: NodeId = ids.draw();
+        let comes: NodeId = ids.draw();
         let mut lag = NetworkLag::default();
         pass(&mut lag, 100..130, |second| vec![(good, second)]);
 

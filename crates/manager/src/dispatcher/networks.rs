@@ -51,7 +51,8 @@ impl NetworkTables {
 
     /// Applies one batch. `view` is the state after this batch or a later one.
     pub(crate) fn note(&mut self, batch: &Batch, view: &Snapshot) -> Changed {
-        let (mut keys, mut changed) = (Keys::new(), BTreeSet::new());
+        let mut keys = Keys::new();
+        let mut changed = BTreeSet::new();
         for event in &batch.events {
             for object in [event.before(), event.after()].into_iter().flatten() {
                 match object {

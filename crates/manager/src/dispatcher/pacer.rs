@@ -82,7 +82,8 @@ mod tests {
             (5000, 100, 30, 298),
             (5000, 0, 0, 0),
         ] {
-            let (pacer, began) = (Pacer::new(NETWORK_GAP), Instant::now());
+            let pacer = Pacer::new(NETWORK_GAP);
+            let began = Instant::now();
 
             for _ in 0..turns {
                 pacer.turn().await;

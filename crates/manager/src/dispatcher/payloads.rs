@@ -63,7 +63,8 @@ impl SentPayloads {
         }
         let needed: BTreeSet<ObjectId> = self.needed.values().flatten().copied().collect();
         let removed: Vec<_> = self.sent.difference(&needed).copied().collect();
-        let (mut sent, mut bytes) = (Vec::new(), 0);
+        let mut sent = Vec::new();
+        let mut bytes = 0;
         for id in needed.difference(&self.sent).copied().collect::<Vec<_>>() {
             let Some((size, update)) = payload(snapshot, id) else { continue };
             if bytes > 0 && bytes + size > MAX_BYTES {

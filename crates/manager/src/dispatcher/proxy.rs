@@ -50,7 +50,8 @@ pub(super) fn changes_routes(event: &Event) -> bool {
 /// The proxy's configuration, with private keys for routed names only. The key of the page stays on the
 /// managers.
 fn config(view: &Snapshot) -> v1::ProxyConfig {
-    let (mut routes, mut certificates) = (Vec::new(), BTreeMap::new());
+    let mut routes = Vec::new();
+    let mut certificates = BTreeMap::new();
     let https = view.cluster().map(|it| it.spec.https.clone()).unwrap_or_default();
     let mut services = BTreeMap::new();
     let mut users = BTreeMap::new();

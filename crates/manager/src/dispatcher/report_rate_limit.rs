@@ -51,7 +51,8 @@ mod tests {
     #[test]
     fn a_node_that_floods_waits_and_no_other_does() {
         let mut ids = IdSource::seeded(1);
-        let (flooding, calm) = (ids.draw(), ids.draw());
+        let flooding = ids.draw();
+        let calm = ids.draw();
         let mut limit = ReportRateLimit::new();
         let second = Duration::from_secs(1);
 

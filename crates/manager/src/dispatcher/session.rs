@@ -170,7 +170,8 @@ async fn tell(core: Arc<Core>, live: Arc<Session>, sender: Sender) {
 }
 
 async fn feed(core: &Core, live: &Session, sender: &Sender) {
-    let (mut last_sent, mut was_fit) = (None, true);
+    let mut last_sent = None;
+    let mut was_fit = true;
     loop {
         tokio::select! {
             () = live.about_changed.notified() => {}
@@ -221,7 +222,8 @@ mod tests {
     #[tokio::test]
     async fn a_late_description_does_not_replace_a_newer_session() {
         let mut world = World::new().await;
-        let (node, core) = (world.node, world.core.clone());
+        let node = world.node;
+        let core = world.core.clone();
         world.describe("older", |_| {}).await;
         let before = core.raft.snapshot();
         let older = before.node(&node).unwrap().session.as_ref().unwrap().id;

@@ -26,7 +26,8 @@ impl SessionRateLimit {
     pub(crate) fn admit(&mut self, node: NodeId, now: Duration) -> bool {
         let (since, count) = self.0.entry(node).or_insert((now, 0));
         if now.saturating_sub(*since) >= RATE_LIMIT_PERIOD {
-            (*since, *count) = (now, 0);
+            *since = now;
+            *count = 0;
         }
         let admitted = *count < MAX_SESSIONS;
         *count += u32::from(admitted);
@@ -48,7 +49,8 @@ mod tests {
     #[test]
     fn a_node_that_flaps_waits_and_no_other_does() {
         let mut ids = IdSource::seeded(1);
-        let (flapping, calm) = (ids.draw(), ids.draw());
+        let flapping = ids.draw();
+        let calm = ids.draw();
         let mut limit = SessionRateLimit::new();
         let at = Duration::from_millis;
 

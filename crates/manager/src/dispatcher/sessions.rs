@@ -130,7 +130,8 @@ impl ChangeQueue {
         let changes = Mutex::new(ChangeSet::all());
         let changed = Notify::new();
         changed.notify_one();
-        let (networks, networks_changed) = (Mutex::default(), Notify::new());
+        let networks = Mutex::default();
+        let networks_changed = Notify::new();
         Arc::new(Self {
             changes,
             changed,
@@ -375,7 +376,8 @@ impl SessionRegistry {
     /// Each heartbeat needs this value, and computing it visits every node. So the result is cached
     /// for [`EVERYWHERE_EVERY`], and longer in a large cluster.
     pub(crate) fn networks_everywhere(&self, snapshot: &Snapshot) -> u64 {
-        let (mut last, now) = (lock(&self.everywhere), boot_time());
+        let mut last = lock(&self.everywhere);
+        let now = boot_time();
         let nodes = u32::try_from(lock(&self.network_lag).nodes()).unwrap_or(u32::MAX);
         if now.saturating_sub(last.0) >= EVERYWHERE_EVERY.max(EVERYWHERE_PER_NODE * nodes) {
             *last = (now, self.applied_by_all(snapshot, now));

@@ -107,7 +107,8 @@ async fn session(
     request: v1::SessionRequest,
 ) -> Result<Streaming<v1::SessionMessage>, Status> {
     let opened = patiently(|| {
-        let (mut client, request) = (client.clone(), request.clone());
+        let mut client = client.clone();
+        let request = request.clone();
         async move { client.session(request).await }
     });
     opened.await.map(Response::into_inner)
@@ -151,7 +152,8 @@ async fn live(session: &mut Session, seat: &Seat, node: NodeId, time: Duration) 
 async fn a_node_of_a_follower_is_reported_also_to_the_next_leader_and_is_down_when_silent() {
     let (mut many, worker) = world().await;
     set_heartbeat_period(&mut many, PERIOD).await;
-    let (leader, follower) = (many.leader().await.node, many.follower().await.node);
+    let leader = many.leader().await.node;
+    let follower = many.follower().await.node;
     let mut session = Session::open(&many, many.of_node(follower), worker).await;
     let here = |many: &Many| many.of_node(follower).manager.core.clone();
 
@@ -175,7 +177,8 @@ async fn a_node_of_a_follower_is_reported_also_to_the_next_leader_and_is_down_wh
 async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
     let (mut many, worker) = world().await;
     let mut spec = many.seats[0].snapshot().cluster().unwrap().spec.clone();
-    (spec.heartbeat_period, spec.node_stop_grace) = (PERIOD / 4, GRACE);
+    spec.heartbeat_period = PERIOD / 4;
+    spec.node_stop_grace = GRACE;
     many.change(Change::UpdateCluster(Box::new(spec))).await;
     let leader = many.leader().await.node;
     let seat = many.of_node(leader);
@@ -199,7 +202,8 @@ async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
 #[tokio::test(flavor = "multi_thread")]
 async fn moved_node_is_accepted_only_by_its_new_manager() {
     let (many, worker) = world().await;
-    let [a, b] = [&many.seats[1], &many.seats[2]];
+    let a = &many.seats[1];
+    let b = &many.seats[2];
     let mut before = Session::open(&many, a, worker).await;
 
     let mut after = Session::open(&many, b, worker).await;

@@ -59,7 +59,8 @@ impl Dispatcher {
         if let JobReport::Done(result) = &mut report {
             first_backup::confirm(&snapshot, node, id, result, self.core.raft.now())?;
         }
-        let (ids, clock) = (&mut IdSource::system(), self.core.raft.clock());
+        let ids = &mut IdSource::system();
+        let clock = self.core.raft.clock();
         let decision = report_job(&snapshot, node, id, &report, ids, clock);
         if !decision.changes.is_empty() {
             // A refusal means that the state has changed since it was read, so the node must repeat.

@@ -131,9 +131,11 @@ impl Dispatcher {
     ) -> Result<v1::CheckDisruptionResponse, Status> {
         check_epoch(snapshot, request.epoch)?;
         self.live(node, &request.session_id)?;
-        let (view, named) = (self.current().await?, BTreeSet::from_iter(request.tasks));
+        let view = self.current().await?;
+        let named = BTreeSet::from_iter(request.tasks);
         let tasks = view.tasks_on_node(&node).filter(|it| named.contains(&field::put_id(it.id)));
-        let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+        let desired = TaskState::Shutdown;
+        let reason = Reason::Restarted;
         let stops =
             Vec::from_iter(tasks.map(|it| Change::SetDesired { task: it.id, desired, reason }));
         let over = check_disruption(&view, &stops, self.core.raft.now()).err();

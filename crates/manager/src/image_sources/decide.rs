@@ -183,7 +183,8 @@ pub(super) fn loaded_among(
     for (node, held) in loaded {
         held.iter().for_each(|it| by_digest.entry(it.digest.as_str()).or_default().push(*node));
     }
-    let (mut found, mut nodes) = (Vec::new(), BTreeSet::new());
+    let mut found = Vec::new();
+    let mut nodes = BTreeSet::new();
     for image in images {
         if let Some(holders) = image.split_once('@').and_then(|(_, it)| by_digest.get(it)) {
             found.push(image.clone());
@@ -199,7 +200,8 @@ pub(super) fn likely_holders(snapshot: &Snapshot, image: &str) -> Option<BTreeSe
     if is_small(snapshot) {
         return None;
     }
-    let (mut running, mut waiting) = (Vec::new(), Vec::new());
+    let mut running = Vec::new();
+    let mut waiting = Vec::new();
     for service in snapshot.services().filter(|it| is_named(it.spec.image(), image)) {
         for task in snapshot.tasks_of_service(&service.id) {
             let has_it = task.spec().container().is_some_and(|it| it.image == service.spec.image());
@@ -228,7 +230,8 @@ pub(super) fn locate(
     image: &ImageRef,
     survey: &Survey,
 ) -> v1::LocateImageResponse {
-    let (name, is_pinned) = (name(image), image.digest().is_some());
+    let name = name(image);
+    let is_pinned = image.digest().is_some();
     let services: Vec<_> =
         tasks(snapshot, node, &name).iter().map(|it| it.template.service).collect();
     let offer = |Holder { node: id, image: held }: &Holder| {

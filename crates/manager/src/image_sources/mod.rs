@@ -185,7 +185,8 @@ impl ImageSources {
 
     /// A survey that began at most `max_age` before this call.
     async fn recent(&self, image: &str, reach: Reach, max_age: Duration) -> Arc<Survey> {
-        let (asked_at, slot) = (Instant::now(), self.slot(image, reach));
+        let asked_at = Instant::now();
+        let slot = self.slot(image, reach);
         let mut last = slot.lock().await;
         if let Some((_, survey)) = last.as_ref().filter(|(began, _)| *began + max_age >= asked_at) {
             return survey.clone();
@@ -244,7 +245,8 @@ async fn ask_all(
     images: &[String],
     only: Option<BTreeSet<NodeId>>,
 ) -> BTreeMap<NodeId, Vec<v1::HeldImage>> {
-    let (mut calls, references) = (Vec::new(), Arc::<[String]>::from(images));
+    let mut calls = Vec::new();
+    let references = Arc::<[String]>::from(images);
     let snapshot = core.raft.snapshot();
     for node in only.unwrap_or_else(|| snapshot.nodes().map(|node| node.id).collect()) {
         if !snapshot.is_down(node)

@@ -13,11 +13,13 @@ fn image() -> String {
 
 /// A manager and four workers that are ready, and a service of [`image`] without tasks.
 async fn cluster() -> (World, Vec<NodeId>) {
-    let (mut world, mut nodes) = (World::new().await, Vec::new());
+    let mut world = World::new().await;
+    let mut nodes = Vec::new();
     for role in [NodeRole::Manager].into_iter().chain([NodeRole::Worker; 4]) {
         let spec = NodeSpec { role, ..NodeSpec::default() };
         let mut node = Node { role, spec, ..manager(world.ids.draw()) };
-        (node.status.state, node.status.addr) = (NodeState::Ready, "192.0.2.1".to_owned());
+        node.status.state = NodeState::Ready;
+        node.status.addr = "192.0.2.1".to_owned();
         node.description.peer_port = 2377;
         nodes.push(node.id);
         world.change(Change::CreateNode(Box::new(node))).await;
@@ -39,7 +41,8 @@ fn holder(node: NodeId, is_loaded: bool, is_public: bool) -> Holder {
 #[tokio::test]
 async fn loaded_image_with_one_holder_gets_one_more_that_may_read_it() {
     let (world, nodes) = cluster().await;
-    let (snapshot, image) = (world.core.raft.snapshot(), image());
+    let snapshot = world.core.raft.snapshot();
+    let image = image();
     let keepers = |holders: &[Holder]| -> Vec<NodeId> {
         let all = nodes.iter().copied();
         all.filter(|node| decide::must_keep(&snapshot, &image, holders).contains(node)).collect()
@@ -64,7 +67,8 @@ async fn loaded_image_with_one_holder_gets_one_more_that_may_read_it() {
 #[tokio::test]
 async fn private_image_needs_a_login_and_a_tag_needs_a_manager() {
     let (world, nodes) = cluster().await;
-    let (snapshot, pinned) = (world.core.raft.snapshot(), image());
+    let snapshot = world.core.raft.snapshot();
+    let pinned = image();
     for (image, holder, needs_login) in [
         (pinned.as_str(), holder(nodes[1], false, false), Some(true)),
         (pinned.as_str(), holder(nodes[1], false, true), Some(false)),
@@ -88,12 +92,15 @@ async fn private_image_needs_a_login_and_a_tag_needs_a_manager() {
 #[tokio::test]
 async fn image_is_surveyed_again_after_its_own_pause() {
     let (world, nodes) = cluster().await;
-    let (snapshot, began) = (world.core.raft.snapshot(), Instant::now());
-    let (pulled, loaded) = (holder(nodes[0], false, true), holder(nodes[1], true, false));
+    let snapshot = world.core.raft.snapshot();
+    let began = Instant::now();
+    let pulled = holder(nodes[0], false, true);
+    let loaded = holder(nodes[1], true, false);
     for (holders, expected) in
         [(vec![pulled.clone()], 6), (vec![], 60), (vec![pulled, loaded], 360)]
     {
-        let (mut keepers, mut surveys) = (Keepers::default(), 0);
+        let mut keepers = Keepers::default();
+        let mut surveys = 0;
 
         for second in 0..3600 {
             let now = began + Duration::from_secs(second);
@@ -111,7 +118,8 @@ async fn image_is_surveyed_again_after_its_own_pause() {
 #[tokio::test]
 async fn image_has_keepers_until_its_holder_answers_without_it() {
     let (world, nodes) = cluster().await;
-    let (snapshot, now) = (world.core.raft.snapshot(), Instant::now());
+    let snapshot = world.core.raft.snapshot();
+    let now = Instant::now();
     let mut keepers = Keepers::default();
 
     for (case, responsive, holders, expected) in [
@@ -137,7 +145,8 @@ async fn large_cluster_is_asked_less_often_and_only_in_part() {
     let (mut world, nodes) = cluster().await;
     assert_eq!(decide::likely_holders(&world.core.raft.snapshot(), &image()), None);
     for _ in 0..64 {
-        let (role, node) = (NodeRole::Worker, manager(world.ids.draw()));
+        let role = NodeRole::Worker;
+        let node = manager(world.ids.draw());
         let spec = NodeSpec { role, ..NodeSpec::default() };
         world.change(Change::CreateNode(Box::new(Node { role, spec, ..node }))).await;
     }

@@ -72,8 +72,10 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 /// Never returns.
 async fn serve(core: &Core, duty: Duty) {
-    let (started, sightings) = (Instant::now(), watch::Sender::new(Sightings::default()));
-    let (mut senders, mut served) = (FuturesUnordered::new(), BTreeSet::<RequestId>::new());
+    let started = Instant::now();
+    let sightings = watch::Sender::new(Sightings::default());
+    let mut senders = FuturesUnordered::new();
+    let mut served = BTreeSet::<RequestId>::new();
     let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -108,7 +110,8 @@ async fn serve_alert(
     if duty == Duty::AnyManager {
         alert.sent.clear();
     }
-    let (mut backoff, mut is_recorded) = (MIN_BACKOFF, true);
+    let mut backoff = MIN_BACKOFF;
+    let mut is_recorded = true;
     while stored(core, alert.id, |_| ()).is_some() {
         let (result, pause) = match (alert.kind, duty) {
             (AlertKind::Heartbeat, Duty::AnyManager) => (None, HEARTBEAT_INTERVAL),

@@ -186,7 +186,8 @@ impl<'a> Leader<'a> {
     async fn record(self, before: Certificate, wanted: Wanted, result: Result<Issued, Failure>) {
         let old_error = before.error().map(str::to_owned);
         let after = schedule::with_result(before, &wanted, result, Timestamp::now());
-        let (host, source) = (after.host(), wanted.source.as_str());
+        let host = after.host();
+        let source = wanted.source.as_str();
         match after.error() {
             None => tracing::info!(%host, %source, "got a certificate"),
             Some(error) if Some(error) == old_error.as_deref() => {}
@@ -218,7 +219,8 @@ impl<'a> Leader<'a> {
 
     /// Proposes a change until its outcome is known. Returns its version; `None` if it was refused.
     async fn commit(self, expect: Expect, change: Change) -> Option<u64> {
-        let (request, raft) = (IdSource::system().draw(), &self.core.raft);
+        let request = IdSource::system().draw();
+        let raft = &self.core.raft;
         let group = Arc::new(Group { request, expect: vec![expect], changes: vec![change] });
         loop {
             let deadline = Instant::now() + DEADLINE;

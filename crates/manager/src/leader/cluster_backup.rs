@@ -52,7 +52,8 @@ const KEEP: Retention = Retention {
 
 /// Runs the jobs whenever this manager leads, until it stops.
 pub(crate) async fn run(core: Arc<Core>, credentials: Credentials) {
-    let (core, credentials) = (&core, &credentials);
+    let core = &core;
+    let credentials = &credentials;
     let both = |led| async move {
         let recorder = Recorder { led, turn: Mutex::new(()) };
         tokio::select! {
@@ -105,7 +106,8 @@ async fn run_due_job(core: &Core, recorder: &Recorder) {
     };
     let due = schedule::next_job(&state).filter(|(_, at)| *at <= core.raft.now());
     let (Some((job, _)), Some(cluster)) = (due, state.cluster()) else { return };
-    let (hashes, mut status) = (Hashes::of(&state), state.backup_status());
+    let hashes = Hashes::of(&state);
+    let mut status = state.backup_status();
     let ended = |result: Result<(), String>| {
         let error = result.err().unwrap_or_default();
         if !error.is_empty() {
@@ -174,7 +176,8 @@ async fn back_up(
     let repository = backup_root(state).map_err(failed)?.cluster();
     let snapshot = save(&repository, state.clone()).await.map_err(failed)?;
     tracing::info!(%snapshot, "saved a backup of the cluster");
-    let (content_hash, keys_hash) = (hashes.content, hashes.keys);
+    let content_hash = hashes.content;
+    let keys_hash = hashes.keys;
     let previous =
         last.replace(SavedBackup { snapshot, taken_at, clock_ahead, content_hash, keys_hash });
     // Directly after a setup, a restore or a new key, the user may still need the older backups.
@@ -205,7 +208,8 @@ fn seal(state: &Snapshot) -> io::Result<NamedTempFile> {
     let key = key.ok_or_else(|| io::Error::other("the cluster has no backup key"))?;
     let file = NamedTempFile::with_prefix("swarm-backup-")?;
     let mut writer = BackupWriter::new(BufWriter::new(file), key)?;
-    let (mut encoder, mut chunk) = (RecordEncoder::at_level(state.level()), Vec::new());
+    let mut encoder = RecordEncoder::at_level(state.level());
+    let mut chunk = Vec::new();
     for record in state.records() {
         if chunk.len() >= CHUNK {
             writer.chunk(&chunk)?;

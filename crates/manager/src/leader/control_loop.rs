@@ -216,7 +216,8 @@ impl LeaderLoop<'_> {
         }
         let deadline = std::time::Instant::now() + DECIDE_DEADLINE;
         let groups = plan.groups.into_iter().map(Arc::new);
-        let (core, led) = (self.core, self.led);
+        let core = self.core;
+        let led = self.led;
         let mut proposals: FuturesUnordered<_> = groups
             .map(|group| async move {
                 let outcome = core.raft.propose_as(led, Lane::Control, group.clone(), deadline);

@@ -93,7 +93,8 @@ impl EvictionLimiter {
         let before = self.before.nodes.iter().filter(|_| observation.quiet > 0);
         let gone = recent.map(|(node, _)| node).chain(before);
         let gone: BTreeSet<_> = gone.filter(|node| !observation.nodes.contains(node)).collect();
-        let (of, silent) = (observation.nodes.len() + gone.len(), observation.quiet + gone.len());
+        let of = observation.nodes.len() + gone.len();
+        let silent = observation.quiet + gone.len();
         let falls = of >= MIN_LIMITED_NODES && 2 * silent > of;
         if !falls && observation.silent.is_empty() {
             self.slow = None;
@@ -181,8 +182,10 @@ mod tests {
         /// As `run`, but a new leader starts at each of these times and grants all nodes a grace
         /// period.
         fn run_under(mut self, leaders: &[Duration], time: Duration) -> Self {
-            let (mut limiter, mut now) = (EvictionLimiter::default(), Duration::ZERO);
-            let (mut lost, mut deaf) = (BTreeMap::new(), Duration::ZERO);
+            let mut limiter = EvictionLimiter::default();
+            let mut now = Duration::ZERO;
+            let mut lost = BTreeMap::new();
+            let mut deaf = Duration::ZERO;
             let mut leaders = leaders.iter().peekable();
             while now < time {
                 if leaders.next_if(|from| now >= **from).is_some() {

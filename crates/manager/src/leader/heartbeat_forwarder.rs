@@ -29,7 +29,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Forwards heartbeats while another manager leads. Returns when this manager stops.
 pub(crate) async fn run(core: Arc<Core>, credentials: Credentials) {
-    let (mut leadership, mut members) = (core.raft.leadership(), core.raft.members());
+    let mut leadership = core.raft.leadership();
+    let mut members = core.raft.members();
     let mut changed = core.sessions.networks_changed();
     let mut connection: Option<LeaderConnection> = None;
     loop {
@@ -101,7 +102,8 @@ impl Clock {
 
 impl LeaderConnection {
     fn new(core: &Core, leader: NodeId, credentials: &Credentials) -> Option<Self> {
-        let (addr, presented) = (core.address_of(leader)?, credentials.certificate());
+        let addr = core.address_of(leader)?;
+        let presented = credentials.certificate();
         match core.manager_channel(leader, credentials)? {
             Ok(channel) => {
                 let client = ManagersClient::new(channel);

@@ -108,7 +108,8 @@ impl Liveness {
         now: Duration,
     ) -> Observation {
         let Some(before) = self.make_up_for_lag(every, now) else { return Observation::default() };
-        let (mut observation, mut silent) = (Observation::default(), Vec::new());
+        let mut observation = Observation::default();
+        let mut silent = Vec::new();
         let is_off =
             |node: &&Node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
         for node in nodes.filter(|node| !is_off(node)) {

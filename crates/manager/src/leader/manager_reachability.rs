@@ -58,7 +58,8 @@ mod tests {
         let mut ids = IdSource::seeded(1);
         let [own, lost, blinks, removed] = std::array::from_fn(|_| ids.draw());
         let all = BTreeSet::from([own, lost, blinks, removed]);
-        let (mut unreachable, mut reported) = (UnreachableManagers::default(), Vec::new());
+        let mut unreachable = UnreachableManagers::default();
+        let mut reported = Vec::new();
         let mut look = |managers: &BTreeSet<NodeId>, responding: &[NodeId]| {
             reported.extend(unreachable.observe(managers, &responding.iter().copied().collect()));
         };

@@ -143,7 +143,9 @@ mod tests {
         let mut spec = NetworkSpec::default();
         spec.annotations.name = format!("n{id}");
         spec.driver.options.extend(encrypted.then(|| (ENCRYPTED.to_owned(), String::new())));
-        let (ipam, vnis, driver_options) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let ipam = Vec::new();
+        let vnis = Vec::new();
+        let driver_options = BTreeMap::new();
         let network = Network { id, meta: Meta::default(), spec, ipam, vnis, driver_options };
         world.change(Change::CreateNetwork(Box::new(network))).await;
         id

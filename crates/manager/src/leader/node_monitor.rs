@@ -25,9 +25,10 @@ const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 /// Checks the nodes whenever this manager leads. Returns when it stops.
 pub(crate) async fn run(core: Arc<Core>) {
     let leadership = core.raft.leadership();
-    let (mut term, mut began) = (None, boot_time());
-    let (mut limiter, mut unreachable) =
-        (EvictionLimiter::default(), UnreachableManagers::default());
+    let mut term = None;
+    let mut began = boot_time();
+    let mut limiter = EvictionLimiter::default();
+    let mut unreachable = UnreachableManagers::default();
     let mut last_quorum = LastQuorum::default();
     let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -58,7 +59,8 @@ pub(crate) async fn run(core: Arc<Core>) {
             } else {
                 liveness.end()
             }
-            (term, unreachable) = (Some(now), UnreachableManagers::default());
+            term = Some(now);
+            unreachable = UnreachableManagers::default();
         }
         if leads {
             listen(&core, &mut unreachable);
@@ -90,7 +92,8 @@ fn listen(core: &Core, unreachable: &mut UnreachableManagers) {
 fn judge(core: &Core, limiter: &mut EvictionLimiter, began: Duration) -> Vec<(NodeId, Change)> {
     let snapshot = core.raft.snapshot();
     let Some(cluster) = snapshot.cluster() else { return Vec::new() };
-    let (now, grace) = (boot_time(), cluster.spec.heartbeat_period * MISSED_HEARTBEATS);
+    let now = boot_time();
+    let grace = cluster.spec.heartbeat_period * MISSED_HEARTBEATS;
     let nodes = snapshot.nodes().map(AsRef::as_ref);
     let observation = core.sessions.liveness().judge(nodes, grace, CHECK_INTERVAL, now);
     let verdicts = limiter.admit(observation, grace, now);
@@ -108,7 +111,8 @@ fn judge(core: &Core, limiter: &mut EvictionLimiter, began: Duration) -> Vec<(No
     });
     // After a restart of all managers, every node was silent for as long as the managers were off.
     let is_settled = now.saturating_sub(began) > grace;
-    let (stop_grace, at) = (cluster.spec.node_stop_grace(), core.raft.now());
+    let stop_grace = cluster.spec.node_stop_grace();
+    let at = core.raft.now();
     let nodes = snapshot.nodes().map(AsRef::as_ref).filter(|_| is_settled);
     silent.chain(stopped_nodes::overdue(nodes, stop_grace, at)).collect()
 }

@@ -36,7 +36,8 @@ async fn commit_delay(core: &Core, led: Leadership) -> bool {
         return true;
     }
     let request = IdSource::system().draw();
-    let (group, deadline) = (Group { request, expect, changes }, Instant::now() + PROPOSE_DEADLINE);
+    let group = Group { request, expect, changes };
+    let deadline = Instant::now() + PROPOSE_DEADLINE;
     let proposed = core.raft.propose_as(led, Lane::Control, group, deadline).await;
     proposed.inspect_err(|error| tracing::debug!(%error, "failovers are not delayed yet")).is_ok()
 }

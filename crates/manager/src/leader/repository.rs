@@ -78,7 +78,8 @@ async fn examine(core: &Core, round: usize) -> Result<(), String> {
 pub(crate) async fn refresh(core: &Core) -> Result<RepositoryState, String> {
     let state = read(core).await?;
     let cluster = state.cluster().ok_or(swarm_planner::NO_REPOSITORY)?;
-    let (old, is_split) = (&cluster.repository, state.unreported_nodes().next().is_some());
+    let old = &cluster.repository;
+    let is_split = state.unreported_nodes().next().is_some();
     let found = match backup_root(&state) {
         Ok(root) => observe(&root, cluster).await.map_err(|error| error.to_string()),
         Err(error) => Err(error),
@@ -183,7 +184,9 @@ async fn examine_volume(core: &Core, round: usize) -> Result<(), String> {
         Err(error @ (Error::Damaged { .. } | Error::WrongPassword { .. })) => error.to_string(),
         listed => return listed.map(drop).map_err(|error| error.to_string()),
     };
-    let (id, kind, ended_at) = (IdSource::system().draw(), OperationKind::Backup, core.raft.now());
+    let id = IdSource::system().draw();
+    let kind = OperationKind::Backup;
+    let ended_at = core.raft.now();
     let (warning, pause) = Default::default();
     let mut activity = volume.activity.clone();
     activity.last_backup = None;

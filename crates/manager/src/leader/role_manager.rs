@@ -36,7 +36,8 @@ pub(crate) enum Step {
 /// Steps that bring roles and Raft members in line with the specs. Empty if they match.
 pub(crate) fn steps<'a>(nodes: impl Iterator<Item = &'a Node>, members: &Members) -> Vec<Step> {
     let holders: BTreeSet<NodeId> = members.values().map(|member| member.node).collect();
-    let (mut steps, mut stay) = (Vec::new(), BTreeSet::new());
+    let mut steps = Vec::new();
+    let mut stay = BTreeSet::new();
     for node in nodes {
         let set = |role| Step::SetRole(node.id, role, node.meta.spec_version);
         match (node.spec.role, node.role) {

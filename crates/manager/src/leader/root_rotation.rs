@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_rotation_ends_when_every_node_has_the_next_issuer_and_its_tokens_are_new() {
-        let (mut ids, now) = (IdSource::seeded(1), Timestamp::now());
+        let mut ids = IdSource::seeded(1);
+        let now = Timestamp::now();
         let old = empty_cluster(ids.draw()).root_ca;
         let next = ca::RootCa::generate(now).unwrap();
         let rotation = RootRotation {
@@ -129,8 +130,8 @@ mod tests {
             node.description.tls = tls.clone();
             node
         };
-        let (before, after) =
-            (ca::wanted_tls_info(&old).unwrap(), ca::wanted_tls_info(&root).unwrap());
+        let before = ca::wanted_tls_info(&old).unwrap();
+        let after = ca::wanted_tls_info(&root).unwrap();
         let complete = |all: &[&TlsInfo]| {
             let nodes: Vec<Node> = all.iter().map(|tls| node(tls)).collect();
             is_complete(&root, nodes.iter())

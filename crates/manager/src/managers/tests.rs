@@ -27,8 +27,8 @@ async fn managers_that_join_are_members_and_know_each_other() {
 
 /// Results of all calls between managers with these credentials.
 async fn refusals(seat: &Seat, credentials: &Credentials) -> [Code; 4] {
-    let (raft, managers) =
-        (RaftClient::new(seat.to(credentials)), ManagersClient::new(seat.to(credentials)));
+    let raft = RaftClient::new(seat.to(credentials));
+    let managers = ManagersClient::new(seat.to(credentials));
     let info = seat.raft.info();
     let to = info.member;
     let request = v1::RaftRequest { epoch: 1, from: 9, to, request: None };
@@ -76,7 +76,8 @@ async fn only_managers_of_the_cluster_are_accepted_and_other_callers_change_noth
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_request_is_refused_with_its_code() {
     let many = Many::of(2).await;
-    let (leader, follower) = (many.leader().await, many.follower().await);
+    let leader = many.leader().await;
+    let follower = many.follower().await;
     let to_leader = || ManagersClient::new(leader.to(&follower.credentials));
     let admit = |member, addr: &str, epoch| v1::AdmitRequest { member, addr: addr.into(), epoch };
     let report = |epoch, nodes| v1::ReportHeartbeatsRequest { epoch, nodes, ..Default::default() };
@@ -123,7 +124,8 @@ async fn a_newcomer_at_a_wrong_address_changes_no_membership() {
     let mut many = Many::of(2).await;
     let node = many.node(NodeRole::Manager).await;
     let before = many.leader().await.raft.info().members;
-    let (asked, credentials) = (&many.seats[0], many.credentials(node, NodeRole::Manager));
+    let asked = &many.seats[0];
+    let credentials = many.credentials(node, NodeRole::Manager);
 
     for addr in ["127.0.0.1:1", "no address", &many.seats[1].addr()] {
         let mut managers = ManagersClient::new(asked.to(&credentials));
@@ -165,8 +167,10 @@ async fn a_follower_goes_on_when_the_certificate_that_it_joined_with_has_expired
     let changes = vec![Change::CreateNode(Box::new(crate::testing::manager(many.ids.draw())))];
     let write = Group { request: many.ids.draw(), expect: Vec::new(), changes };
     many.join(node).await;
-    let (leader, seat) = (many.of_node(many.nodes()[0]), many.of_node(node));
-    let (core, soon) = (&seat.manager.core, || Instant::now() + Duration::from_secs(20));
+    let leader = many.of_node(many.nodes()[0]);
+    let seat = many.of_node(node);
+    let core = &seat.manager.core;
+    let soon = || Instant::now() + Duration::from_secs(20);
     let shows_for = |seconds| {
         let identity = Identity { node, role: NodeRole::Manager, cluster: many.cluster };
         let until = Timestamp::now().after(Duration::from_secs(seconds));
@@ -176,11 +180,13 @@ async fn a_follower_goes_on_when_the_certificate_that_it_joined_with_has_expired
     };
     // The follower has no connections until it is a member. If its certificate expires before that,
     // it gets the next one.
-    let (mut until, mut tries) = (shows_for(8), 1);
+    let mut until = shows_for(8);
+    let mut tries = 1;
     let member = Member { node, addr: seat.addr() };
     while let Err(error) = leader.raft.add(seat.raft.info().member, member.clone(), soon()).await {
         assert!(tries < 5, "{error}");
-        (until, tries) = (shows_for(8), tries + 1);
+        until = shows_for(8);
+        tries += 1;
     }
     // On a slow machine the certificate may expire before that. The rest of the test is valid in
     // both cases.
@@ -211,7 +217,8 @@ async fn a_node_that_is_not_to_stay_a_manager_is_not_let_in() {
         [(NodeRole::Manager, NodeRole::Worker), (NodeRole::Worker, NodeRole::Manager)]
     {
         let mut node = crate::testing::manager(world.ids.draw());
-        (node.role, node.spec.role) = (role, wanted);
+        node.role = role;
+        node.spec.role = wanted;
         let id = node.id;
         world.change(Change::CreateNode(Box::new(node))).await;
 
@@ -231,7 +238,9 @@ async fn a_node_that_is_not_to_stay_a_manager_is_not_let_in() {
 #[tokio::test]
 async fn only_a_nodes_present_session_counts_and_only_on_this_leaders_clock() {
     let mut world = World::new().await;
-    let (node, session_id, over) = (world.node, world.ids.draw(), world.ids.draw());
+    let node = world.node;
+    let session_id = world.ids.draw();
+    let over = world.ids.draw();
     let open = OpenSession {
         node,
         session: session_id,
@@ -248,7 +257,8 @@ async fn only_a_nodes_present_session_counts_and_only_on_this_leaders_clock() {
     let managers = Managers::new(world.core.clone(), credentials(&world));
     let has_heartbeat = |of| world.core.sessions.liveness().age(&node, of, boot_time()).is_some();
     let report = |clock, of| {
-        let (node, session) = (field::put_id(node), field::put_id(of));
+        let node = field::put_id(node);
+        let session = field::put_id(of);
         let nodes = vec![v1::HeardNode { node, session, ..Default::default() }];
         let request = v1::ReportHeartbeatsRequest { clock, as_of_ms: u64::MAX, epoch: 1, nodes };
         managers.hear(request).unwrap();

@@ -41,7 +41,8 @@ async fn a_joiner_gets_in_beside_five_thousand_half_open_connections() {
     make_room();
     let many = Many::of(1).await;
     let seat = many.leader().await;
-    let (addr, before) = (seat.addr(), facts(seat));
+    let addr = seat.addr();
+    let before = facts(seat);
     let key = NodeKey::generate().unwrap();
 
     let mut held = Vec::with_capacity(HALF_OPEN);

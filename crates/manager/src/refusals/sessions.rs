@@ -33,8 +33,8 @@ async fn open(channel: &Channel) -> Session {
 /// Status codes of all calls that carry a session id.
 async fn status_codes(channel: &Channel, id: &[u8], epoch: u64) -> [Code; 4] {
     let session_id = id.to_vec();
-    let (mut dispatcher, mut relay) =
-        (DispatcherClient::new(channel.clone()), RelayClient::new(channel.clone()));
+    let mut dispatcher = DispatcherClient::new(channel.clone());
+    let mut relay = RelayClient::new(channel.clone());
     let beat = v1::HeartbeatRequest { session_id: session_id.clone(), epoch, ..Default::default() };
     let report =
         v1::UpdateTaskStatusRequest { session_id: session_id.clone(), epoch, updates: Vec::new() };
@@ -54,7 +54,8 @@ async fn status_codes(channel: &Channel, id: &[u8], epoch: u64) -> [Code; 4] {
 async fn reports(channel: &Channel, id: &[u8], count: usize) -> Code {
     let status = Some((&TaskStatus::default()).into());
     let update = v1::TaskUpdate { task: field::put_id(TaskId::MIN), status };
-    let (session_id, updates) = (id.to_vec(), vec![field::put_message(&update); count]);
+    let session_id = id.to_vec();
+    let updates = vec![field::put_message(&update); count];
     let report = v1::UpdateTaskStatusRequest { session_id, epoch: 1, updates };
     code(DispatcherClient::new(channel.clone()).update_task_status(report)).await
 }
@@ -62,12 +63,15 @@ async fn reports(channel: &Channel, id: &[u8], count: usize) -> Code {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_is_served_to_its_own_node_while_it_is_the_newest_and_in_its_epoch() {
     let mut many = Many::of(1).await;
-    let (node, other) = (many.node(NodeRole::Worker).await, many.node(NodeRole::Worker).await);
+    let node = many.node(NodeRole::Worker).await;
+    let other = many.node(NodeRole::Worker).await;
     let seat = many.leader().await;
     let to = |node| seat.to(&many.credentials(node, NodeRole::Worker));
-    let (own, others) = (to(node), to(other));
+    let own = to(node);
+    let others = to(other);
     let superseded = open(&own).await;
-    let (present, foreign) = (open(&own).await, open(&others).await);
+    let present = open(&own).await;
+    let foreign = open(&others).await;
     let before = facts(seat);
     assert_eq!(seat.snapshot().node(&node).unwrap().description.hostname, "\\u{1b}[2J");
 

@@ -143,7 +143,8 @@ impl Tasks for Fake {
         request: Request<Streaming<v1::ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
         let (sender, receiver) = mpsc::channel(1);
-        let (mut requests, callers) = (request.into_inner(), self.callers.clone());
+        let mut requests = request.into_inner();
+        let callers = self.callers.clone();
         callers.send_modify(|callers| *callers += 1);
         tokio::spawn(async move {
             while let Ok(Some(v1::ExecRequest { part: Some(Ask::Input(bytes)) })) =
@@ -222,13 +223,15 @@ impl World {
         let description = Some((&NodeDescription::default()).into());
         let opening = v1::SessionRequest { description, epoch: 1, ..Default::default() };
         let opened = patiently(|| {
-            let (channel, opening) = (channel.clone(), opening.clone());
+            let channel = channel.clone();
+            let opening = opening.clone();
             async move { DispatcherClient::new(channel).session(opening).await }
         });
         let mut session = opened.await.unwrap().into_inner();
         let first = session.message().await.unwrap().unwrap();
         let fake = Fake::default();
-        let (callers, sent) = (fake.callers.subscribe(), fake.sent.subscribe());
+        let callers = fake.callers.subscribe();
+        let sent = fake.sent.subscribe();
         let volume_removed = fake.volume_removed.clone();
         let session_id = first.session_id;
         serve(channel.clone(), session_id.clone(), fake).await;

@@ -74,8 +74,10 @@ pub(crate) struct Many {
 impl Many {
     pub(crate) async fn of(count: usize) -> Self {
         super::log_capture::listen();
-        let (home, mut ids) = (tempfile::tempdir().unwrap(), IdSource::seeded(1));
-        let (cluster, node) = (ids.draw(), ids.draw());
+        let home = tempfile::tempdir().unwrap();
+        let mut ids = IdSource::seeded(1);
+        let cluster = ids.draw();
+        let node = ids.draw();
         let mut object = empty_cluster(cluster);
         object.spec.heartbeat_period = PERIOD;
         let authority = object.root_ca.clone();
@@ -91,7 +93,8 @@ impl Many {
     }
 
     async fn found(&mut self, cluster: Cluster, node: NodeId) {
-        let (listener, credentials) = (listener().await, self.credentials(node, NodeRole::Manager));
+        let listener = listener().await;
+        let credentials = self.credentials(node, NodeRole::Manager);
         let changes = vec![
             Change::CreateCluster(Box::new(cluster)),
             Change::CreateNode(Box::new(manager(node))),
@@ -104,14 +107,16 @@ impl Many {
 
     /// Starts the node's manager with an empty store. It is not a member yet.
     pub(crate) async fn join(&mut self, node: NodeId) {
-        let (listener, credentials) = (listener().await, self.credentials(node, NodeRole::Manager));
+        let listener = listener().await;
+        let credentials = self.credentials(node, NodeRole::Manager);
         let options = self.options(node, &listener, &credentials);
         let raft = Raft::join(options, sealer(), 1).await.unwrap();
         self.seat(node, raft, credentials, listener);
     }
 
     fn seat(&mut self, node: NodeId, raft: Raft, credentials: Credentials, listener: TcpListener) {
-        let (of, with) = (raft.clone(), credentials.clone());
+        let of = raft.clone();
+        let with = credentials.clone();
         let (peers, _) = tokio::sync::mpsc::channel(1);
         let options = crate::Options {
             node,
@@ -148,7 +153,8 @@ impl Many {
         let asked = self.seats.iter().find(|other| other.node != node).unwrap();
         let managers = ManagersClient::new(asked.to(&seat.credentials));
         let admitted = patiently(|| {
-            let (mut managers, request) = (managers.clone(), request.clone());
+            let mut managers = managers.clone();
+            let request = request.clone();
             async move { managers.admit(request).await }
         });
         let vouchers = admitted.await?.into_inner().vouchers;
@@ -218,7 +224,8 @@ impl Many {
     /// The same for a node whose key has that fingerprint.
     pub(crate) async fn node_of(&mut self, role: NodeRole, key_fingerprint: Vec<u8>) -> NodeId {
         let mut node = Node { key_fingerprint, ..manager(self.ids.draw()) };
-        (node.role, node.spec.role) = (role, role);
+        node.role = role;
+        node.spec.role = role;
         let id = node.id;
         self.change(Change::CreateNode(Box::new(node))).await;
         id

@@ -48,8 +48,8 @@ fn repair(
         changes.extend(rules.into_iter().map(|rule| Change::AddRule(chain.name, rule)));
     }
     let found = elements.unwrap_or_default();
-    let (have, want): (BTreeSet<_>, BTreeSet<_>) =
-        (found.iter().collect(), wanted.iter().collect());
+    let have: BTreeSet<_> = found.iter().collect();
+    let want: BTreeSet<_> = wanted.iter().collect();
     let surplus = found.iter().filter(|element| !want.contains(element));
     changes.extend(surplus.map(|(key, _)| Change::DeleteElement(key.clone())));
     let missing: Vec<Element> =

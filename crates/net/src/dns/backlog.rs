@@ -38,7 +38,8 @@ impl Backlog {
 
     /// Adds a query of a task.
     pub(super) fn enter(self: &Rc<Self>, task: u64) -> BacklogPermit {
-        let (query, (holds, held)) = (self.number(), oneshot::channel());
+        let query = self.number();
+        let (holds, held) = oneshot::channel();
         let mut tasks = self.tasks.borrow_mut();
         let own = tasks.entry(task).or_default();
         own.insert(query, holds);

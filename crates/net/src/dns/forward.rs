@@ -99,7 +99,8 @@ async fn first_success<T, E>(
     attempts: impl ExactSizeIterator<Item = impl Future<Output = Result<T, E>>>,
 ) -> Option<T> {
     let deadline = Instant::now() + UPSTREAM_TIMEOUT;
-    let (mut attempts, mut running) = (attempts, FuturesUnordered::new());
+    let mut attempts = attempts;
+    let mut running = FuturesUnordered::new();
     loop {
         running.extend(attempts.next());
         if running.is_empty() {

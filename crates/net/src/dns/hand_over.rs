@@ -92,10 +92,12 @@ fn give(socket: &OwnedFd, lock: &File, copies: &[(String, [OwnedFd; 2])]) -> io:
 /// Receives lock and sockets from the previous process over `socket`.
 pub(super) fn take(socket: OwnedFd) -> io::Result<(File, Earlier)> {
     set_socket_timeout(&socket, Timeout::Recv, Some(STEP_TIMEOUT))?;
-    let (mut lock, mut sockets) = (None, HashMap::new());
+    let mut lock = None;
+    let mut sockets = HashMap::new();
     loop {
         let (text, mut descriptors) = receive(&socket)?;
-        let (second, first) = (descriptors.pop(), descriptors.pop());
+        let second = descriptors.pop();
+        let first = descriptors.pop();
         match (text.split_once(' '), first, second) {
             (Some((netns, id)), Some(udp), Some(tcp)) => {
                 let netns = netns.parse().map_err(|_| io::ErrorKind::InvalidData)?;

@@ -142,7 +142,8 @@ pub async fn ensure_running(program: &Path, run_dir: &Path) -> Result<(), NetErr
 /// Keeps the resolver of `run_dir` running: calls [`ensure_running`] now, and again after each end
 /// of the process. Never returns.
 pub async fn keep_running(program: &Path, run_dir: &Path) {
-    let (mut pauses, mut reported) = (backoff::pauses(FIRST_PAUSE, LONGEST_PAUSE), false);
+    let mut pauses = backoff::pauses(FIRST_PAUSE, LONGEST_PAUSE);
+    let mut reported = false;
     loop {
         let started = Instant::now();
         match ensure_running(program, run_dir).await {
@@ -154,7 +155,8 @@ pub async fn keep_running(program: &Path, run_dir: &Path) {
             }
         }
         if started.elapsed() > LONGEST_PAUSE {
-            (pauses, reported) = (backoff::pauses(FIRST_PAUSE, LONGEST_PAUSE), false);
+            pauses = backoff::pauses(FIRST_PAUSE, LONGEST_PAUSE);
+            reported = false;
         }
         sleep(pauses.next().unwrap_or(LONGEST_PAUSE)).await;
     }

@@ -131,7 +131,8 @@ impl Client {
     /// Restores the redirection to the sockets if the container deletes it, as `nft flush ruleset`
     /// does. Returns only after an error.
     async fn keep_redirected(&self, sockets: &Sockets, tables: Socket) -> io::Result<()> {
-        let (tables, port) = (polled(tables)?, sockets.port()?);
+        let tables = polled(tables)?;
+        let port = sockets.port()?;
         loop {
             if !next_notification(&tables, |answer| nft::foreign_change(answer, THREAD)).await {
                 continue;
@@ -193,7 +194,8 @@ async fn serve(client: &Rc<Client>, sockets: &Rc<Sockets>) -> io::Result<()> {
     let udp = UdpSocket::from_std(sockets.udp.try_clone()?)?;
     let tcp = TcpListener::from_std(sockets.tcp.try_clone()?)?;
     let mut replaced = client.shared.replaced.subscribe();
-    let (mut queries, mut connections) = (JoinSet::new(), JoinSet::new());
+    let mut queries = JoinSet::new();
+    let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             ready = udp.readable() => {
@@ -242,7 +244,8 @@ fn answer_datagrams(
         match client.reply(&query, Transport::Udp) {
             Reply::Answer(answer) => send(sockets, &answer, from),
             Reply::Forward => {
-                let (client, sockets) = (Rc::clone(client), Rc::clone(sockets));
+                let client = Rc::clone(client);
+                let sockets = Rc::clone(sockets);
                 let place = client.wait();
                 queries.spawn_local(async move {
                     if let Some(answer) = client.forward(&query, Transport::Udp, place).await {

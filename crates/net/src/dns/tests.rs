@@ -91,7 +91,8 @@ fn ask_for(
 
 #[test]
 fn names_have_ipv6_addresses_on_a_network_with_ipv6() {
-    let (mut old, mut six) = (network("old", 1), network("six", 2));
+    let mut old = network("old", 1);
+    let mut six = network("six", 2);
     add_service(&mut old, "web", Some([10, 0, 1, 2]), &[]);
     add_service(&mut six, "web", Some([10, 0, 2, 2]), &[]);
     add_task(&mut six, "web", [10, 0, 2, 3], true);
@@ -294,7 +295,8 @@ fn short_names_of_another_stack_do_not_resolve() {
 fn programs_of_a_cluster_find_each_other_before_they_are_healthy() {
     let mut back = back();
     for endpoint in back.endpoints.values_mut() {
-        (endpoint.serving, endpoint.running) = (false, true);
+        endpoint.serving = false;
+        endpoint.running = true;
     }
     let ask = |back: &ClusterNetwork, name| ask(from_ref(back), name, RecordType::A);
 
@@ -309,7 +311,9 @@ fn programs_of_a_cluster_find_each_other_before_they_are_healthy() {
 fn task_that_is_not_ready_has_only_its_own_names() {
     let mut back = back();
     for endpoint in back.endpoints.values_mut() {
-        (endpoint.serving, endpoint.running, endpoint.not_ready) = (false, true, true);
+        endpoint.serving = false;
+        endpoint.running = true;
+        endpoint.not_ready = true;
     }
     let ask = |name| ask(from_ref(&back), name, RecordType::A);
 

@@ -167,7 +167,8 @@ fn table(port: u16) -> Table {
 fn try_out() -> io::Result<()> {
     let tried = thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET)?;
-        let (port, key) = (defaults::ENCRYPTED_DATA_PATH_PORT, Sensitive::new(vec![0; 32]));
+        let port = defaults::ENCRYPTED_DATA_PATH_PORT;
+        let key = Sensitive::new(vec![0; 32]);
         let key = DataPathKey { key, generation: 0, created_at: ClusterTime(0) };
         let peers = [(Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2))].into();
         bring(Some(&Desired { port, keys: Some(Keys::derive(&[key], &peers)) }))?;

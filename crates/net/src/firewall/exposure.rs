@@ -45,7 +45,8 @@ impl HostNetwork {
     }
 
     fn forwardings(&self) -> Vec<Forwarding<'_>> {
-        let (mut all, link) = (Vec::new(), self.bridge());
+        let mut all = Vec::new();
+        let link = self.bridge();
         let ipv6 = |address: Ipv4Addr| IpAddr::V6(counterpart(address));
         for lease in self.leases().all().values() {
             let Some(to) = lease.address.map(IpAddr::V4) else { continue };
@@ -60,7 +61,9 @@ impl HostNetwork {
         let ingress =
             [Some(mesh::INNER.into()), self.networks.serve_ipv6().then(|| ipv6(mesh::INNER))];
         for port in self.networks.published() {
-            let (protocol, published, link) = (port.protocol, port.published, names::INGRESS_LINK);
+            let protocol = port.protocol;
+            let published = port.published;
+            let link = names::INGRESS_LINK;
             let port = HostPort { protocol, published, target: published, ..HostPort::default() };
             all.extend(ingress.iter().flatten().map(|&to| Forwarding { port, to, link }));
         }
@@ -108,7 +111,8 @@ fn exposed(
         if rules.trace(socket, &local) == Outcome::Dropped
             && rules.trace(socket, &forwarded) == Outcome::Passed
         {
-            let (protocol, is_ipv6) = (port.protocol, to.is_ipv6());
+            let protocol = port.protocol;
+            let is_ipv6 = to.is_ipv6();
             exposed.insert(ExposedPort { port: port.published, protocol, is_ipv6 });
         }
     }

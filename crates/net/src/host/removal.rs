@@ -24,7 +24,8 @@ use crate::{
 
 /// Removes everything that nodes with these options have created. Leaves all other objects alone.
 pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
-    let (namespaces, state) = (namespaces(options), state(options));
+    let namespaces = namespaces(options);
+    let state = state(options);
     netns::await_unused(&namespaces)?;
     let mut kernel = Kernel::open()?;
     for id in strays(&mut kernel, &namespaces)? {

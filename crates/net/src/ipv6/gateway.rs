@@ -60,7 +60,8 @@ impl HostNetwork {
 
     /// Adds the rules before the address and removes them after it, so the bridge is never unprotected.
     fn sync_bridge(&self, kernel: &mut Kernel, tasks: &[Lease]) -> io::Result<()> {
-        let (bridge, own) = (self.bridge(), on_bridge(self.gateway.ip(), self.gateway));
+        let bridge = self.bridge();
+        let own = on_bridge(self.gateway.ip(), self.gateway);
         if tasks.is_empty() {
             switch(bridge, false)?;
         }

@@ -114,7 +114,8 @@ impl Ipam {
     ) -> Result<Lease, NetError> {
         let old = self.held.get(id).cloned();
         let had = old.clone().unwrap_or_default();
-        let (networks, external) = (request.networks.clone(), had.external.clone());
+        let networks = request.networks.clone();
+        let external = had.external.clone();
         let lease = match request.mode {
             Mode::None => Lease { networks, external, ..Lease::default() },
             Mode::Gateway | Mode::Bridge { .. } => {
@@ -204,7 +205,8 @@ impl Ipam {
         let last = self.subnet.size().saturating_sub(2);
         for _ in 2..=last {
             if !(2..=last).contains(&self.next) {
-                (self.next, self.written) = (2, 0);
+                self.next = 2;
+                self.written = 0;
             }
             let address = self.address_at(self.next);
             self.next += 1;
@@ -254,7 +256,8 @@ fn choose_port(
     taken: &Taken<'_>,
     free: impl Fn(Protocol, SocketAddr) -> bool,
 ) -> Result<u16, NetError> {
-    let (protocol, address) = (request.protocol, request.address);
+    let protocol = request.protocol;
+    let address = request.address;
     let everywhere: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
     let addresses = address.map_or(everywhere.to_vec(), |address| vec![address]);
     let is_free = |port| addresses.iter().all(|ip| free(protocol, SocketAddr::new(*ip, port)));

@@ -16,9 +16,12 @@ const TABLE: &str = "swarm-local";
 /// The rules for the host's links to these networks. `bridge` is the gateway bridge.
 fn table(bridge: &str, networks: &[&ClusterNetwork]) -> Table {
     use Expr::{Drop, From, Ipv4, Masquerade, NotSource, NotTranslated, Source, To, Translated};
-    let (mut raw, mut forward, mut leave) = (Vec::new(), Vec::new(), Vec::new());
+    let mut raw = Vec::new();
+    let mut forward = Vec::new();
+    let mut leave = Vec::new();
     for network in networks {
-        let (link, subnet) = (|| names::local_link(network.vni), network.subnet);
+        let link = || names::local_link(network.vni);
+        let subnet = network.subnet;
         // Otherwise a container could use the address of another host.
         raw.push(Rule(vec![From(link()), Ipv4, NotSource(subnet), Drop]));
         // A container on an internal network reaches no published port either.
@@ -30,7 +33,8 @@ fn table(bridge: &str, networks: &[&ClusterNetwork]) -> Table {
         // Otherwise a container on the same network would reply to the client directly.
         leave.push(Rule(vec![To(bridge.to_owned()), Ipv4, Source(subnet), Translated, Masquerade]));
         if let Some(subnet) = network.ipv6_gateway {
-            let (to, source) = (To(bridge.to_owned()), Expr::Ipv6Source(subnet));
+            let to = To(bridge.to_owned());
+            let source = Expr::Ipv6Source(subnet);
             raw.push(Rule(vec![From(link()), Expr::Ipv6, Expr::NotIpv6Source(subnet), Drop]));
             leave.push(Rule(vec![to, Expr::Ipv6, source, Translated, Masquerade]));
         }

@@ -64,7 +64,8 @@ pub(crate) fn sync(
         // The link may lead to an earlier ingress network with the same subnet.
         apply::absent(inside.send([route::delete_link(TO_TASKS)])).map_err(failed)?;
     }
-    let (address, mac) = (mesh.own, mac::of(mesh.own.ip()));
+    let address = mesh.own;
+    let mac = mac::of(mesh.own.ip());
     let link = TaskLink { id: INGRESS, name: TO_TASKS.to_owned(), address, mac, mtu };
     let is_linked_anew = netns::visit(&netns, || {
         Ok(links::sync(&mut inside, netns.as_fd(), &mut overlay.route, &link))
@@ -248,9 +249,11 @@ fn host_link(host: &mut RouteSocket, inside: &mut RouteSocket, netns: &File) -> 
         sysctl::write(&format!("net/ipv6/conf/{INGRESS_LINK}/disable_ipv6"), "1")?;
     }
     let found = |link: Option<Link>| link.ok_or(io::ErrorKind::NotFound);
-    let (link, addresses) = (found(route::link(host, INGRESS_LINK)?)?, route::addresses(host)?);
+    let link = found(route::link(host, INGRESS_LINK)?)?;
+    let addresses = route::addresses(host)?;
     end(host, &link, &addresses, link_end(OUTER))?;
-    let (link, addresses) = (found(route::link(inside, TO_HOST)?)?, route::addresses(inside)?);
+    let link = found(route::link(inside, TO_HOST)?)?;
+    let addresses = route::addresses(inside)?;
     end(inside, &link, &addresses, link_end(INNER))
 }
 

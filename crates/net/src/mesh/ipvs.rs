@@ -78,7 +78,8 @@ fn may_strand_clients(
         }
     }
     for (port, tasks) in removed.into_iter().filter(|((protocol, _), _)| *protocol == TCP) {
-        let (weights, active) = (&found[&port], active(port)?);
+        let weights = &found[&port];
+        let active = active(port)?;
         if tasks.into_iter().any(|task| weights[task] > 0 || active.get(task) != Some(&0)) {
             return Ok(true);
         }

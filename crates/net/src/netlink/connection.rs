@@ -104,7 +104,8 @@ impl RouteSocket {
         runtime.block_on(async move {
             let answered = async {
                 let mut answers = pin!(answers);
-                let (mut all, mut torn) = (Vec::new(), false);
+                let mut all = Vec::new();
+                let mut torn = false;
                 while let Some(answer) = answers.next().await {
                     // Read the whole dump, because the kernel starts no new dump until then.
                     torn |= answer.header.flags & NLM_F_DUMP_INTR != 0;

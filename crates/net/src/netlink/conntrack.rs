@@ -193,7 +193,8 @@ fn parse(attributes: &[u8]) -> Option<Connection> {
 
 /// Ports are 0 for a protocol without them.
 fn flow(tuple: &[u8]) -> Option<(u8, Flow)> {
-    let (ip, proto) = (find(tuple, IP), find(tuple, PROTO));
+    let ip = find(tuple, IP);
+    let proto = find(tuple, PROTO);
     // The attributes of IPv6 follow the two of IPv4.
     let address = |kind| {
         let ipv4 = <[u8; 4]>::try_from(find(ip, kind)).map(IpAddr::from);
@@ -314,8 +315,8 @@ mod tests {
     #[test]
     fn a_late_delete_spares_the_next_connection_from_the_same_port() {
         in_namespace(|| {
-            let (mut nft, client) =
-                (Socket::open().unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+            let mut nft = Socket::open().unwrap();
+            let client = UdpSocket::bind("127.0.0.1:0").unwrap();
             client.send_to(b"x", "127.0.0.9:53").unwrap();
             let mut old = all().remove(0);
             assert!(delete(&mut nft, &old).unwrap());

@@ -217,7 +217,8 @@ mod tests {
     fn the_kernel_keeps_our_policies_and_one_for_each_direction() {
         unshare(CloneFlags::CLONE_NEWNET).unwrap();
         let mut socket = Socket::open_ipsec().unwrap();
-        let (port, key) = (4790, 7);
+        let port = 4790;
+        let key = 7;
         let mut set = |policy| socket.send(vec![set_policy(&policy)]).unwrap();
         set(Policy::Require { port });
         set(Policy::Block { port });

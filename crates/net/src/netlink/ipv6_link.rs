@@ -79,7 +79,8 @@ pub(crate) fn neighbours(
     let all = route.ask(&question(RouteNetlinkMessage::GetNeighbour(wanted), NLM_F_DUMP))?;
     let parse = |answer| {
         let RouteNetlinkMessage::NewNeighbour(entry) = answer else { return None };
-        let (mut address, mut mac) = (None, None);
+        let mut address = None;
+        let mut mac = None;
         for attribute in &entry.attributes {
             match attribute {
                 NeighbourAttribute::Destination(NeighbourAddress::Inet6(ip)) => address = Some(*ip),

@@ -66,7 +66,9 @@ fn parse(line: &str) -> Option<Connection> {
         let address = u32::from_str_radix(words.next()?, 16).ok()?;
         Some((Ipv4Addr::from(address).into(), u16::from_str_radix(words.next()?, 16).ok()?))
     };
-    let (client, service, destination) = (socket()?, socket()?, socket()?);
+    let client = socket()?;
+    let service = socket()?;
+    let destination = socket()?;
     let call = Flow { from: client, to: service };
     let reply = Flow { from: destination, to: client };
     let mut connection = Connection::new(TCP, call, reply);

@@ -113,7 +113,8 @@ pub(crate) fn answers(mut bytes: &[u8]) -> Vec<Answer> {
 /// The attributes in `bytes`, each with its kind. Drops an incomplete attribute at the end.
 pub(crate) fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     NlasIterator::new(bytes).map_while(Result::ok).map(|attribute| {
-        let (kind, end) = (attribute.kind(), usize::from(attribute.length()));
+        let kind = attribute.kind();
+        let end = usize::from(attribute.length());
         (kind, attribute.into_inner().get(4..end).unwrap_or_default())
     })
 }

@@ -113,7 +113,8 @@ pub(crate) fn neighbours(route: &mut RouteSocket) -> io::Result<Vec<Neighbour>> 
     let parse = |entry: NeighbourMessage| {
         let permanent = entry.header.state == NeighbourState::Permanent;
         let (mac, address) = addresses(&entry.attributes);
-        let (mac, address) = (mac?, address?);
+        let mac = mac?;
+        let address = address?;
         permanent.then_some(Neighbour { address, link: entry.header.ifindex, mac })
     };
     Ok(dump(route, AddressFamily::Inet)?.into_iter().filter_map(parse).collect())
@@ -129,7 +130,8 @@ pub(crate) fn subject(entry: &NeighbourMessage) -> Option<Ipv4Addr> {
 }
 
 fn addresses(attributes: &[NeighbourAttribute]) -> (Option<Mac>, Option<Ipv4Addr>) {
-    let (mut mac, mut address) = (None, None);
+    let mut mac = None;
+    let mut address = None;
     for attribute in attributes {
         match attribute {
             NeighbourAttribute::LinkLayerAddress(bytes) => mac = bytes.as_slice().try_into().ok(),

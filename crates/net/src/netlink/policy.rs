@@ -69,8 +69,11 @@ pub(crate) fn policies(route: &mut RouteSocket) -> io::Result<Vec<Policy>> {
 }
 
 fn parse(rule: &RuleMessage) -> Option<Policy> {
-    let (mut priority, mut table) = (0, u32::from(rule.header.table));
-    let (mut link, mut mark, mut mask) = (None, None, None);
+    let mut priority = 0;
+    let mut table = u32::from(rule.header.table);
+    let mut link = None;
+    let mut mark = None;
+    let mut mask = None;
     for attribute in &rule.attributes {
         match attribute {
             RuleAttribute::Priority(number) => priority = *number,

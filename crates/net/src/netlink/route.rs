@@ -418,7 +418,9 @@ pub(crate) fn routes(route: &mut RouteSocket) -> io::Result<Vec<Route>> {
 }
 
 fn parse_route(route: &RouteMessage) -> Option<Route> {
-    let (mut to, mut link, mut gateway) = (Ipv4Addr::UNSPECIFIED, 0, None);
+    let mut to = Ipv4Addr::UNSPECIFIED;
+    let mut link = 0;
+    let mut gateway = None;
     let mut table = u32::from(route.header.table);
     for attribute in &route.attributes {
         match attribute {

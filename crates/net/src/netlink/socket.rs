@@ -98,7 +98,8 @@ impl Socket {
         ];
         let program = libc::sock_fprog { len: 4, filter: steps.as_mut_ptr() };
         let size = libc::socklen_t::try_from(size_of_val(&program)).map_err(io::Error::other)?;
-        let (socket, program) = (self.as_raw_fd(), (&raw const program).cast::<libc::c_void>());
+        let socket = self.as_raw_fd();
+        let program = (&raw const program).cast::<libc::c_void>();
         // SAFETY: the program and its four steps outlive the call, and the kernel copies them.
         let code = unsafe {
             libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, program, size)
@@ -153,7 +154,8 @@ impl Socket {
         let bytes = question.sealed(self.sequence);
         let dump = u16::from_ne_bytes([bytes[6], bytes[7]]) & NLM_F_DUMP == NLM_F_DUMP;
         self.socket.send(&bytes, 0)?;
-        let (mut all, mut torn) = (Vec::new(), false);
+        let mut all = Vec::new();
+        let mut torn = false;
         loop {
             for answer in self.receive()? {
                 if answer.sequence != self.sequence {

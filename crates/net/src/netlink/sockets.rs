@@ -19,7 +19,8 @@ const NAME: usize = 48;
 /// Closes the TCP socket that sends this flow. Its program gets an error at once. `Ok` if there is
 /// no such socket in the namespace.
 pub(crate) fn destroy(socket: &mut Socket, flow: Flow) -> io::Result<()> {
-    let (from, to) = (flow.from, flow.to);
+    let from = flow.from;
+    let to = flow.to;
     let family = if from.0.is_ipv6() { IPV6 } else { IPV4 };
     let mut name = [from.1.to_be_bytes(), to.1.to_be_bytes()].concat();
     for address in [from.0, to.0] {

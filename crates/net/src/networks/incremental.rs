@@ -92,7 +92,8 @@ impl HostNetwork {
         if needs_more || !is_synced {
             return self.sync_task(id, lease);
         }
-        let (old, new) = (virtual_ip::table(id, &old), virtual_ip::table(id, &new));
+        let old = virtual_ip::table(id, &old);
+        let new = virtual_ip::table(id, &new);
         if old == new {
             return Ok(());
         }

@@ -42,7 +42,8 @@ impl HostNetwork {
         let mut stale = Stale { leaving, ..Stale::default() };
         let _ended = self.clear(&names::ingress(), &mut stale, &mut Vec::new())?;
         let Some((_, mesh)) = self.mesh() else { return Ok(()) };
-        let (file, subnet) = (self.namespaces.join(names::ingress()), self.subnet());
+        let file = self.namespaces.join(names::ingress());
+        let subnet = self.subnet();
         self.with(|kernel| mesh::move_datagrams(kernel, &file, &mesh, subnet))
     }
 

@@ -23,7 +23,8 @@ pub(super) fn apply(
         step(host, place, overlay, op).map_err(|source| {
             let name = &overlay.network.name;
             if *op == Op::CreateVxlan && source.kind() == io::ErrorKind::AlreadyExists {
-                let (network, vni) = (name.clone(), overlay.network.vni);
+                let network = name.clone();
+                let vni = overlay.network.vni;
                 return NetError::VniTaken { network, vni, holder: PathBuf::new() };
             }
             NetError::kernel(format!("{op:?} of the network {name}"), source)
@@ -43,7 +44,8 @@ fn step(
         Op::BridgeUp => route::set_up(BRIDGE),
         Op::DeleteVxlan => route::delete_link(VXLAN),
         Op::CreateVxlan => {
-            let (netns, mtu) = (place.netns.as_fd(), overlay.network.mtu);
+            let netns = place.netns.as_fd();
+            let mtu = overlay.network.mtu;
             let vxlan = overlay.vxlan.ok_or(io::ErrorKind::InvalidInput)?;
             return host.send([route::create_vxlan(VXLAN, netns, vxlan, mtu)]);
         }

@@ -88,13 +88,15 @@ pub(super) fn entries_since(
     links: Vec<Link>,
 ) -> Vec<Op> {
     let (forwardings, neighbours) = wanted(before, &links);
-    let (forwardings, neighbours) = (Vec::from_iter(forwardings), Vec::from_iter(neighbours));
+    let forwardings = Vec::from_iter(forwardings);
+    let neighbours = Vec::from_iter(neighbours);
     entries(overlay, &Entries { links, forwardings, neighbours })
 }
 
 fn wanted(overlay: &Overlay<'_>, links: &[Link]) -> (BTreeSet<Forwarding>, BTreeSet<Neighbour>) {
     let index = |name: &str| links.iter().find(|link| link.name == name).map(|link| link.index);
-    let (mut forwardings, mut neighbours) = (BTreeSet::new(), BTreeSet::new());
+    let mut forwardings = BTreeSet::new();
+    let mut neighbours = BTreeSet::new();
     let Some(bridge) = index(BRIDGE) else { return (forwardings, neighbours) };
     let here = overlay.ports.iter().filter_map(|(ip, link)| Some((*ip, index(link)?, None)));
     let device = overlay.vxlan.zip(index(VXLAN));

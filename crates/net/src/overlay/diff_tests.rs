@@ -136,7 +136,8 @@ fn changed_endpoint_costs_its_own_entries() {
     let steps = |after: &ClusterNetwork| {
         entries_since(&overlay(after), &overlay(&before), vec![link(1, BRIDGE), link(2, VXLAN)])
     };
-    let (mut added, mut removed) = (before.clone(), before.clone());
+    let mut added = before.clone();
+    let mut removed = before.clone();
     added.endpoints.insert(Ipv4Addr::new(10, 0, 1, 5), away.clone());
     removed.endpoints.remove(&AWAY);
 

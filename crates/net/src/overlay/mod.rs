@@ -153,7 +153,8 @@ pub(crate) fn join(
     let mut index = |name: &str| -> std::io::Result<u32> {
         Ok(route::link(route, name)?.ok_or(std::io::ErrorKind::NotFound)?.index)
     };
-    let (port, bridge) = (index(link).map_err(failed)?, index(BRIDGE).map_err(failed)?);
+    let port = index(link).map_err(failed)?;
+    let bridge = index(BRIDGE).map_err(failed)?;
     let mac = network.mac(address).0;
     let messages = [
         neighbour::add_forwarding(&Forwarding { mac, link: port, remote: None }),

@@ -92,7 +92,8 @@ fn a_hundred_at_once_come_and_go_without_a_trace() {
 
         let mut work = tokio::task::JoinSet::new();
         for id in ids.clone() {
-            let (net, request) = (net.clone(), request.clone());
+            let net = net.clone();
+            let request = request.clone();
             work.spawn(async move { net.attach(&id, &request).await.unwrap().address });
         }
         let addresses: std::collections::BTreeSet<_> = work.join_all().await.into_iter().collect();

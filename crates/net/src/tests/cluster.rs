@@ -72,7 +72,8 @@ impl Lan {
         self.within(|| {
             let mut lan = RouteSocket::open().unwrap();
             let master = route::link(&mut lan, "lan0").unwrap().unwrap().index;
-            let (name, mac) = (format!("port{number}"), mac::of(address.ip()));
+            let name = format!("port{number}");
+            let mac = mac::of(address.ip());
             let netns = netns.as_fd();
             let pair =
                 Pair { name: &name, alias: "", master, netns, inside: "lan0", mac, mtu: None };
@@ -165,7 +166,8 @@ impl Node {
     where
         F: Future<Output = T> + Send + 'static,
     {
-        let (net, runtime) = (self.net.clone().unwrap(), self.runtime.as_ref().unwrap());
+        let net = self.net.clone().unwrap();
+        let runtime = self.runtime.as_ref().unwrap();
         runtime.block_on(runtime.spawn(work(net))).unwrap()
     }
 
@@ -255,7 +257,8 @@ pub(super) fn endpoint(node: &Node, task: &str, service: &str) -> Endpoint {
 
 /// A service without aliases.
 pub(super) fn service(name: &str, virtual_ip: Option<Ipv4Addr>) -> NetworkService {
-    let (aliases, stack) = (Vec::new(), String::new());
+    let aliases = Vec::new();
+    let stack = String::new();
     NetworkService { name: name.to_owned(), virtual_ip, virtual_ipv6: None, aliases, stack }
 }
 

@@ -69,7 +69,8 @@ fn tasks_record_their_peers_and_know_when_some_are_missing() {
 #[test]
 fn connections_that_a_stopped_task_could_not_close_are_reset() {
     let lan = Lan::new();
-    let (one, two) = (lan.node(1), lan.node(2));
+    let one = lan.node(1);
+    let two = lan.node(2);
     let mut back = network(1);
     back.endpoints.insert(CALLER, endpoint(&one, "caller", "x"));
     back.endpoints.insert(CALLEE, endpoint(&two, "callee", "web"));
@@ -115,7 +116,8 @@ fn connections_to_an_earlier_task_end_also_after_a_failed_sweep() {
 /// the namespace of the caller.
 fn reuse_address(before_apply: impl FnOnce(&Node, &ClusterNetwork, &Path)) {
     let lan = Lan::new();
-    let (one, two) = (lan.node(1), lan.node(2));
+    let one = lan.node(1);
+    let two = lan.node(2);
     let mut back = network(1);
     back.endpoints.insert(CALLER, endpoint(&one, "caller", "x"));
     back.endpoints.insert(CALLEE, endpoint(&two, "callee", "web"));
@@ -152,7 +154,8 @@ fn the_port_of_a_half_closed_connection_reaches_the_next_task() {
             site.start_serving(&[]);
             task
         };
-        let (client, at_a) = (site.client.clone(), SocketAddr::from((site.a.address, 8080)));
+        let client = site.client.clone();
+        let at_a = SocketAddr::from((site.a.address, 8080));
         let connect = || within(Some(&client), || connect_from(40_000, at_a));
         let old = start(&mut site, "old").netns;
         let listener = within(Some(&old), || TcpListener::bind("0.0.0.0:80").unwrap());

@@ -62,7 +62,9 @@ fn open_data_port(node: &mut Node) {
 #[test]
 fn vxlan_packets_reach_tasks_only_from_nodes() {
     let lan = Lan::new();
-    let (mut one, mut two, stranger) = (lan.node(1), lan.node(2), lan.machine(3));
+    let mut one = lan.node(1);
+    let mut two = lan.node(2);
+    let stranger = lan.machine(3);
     let mut back = network(1);
     back.endpoints.insert(A, endpoint(&one, "a", "x"));
     back.endpoints.insert(B, endpoint(&two, "b", "y"));
@@ -113,7 +115,8 @@ fn vxlan_packets_reach_tasks_only_from_nodes() {
 #[test]
 fn a_node_without_ingress_network_sends_from_the_address_that_others_know() {
     let lan = Lan::new();
-    let (mut one, two) = (lan.node(1), lan.node(2));
+    let mut one = lan.node(1);
+    let two = lan.node(2);
     let second = Ipv4Addr::new(192, 0, 2, 101);
     within(Some(&one.netns), || {
         let mut host = RouteSocket::open().unwrap();

@@ -52,7 +52,8 @@ struct Capture(OwnedFd);
 impl Capture {
     fn start(lan: &Lan) -> Self {
         let open = || {
-            let (family, kind) = (AddressFamily::Packet, SockType::Raw);
+            let family = AddressFamily::Packet;
+            let kind = SockType::Raw;
             let capture = socket(family, kind, SockFlag::empty(), SockProtocol::EthAll).unwrap();
             setsockopt(&capture, sockopt::RcvBufForce, &(16 << 20)).unwrap();
             let max_wait = TimeVal::new(TIMEOUT.as_secs().cast_signed(), 0);
@@ -71,7 +72,8 @@ impl Capture {
         within(Some(from), || {
             UdpSocket::bind("0.0.0.0:0").unwrap().send_to(last.as_bytes(), (to, 9)).unwrap()
         });
-        let (mut packet, mut saw) = ([0; 2048], false);
+        let mut packet = [0; 2048];
+        let mut saw = false;
         loop {
             let length = recv(self.0.as_raw_fd(), &mut packet, MsgFlags::empty()).unwrap();
             let has = |text: &[u8]| packet[..length].windows(text.len()).any(|it| it == text);
@@ -93,8 +95,10 @@ fn send_marker(from: &Path, to: Ipv4Addr) {
 #[test]
 fn without_keys_nothing_leaves_a_node() {
     let lan = Lan::new();
-    let (one, two) = (lan.node(1), lan.node(2));
-    let (a, b) = (Ipv4Addr::new(10, 1, 2, 11), Ipv4Addr::new(10, 1, 2, 12));
+    let one = lan.node(1);
+    let two = lan.node(2);
+    let a = Ipv4Addr::new(10, 1, 2, 11);
+    let b = Ipv4Addr::new(10, 1, 2, 12);
     let mut clear = network(2);
     clear.endpoints.insert(a, endpoint(&one, "a", "x"));
     clear.endpoints.insert(b, endpoint(&two, "b", "y"));
@@ -119,15 +123,19 @@ fn without_keys_nothing_leaves_a_node() {
 #[ignore = "needs ESP in the kernel: integration/vm/test encryption"]
 fn tasks_reach_each_other_and_no_host_between_reads_or_writes_packets() {
     let lan = Lan::new();
-    let (mut one, two, three) = (lan.node(1), lan.node(2), lan.node(3));
-    let (secure, mut clear) = (secure(&one, &two), network(2));
+    let mut one = lan.node(1);
+    let two = lan.node(2);
+    let three = lan.node(3);
+    let secure = secure(&one, &two);
+    let mut clear = network(2);
     // Its packets come from the address of a node that has no keys.
     clear.endpoints.insert(Ipv4Addr::new(10, 1, 2, 13), endpoint(&three, "c", "z"));
     set_keys(&one, 3);
     set_keys(&two, 3);
     one.apply(&[&secure, &clear]).unwrap();
     two.apply(&[&secure]).unwrap();
-    let (a, b) = (one.attach("a", &[(&secure, A)]), two.attach("b", &[(&secure, B)]));
+    let a = one.attach("a", &[(&secure, A)]);
+    let b = two.attach("b", &[(&secure, B)]);
     serve_as(MARKER, &b.netns, Tcp, 80);
     serve_as(MARKER, &b.netns, Udp, 80);
     let capture = Capture::start(&lan);
@@ -172,7 +180,8 @@ fn tasks_reach_each_other_and_no_host_between_reads_or_writes_packets() {
 #[ignore = "needs ESP in the kernel: integration/vm/test encryption"]
 fn new_keys_lose_no_packet() {
     let lan = Lan::new();
-    let (one, two) = (lan.node(1), lan.node(2));
+    let one = lan.node(1);
+    let two = lan.node(2);
     let secure = secure(&one, &two);
     let renew = |node: &Node, newest| {
         set_keys(node, newest);
@@ -180,13 +189,15 @@ fn new_keys_lose_no_packet() {
     };
     renew(&one, 3);
     renew(&two, 3);
-    let (a, b) = (one.attach("a", &[(&secure, A)]), two.attach("b", &[(&secure, B)]));
+    let a = one.attach("a", &[(&secure, A)]);
+    let b = two.attach("b", &[(&secure, B)]);
     let open = |netns: &Path, address| {
         let socket = within(Some(netns), || UdpSocket::bind((address, 90)).unwrap());
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket
     };
-    let (from, to) = (open(&a.netns, A), open(&b.netns, B));
+    let from = open(&a.netns, A);
+    let to = open(&b.netns, B);
     let is_done = AtomicBool::new(false);
 
     let (sent, received) = scope(|scope| {
@@ -201,7 +212,8 @@ fn new_keys_lose_no_packet() {
             sent
         });
         let receiver = scope.spawn(|| {
-            let (mut packet, mut received) = ([1], 0_u64);
+            let mut packet = [1];
+            let mut received = 0_u64;
             while to.recv(&mut packet).is_ok() && packet == [1] {
                 received += 1;
             }

@@ -15,7 +15,9 @@ const B: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 12);
 const VIRTUAL: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 2);
 
 fn adopt(node: &Node, id: &str, path: &Path, interface: &str) -> Result<u64, NetError> {
-    let (id, path, interface) = (id.to_owned(), path.to_owned(), interface.to_owned());
+    let id = id.to_owned();
+    let path = path.to_owned();
+    let interface = interface.to_owned();
     node.run(|net| async move { net.adopt(&id, &path, &interface).await })
 }
 
@@ -27,7 +29,8 @@ fn names(path: &Path) -> Vec<String> {
 #[test]
 fn an_external_container_uses_the_network_and_leaves_as_it_came() {
     let lan = Lan::new();
-    let (mut one, two) = (lan.node(1), lan.node(2));
+    let mut one = lan.node(1);
+    let two = lan.node(2);
     let mut back = network(1);
     back.endpoints.insert(A, endpoint(&one, "a", ""));
     back.endpoints.insert(B, endpoint(&two, "b", "web"));

@@ -100,7 +100,8 @@ fn port_is_reported_if_it_is_closed_for_the_host_and_open_for_a_container() {
         )
     });
     host(|world| async move {
-        let (net, outside) = (world.net().await, world.outside());
+        let net = world.net().await;
+        let outside = world.outside();
         let web = net.attach("web", &gateway(&[port(Tcp, 80, 8080)])).await.unwrap();
         serve(Some(&web.netns), Tcp, 80);
         serve(None, Tcp, 8080);

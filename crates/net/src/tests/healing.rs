@@ -37,7 +37,9 @@ struct Site {
 impl Site {
     fn new() -> Self {
         let lan = Lan::new();
-        let (one, two, client) = (lan.node(1), lan.node(2), lan.machine(9));
+        let one = lan.node(1);
+        let two = lan.node(2);
+        let client = lan.machine(9);
         let mut back = ClusterNetwork { internal: true, ..network(1) };
         back.endpoints.insert(CALLER, endpoint(&one, "caller", "x"));
         back.endpoints.insert(WEB, endpoint(&two, "web", "web"));
@@ -75,7 +77,8 @@ impl Site {
 
     /// The namespaces with rules: host, routing mesh and caller.
     fn places(&self) -> [PathBuf; 3] {
-        let [mesh, caller] = [names::ingress(), names::netns("caller")];
+        let mesh = names::ingress();
+        let caller = names::netns("caller");
         [self.one.netns.clone(), self.netns(mesh), self.netns(caller)]
     }
 
@@ -146,7 +149,8 @@ fn flushed_objects_are_restored_within_a_second_and_connections_survive() {
 #[test]
 fn the_next_daemon_adopts_rules_and_connections() {
     let mut site = Site::new();
-    let (before, mut open) = (site.rules(), site.connect());
+    let before = site.rules();
+    let mut open = site.connect();
     assert!(before.iter().all(|rules| !rules.is_empty()));
 
     site.one.stop();
@@ -164,7 +168,8 @@ fn rules_of_another_version_are_replaced_and_connections_live() {
     let comments = |site: &Site| {
         site.rules().map(|all| all.into_iter().map(|rule| rule.comment).collect::<Vec<_>>())
     };
-    let (before, mut open) = (comments(&site), site.connect());
+    let before = comments(&site);
+    let mut open = site.connect();
     site.one.stop();
     for path in site.places() {
         within(Some(&path), || {

@@ -91,7 +91,9 @@ fn on_bridge(task: &Attached) -> Ipv6Addr {
 #[test]
 fn tasks_reach_their_network_and_the_outside_and_nothing_else() {
     let lan = Lan::new();
-    let (mut one, two, client) = (lan.node(1), lan.node(2), lan.machine(9));
+    let mut one = lan.node(1);
+    let two = lan.node(2);
+    let client = lan.machine(9);
     for (netns, number) in [(&one.netns, 1), (&two.netns, 2), (&client, 9)] {
         add_address(netns, "lan0", on_lan(number));
     }
@@ -113,7 +115,9 @@ fn tasks_reach_their_network_and_the_outside_and_nothing_else() {
     attach(&two, "b", &back, &[]).unwrap();
     let [c, _] = ["c", "d"].map(|id| attach(&one, id, &local, &[]).unwrap());
     let [e, _] = ["e", "f"].map(|id| attach(&one, id, &inner, &[]).unwrap());
-    let (host, outside, router) = (on_lan(1), on_lan(9), counterpart([172, 29, 0, 1].into()));
+    let host = on_lan(1);
+    let outside = on_lan(9);
+    let router = counterpart([172, 29, 0, 1].into());
     // All rows hold while a new daemon waits for its networks.
     one.start();
 

@@ -38,7 +38,9 @@ fn published(numbers: &[u16]) -> Vec<MeshPort> {
 impl Site {
     pub(super) fn new() -> Self {
         let lan = Lan::new();
-        let (a, b, client) = (lan.node(1), lan.node(2), lan.machine(9));
+        let a = lan.node(1);
+        let b = lan.node(2);
+        let client = lan.machine(9);
         let mesh = ingress(&[&a, &b]);
         Self { a, b, client, mesh, lan }
     }
@@ -89,7 +91,8 @@ fn a_published_port_answers_on_every_node_and_shows_the_client() {
     serve_both(&one.netns);
     serve_both(&two.netns);
 
-    let (at_a, at_b) = (a.address, b.address);
+    let at_a = a.address;
+    let at_b = b.address;
     let cases: [(&str, &Path, Ipv4Addr, Ipv4Addr); 10] = [
         ("outside to a", client, at_a, CLIENT),
         ("outside to b", client, at_b, CLIENT),
@@ -139,7 +142,8 @@ fn a_published_port_takes_sctp() {
     }
     site.start_serving(&[]);
 
-    let (a, b) = (&site.a, &site.b);
+    let a = &site.a;
+    let b = &site.b;
     for (from, to, seen) in [
         (&site.client, a.address, CLIENT),
         (&site.client, b.address, CLIENT),
@@ -162,7 +166,8 @@ fn one_client_port_serves_for_two_nodes_and_two_published_ports() {
     let one = site.a.attach("one", &[(&site.mesh, ONE)]);
     site.start_serving(&[]);
     serve_both(&one.netns);
-    let (a, b) = (site.a.address, site.b.address);
+    let a = site.a.address;
+    let b = site.b.address;
     let to =
         |port| [(a, port), (b, port), (a, port + 1010), (b, port + 1010)].map(SocketAddr::from);
 
@@ -186,7 +191,8 @@ fn one_client_port_serves_for_two_nodes_and_two_published_ports() {
 #[test]
 fn replies_reach_client_from_any_task_network() {
     let mut site = Site::new();
-    let (deep_ip, near_ip) = (Ipv4Addr::new(10, 1, 1, 11), Ipv4Addr::new(192, 0, 2, 200));
+    let deep_ip = Ipv4Addr::new(10, 1, 1, 11);
+    let near_ip = Ipv4Addr::new(192, 0, 2, 200);
     let mut inner = ClusterNetwork { internal: true, mtu: 1300, ..network(1) };
     let lan = "192.0.2.0/24".parse().unwrap();
     let mut near = ClusterNetwork { subnet: lan, gateway: [192, 0, 2, 254].into(), ..network(2) };
@@ -202,7 +208,8 @@ fn replies_reach_client_from_any_task_network() {
     serve_both(&beside.netns);
     serve(Some(&site.b.netns), Tcp, 90);
 
-    let (a, b) = (&site.a, &site.b);
+    let a = &site.a;
+    let b = &site.b;
     let callers = [(site.client.as_path(), CLIENT), (&a.netns, a.address), (&b.netns, b.address)];
     for (from, seen) in callers {
         for to in [a.address, b.address] {
@@ -313,7 +320,8 @@ fn idle_clients_of_a_task_that_is_not_ready_are_reset_by_their_node() {
     site.start_serving(&[]);
     serve(Some(&two.netns), Tcp, 80);
     let task = site.mesh.endpoints.get_mut(&TWO).unwrap();
-    (task.serving, task.not_ready) = (false, true);
+    task.serving = false;
+    task.not_ready = true;
 
     for node in [&site.a, &site.b] {
         let port = SocketAddr::from((node.address, 8080));

@@ -19,7 +19,8 @@ const C: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 13);
 #[test]
 fn tasks_of_two_nodes_reach_each_other_and_leave_nothing() {
     let lan = Lan::new();
-    let (one, two) = (lan.node(1), lan.node(2));
+    let one = lan.node(1);
+    let two = lan.node(2);
     let mut back = network(1);
     back.endpoints.insert(A, endpoint(&one, "a", "x"));
     back.endpoints.insert(B, endpoint(&two, "b", "y"));
@@ -64,7 +65,8 @@ fn tasks_of_two_nodes_reach_each_other_and_leave_nothing() {
 #[test]
 fn a_daemon_that_comes_back_adopts_and_repairs() {
     let lan = Lan::new();
-    let (mut one, two) = (lan.node(1), lan.node(2));
+    let mut one = lan.node(1);
+    let two = lan.node(2);
     let mut back = network(1);
     back.endpoints.insert(A, endpoint(&one, "a", "x"));
     back.endpoints.insert(B, endpoint(&two, "b", "y"));
@@ -114,10 +116,12 @@ fn a_daemon_that_comes_back_adopts_and_repairs() {
 #[test]
 fn a_task_may_be_on_several_networks_and_off_the_world() {
     let lan = Lan::new();
-    let (one, two) = (lan.node(1), lan.node(2));
+    let one = lan.node(1);
+    let two = lan.node(2);
     let mut back = ClusterNetwork { internal: true, ..network(1) };
     let mut deep = ClusterNetwork { internal: true, mtu: 1300, ..network(2) };
-    let (deep_a, deep_b) = (Ipv4Addr::new(10, 1, 2, 11), Ipv4Addr::new(10, 1, 2, 12));
+    let deep_a = Ipv4Addr::new(10, 1, 2, 11);
+    let deep_b = Ipv4Addr::new(10, 1, 2, 12);
     for (network, [a, b]) in [(&mut back, [A, B]), (&mut deep, [deep_a, deep_b])] {
         network.endpoints.insert(a, endpoint(&one, "a", "x"));
         network.endpoints.insert(b, endpoint(&two, "b", "y"));
@@ -155,7 +159,8 @@ fn a_task_may_be_on_several_networks_and_off_the_world() {
 fn a_local_network_connects_tasks_of_one_node() {
     let lan = Lan::new();
     let one = lan.node(1);
-    let (mut own, mut back) = (ClusterNetwork { vni: FIRST_LOCAL, ..network(1) }, network(2));
+    let mut own = ClusterNetwork { vni: FIRST_LOCAL, ..network(1) };
+    let mut back = network(2);
     own.endpoints.insert(A, endpoint(&one, "a", ""));
     own.endpoints.insert(B, endpoint(&one, "b", ""));
     let other = Ipv4Addr::new(10, 1, 2, 11);

@@ -147,7 +147,8 @@ fn neighbours_neither_reach_each_other_nor_take_over_an_address() {
             Some(std::net::IpAddr::V4(address)) => address,
             other => panic!("{other:?}"),
         };
-        let (theirs, own) = (ip(web.address), ip(thief.address));
+        let theirs = ip(web.address);
+        let own = ip(thief.address);
 
         for _ in 0..3 {
             within(Some(&thief.netns), || claim(theirs, mac::of(own)));

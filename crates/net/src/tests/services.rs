@@ -32,7 +32,8 @@ fn caller_with_remote_task(one: &Node, two: &Node) -> (ClusterNetwork, Attached)
 #[test]
 fn a_caller_that_connects_to_a_node_that_is_down_is_reset_at_once() {
     let lan = Lan::new();
-    let (one, two) = (lan.node(1), lan.node(2));
+    let one = lan.node(1);
+    let two = lan.node(2);
     let (mut back, caller) = caller_with_remote_task(&one, &two);
     lan.cut(2);
     let begun = Instant::now();
@@ -54,7 +55,8 @@ fn a_caller_that_connects_to_a_node_that_is_down_is_reset_at_once() {
 #[test]
 fn task_that_is_not_ready_loses_only_the_connections_to_its_virtual_address() {
     let lan = Lan::new();
-    let (one, two) = (lan.node(1), lan.node(2));
+    let one = lan.node(1);
+    let two = lan.node(2);
     let (mut back, caller) = caller_with_remote_task(&one, &two);
     two.apply(&[&back]).unwrap();
     let b = two.attach("b", &[(&back, B)]);
@@ -70,7 +72,8 @@ fn task_that_is_not_ready_loses_only_the_connections_to_its_virtual_address() {
     });
 
     let task = back.endpoints.get_mut(&B).unwrap();
-    (task.serving, task.not_ready) = (false, true);
+    task.serving = false;
+    task.not_ready = true;
     two.apply(&[&back]).unwrap();
     one.apply(&[&back]).unwrap();
 
@@ -85,7 +88,8 @@ fn task_that_is_not_ready_loses_only_the_connections_to_its_virtual_address() {
 #[test]
 fn a_virtual_address_leads_to_all_that_serve() {
     let lan = Lan::new();
-    let (one, mut two) = (lan.node(1), lan.node(2));
+    let one = lan.node(1);
+    let mut two = lan.node(2);
     let mut back = network(1);
     back.endpoints.insert(CALLER, endpoint(&one, "caller", "x"));
     back.endpoints.insert(B, endpoint(&one, "b", "web"));
@@ -158,7 +162,8 @@ fn a_virtual_address_leads_to_all_that_serve() {
 #[test]
 fn large_service_gives_each_task_a_turn_after_every_change() {
     let lan = Lan::new();
-    let (mut one, two) = (lan.node(1), lan.node(2));
+    let mut one = lan.node(1);
+    let two = lan.node(2);
     let (mut back, caller) = caller_with_remote_task(&one, &two);
     let port = std::cell::Cell::new(1000);
     let turns = |count: usize| {
@@ -215,7 +220,9 @@ fn large_service_gives_each_task_a_turn_after_every_change() {
 #[test]
 fn changes_of_endpoints_leave_what_a_full_comparison_leaves() {
     let lan = Lan::new();
-    let (mut one, two, three) = (lan.node(1), lan.node(2), lan.node(3));
+    let mut one = lan.node(1);
+    let two = lan.node(2);
+    let three = lan.node(3);
     let (mut back, caller) = caller_with_remote_task(&one, &two);
     let overlay = one.options.run_dir.join("netns").join(names::overlay(back.vni));
     let kernel = || {

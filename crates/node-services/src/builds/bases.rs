@@ -42,13 +42,15 @@ pub(super) fn policy(
 }
 
 fn rule(image: &BaseImage, pulls: bool) -> Option<Rule> {
-    let (name, content) =
-        (image.name.parse::<ImageRef>().ok().filter(|it| it.domain() != HOST)?, &image.content);
-    let (repository, index) = (name.repository(), &content.index_digest);
+    let name = image.name.parse::<ImageRef>().ok().filter(|it| it.domain() != HOST)?;
+    let content = &image.content;
+    let repository = name.repository();
+    let index = &content.index_digest;
     let digests = [Some(index.as_str()), Some(&content.digest), image.origin.as_deref()];
     let digests = Vec::from_iter(digests.into_iter().flatten()).join("|");
     let tag = name.tag().filter(|_| !pulls).map(|it| format!(":{}|", regex::escape(it)));
-    let (quoted, tag) = (regex::escape(&repository), tag.unwrap_or_default());
+    let quoted = regex::escape(&repository);
+    let tag = tag.unwrap_or_default();
     let path = name.tag().map_or(name.path().to_owned(), |tag| format!("{}:{tag}", name.path()));
     Some(Rule {
         action: Rule::CONVERT,

@@ -179,7 +179,8 @@ impl Builder {
     }
 
     async fn run(self: Arc<Self>) {
-        let (stack, _removed) = (&self.cache.stack, self.removed.clone().drop_guard());
+        let stack = &self.cache.stack;
+        let _removed = self.removed.clone().drop_guard();
         info!(stack, "start the builder");
         self.config.registries.warnings.iter().for_each(|it| warn!("{it}"));
         let ended = async {
@@ -208,7 +209,8 @@ impl Builder {
     }
 
     async fn start(&self) -> Result<(StepNetworks, TcpListener, File), Status> {
-        let (id, runtime) = (&self.id, &self.host.runtime);
+        let id = &self.id;
+        let runtime = &self.host.runtime;
         let net = self.host.net.get().await.map_err(failed("connect the builder"))?;
         let (network, mode) = if self.config.is_confined {
             let attached = net.attach(id, &AttachRequest::default()).await;
@@ -226,19 +228,22 @@ impl Builder {
             let lifeline = File::options().read(true).write(true).open(fifo)?;
             let listener = UnixListener::bind(self.run_dir.join(network::SOCKET))?;
             let mut container = self.config.container(&self.cache, &self.run_dir, &mirror)?;
-            (container.id, container.network) = (id.clone(), network);
+            container.id = id.clone();
+            container.network = network;
             std::io::Result::Ok((container, listener, lifeline))
         };
         let (container, listener, lifeline) =
             prepare().map_err(failed("write the files of the builder"))?;
         runtime.create(&container).await.map_err(failed("create the builder"))?;
         let pid = runtime.start(id).await.map_err(failed("start the builder"))?;
-        let (builder, attached) = (id.clone(), BTreeSet::new());
+        let builder = id.clone();
+        let attached = BTreeSet::new();
         Ok((StepNetworks { net, listener, builder, pid, mode, attached }, images, lifeline))
     }
 
     async fn supervise(&self, mut steps: StepNetworks) -> Result<(), Status> {
-        let (id, runtime) = (&self.id, &self.host.runtime);
+        let id = &self.id;
+        let runtime = &self.host.runtime;
         let connect_steps = async {
             while let Some(plugin) =
                 self.stopping.run_until_cancelled(steps.listener.accept()).await
@@ -276,7 +281,8 @@ impl Builder {
     }
 
     async fn describe_exit(&self, exit: Option<Exit>) -> Status {
-        let (id, runtime) = (&self.id, &self.host.runtime);
+        let id = &self.id;
+        let runtime = &self.host.runtime;
         let last_line = async {
             let query = LogQuery { tail: Some(200), ..LogQuery::default() };
             let lines = runtime.logs(id, &query).await.ok()?.next().await.ok()??;

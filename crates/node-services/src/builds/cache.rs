@@ -86,8 +86,8 @@ impl Cache {
     pub(super) fn open(&self) -> io::Result<()> {
         private_dir(&self.dir)?;
         let mut record = self.lock();
-        (record.unsynced_in, record.used_at_ns) =
-            (Some(swarm_agent::boot_id()), Timestamp::now().0);
+        record.unsynced_in = Some(swarm_agent::boot_id());
+        record.used_at_ns = Timestamp::now().0;
         self.write(&record, Durability::Full)
     }
 

@@ -111,8 +111,8 @@ impl Peer {
 /// A call of `url` with these encoded messages.
 pub(super) fn request(url: &'static str, body: Body) -> Request {
     let mut request = Request::new(body);
-    (*request.method_mut(), *request.uri_mut()) =
-        (hyper::Method::POST, hyper::Uri::from_static(url));
+    *request.method_mut() = hyper::Method::POST;
+    *request.uri_mut() = hyper::Uri::from_static(url);
     request
         .headers_mut()
         .extend([(CONTENT_TYPE, GRPC), (TE, HeaderValue::from_static("trailers"))]);

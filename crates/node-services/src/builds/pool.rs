@@ -123,7 +123,8 @@ impl Builders {
         stack: &str,
         config: &Config,
     ) -> Result<InUse, Arc<Builder>> {
-        let (host, mut slots) = (&self.0.host, lock(slots));
+        let host = &self.0.host;
+        let mut slots = lock(slots);
         let new = || Slot { cache: Cache::new(&host.state_dir, stack).into(), builder: None };
         let slot = slots.entry(stack.to_owned()).or_insert_with(new);
         // New settings of the node do not interrupt a build.

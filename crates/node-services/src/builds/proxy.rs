@@ -64,7 +64,8 @@ impl Proxy {
     /// Serves a connection of the client. Its end cancels its builds.
     pub(super) async fn serve(self: Arc<Self>, client: Connection) -> Result<(), Status> {
         let (scope, _tasks) = Scope::new(&self.builder.host);
-        let (peer, tasks) = (self.builder.connect(&scope).await?, scope.clone());
+        let peer = self.builder.connect(&scope).await?;
+        let tasks = scope.clone();
         let handler =
             move |request| self.clone().call(request, peer.clone(), tasks.clone()).boxed();
         scope.serve(client, Arc::new(handler)).await;
@@ -132,7 +133,8 @@ impl Proxy {
         let message = grpc::message(body).await?;
         let held_calls = self.hold_calls(grpc::decode::<Lookup>(&message)?.key);
         let mut solve = Solve::decode(&message)?;
-        let (builder, runtime) = (&self.builder, &self.builder.host.runtime);
+        let builder = &self.builder;
+        let runtime = &self.builder.host.runtime;
         // The builder of a drill refuses this too, but its message does not say why.
         if solve.uses_host_network() && builder.host.net.is_isolated().await {
             let breach = Breach::HostAccess("network host".to_owned());

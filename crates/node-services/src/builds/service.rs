@@ -152,12 +152,14 @@ impl Build {
 
     /// The node makes the top folder of each context, so none of them can be a link.
     async fn receive(&self, mut tars: impl AsyncRead + Send + Unpin) -> Result<(), Status> {
-        let (runtime, options) = (&self.builders.host().runtime, &self.options);
-        let (own, unwritten) =
-            (self.dir.join(buildctl::DOCKERFILE), failed("store the build context"));
+        let runtime = &self.builders.host().runtime;
+        let options = &self.options;
+        let own = self.dir.join(buildctl::DOCKERFILE);
+        let unwritten = failed("store the build context");
         private_dir(&own).map_err(&unwritten)?;
         for (at, size) in options.local_contexts.values().enumerate() {
-            let (mut tar, dir) = ((&mut tars).take(*size), self.dir.join(at.to_string()));
+            let mut tar = (&mut tars).take(*size);
+            let dir = self.dir.join(at.to_string());
             runtime.unpack_context(&mut tar, dir).await.map_err(|it| refused(&it))?;
         }
         let context = self.dir.join(buildctl::CONTEXT);
@@ -181,7 +183,8 @@ impl Build {
     }
 
     fn start(self) -> Answers<v1::BuildResponse> {
-        let ((lines, answers), host) = (mpsc::channel(BACKLOG), self.builders.host().clone());
+        let (lines, answers) = mpsc::channel(BACKLOG);
+        let host = self.builders.host().clone();
         let run = async move {
             let built = tokio::select! {
                 built = self.run(&lines) => built,
@@ -196,7 +199,8 @@ impl Build {
 
     /// Returns the digest of the image. A step may take any time, so the build has no deadline.
     async fn run(&self, lines: &Lines) -> Result<String, Status> {
-        let (host, options) = (self.builders.host(), &self.options);
+        let host = self.builders.host();
+        let options = &self.options;
         let logins =
             options.logins.iter().map(|(host, auth)| Ok((host.clone(), login(Some(auth))?)));
         let logins = logins.collect::<Result<_, Status>>()?;
@@ -250,7 +254,8 @@ impl Build {
 
 impl Drop for Build {
     fn drop(&mut self) {
-        let (builders, discarded) = (self.builders.clone(), self.builders.discard(&self.dir));
+        let builders = self.builders.clone();
+        let discarded = self.builders.discard(&self.dir);
         self.builders.host().tracker.spawn(async move {
             if let Err(error) = discarded.and(builders.empty_trash().await) {
                 tracing::warn!(error = error.message(), "cannot remove a build context");
@@ -261,7 +266,8 @@ impl Drop for Build {
 
 /// Passes the output of `buildctl` on. The inner error is its own message.
 async fn relay(mut exec: Exec, lines: &Lines) -> Result<Result<(), String>, Status> {
-    let (mut line, mut error) = (Vec::new(), None::<String>);
+    let mut line = Vec::new();
+    let mut error = None::<String>;
     loop {
         let bytes = match exec.next().await.map_err(failed("read the output of buildctl"))? {
             ExecEvent::Stdout(bytes) | ExecEvent::Stderr(bytes) => bytes,

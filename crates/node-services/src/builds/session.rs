@@ -50,7 +50,8 @@ pub(super) struct Export {
 
 /// Answers `Control/Session`, by which `buildctl` opens its session.
 pub(super) fn accept(proxy: Arc<Proxy>, request: Request, scope: &Scope) -> Response {
-    let ((head, incoming), (tunnel, outgoing)) = (request.into_parts(), open_tunnel());
+    let (head, incoming) = request.into_parts();
+    let (tunnel, outgoing) = open_tunnel();
     let served = serve(proxy, head.headers, join_tunnel(tunnel, incoming));
     scope.spawn(Box::pin(served.map(|result| tracing::debug!(?result, "a build session ended"))));
     grpc::response(outgoing)
@@ -63,7 +64,8 @@ pub(super) async fn serve(
     client: Connection,
 ) -> Result<(), Status> {
     let id = headers.get(ID).ok_or_else(|| Status::invalid_argument("the session has no id"))?;
-    let ((scope, _tasks), (tunnel, outgoing)) = (Scope::new(&proxy.builder.host), open_tunnel());
+    let (scope, _tasks) = Scope::new(&proxy.builder.host);
+    let (tunnel, outgoing) = open_tunnel();
     let mut request = grpc::request("http://localhost/moby.buildkit.v1.Control/Session", outgoing);
     for (name, value) in headers.iter().filter(|it| it.0.as_str().starts_with(HEADER_PREFIX)) {
         request.headers_mut().append(name, value.clone());
@@ -99,7 +101,8 @@ struct Session {
 
 impl Session {
     async fn call(self: Arc<Self>, request: Request) -> Result<Response, Status> {
-        let (builder, path) = (&self.proxy.builder, request.uri().path().to_owned());
+        let builder = &self.proxy.builder;
+        let path = request.uri().path().to_owned();
         let store = request.headers().get("buildkit-attachable-store-id");
         if path == WRITE_BLOB
             && store.is_some_and(|it| it == "export")

@@ -28,7 +28,8 @@ pub(super) struct Output {
 
 impl Solve {
     pub(super) fn decode(encoded: &[u8]) -> Result<Self, Status> {
-        let (mut rest, mut others) = (encoded, Vec::new());
+        let mut rest = encoded;
+        let mut others = Vec::new();
         let unreadable = failed("read the request for a build");
         while !rest.is_empty() {
             let field = rest;

@@ -137,7 +137,8 @@ pub(super) async fn run(
     send(&sender, ResponsePart::Started(v1::ExecStarted { pid: exec.pid() })).await;
     let (done, count) = watch::channel(0);
     let count = (callers == Callers::Managers).then_some(count);
-    let (input, control) = (exec.take_input().map(Input::Command), exec.control());
+    let input = exec.take_input().map(Input::Command);
+    let control = exec.control();
     let incoming = handle_requests(requests, input, Control::Command(control), done);
     tokio::select! {
         sent = send_output(&mut exec, count, &sender, &events) => sent.map(|()| None),

@@ -52,7 +52,8 @@ fn query(request: &v1::LogsRequest) -> Result<LogQuery, Status> {
         }
     };
     let follow = if request.follow { Follow::UntilEnd } else { Follow::No };
-    let (since, until) = (request.since_ns.map(time), request.until_ns.map(time));
+    let since = request.since_ns.map(time);
+    let until = request.until_ns.map(time);
     Ok(LogQuery { streams, follow, tail: request.tail, since, until, after: None })
 }
 
@@ -78,7 +79,9 @@ pub(super) async fn all(
     // Dropping it ends the readers.
     let mut readers = JoinSet::new();
     for task in tasks {
-        let (runtime, sender, selection) = (runtime.clone(), sender.clone(), selection.clone());
+        let runtime = runtime.clone();
+        let sender = sender.clone();
+        let selection = selection.clone();
         readers.spawn(async move {
             let task_id = field::put_id(task);
             let end = match one(&runtime, task, &selection, &sender).await {

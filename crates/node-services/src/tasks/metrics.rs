@@ -76,7 +76,8 @@ fn families(places: &BTreeMap<TaskLabels, Usage>) -> Vec<MetricFamily> {
             (!usage.running.is_empty()).then(|| values.sum::<u64>() as f64)
         }
     };
-    let (counter, gauge) = (MetricType::COUNTER, MetricType::GAUGE);
+    let counter = MetricType::COUNTER;
+    let gauge = MetricType::GAUGE;
     vec![
         family(counter, "swarm_task_cpu_seconds_total", "CPU time of the task.", &|usage| {
             sum(|stats| stats.cpu_ns)(usage).map(|ns| ns / 1e9)

@@ -203,7 +203,8 @@ impl Tasks {
         }
         let mut places = TasksByNode::default();
         for id in ids {
-            let (address, id) = (addresses.iter().find(|it| it.task == *id), task_id(id)?);
+            let address = addresses.iter().find(|it| it.task == *id);
+            let id = task_id(id)?;
             let node = match address {
                 Some(address) => self.other_node(&address.node).await?,
                 None => self.elsewhere(id).await?,
@@ -282,7 +283,8 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<Streaming<v1::ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
-        let (permit, owner) = (self.execs.take(&request)?, permits::owner_to_relay(&request));
+        let permit = self.execs.take(&request)?;
+        let owner = permits::owner_to_relay(&request);
         let mut requests = request.into_inner();
         let start = exec::start(&mut requests).await?;
         let task = task_id(&start.task)?;
@@ -299,7 +301,8 @@ impl tasks_server::Tasks for Tasks {
                 remote.exec(start, requests, sender).await
             })));
         }
-        let (local, callers) = (self.local.clone(), self.callers);
+        let local = self.local.clone();
+        let callers = self.callers;
         if start.port != 0 {
             return Ok(Response::new(self.local.answer(|sender| async move {
                 let _permit = permit;

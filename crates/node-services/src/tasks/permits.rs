@@ -73,9 +73,10 @@ mod tests {
     fn deployer_at_its_limit_locks_out_neither_other_stacks_nor_admins() {
         let permits = Permits::new(8, "commands");
         let take_all = |role, stack: &str| {
-            let (mut caller, mut request) = (Caller::local_admin(), Request::new(()));
-            (caller.rights.role, caller.rights.stacks) =
-                (role, Stacks::Only([stack.into()].into()));
+            let mut caller = Caller::local_admin();
+            let mut request = Request::new(());
+            caller.rights.role = role;
+            caller.rights.stacks = Stacks::Only([stack.into()].into());
             request.extensions_mut().insert(Arc::new(caller));
             Vec::from_iter(std::iter::from_fn(|| permits.take(&request).ok()))
         };

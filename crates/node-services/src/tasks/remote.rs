@@ -50,7 +50,8 @@ impl Remote {
             Status::failed_precondition("the manager of this node is no longer running")
         })?;
         let raft = manager.raft().clone();
-        let (name, session) = (name(&raft, node), session(&raft, node));
+        let name = name(&raft, node);
+        let session = session(&raft, node);
         let channel = match session {
             Some(_) => manager.reach(node),
             // The node may soon reconnect to another manager, if its own manager has stopped responding.

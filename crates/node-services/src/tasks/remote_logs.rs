@@ -149,7 +149,8 @@ mod tests {
     }
 
     fn lines(task: &[u8], place: u8) -> v1::LogsResponse {
-        let (task, place) = (task.to_vec(), vec![place]);
+        let task = task.to_vec();
+        let place = vec![place];
         response(What::Lines(v1::LogLines { task, lines: Vec::new(), place }))
     }
 

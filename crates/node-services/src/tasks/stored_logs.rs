@@ -128,7 +128,8 @@ async fn ask(
     let call = client.list_logs(remote.request(request.clone())?);
     let mut answer = remote.within(LIST_TIMEOUT, call).await?.into_inner();
     // A hostile node could answer in the name of another node, or claim its tasks.
-    let (state, id) = (cluster.raft.snapshot(), field::put_id(node));
+    let state = cluster.raft.snapshot();
+    let id = field::put_id(node);
     let is_own = |task: TaskId| state.task(&task).is_none_or(|task| task.node == Some(node));
     answer.logs.retain(|log| {
         log.node == id

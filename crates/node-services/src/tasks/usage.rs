@@ -31,7 +31,8 @@ pub struct UsageHistory(Arc<Mutex<History>>);
 
 /// Measures while the node is in a cluster, until the daemon stops.
 pub(crate) async fn record(local: LocalNode, dir: PathBuf) {
-    let (mut membership, mut loaded) = (local.membership.clone(), None);
+    let mut membership = local.membership.clone();
+    let mut loaded = None;
     loop {
         membership.mark_unchanged();
         let measured = match local.member().await {
@@ -44,7 +45,9 @@ pub(crate) async fn record(local: LocalNode, dir: PathBuf) {
             let _ = tokio::fs::remove_dir_all(&dir).await;
         }
         if let Some((node, counts)) = measured {
-            let (usage, dir, now) = (local.usage.clone(), dir.clone(), since_epoch());
+            let usage = local.usage.clone();
+            let dir = dir.clone();
+            let now = since_epoch();
             let is_loaded = loaded.replace(node) == Some(node);
             let stored = spawn_blocking(move || {
                 if !is_loaded {
@@ -78,7 +81,8 @@ async fn counts(local: &LocalNode, member: &Member) -> Vec<Counts> {
     let mut counts = Vec::from_iter(stats.into_iter().filter_map(|(id, stats)| {
         let template = member.tasks.borrow().get(&super::task_of(&id)?)?.task.template.clone();
         let service = &template.service_annotations;
-        let (stack, name) = (service.stack().to_owned(), service.name.clone());
+        let stack = service.stack().to_owned();
+        let name = service.name.clone();
         let sums = vec![Key::Tasks, Key::Stack(stack.clone()), Key::Service { stack, name }];
         Some(Counts {
             key: Key::Task(id),
@@ -238,7 +242,9 @@ mod tests {
     #[test]
     fn filter_of_nodes_also_applies_to_the_own_node() {
         let mut ids = IdSource::seeded(1);
-        let (own, other, down): (NodeId, NodeId, NodeId) = (ids.draw(), ids.draw(), ids.draw());
+        let own: NodeId = ids.draw();
+        let other: NodeId = ids.draw();
+        let down: NodeId = ids.draw();
         let select = |only: &[NodeId]| {
             let only: Vec<Vec<u8>> = only.iter().copied().map(field::put_id).collect();
             selected(own, &[other], &only)

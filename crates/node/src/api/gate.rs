@@ -121,7 +121,8 @@ impl Gate {
 
     /// Answers a call that has no connection, unless the daemon stops first.
     fn answer(self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        let (stopping, call) = (self.api.daemon.stopping.clone(), self.pass(request));
+        let stopping = self.api.daemon.stopping.clone();
+        let call = self.pass(request);
         Box::pin(async move {
             let answer = stopping.run_until_cancelled(call).await;
             let text = "the daemon stops: check whether a change was applied, and try again later";
@@ -144,7 +145,8 @@ impl Gate {
         match &self.principal {
             Principal::LocalAdmin => Ok(Caller::local_admin()),
             Principal::Container(it) => {
-                let (name, rights) = (it.name.clone(), it.rights.clone());
+                let name = it.name.clone();
+                let rights = it.rights.clone();
                 Ok(Caller { principal: self.principal.clone(), name, rights })
             }
             Principal::User(id) => user::caller(&self.manager_of_users()?, *id),

@@ -57,7 +57,8 @@ fn counted(mut families: Vec<MetricFamily>) -> String {
 }
 
 fn of_manager(manager: &ManagerHandle) -> v1::MetricsResponse {
-    let (info, snapshot) = (manager.raft().info(), manager.raft().snapshot());
+    let info = manager.raft().info();
+    let snapshot = manager.raft().snapshot();
     let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let objects: BTreeMap<_, _> = [
         ("node", snapshot.nodes().count()),

@@ -31,7 +31,8 @@ const HOLDER_INTERVAL: Duration = Duration::from_secs(2);
 /// Serves each socket from its creation to its removal, until the daemon stops.
 pub(super) fn serve(api: Api, docker: Option<Server>) {
     let daemon = api.daemon.clone();
-    let (sockets, stopping) = (daemon.sockets.clone(), daemon.stopping.clone());
+    let sockets = daemon.sockets.clone();
+    let stopping = daemon.stopping.clone();
     daemon.tracker.spawn(async move {
         let work = async { tokio::join!(follow(Servers { api, docker }), supervise(sockets)) };
         stopping.run_until_cancelled(work).await;
@@ -55,7 +56,8 @@ async fn supervise(sockets: Sockets) {
 
 async fn follow(servers: Servers) {
     let daemon = &servers.api.daemon;
-    let (mut changes, mut served) = (daemon.sockets.subscribe(), SocketTable::new());
+    let mut changes = daemon.sockets.subscribe();
+    let mut served = SocketTable::new();
     loop {
         let table = changes.borrow_and_update().clone();
         for (path, socket) in &table {
@@ -66,7 +68,8 @@ async fn follow(servers: Servers) {
                 remove(path);
                 continue;
             }
-            let (servers, socket) = (servers.clone(), socket.clone());
+            let servers = servers.clone();
+            let socket = socket.clone();
             let closed = daemon.stopping.child_token();
             daemon.tracker.spawn(async move {
                 let accepting = accept(&servers, &socket, &closed);
@@ -102,7 +105,8 @@ async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) 
             return tracing::error!(%error, %path, "cannot serve a socket of the API");
         }
     };
-    let (protocol, principal) = (socket.binding.protocol, principal(&socket.binding.owner));
+    let protocol = socket.binding.protocol;
+    let principal = principal(&socket.binding.owner);
     let slots = Arc::new(Semaphore::new(match socket.binding.owner {
         Owner::Host => MAX_HOST_CONNECTIONS,
         Owner::Container { .. } => MAX_CONTAINER_CONNECTIONS,
@@ -115,7 +119,8 @@ async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) 
         let stream = InspectReader::new(stream, move |_| {
             let _held = &slot;
         });
-        let (Servers { api, docker }, principal) = (servers.clone(), principal.clone());
+        let Servers { api, docker } = servers.clone();
+        let principal = principal.clone();
         let closed = closed.clone();
         servers.api.daemon.tracker.spawn(async move {
             match (protocol, docker) {

@@ -48,7 +48,8 @@ impl NodeLocal for NodeService {
         &self,
         request: Request<v1::InitRequest>,
     ) -> Result<Response<v1::InitResponse>, Status> {
-        let (this, request) = (self.clone(), request.into_inner());
+        let this = self.clone();
+        let request = request.into_inner();
         if request.force_new_cluster {
             return self.change("ForceNewCluster", async move { this.forced(request).await }).await;
         }
@@ -59,7 +60,8 @@ impl NodeLocal for NodeService {
         &self,
         request: Request<v1::JoinRequest>,
     ) -> Result<Response<v1::JoinResponse>, Status> {
-        let (this, request) = (self.clone(), request.into_inner());
+        let this = self.clone();
+        let request = request.into_inner();
         self.change("Join", async move {
             this.command(Command::Join(Box::new(joining(request)?))).await?;
             let MemberView { config, .. } = this.member().await?;
@@ -90,7 +92,8 @@ impl NodeLocal for NodeService {
         &self,
         request: Request<v1::LeaveRequest>,
     ) -> Result<Response<v1::LeaveResponse>, Status> {
-        let (this, force) = (self.clone(), request.into_inner().force);
+        let this = self.clone();
+        let force = request.into_inner().force;
         self.change("Leave", async move {
             if !force {
                 leave::settle(&this.lifecycle).await;
@@ -117,7 +120,8 @@ impl NodeLocal for NodeService {
         &self,
         request: Request<Streaming<v1::RestoreRequest>>,
     ) -> Result<Response<v1::InitResponse>, Status> {
-        let (this, parts) = (self.clone(), request.into_inner());
+        let this = self.clone();
+        let parts = request.into_inner();
         self.change("Restore", async move { this.restored(parts).await }).await
     }
 
@@ -312,10 +316,12 @@ impl NodeService {
         // `Init` opens the network again if the request changes the managers' port.
         drop(net);
         let spec = settings(request.spec)?;
-        let (ids, now) = (&mut IdSource::system(), Timestamp::now());
+        let ids = &mut IdSource::system();
+        let now = Timestamp::now();
         let new = bootstrap_objects(availability, spec, &networks, ids, now);
         let new = Box::new(new.map_err(|error| refused(&error))?);
-        let (listen, data_path) = (request.listen_addr, request.data_path_addr);
+        let listen = request.listen_addr;
+        let data_path = request.data_path_addr;
         let addresses = Addresses { advertise: request.advertise_addr, data_path, listen };
         self.command(Command::Init(new, addresses)).await?;
         Ok(v1::InitResponse { warnings: networks.warnings(), ..self.cluster().await? })
@@ -338,7 +344,8 @@ impl NodeService {
         let view = self.view().await?;
         let listened = view.member.map(|member| member.config.listened(&self.daemon.options));
         check_listened(&request.listen_addr, listened.unwrap_or(self.daemon.options.listen_addr))?;
-        let (listen, data_path) = (request.listen_addr, request.data_path_addr);
+        let listen = request.listen_addr;
+        let data_path = request.data_path_addr;
         let addresses = Addresses { advertise: request.advertise_addr, data_path, listen };
         self.command(Command::ForceNewCluster(addresses)).await?;
         self.cluster().await
@@ -357,7 +364,8 @@ impl NodeService {
         prepared.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let new = backup::restored_cluster(state, &settings, availability, Timestamp::now());
         let new = Box::new(new.map_err(|error| refused(&error))?);
-        let (listen, data_path) = (settings.listen_addr, settings.data_path_addr);
+        let listen = settings.listen_addr;
+        let data_path = settings.data_path_addr;
         let addresses = Addresses { advertise: settings.advertise_addr, data_path, listen };
         self.command(Command::Init(new, addresses)).await?;
         self.cluster().await

@@ -20,7 +20,8 @@ pub(crate) const FIX: &str =
 
 /// Follows the node's role until the daemon stops.
 pub(super) fn serve(api: Api) {
-    let (tracker, stopping) = (api.daemon.tracker.clone(), api.daemon.stopping.clone());
+    let tracker = api.daemon.tracker.clone();
+    let stopping = api.daemon.stopping.clone();
     tracker.spawn(async move { stopping.run_until_cancelled(follow(api)).await });
 }
 
@@ -65,7 +66,8 @@ async fn follow(api: Api) {
 
 async fn serve_manager(api: &Api, manager: ManagerHandle, config: &NodeConfig) {
     let Some(address) = address(&api.daemon.options, config) else { return };
-    let (listener, own) = (listen(api, address).await, api.clone());
+    let listener = listen(api, address).await;
+    let own = api.clone();
     swarm_ui::serve(swarm_ui::Options {
         listener,
         manager,

@@ -16,11 +16,14 @@ pub(super) fn serve(
     api: &Api,
     docker: Option<Server>,
 ) {
-    let (api, daemon) = (api.clone(), &api.daemon);
-    let (tracker, stopping) = (daemon.tracker.clone(), daemon.stopping.clone());
+    let daemon = &api.daemon;
+    let api = api.clone();
+    let tracker = daemon.tracker.clone();
+    let stopping = daemon.stopping.clone();
     daemon.tracker.spawn(async move {
         while let Some(Some(accepted)) = stopping.run_until_cancelled(connections.recv()).await {
-            let (stream, principal) = (accepted.stream, Principal::User(accepted.user));
+            let stream = accepted.stream;
+            let principal = Principal::User(accepted.user);
             if !stream.is_docker() {
                 tracker.spawn(api.serve(stream, principal));
             } else if let (Some(docker), Some((_, closed))) = (docker.clone(), stream.user()) {

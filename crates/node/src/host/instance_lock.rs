@@ -57,7 +57,8 @@ impl InstanceLock {
                     first: format!("a swarm daemon runs here already, with pid {}", daemon.pid()),
                 }),
                 other => {
-                    let (uid, pid) = (other.map(|it| it.uid()), other.map(|it| it.pid()));
+                    let uid = other.map(|it| it.uid());
+                    let pid = other.map(|it| it.pid());
                     tracing::warn!(
                         ?uid,
                         ?pid,
@@ -124,7 +125,8 @@ mod tests {
         let name = format!("swarm/silent-{}", std::process::id());
         let new =
             || socket(AddressFamily::Unix, SockType::Stream, SockFlag::empty(), None).unwrap();
-        let (silent, waiting) = (new(), new());
+        let silent = new();
+        let waiting = new();
         let address = UnixAddr::new_abstract(name.as_bytes()).unwrap();
         bind(silent.as_raw_fd(), &address).unwrap();
         listen(&silent, Backlog::new(0).unwrap()).unwrap();

@@ -205,7 +205,8 @@ mod tests {
     #[test]
     fn purge_removes_only_listed_names() {
         let dir = tempfile::tempdir().unwrap();
-        let (dir, mut report) = (dir.path().join("state"), Vec::new());
+        let dir = dir.path().join("state");
+        let mut report = Vec::new();
         fs::create_dir_all(dir.join("raft/deep")).unwrap();
         fs::write(dir.join("node.toml"), "").unwrap();
         fs::write(dir.join("theirs"), "").unwrap();

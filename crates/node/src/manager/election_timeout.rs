@@ -59,7 +59,8 @@ fn chosen(disk: Duration, network: Duration) -> Duration {
 }
 
 fn slowest_sync(dir: &Path) -> io::Result<Duration> {
-    let (file, began) = (dir.join(FILE), Instant::now());
+    let file = dir.join(FILE);
+    let began = Instant::now();
     let mut out = File::create(&file)?;
     fs::remove_file(&file)?;
     let mut slowest = Duration::ZERO;

@@ -153,7 +153,8 @@ impl ManagerParts {
 
     /// Resolves with the reason when the store or the manager fails.
     pub(crate) fn failure(&self) -> impl Future<Output = NodeError> + Send + use<> {
-        let (raft, mut manager) = (self.raft.clone(), self.server.failed());
+        let raft = self.raft.clone();
+        let mut manager = self.server.failed();
         async move {
             let mut stopped = raft.stopped();
             tokio::select! {

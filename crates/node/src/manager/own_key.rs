@@ -67,7 +67,8 @@ impl OwnKey {
         node: Option<&Node>,
     ) -> Result<bool, String> {
         let stored = reseal(&self.file, sealer, is_locked).map_err(|error| with_causes(&error))?;
-        let (mut all, is_new) = (stored.certificates, stored.is_newest);
+        let mut all = stored.certificates;
+        let is_new = stored.is_newest;
         let Some(node) = node else {
             // The first key of the manager, which the cluster may know only by the node's key.
             let is_first = all.len() == 1 && !self.authority.has_manager_key();
@@ -254,8 +255,10 @@ mod tests {
 
     impl World {
         async fn new() -> Self {
-            let (dir, ids) = (tempfile::tempdir().unwrap(), &mut IdSource::seeded(1));
-            let (spec, network) = (ClusterSpec::default(), NetworkSettings::default());
+            let dir = tempfile::tempdir().unwrap();
+            let ids = &mut IdSource::seeded(1);
+            let spec = ClusterSpec::default();
+            let network = NetworkSettings::default();
             let new =
                 bootstrap_objects(Availability::Active, spec, &network, ids, Timestamp::now());
             let new = new.unwrap();
@@ -377,7 +380,9 @@ mod tests {
     #[tokio::test]
     async fn revoked_key_is_not_presented_again() {
         let mut world = World::new().await;
-        let (outdated, stored, sealer) = (world.node().await, world.stored(), world.keys.sealer());
+        let outdated = world.node().await;
+        let stored = world.stored();
+        let sealer = world.keys.sealer();
         world.own.replace(stored.first(), &sealer).await.unwrap();
         let current = world.node().await;
         world.raft.shutdown().await;
@@ -394,7 +399,8 @@ mod tests {
     #[tokio::test]
     async fn interrupted_key_change_ends_without_autolock() {
         let mut world = World::new().await;
-        let (sealer, key) = (world.keys.sealer(), NodeKey::generate().unwrap());
+        let sealer = world.keys.sealer();
+        let key = NodeKey::generate().unwrap();
         let next = world.own.sign(key).unwrap();
         world.own.file.save(&sealer, &[&world.stored()[0], &next]).unwrap();
 
@@ -410,14 +416,17 @@ mod tests {
 
     #[test]
     fn key_outlives_a_rotation_that_ends_without_autolock() {
-        let (dir, mut ids, now) =
-            (tempfile::tempdir().unwrap(), IdSource::seeded(1), Timestamp::now());
+        let dir = tempfile::tempdir().unwrap();
+        let mut ids = IdSource::seeded(1);
+        let now = Timestamp::now();
         let identity = Identity { node: ids.draw(), role: NodeRole::Manager, cluster: ids.draw() };
-        let (root, key) = (RootCa::generate(now).unwrap(), NodeKey::generate().unwrap());
+        let root = RootCa::generate(now).unwrap();
+        let key = NodeKey::generate().unwrap();
         let chain = root
             .issue(&key.csr().unwrap(), &identity, swarm_types::defaults::NODE_CERT_EXPIRY, now)
             .unwrap();
-        let (file, path) = (SealedCertificates::at(dir.path().join("own")), dir.path().join("key"));
+        let file = SealedCertificates::at(dir.path().join("own"));
+        let path = dir.path().join("key");
         let mut keys = KeyFile::load_or_create(&path).unwrap();
         file.save(&keys.sealer(), &[&NodeCertificate::new(chain, key).unwrap()]).unwrap();
         keys.rotate(&path, UnlockKey::generate()).unwrap();

@@ -112,7 +112,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn managers_that_are_silent_are_waited_for_together() {
-        let (ids, spec) = (&mut IdSource::seeded(1), ClusterSpec::default());
+        let ids = &mut IdSource::seeded(1);
+        let spec = ClusterSpec::default();
         let new_cluster = bootstrap_objects(
             Availability::Active,
             spec,

@@ -84,7 +84,8 @@ impl RaftJoin {
             let requests = requests.unwrap_or_else(|_| Err((self.known.join(", "), silent())));
             let Err((manager, refusal)) = requests else { return Ok(()) };
             if is_final(refusal.code()) || Instant::now() + PAUSE >= deadline {
-                let (why, code) = (refusal.message().to_owned(), refusal.code());
+                let why = refusal.message().to_owned();
+                let code = refusal.code();
                 return Err(NodeError::NotAdmitted { remote: manager, why, code });
             }
             tracing::info!(manager, %refusal, "not a manager yet");
@@ -200,7 +201,8 @@ impl RaftJoin {
         let channel = any_manager_channel(manager, &self.credentials, state);
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
         let info = self.raft.info();
-        let (member, epoch) = (info.member, info.epoch);
+        let member = info.member;
+        let epoch = info.epoch;
         let request = v1::AdmitRequest { member, addr: self.addr.clone(), epoch };
         match timeout(ADD_MEMBER_TIMEOUT, ManagersClient::new(channel).admit(request)).await {
             Ok(answer) => {
@@ -225,8 +227,10 @@ async fn first_to_agree<F>(
 where
     F: Future<Output = (String, Result<(), Status>)>,
 {
-    let (mut left, mut requests) = (managers.into_iter(), FuturesUnordered::new());
-    let (mut refused, mut last) = (Vec::new(), Status::unavailable("no manager was contacted"));
+    let mut left = managers.into_iter();
+    let mut requests = FuturesUnordered::new();
+    let mut refused = Vec::new();
+    let mut last = Status::unavailable("no manager was contacted");
     loop {
         requests.extend(left.next().map(&ask));
         match timeout(NEXT_MANAGER_DELAY, requests.next()).await {
@@ -307,7 +311,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn temporary_refusal_is_retried_while_another_manager_is_silent() {
-        let (began, refusals) = (Instant::now(), Cell::new(0));
+        let began = Instant::now();
+        let refusals = Cell::new(0);
         let managers = ["busy", "paused"].map(str::to_owned).into();
 
         let agreed = first_to_agree(managers, |manager| {
@@ -324,7 +329,8 @@ mod tests {
 
     /// Whether the node keeps its store after the managers answered with `code`.
     fn stays(code: Code, raft: &Raft) -> bool {
-        let (remote, why) = ("10.0.0.1:2377".to_owned(), String::new());
+        let remote = "10.0.0.1:2377".to_owned();
+        let why = String::new();
         undecided(&NodeError::NotAdmitted { remote, why, code }, raft).is_some()
     }
 

@@ -33,7 +33,8 @@ impl RootRotation {
         is_locked: bool,
     ) -> (Self, watch::Receiver<TlsInfo>) {
         let (report, reported) = watch::channel(TlsInfo::default());
-        let (credentials, manager) = (identity.credentials.clone(), identity.manager.clone());
+        let credentials = identity.credentials.clone();
+        let manager = identity.manager.clone();
         let this = Self { credentials, manager, is_locked, report };
         this.report(None);
         (this, reported)
@@ -102,8 +103,9 @@ mod tests {
 
     #[test]
     fn the_next_root_is_trusted_once_the_certificate_is_valid_under_it() {
-        let (dir, mut ids, now) =
-            (tempfile::tempdir().unwrap(), IdSource::seeded(1), Timestamp::now());
+        let dir = tempfile::tempdir().unwrap();
+        let mut ids = IdSource::seeded(1);
+        let now = Timestamp::now();
         let identity = Identity { node: ids.draw(), role: NodeRole::Worker, cluster: ids.draw() };
         let [old, next] = [(); 2].map(|()| RootCa::generate(now).unwrap());
         let cross_signed = old.cross_sign(&next, now).unwrap();
@@ -114,7 +116,8 @@ mod tests {
             NodeCertificate::new(chain + after, key).unwrap()
         };
         let files = CertificateFiles::open(dir.path()).unwrap();
-        let (first, second) = (signed(&old, ""), signed(&next, &cross_signed));
+        let first = signed(&old, "");
+        let second = signed(&next, &cross_signed);
         files.save_root(old.cert_pem()).unwrap();
         files.save(&first).unwrap();
         let identity = NodeIdentity::load(dir.path()).unwrap();
@@ -122,7 +125,8 @@ mod tests {
         let wants = |root: &RootCa| {
             let issuer = tls_info(next.cert_pem()).unwrap();
             let tls = TlsInfo { trust_root: root.cert_pem().to_owned(), ..issuer };
-            let (manager, managers) = (String::new(), Vec::new());
+            let manager = String::new();
+            let managers = Vec::new();
             let state = AgentState::Connected { manager, managers, node: None, tls };
             rotation.follow(&files, &state)
         };

@@ -23,9 +23,11 @@ struct World {
 
 /// A worker whose certificate was signed at that time for a day.
 fn world(at: Timestamp) -> World {
-    let (dir, mut ids) = (tempfile::tempdir().unwrap(), IdSource::seeded(1));
+    let dir = tempfile::tempdir().unwrap();
+    let mut ids = IdSource::seeded(1);
     let identity = Identity { node: ids.draw(), role: NodeRole::Worker, cluster: ids.draw() };
-    let (root, key) = (RootCa::generate(at).unwrap(), NodeKey::generate().unwrap());
+    let root = RootCa::generate(at).unwrap();
+    let key = NodeKey::generate().unwrap();
     let chain = root.issue(&key.csr().unwrap(), &identity, DAY, at).unwrap();
     let node = NodeCertificate::new(chain, key).unwrap();
     let files = CertificateFiles::open(dir.path()).unwrap();
@@ -85,8 +87,10 @@ async fn manager_renews_not_yet_valid_certificate_from_own_store() {
 
 /// A manager that founded its cluster so many days from now.
 async fn signs_with_its_own_store(days: i64) {
-    let (dir, then) = (tempfile::tempdir().unwrap(), Timestamp::now().0 + days * NANOS_A_DAY);
-    let (ids, spec) = (&mut IdSource::seeded(3), ClusterSpec::default());
+    let dir = tempfile::tempdir().unwrap();
+    let then = Timestamp::now().0 + days * NANOS_A_DAY;
+    let ids = &mut IdSource::seeded(3);
+    let spec = ClusterSpec::default();
     let new_cluster = bootstrap_objects(
         Availability::Active,
         spec,

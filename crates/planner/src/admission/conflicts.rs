@@ -131,7 +131,9 @@ impl Review {
         new: &Service,
         policy: &ConflictPolicy,
     ) -> Result<(), Refusal> {
-        let (view, spec, name) = (&self.after.clone(), &new.spec, &new.spec.annotations.name);
+        let view = &self.after.clone();
+        let spec = &new.spec;
+        let name = &new.spec.annotations.name;
         let period = view.cluster().map_or(Duration::ZERO, |it| it.spec.heartbeat_period);
         for checked in [
             check_cluster_ports(view, old, spec, &policy.manager_ports),

@@ -49,8 +49,8 @@ impl<'v> Effect<'v> {
         let objects = self.events.iter().map(Event::object).filter(move |it| seen.insert(*it));
         objects.filter_map(|object| {
             let ObjectId::Service(id) = object else { return None };
-            let (old, new) =
-                (self.before.service(&id).map(|it| &it.spec), self.after.service(&id)?);
+            let old = self.before.service(&id).map(|it| &it.spec);
+            let new = self.after.service(&id)?;
             (old != Some(&new.spec)).then_some((old, &**new))
         })
     }

@@ -34,7 +34,8 @@ pub(super) fn check_ports(
     let stored_ports = stored.map(|stored| &stored.endpoint.ports[..]).unwrap_or_default();
     let mut ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     ports.try_for_each(|port| {
-        let (protocol, number) = (port.protocol, port.published);
+        let protocol = port.protocol;
+        let number = port.published;
         let same = |old: &PortConfig| {
             (old.protocol, old.published, old.mode) == (protocol, number, port.mode)
         };
@@ -237,7 +238,8 @@ mod tests {
     /// A cluster with the ready node `db1`.
     fn with_node(edit: impl FnOnce(&mut NodeDescription)) -> Snapshot {
         let mut node = objects::node(NodeId::MIN, NodeRole::Manager);
-        (node.status.state, node.description.hostname) = (NodeState::Ready, "db1".to_owned());
+        node.status.state = NodeState::Ready;
+        node.description.hostname = "db1".to_owned();
         edit(&mut node.description);
         let cluster = Change::CreateCluster(Box::new(objects::cluster(ClusterId::MIN)));
         State::new().snapshot().after(&[cluster, Change::CreateNode(Box::new(node))]).unwrap()
@@ -249,7 +251,8 @@ mod tests {
         let publish = |protocol, mode, published| {
             let mut spec = ServiceSpec::default();
             let name = String::new();
-            let (target, host_ip) = (80, None);
+            let target = 80;
+            let host_ip = None;
             let port = PortConfig { name, protocol, target, published, mode, host_ip };
             spec.endpoint.ports.push(port);
             spec

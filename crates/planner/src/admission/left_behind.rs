@@ -32,7 +32,8 @@ pub(crate) struct LeftData {
 
 /// The data that services lose by a change of their mounts.
 pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
-    let (view, mut found) = (effect.before, Vec::new());
+    let view = effect.before;
+    let mut found = Vec::new();
     for (old, new) in effect.services() {
         let Some(old) = old.filter(|old| mounts(old) != mounts(&new.spec)) else { continue };
         let now = mounted(view, new.id, &new.spec, slots(old));
@@ -173,7 +174,9 @@ fn former_data(effect: &Effect<'_>, service: &Service) -> Vec<Data> {
 }
 
 fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bool) -> LeftData {
-    let (data, service, target) = (&left.data, &old.annotations.name, left.target.display());
+    let data = &left.data;
+    let service = &old.annotations.name;
+    let target = left.target.display();
     let hint = match data {
         _ if !left.subpath.is_empty() => format!(", with the subpath {}", left.subpath),
         _ if has_subpath_now => ", without a subpath".to_owned(),
@@ -188,15 +191,19 @@ fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bo
         "the data in {data} stays behind: service {service} {cause} at {target}; to keep using that \
          data, mount it there again{hint}"
     );
-    let (kind, service, data) = (DataEffectKind::LeftBehind, service.clone(), data.to_string());
+    let kind = DataEffectKind::LeftBehind;
+    let service = service.clone();
+    let data = data.to_string();
     LeftData { effects: vec![DataEffect { kind, service, data }], warning }
 }
 
 /// Data whose mount only gets the target `to`. Managers do not know whether the image declares a volume
 /// at the former target, so the effect names that path.
 fn moved_data(old: &ServiceSpec, left: &Mounted, to: &Path, now: &BTreeSet<Mounted>) -> LeftData {
-    let (data, service) = (&left.data, &old.annotations.name);
-    let (from, to) = (left.target.display(), to.display());
+    let data = &left.data;
+    let service = &old.annotations.name;
+    let from = left.target.display();
+    let to = to.display();
     let warning = format!(
         "the data in {data} stays behind: service {service} mounts it at {to} instead of {from}; if \
          the program expects it at the former path, mount it at {from} again"
@@ -216,7 +223,8 @@ fn moved_data(old: &ServiceSpec, left: &Mounted, to: &Path, now: &BTreeSet<Mount
 /// The part of [`mounted`] that may hold data of the service. A read-only path holds only its input.
 fn stored(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeSet<Mounted> {
     let written = mounts(spec).iter().filter(|it| !it.read_only).filter_map(Data::untracked);
-    let (written, mut all) = (BTreeSet::from_iter(written), mounted(view, id, spec, slots(spec)));
+    let written = BTreeSet::from_iter(written);
+    let mut all = mounted(view, id, spec, slots(spec));
     all.retain(|it| match &it.data {
         Data::Volume(name) => view.volume_by_name(name).is_some(),
         data => written.contains(data),

@@ -226,7 +226,8 @@ fn screen<'v>(cx: AdmissionContext<'v>, changes: &[Change]) -> Result<Effect<'v>
 /// Checks a plan as its proposal will be checked, so that a dry run gets the same answer. The state has
 /// rules that apply only to the groups of users.
 fn check_deployment(cx: AdmissionContext<'_>, plan: DeployPlan) -> Result<DeployPlan, Rejection> {
-    let (caller, is_deployer) = (cx.caller.to_string(), !cx.caller.is_admin());
+    let caller = cx.caller.to_string();
+    let is_deployer = !cx.caller.is_admin();
     let origin = Change::Origin(Box::new(Origin { caller, is_deployer, ..Origin::default() }));
     rights::check(&Effect::of(cx.view, &[&[origin], &plan.changes[..]].concat())?, cx.caller)?;
     Ok(plan)

@@ -54,7 +54,8 @@ pub(super) fn check(effect: &Effect<'_>, caller: &Caller) -> Result<(), Rejectio
 /// user of the deployment has lost since. The user's login may have ended, and the user may be gone.
 pub(crate) fn check_rollback(effect: &Effect<'_>, deployment: &Deployment) -> Result<(), Denied> {
     let Principal::User(id) = deployment.principal else { return Ok(()) };
-    let (before, after) = (effect.before, &effect.after);
+    let before = effect.before;
+    let after = &effect.after;
     let user = before.user(&id);
     let mut rights = user.map(|it| it.rights.clone()).unwrap_or_default();
     rights.role = rights.role.max(Role::Deployer);

@@ -139,7 +139,8 @@ fn stack(
         sizes::check_count("", count)
             .map_err(|fault| invalid(format!("stack is too large: a section{fault}")))?;
     }
-    let (mut names, mut warnings) = (BTreeSet::new(), Vec::new());
+    let mut names = BTreeSet::new();
+    let mut warnings = Vec::new();
     let mut declare = |kind: &str, it: &Annotations| {
         let object = format!("{kind} {:.255}", it.name);
         match names.insert(object.to_ascii_lowercase()) {

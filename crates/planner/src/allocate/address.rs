@@ -59,7 +59,8 @@ fn take_ipv6(
     network: &Network,
     wanted: Option<Ipv6Addr>,
 ) -> Result<Option<IpNetwork>, String> {
-    let (id, name) = (network.id, &network.spec.annotations.name);
+    let id = network.id;
+    let name = &network.spec.annotations.name;
     let config = network.ipam.iter().find(|it| it.subnet.is_ipv6());
     if let Some(wanted) = wanted
         && config.is_none_or(|it| !it.subnet.contains(wanted.into()))
@@ -151,7 +152,8 @@ fn free(
         Some(IpNetwork::V4(range)) => range,
         _ => subnet,
     };
-    let (first, last) = (u32::from(range.network()), u32::from(range.broadcast()));
+    let first = u32::from(range.network());
+    let last = u32::from(range.broadcast());
     let start = builder.between(first, last);
     let mut candidates = (start..=last).chain(first..start).map(Ipv4Addr::from);
     find_fixed(builder);

@@ -139,7 +139,8 @@ fn subnets_of_hosts(builder: &PlanBuilder<'_>, pools: &[Ipv4Network]) -> Subnets
 /// All subnets of that prefix length in a pool, in order.
 fn cut(pool: Ipv4Network, prefix: u8) -> impl Iterator<Item = Ipv4Network> {
     let prefix = prefix.clamp(pool.prefix(), 30);
-    let (first, count) = (u32::from(pool.network()), 1_u64 << (prefix - pool.prefix()));
+    let first = u32::from(pool.network());
+    let count = 1_u64 << (prefix - pool.prefix());
     (0..count).filter_map(move |index| {
         let offset = u32::try_from(index << (32 - prefix)).ok()?;
         Ipv4Network::new(first.checked_add(offset)?.into(), prefix).ok()

@@ -121,7 +121,8 @@ fn outcome(
 fn leader_time(view: &Snapshot, cursor: &mut WaitCursor, now: ClusterTime) -> ClusterTime {
     let skew = now.since(view.at());
     if cursor.counted_until == ClusterTime::default() {
-        (cursor.counted_until, cursor.max_clock_skew) = (view.at(), skew);
+        cursor.counted_until = view.at();
+        cursor.max_clock_skew = skew;
     }
     cursor.max_clock_skew = cursor.max_clock_skew.min(skew);
     now.before(cursor.max_clock_skew)

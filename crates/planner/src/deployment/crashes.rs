@@ -75,12 +75,14 @@ fn may_need(view: &Snapshot, service: &Service, other: &Service) -> bool {
 /// When the first task of the present spec had run for the monitor period, or when the work of a job was done.
 /// `None` until then. A later crash does not count, so two services that keep crashing do not excuse each other.
 fn started_at(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<ClusterTime> {
-    let (health, must_complete) = (Health::of(view, service), must_complete(view, service));
+    let health = Health::of(view, service);
+    let must_complete = must_complete(view, service);
     if health.desired == 0 || service.spec.is_scheduled() && !must_complete {
         return Some(ClusterTime::default());
     }
     let started = health.slots.iter().flat_map(|slot| &slot.fresh).filter_map(|task| {
-        let (state, reported_at) = (task.status.state, task.status.applied_at);
+        let state = task.status.state;
+        let reported_at = task.status.applied_at;
         let until = if state.is_terminal() { reported_at } else { now };
         let stable_at = task.ran_at.after(monitor_of(service));
         let is_stable = !must_complete && has_run(task) && stable_at <= until;

@@ -86,7 +86,8 @@ impl<'v> DeployDraft<'v> {
         policy: &ConflictPolicy,
     ) -> Result<DeployPlan, DeployError> {
         let Self { release, stack, options } = self;
-        let (view, progress_deadline) = (release.view, options.progress_deadline);
+        let view = release.view;
+        let progress_deadline = options.progress_deadline;
         if let Some(removal) = crate::removal::in_progress(view, &stack.name) {
             return Ok(DeployPlan { blocked_by: Some(removal), ..DeployPlan::default() });
         }
@@ -169,7 +170,9 @@ fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
 /// The warning for a server that is short of tasks, and for which the deploy does not wait.
 fn shortage(view: &Snapshot, service: &Service) -> Option<String> {
     let health = Health::of(view, service);
-    let (name, ready, desired) = (&service.spec.annotations.name, health.ready(), health.desired);
+    let name = &service.spec.annotations.name;
+    let ready = health.ready();
+    let desired = health.desired;
     let is_server = !service.spec.mode.is_job() && !must_complete(view, service);
     (is_server && ready < desired).then(|| {
         format!(
@@ -185,7 +188,8 @@ impl<'a> Candidate<'a> {
         bound: &Snapshot,
         file: &'a StackServiceSpec,
     ) -> Result<Self, DeployError> {
-        let (mut spec, name) = (file.spec.clone(), &file.spec.annotations.name);
+        let mut spec = file.spec.clone();
+        let name = &file.spec.annotations.name;
         release.objects.bind_networks(&mut spec);
         bind_payloads(bound, &mut spec)?;
         let Some(present) = release.view.service_by_name(name) else {

@@ -45,7 +45,8 @@ pub(crate) fn plan(
     builder: &mut PlanBuilder<'_>,
     requests: &RequestHistory,
 ) -> Option<ClusterTime> {
-    let (view, now) = (builder.view, builder.now);
+    let view = builder.view;
+    let now = builder.now;
     let mut wakes = Vec::new();
     for deployment in view.deployments().filter(|it| it.status.state.is_active()) {
         let mut step = Step::new(view, deployment, now);
@@ -177,10 +178,8 @@ impl<'v> Step<'v> {
             self.fail(position, FailureReason::UpdateFailed, update.message.clone());
             return Ok(());
         }
-        let (health, since) = (
-            Health::of(self.view, service).with_workload(entry.workload),
-            self.deployment.meta.created_at,
-        );
+        let health = Health::of(self.view, service).with_workload(entry.workload);
+        let since = self.deployment.meta.created_at;
         let Some(mut status) = self.status.services.get(position).cloned() else { return Ok(()) };
         let mut counted_until = status.counted_until.max(since);
         let health = health.count_failures(&mut status.failed_tasks, &mut counted_until, since);
@@ -232,7 +231,9 @@ impl<'v> Step<'v> {
 
     /// Judges the requests of the services that have a limit. Returns whether a watch goes on.
     fn watch_requests(&mut self, history: &RequestHistory) -> bool {
-        let (view, deployment, now) = (self.view, self.deployment, self.now);
+        let view = self.view;
+        let deployment = self.deployment;
+        let now = self.now;
         let is_unchanged = deployment.services.iter().all(|it| it.action == DeployAction::Keep);
         if self.rolls_back() || is_unchanged {
             return false;
@@ -284,7 +285,8 @@ impl<'v> Step<'v> {
 
     /// The services for which the deployment waits or has waited, without those that have failed.
     fn changing(&self) -> impl Iterator<Item = &'v Service> + use<'v> {
-        let (view, deployment) = (self.view, self.deployment);
+        let view = self.view;
+        let deployment = self.deployment;
         let awaited = deployment.entries().filter(|(_, status)| {
             matches!(status.state, RolloutState::InProgress | RolloutState::Healthy)
         });
@@ -295,7 +297,8 @@ impl<'v> Step<'v> {
     /// makes by its settings do not count, and tasks get the time to outlive those that crashed.
     fn check_deadline(&mut self) {
         if self.progress > self.status.progress {
-            (self.status.progress, self.status.progressed_at) = (self.progress, self.now);
+            self.status.progress = self.progress;
+            self.status.progressed_at = self.now;
         }
         let configs = self.pending.iter().flat_map(|(_, it)| [&it.spec.update, &it.spec.rollback]);
         let pauses = configs.flatten().map(|it| it.delay.saturating_add(it.monitor));
@@ -308,7 +311,8 @@ impl<'v> Step<'v> {
             return;
         }
         // A long backup of a member fails neither its service nor the dependent services.
-        let (view, now) = (self.view, self.now);
+        let view = self.view;
+        let now = self.now;
         let is_copied = |service: &Service| {
             blocked_update(view, service, now).is_some_and(|it| it.outlook == Outlook::Copying)
         };
@@ -316,7 +320,8 @@ impl<'v> Step<'v> {
             |service: &Service| unmet_dependency(view, service).is_some() || is_copied(service);
         let mut late = std::mem::take(&mut self.pending);
         if late.iter().any(|(_, service)| is_copied(service)) {
-            (self.status.progressed_at, self.wake) = (now, self.wake.min(now.after(limit)));
+            self.status.progressed_at = now;
+            self.wake = self.wake.min(now.after(limit));
             (self.pending, late) =
                 late.into_iter().partition(|(_, it)| waits(it) || has_yet_to_follow(view, it));
         } else if !late.iter().all(|(_, service)| waits(service)) {
@@ -348,7 +353,8 @@ impl<'v> Step<'v> {
         });
         let task =
             ended.max_by_key(|it| (it.status.state != TaskState::Complete, it.status.applied_at));
-        let (service, task) = (name.to_owned(), task.map(|task| task.id));
+        let service = name.to_owned();
+        let task = task.map(|task| task.id);
         let is_of_rollback = match reason {
             FailureReason::Superseded => false,
             FailureReason::RollbackRefused => true,
@@ -361,7 +367,8 @@ impl<'v> Step<'v> {
     /// Ends the deployment where it is.
     fn stop(&mut self) {
         self.status.state = DeploymentState::Failed;
-        let (stack, revision) = (self.deployment.stack(), self.deployment.revision);
+        let stack = self.deployment.stack();
+        let revision = self.deployment.revision;
         let reason = format!("revision {revision} of stack {stack} failed");
         for service in self.pending.iter().map(|(_, it)| it).chain(&self.crashed) {
             if let Some(change) = rollback::pause(service, &reason) {
@@ -375,8 +382,10 @@ impl<'v> Step<'v> {
         let mut status = self.status.clone();
         match rollback::after_failure(self.view, self.deployment, &mut status, ids, self.now) {
             Ok(plan) => {
-                (self.expect, self.changes) = (plan.expect, plan.changes);
-                let (state, progressed_at) = (DeploymentState::RollingBack, self.now);
+                self.expect = plan.expect;
+                self.changes = plan.changes;
+                let state = DeploymentState::RollingBack;
+                let progressed_at = self.now;
                 self.status = DeploymentStatus { state, progress: 0, progressed_at, ..status };
             }
             Err(error) => {

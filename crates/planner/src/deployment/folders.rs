@@ -128,7 +128,8 @@ impl FolderPlan {
         user: &FolderUse<'_>,
         node: Option<&Node>,
     ) -> Result<(), String> {
-        let (name, target) = (user.service, node.map_or("any node", hostname));
+        let name = user.service;
+        let target = node.map_or("any node", hostname);
         match node {
             Some(node) if constraint::met(user.constraints, node) => {
                 self.write(user.tie(node.id, &node.description.hostname));
@@ -181,7 +182,8 @@ fn group<'u, 's>(
     first: &'u FolderUse<'s>,
     is_candidate: impl Fn(&FolderUse<'_>) -> bool,
 ) -> Vec<&'u FolderUse<'s>> {
-    let (mut members, mut visited) = (vec![first], 0);
+    let mut members = vec![first];
+    let mut visited = 0;
     while let Some(member) = members.get(visited).copied() {
         visited += 1;
         for user in users.iter().filter(|it| it.shared(&member.folders).is_some()) {

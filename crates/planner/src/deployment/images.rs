@@ -24,7 +24,8 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<Stri
     if !stack.images_from.is_empty() {
         check_tested(view, &stack.images_from)?;
     }
-    let (mut sources, mut warnings) = (Vec::new(), Vec::new());
+    let mut sources = Vec::new();
+    let mut warnings = Vec::new();
     for file in &stack.services {
         let object = format!("service {}", file.spec.annotations.name);
         sources.push(match source(view, stack, file) {
@@ -128,7 +129,8 @@ pub(super) fn released_spec<'v>(
     view: &'v Snapshot,
     service: &'v Service,
 ) -> Option<&'v ServiceSpec> {
-    let (present, name) = (&service.spec, &service.spec.annotations.name);
+    let present = &service.spec;
+    let name = &service.spec.annotations.name;
     let all = Vec::from_iter(view.deployments_of(present.annotations.stack()));
     let Some(last) = all.last() else { return Some(present) };
     let is_left = last.service(name).is_some_and(|(entry, _)| {
@@ -144,16 +146,21 @@ pub(super) fn released_spec<'v>(
         return Some(present);
     }
     // The newest revision that may count, and whether a rollback has been passed.
-    let (mut limit, mut is_past_rollback, mut released) = (u64::MAX, false, None);
+    let mut limit = u64::MAX;
+    let mut is_past_rollback = false;
+    let mut released = None;
     for deployment in all.into_iter().rev() {
         let has_completed = deployment.status.state == DeploymentState::Completed;
         if deployment.revision > limit || is_past_rollback && !has_completed {
             continue;
         }
         if deployment.is_rollback {
-            (limit, is_past_rollback, released) = (deployment.target_revision, true, None);
+            limit = deployment.target_revision;
+            is_past_rollback = true;
+            released = None;
         } else if is_undone(deployment) {
-            (is_past_rollback, released) = (true, None);
+            is_past_rollback = true;
+            released = None;
         } else {
             let (entry, _) = deployment.service(name)?;
             released = entry.spec.as_ref();

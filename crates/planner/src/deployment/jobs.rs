@@ -46,7 +46,8 @@ pub(super) fn observed_workload(view: &Snapshot, service: &Service) -> Workload 
 
 /// Holds back the new tasks of a job whose run a rollback has cancelled.
 pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
-    let (stack, name) = (service.spec.annotations.stack(), &service.spec.annotations.name);
+    let stack = service.spec.annotations.stack();
+    let name = &service.spec.annotations.name;
     is_cancelled(view, service).then(|| UnmetDependency {
         service: name.clone(),
         explanation: format!(

@@ -23,12 +23,15 @@ impl LaterChanges {
         // An update that keeps the target of a rollback writes two specs in one entry.
         updates.dedup_by_key(|(change, _)| change.index);
         let results = updates.iter().skip(1).map(|(_, before)| before.as_ref()).chain([service]);
-        let (mut later, mut has_scaled, mut has_only_scaled) = (Self::default(), false, false);
+        let mut later = Self::default();
+        let mut has_scaled = false;
+        let mut has_only_scaled = false;
         for ((change, before), after) in updates.iter().zip(results) {
             let scales = before.spec.mode != after.spec.mode;
             let releases = !is_same_release(after, &before.spec);
             if change.index == index {
-                (has_scaled, has_only_scaled) = (scales, scales && !releases);
+                has_scaled = scales;
+                has_only_scaled = scales && !releases;
             } else if change.origin.caller.is_empty() {
                 later.is_rolled_back = true;
             } else if releases && !has_only_scaled || scales && has_scaled {

@@ -40,7 +40,8 @@ impl ObjectChanges {
                 }),
                 _ => false,
             };
-            let (id, meta) = (ids.draw(), Meta::default());
+            let id = ids.draw();
+            let meta = Meta::default();
             let secret = Secret { id, meta, spec: spec.clone(), internal: false };
             let create = Change::CreateSecret(Box::new(secret));
             this.payload(view, &spec.annotations, has_data, ObjectId::Secret(id), create)?;
@@ -122,7 +123,8 @@ impl ObjectChanges {
 
     fn networks(&mut self, view: &Snapshot, stack: &StackSpec) -> Result<(), DeployError> {
         for network in &stack.networks {
-            let (kind, name) = ("network", network.spec.annotations.name.clone());
+            let kind = "network";
+            let name = network.spec.annotations.name.clone();
             let id = match (view.network_by_name(&name), network.is_external) {
                 (None, true) => return Err(DeployError::Missing { kind, name }),
                 (Some(found), true) => {
@@ -177,7 +179,8 @@ impl ObjectChanges {
         new: ObjectId,
         create: Change,
     ) -> Result<(), DeployError> {
-        let (kind, name) = (new.kind(), wanted.name.clone());
+        let kind = new.kind();
+        let name = wanted.name.clone();
         let all = versions(view, new, has_data);
         let present = all.iter().find(|it| it.annotations.name == name);
         let (Some(present), Some(rotation)) = (present, rotation(wanted, &all, rename)) else {
@@ -208,7 +211,8 @@ impl ObjectChanges {
         self.changes.extend(rotation.changes);
         self.changes.extend(rotation.next.is_none().then_some(create));
         self.objects.push(PlannedObject::new(kind, &name, DeployAction::Update));
-        let (before, after) = (present.id, rotation.next.unwrap_or(new));
+        let before = present.id;
+        let after = rotation.next.unwrap_or(new);
         self.versions.extend((before != after).then_some(VersionChange { name, before, after }));
         Ok(())
     }

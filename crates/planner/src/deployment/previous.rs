@@ -38,7 +38,8 @@ pub(super) fn revision<'v>(all: &[&'v Deployment]) -> Result<Option<&'v Deployme
 }
 
 fn has_same_specs(earlier: &Deployment, later: &Deployment) -> bool {
-    let (earlier, later) = (specs(earlier), specs(later));
+    let earlier = specs(earlier);
+    let later = specs(later);
     earlier.keys().eq(later.keys())
         && earlier
             .values()

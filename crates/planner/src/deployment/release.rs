@@ -93,7 +93,8 @@ impl<'v> Release<'v> {
     /// Records what the deployment does with a service. Fills in `before`, `workload`, `deployer` and
     /// `is_declared`.
     pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
-        let (mut status, last) = (ServiceStatus::default(), newest(self.view, self.stack));
+        let mut status = ServiceStatus::default();
+        let last = newest(self.view, self.stack);
         entry.workload = self.workload(&entry.name, present);
         entry.is_declared = self.declared.contains(&entry.name);
         let recorded = || self.unfinished(&entry.name, None).map(|(it, _)| &it.deployer);
@@ -178,7 +179,8 @@ impl<'v> Release<'v> {
         header: Header,
         policy: &ConflictPolicy,
     ) -> Result<DeployPlan, DeployError> {
-        let (view, stack) = (self.view, self.stack);
+        let view = self.view;
+        let stack = self.stack;
         for (name, service) in services_of(view, stack) {
             if !self.services.contains_key(name) {
                 self.keep(service);
@@ -240,7 +242,8 @@ impl<'v> Release<'v> {
 
     /// Whether the files declare writers that a user has added by hand. Only a deployment records that.
     fn declares_more_writers(&self) -> bool {
-        let (view, last) = (self.view, newest(self.view, self.stack));
+        let view = self.view;
+        let last = newest(self.view, self.stack);
         self.declared.iter().any(|name| {
             let Some(service) = view.service_by_name(name) else { return false };
             let recorded = last.and_then(|it| it.service(name)).map(|(entry, _)| entry);
@@ -381,7 +384,7 @@ fn supersede(last: &Deployment, revision: u64, caller: &str) -> Change {
 fn expired<'v>(view: &'v Snapshot, stack: &str) -> impl Iterator<Item = &'v Deployment> {
     let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
     let target = all.iter().rfind(|it| it.status.state == DeploymentState::Completed);
-    let (target, surplus) =
-        (target.map(|it| it.id), (all.len() + 1).saturating_sub(REVISION_HISTORY_LIMIT));
+    let target = target.map(|it| it.id);
+    let surplus = (all.len() + 1).saturating_sub(REVISION_HISTORY_LIMIT);
     all.into_iter().take(surplus).filter(move |it| Some(it.id) != target)
 }

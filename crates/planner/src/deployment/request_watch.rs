@@ -38,7 +38,9 @@ pub(super) enum Phase {
 impl Phase {
     /// The phase of a rollout that has not ended.
     pub(super) fn of_rollout(view: &Snapshot, deployment: &Deployment) -> Self {
-        let (mut has_new, mut has_old, mut has_job) = (false, false, false);
+        let mut has_new = false;
+        let mut has_old = false;
+        let mut has_job = false;
         for entry in deployment.services.iter().filter(|it| it.action != DeployAction::Keep) {
             let Some(service) = service_of(view, deployment.stack(), &entry.name) else { continue };
             let health = Health::of(view, service);
@@ -102,12 +104,13 @@ impl Look<'_> {
     ///
     /// A sentence with the counts, if the release has failed.
     pub(super) fn advance(&self, watch: &mut RequestWatch, phase: Phase) -> Result<(), String> {
-        let (limit, now) = (self.limit, self.now);
+        let limit = self.limit;
+        let now = self.now;
         if let Some(why) = self.login_fault() {
             watch.counts_from = None;
             if phase == Phase::RolledOut || watch.rolled_out_at.is_some() {
-                (watch.has_ended, watch.warning) =
-                    (true, format!("{limit} was not checked: {why}"));
+                watch.has_ended = true;
+                watch.warning = format!("{limit} was not checked: {why}");
             }
             return Ok(());
         }

@@ -107,7 +107,8 @@ pub(crate) fn draft_rollback<'v>(
             ));
         }
         release.changes.extend(order);
-        let (keeps_scale, failure_action) = (earlier.keeps_scale, FailureAction::Continue);
+        let keeps_scale = earlier.keeps_scale;
+        let failure_action = FailureAction::Continue;
         let entry = DeployedService {
             name,
             action,
@@ -171,7 +172,8 @@ pub(super) fn after_failure(
                 Some(_) => RolloutState::RollingBack,
                 None => RolloutState::RolledBack,
             };
-            (status.failed_tasks, status.counted_until) = (Default::default(), now);
+            status.failed_tasks = Default::default();
+            status.counted_until = now;
             // An unchanged sidecar follows its primary. A rollback of its own could pause before that.
             let follows = present.is_some_and(|it| {
                 it.spec.task.primary().is_some()
@@ -220,7 +222,8 @@ pub(super) fn pause(service: &Service, reason: &str) -> Option<Change> {
     if status.state != UpdateState::Updating {
         return None;
     }
-    (status.state, status.message) = (UpdateState::Paused, format!("update paused: {reason}"));
+    status.state = UpdateState::Paused;
+    status.message = format!("update paused: {reason}");
     Some(Change::SetUpdateStatus(service.id, Box::new(status)))
 }
 
@@ -264,8 +267,8 @@ impl Resolved {
         let newer = services_of(view, stack).into_keys().map(|name| earlier(name, None));
         let specs = target.services.iter().map(|it| earlier(&it.name, it.spec.as_ref()));
         let undone = all.iter().rev().take_while(|it| it.revision > target.revision);
-        let (specs, undone) =
-            (newer.chain(specs).collect(), undone.flat_map(|it| it.versions.clone()).collect());
+        let specs = newer.chain(specs).collect();
+        let undone = undone.flat_map(|it| it.versions.clone()).collect();
         Ok(Self { revision: target.revision, specs, undone })
     }
 }
@@ -385,7 +388,8 @@ fn write(
     let Some(spec) = spec else {
         return present.map(|service| Change::RemoveService(service.id)).into_iter().collect();
     };
-    let (id, is_job) = (present.map_or_else(|| ids.draw(), |it| it.id), spec.mode.is_job());
+    let id = present.map_or_else(|| ids.draw(), |it| it.id);
+    let is_job = spec.mode.is_job();
     let change = match present {
         Some(present) if present.spec == spec => None,
         Some(_) => Some(Change::UpdateService(id, Box::new(spec))),

@@ -92,7 +92,9 @@ impl<'v> Members<'v> {
 
     /// Why a task that was last reported healthy does not count; `None` if it does.
     fn doubt(&self, task: &Task) -> Option<(Outlook, String)> {
-        let (view, now, monitor) = (self.view, self.now, monitor_of(self.service));
+        let view = self.view;
+        let now = self.now;
+        let monitor = monitor_of(self.service);
         let copy = volumes_of(view, task).find_map(|volume| {
             let kind = volume.operations().find(|it| freezes(volume, it.kind))?.kind.as_str();
             Some((

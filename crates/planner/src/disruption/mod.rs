@@ -42,8 +42,10 @@ pub struct OverBudget {
 impl OverBudget {
     /// `targets` is the number of members that the disruption needs.
     fn new(service: &Service, absent: &[Absence], targets: u64) -> Self {
-        let (spec, name) = (&service.spec, &service.spec.annotations.name);
-        let (max, count) = (spec.max_unavailable(), spec.member_count());
+        let spec = &service.spec;
+        let name = &service.spec.annotations.name;
+        let max = spec.max_unavailable();
+        let count = spec.member_count();
         let named = absent.iter().take(MAX_NAMED);
         let mut causes = Vec::from_iter(named.map(|it| format!("{name}.{} {}", it.slot, it.why)));
         causes.extend((targets > 1).then(|| format!("this interrupts {targets} at once")));

@@ -65,12 +65,13 @@ fn failovers(
     node: NodeId,
     now: ClusterTime,
 ) -> BTreeMap<ServiceId, (LossEffect, String)> {
-    let (mut all, mut nodes) = (BTreeMap::new(), NodeSet::of(after));
+    let mut all = BTreeMap::new();
+    let mut nodes = NodeSet::of(after);
     for volume in before.volumes_concerning(node).filter(|it| it.node == Some(node)) {
         let standby = expected_loss(before, volume, now).and(volume.activity.standby.as_ref());
         let Some(target) = standby.and_then(|it| after.node(&it.node)) else { continue };
-        let (services, host) =
-            (VolumeGroup::of(before, volume).services, node_name(after, target.id));
+        let services = VolumeGroup::of(before, volume).services;
+        let host = node_name(after, target.id);
         if services.iter().all(|(service, _)| all.contains_key(&service.id)) {
             continue;
         }
@@ -141,13 +142,15 @@ impl Loss<'_> {
             _ => self.data_loss(volumes),
         };
         let annotations = &service.spec.annotations;
-        let (name, stack) = (annotations.name.clone(), annotations.stack().to_owned());
+        let name = annotations.name.clone();
+        let stack = annotations.stack().to_owned();
         Some(ServiceForecast { name, stack, effect, detail, data_loss })
     }
 
     /// True if each lost volume belongs to one member, and another member has its data on a node that is up.
     fn members_keep_data(&self, service: &Service, lost: &[&Volume]) -> bool {
-        let (view, mounter) = (self.before, Mounter::of_service(service));
+        let view = self.before;
+        let mounter = Mounter::of_service(service);
         let is_shared = |it: &&Volume| is_shared_by_slots(&mounter, it.name());
         !lost.is_empty()
             && !lost.iter().any(is_shared)
@@ -234,7 +237,8 @@ impl Loss<'_> {
     }
 
     fn age_of_newest_copy(&self, volume: &Volume) -> Option<(Duration, &'static str)> {
-        let (activity, now) = (&volume.activity, self.observed.now);
+        let activity = &volume.activity;
+        let now = self.observed.now;
         if let Some(loss) = expected_loss(self.before, volume, now) {
             return Some((loss, "at most"));
         }

@@ -16,7 +16,8 @@ const MAX_ROUNDS: usize = 60;
 
 /// The state after the planner has reacted to the loss of the node.
 pub(super) fn without(view: &Snapshot, node: &Node, now: ClusterTime) -> Snapshot {
-    let (state, ids) = (view.fork(), IdSource::seeded(!view.applied()));
+    let state = view.fork();
+    let ids = IdSource::seeded(!view.applied());
     let mut copy = Simulation { state, dirty: Dirty::default(), ids, now };
     let session = node.session.as_ref().map(|it| it.id);
     copy.change([Change::NodeDown { node: node.id, session, message: String::new() }]);
@@ -59,7 +60,8 @@ impl Simulation {
 
     /// Whether the state has accepted any group.
     fn apply(&mut self, groups: Vec<Group>) -> bool {
-        let (view, groups) = (self.state.snapshot(), groups.into_iter().map(Arc::new).collect());
+        let view = self.state.snapshot();
+        let groups = groups.into_iter().map(Arc::new).collect();
         let entry = Entry {
             level: view.level(),
             at: self.now,
@@ -81,7 +83,7 @@ fn report(view: &Snapshot, task: &Task) -> Option<Change> {
     };
     let is_behind = task.may_run() && task.status.state < state && !view.is_lost(task);
     let node = task.node.filter(|_| is_behind)?;
-    let (session, status) =
-        (view.node(&node)?.session.as_ref()?.id, TaskStatus { state, ..TaskStatus::default() });
+    let session = view.node(&node)?.session.as_ref()?.id;
+    let status = TaskStatus { state, ..TaskStatus::default() };
     Some(Change::ObserveTask(Box::new(ObserveTask { task: task.id, node, session, status })))
 }

@@ -32,7 +32,8 @@ pub(super) fn remove_left(
         builder.wake(service.id, at);
         return false;
     }
-    let (about, expect) = (ObjectId::Service(service.id), decided_service(service).into());
+    let about = ObjectId::Service(service.id);
+    let expect = decided_service(service).into();
     builder.decide(Reason::ClientGone, about, expect, vec![Change::RemoveService(service.id)]);
     true
 }

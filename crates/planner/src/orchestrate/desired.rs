@@ -50,7 +50,8 @@ impl<'a> DesiredService<'a> {
     /// Compares `service` with its `tasks`. Tasks of a job are never dirty: the next run uses the
     /// new spec.
     pub(super) fn of(view: &Snapshot, service: &'a Service, tasks: &[Arc<Task>]) -> Self {
-        let (mut versions, mut rotated) = (BTreeMap::new(), BTreeSet::new());
+        let mut versions = BTreeMap::new();
+        let mut rotated = BTreeSet::new();
         let is_job = service.spec.mode.is_job();
         let compare = |task: &Task| match is_job {
             true => SpecDiff::Nothing,

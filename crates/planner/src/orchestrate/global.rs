@@ -80,7 +80,9 @@ fn spare_displaced<'s, 't: 's>(
     unfit: &mut Vec<Slot<'_>>,
     suitable: impl Iterator<Item = &'s Slot<'t>>,
 ) {
-    let (view, now, id) = (builder.view, builder.now, desired.service.id);
+    let view = builder.view;
+    let now = builder.now;
+    let id = desired.service.id;
     let serves = |task: &Task| {
         task.status.state == TaskState::Running && no_node::is_displaced(view, desired, task)
     };
@@ -90,7 +92,8 @@ fn spare_displaced<'s, 't: 's>(
     // A rollback returns to a lower version.
     let present = desired.service.meta.spec_version;
     let is_old = |task: &Task| task.spec_version() <= old && task.spec_version() != present;
-    let (monitor, mut lacking) = (desired.config().monitor, 0_usize);
+    let monitor = desired.config().monitor;
+    let mut lacking = 0_usize;
     for slot in suitable.filter(|slot| !slot.wanted().any(is_old)) {
         let good_at = slot.wanted().filter_map(|task| good_at(task, monitor)).min();
         if !good_at.is_some_and(|at| is_over(at, monitor, now)) {

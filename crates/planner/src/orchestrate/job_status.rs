@@ -35,7 +35,8 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
     let Some(job) = service.job else { return Next::Continue };
     let wall = builder.wall();
     let has_run = job.started_at().is_some();
-    let (mut next, mut reason) = (job, Reason::RunEnded);
+    let mut next = job;
+    let mut reason = Reason::RunEnded;
     if has_run && let Some(outcome) = outcome(builder, service, &job, run) {
         record(&mut next, outcome, wall);
     }
@@ -47,16 +48,18 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
                 record(&mut next, outcome, wall);
             }
             next.iteration = next.iteration.saturating_add(1);
-            (next.last_execution, next.clock_ahead) = (builder.now, builder.clock_ahead);
-            (next.completions, reason) = (0, Reason::RunDue);
+            next.last_execution = builder.now;
+            next.clock_ahead = builder.clock_ahead;
+            next.completions = 0;
+            reason = Reason::RunDue;
         }
         if let Some(at) = schedule.next_run(&next, wall) {
             builder.wake(service.id, builder.cluster_time(at));
         }
     }
     if next != job {
-        let (about, change) =
-            (ObjectId::Service(service.id), Change::SetJobStatus(service.id, next));
+        let about = ObjectId::Service(service.id);
+        let change = Change::SetJobStatus(service.id, next);
         builder.decide(reason, about, decided_service(service).into(), vec![change]);
         return Next::Wait;
     }

@@ -51,7 +51,8 @@ pub(super) fn global(
     only: Option<NodeId>,
     tasks: &[Arc<Task>],
 ) {
-    let (view, mut slots) = (builder.view, nodes(tasks));
+    let view = builder.view;
+    let mut slots = nodes(tasks);
     let all = view.nodes().map(|node| node.id).filter(|node| only.is_none_or(|it| it == *node));
     for node in all {
         slots.entry(node).or_insert_with(|| Slot::on(node));
@@ -63,8 +64,12 @@ pub(super) fn global(
         let created = view.node(node).map(|node| node.meta.created_at);
         begun.is_some_and(|job| created > Some(job.last_execution))
     };
-    let (mut stay, mut fill, mut leave, mut gone) = (vec![], vec![], vec![], vec![]);
-    let (mut is_over, mut is_interrupted) = (true, false);
+    let mut stay = vec![];
+    let mut fill = vec![];
+    let mut leave = vec![];
+    let mut gone = vec![];
+    let mut is_over = true;
+    let mut is_interrupted = false;
     for (node, slot) in slots {
         is_over &= !runs(builder, desired, &slot);
         let standing = standing(desired, view.node(&node).map(|it| &**it));

@@ -158,7 +158,8 @@ fn serve(
 
 /// Stops the old tasks whose volume another service needs before this update can go on.
 fn break_deadlock(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, slots: &[Slot<'_>]) {
-    let (view, service) = (builder.view, desired.service);
+    let view = builder.view;
+    let service = desired.service;
     let waits = service.is_updating() && builder.held_back(service.id).is_some();
     if !waits || !waits_for_itself(view, service) {
         return;

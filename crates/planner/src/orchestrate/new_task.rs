@@ -39,7 +39,8 @@ impl NewTask<'_> {
         mut expect: Vec<Expect>,
         mut changes: Vec<Change>,
     ) {
-        let (now, service) = (builder.now, self.desired.service);
+        let now = builder.now;
+        let service = self.desired.service;
         let beside = self.beside.map(|task| task.id);
         let before: Vec<&Task> =
             self.slot.tasks.iter().copied().filter(|task| Some(task.id) != beside).collect();

@@ -73,7 +73,8 @@ pub(super) fn holds_job(
         stop_drained(builder, tasks);
         return true;
     }
-    let (view, is_paused) = (builder.view, desired.is_paused());
+    let view = builder.view;
+    let is_paused = desired.is_paused();
     let is_excluded = || {
         tasks.iter().any(|task| is_displaced(view, desired, task))
             || is_mistyped(view, desired, tasks)
@@ -114,7 +115,8 @@ fn is_withdrawn(desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
 
 /// True if an update has given the job constraints that no node satisfies, and its run has not begun.
 fn is_mistyped(view: &Snapshot, desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
-    let (service, spec) = (desired.service, &desired.service.spec.task);
+    let service = desired.service;
+    let spec = &desired.service.spec.task;
     service.previous.as_ref().is_some_and(|it| it.spec.task.placement != spec.placement)
         && matches!(desired.state(), None | Some(UpdateState::Updating))
         && tasks.iter().all(|task| task.job_iteration != desired.iteration())

@@ -185,7 +185,9 @@ pub(super) fn defer_ready(slots: &mut [Progress], occupants: &[Occupants<'_>]) {
             .outgoing
             .is_some_and(|old| old.tenure == Tenure::Stays && old.task.passes_readiness());
         if can_wait && slot.due != Due::AtOnce && all.current.is_none_or(is_prepared) {
-            (slot.due, slot.busy, slot.paired) = (Due::No, false, false);
+            slot.due = Due::No;
+            slot.busy = false;
+            slot.paired = false;
         }
     }
 }
@@ -424,7 +426,8 @@ fn has_failed(
 
 /// Whether sidecars have yet to start in a task that runs. Its slot does not serve before they do.
 fn awaits_sidecars(builder: &mut PlanBuilder<'_>, service: &Service, task: &Task) -> bool {
-    let (view, now) = (builder.view, builder.now);
+    let view = builder.view;
+    let now = builder.now;
     if is_over(task.ran_at.after(SIDECAR_TIMEOUT), SIDECAR_TIMEOUT, now) {
         return false;
     }

@@ -92,7 +92,8 @@ fn take_over(
     old: Outgoing<'_>,
     turn: Turn,
 ) {
-    let (now, service) = (builder.now, desired.service.id);
+    let now = builder.now;
+    let service = desired.service.id;
     let monitor = match new.is_move {
         true => desired.config().monitor,
         false => desired.monitor(builder, old.task),
@@ -235,7 +236,8 @@ fn replace_ended(
         builder.wake(desired.service.id, delay_ends);
         return;
     }
-    let (view, service) = (builder.view, desired.service);
+    let view = builder.view;
+    let service = desired.service;
     let may_excuse = outage::may_excuse(view, service, newest);
     let is_excused = may_excuse && outage::excuses(view, service, newest, &slot.tasks);
     // A migration may have done half of its work. Only a policy that allows a retry repeats it.
@@ -282,7 +284,8 @@ fn shut_down(
 }
 
 fn end(task: &Task, cause: Reason) -> Change {
-    let (task, desired) = (task.id, TaskState::Shutdown);
+    let task = task.id;
+    let desired = TaskState::Shutdown;
     Change::SetDesired { task, desired, reason: cause }
 }
 

@@ -63,7 +63,8 @@ impl Attempts {
     fn of(slot: &[&Task], run: Run) -> Self {
         let mut all = Self::default();
         for task in slot.iter().filter(|task| run_of(task) == run) {
-            let (count, starts) = (task.earlier_attempts, task.earlier_starts.clone());
+            let count = task.earlier_attempts;
+            let starts = task.earlier_starts.clone();
             all = all.max(Self { count, starts });
             if is_excused(task) {
                 // The outage may also have caused the failures before the managers noticed it.

@@ -31,7 +31,8 @@ pub(super) fn roll_forward(
     record: &ImageRecord,
     now: ClusterTime,
 ) -> Option<Vec<Change>> {
-    let (id, update) = (service.id, service.update_status.as_ref());
+    let id = service.id;
+    let update = service.update_status.as_ref();
     // Two volumes with different images would change the spec back and forth.
     if update.is_some_and(|it| it.state == UpdateState::Paused) {
         return None;

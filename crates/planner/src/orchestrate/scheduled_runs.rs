@@ -30,7 +30,10 @@ pub(super) fn decide(
         _ if is_over => return true,
         Overlap::Replace => return true,
         Overlap::Queue if !job.queued => job.queued = true,
-        Overlap::Queue | Overlap::Skip => (job.skipped, job.last_missed) = (job.skipped + 1, due),
+        Overlap::Queue | Overlap::Skip => {
+            job.skipped += 1;
+            job.last_missed = due;
+        }
     }
     false
 }
@@ -50,7 +53,8 @@ fn due_next(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Option
 
 /// The last run that has become due in a gap, because the wall clock has come back.
 fn due_in_gap(schedule: &Schedule, job: &mut JobStatus, wall: Timestamp) -> Option<Timestamp> {
-    let (mut gaps, before) = (job.gaps, *job);
+    let mut gaps = job.gaps;
+    let before = *job;
     let mut due = Vec::new();
     // The oldest gap has the earliest times.
     for gap in gaps.0.iter_mut().rev().filter(|gap| before.is_ahead(gap, wall)) {

@@ -166,7 +166,8 @@ impl Rollout {
         let Some(task) = waiting.first().and_then(|task| builder.view.task(task)) else {
             return (0, String::new());
         };
-        let (count, all) = (waiting.len() as u64, self.slots.len());
+        let count = waiting.len() as u64;
+        let all = self.slots.len();
         (count, format!(", but {count} of {all} tasks cannot be placed: {}", task.status.err))
     }
 
@@ -228,7 +229,8 @@ impl Rollout {
         desired: &DesiredService<'_>,
         counts: fn(&Progress) -> bool,
     ) -> usize {
-        let (now, delay) = (builder.now, self.config.delay);
+        let now = builder.now;
+        let delay = self.config.delay;
         let mut busy = 0;
         for slot in self.slots.iter().filter(|slot| counts(slot)) {
             let arrived = slot.first.as_ref().and_then(|first| first.arrived);

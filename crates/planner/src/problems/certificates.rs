@@ -24,7 +24,8 @@ pub(super) fn problems(view: &Snapshot, now: Timestamp) -> Vec<Problem> {
         view.routes().map(|(service, route)| (route.host, service.spec.annotations.stack()));
     let page = view.cluster().and_then(|it| it.spec.https.ui_host()).map(|host| (host, ""));
     let hosts: BTreeMap<_, &str> = routes.chain(page).collect();
-    let (mut all, mut first_with_error) = (Vec::new(), BTreeMap::new());
+    let mut all = Vec::new();
+    let mut first_with_error = BTreeMap::new();
     for (host, stack) in hosts {
         let Some(certificate) = view.certificate_by_name(host.as_str()) else { continue };
         let Some(problem) = problem(certificate, now) else { continue };
@@ -41,7 +42,8 @@ pub(super) fn problems(view: &Snapshot, now: Timestamp) -> Vec<Problem> {
 }
 
 fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
-    let (host, error) = (certificate.host(), certificate.error());
+    let host = certificate.host();
+    let error = certificate.error();
     let (severity, since, text) = match &certificate.issued {
         None => {
             let since = certificate.meta.wall_created_at();

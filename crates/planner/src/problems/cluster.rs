@@ -40,7 +40,8 @@ pub(super) fn no_quorum(view: &Snapshot, manager: NodeId) -> Problem {
 }
 
 fn quorum_at_risk(observed: &Observations) -> Option<Problem> {
-    let (voters, first) = (observed.voters, observed.unreachable.keys().next()?);
+    let voters = observed.voters;
+    let first = observed.unreachable.keys().next()?;
     let left = voters.saturating_sub(observed.unreachable.len());
     (left <= voters / 2 + 1).then(|| {
         let text = format!(
@@ -123,7 +124,8 @@ mod tests {
 
     #[test]
     fn faults_name_failed_and_overdue_backups() {
-        let (start, day) = (ClusterTime(1 << 60), Duration::from_secs(24 * 3600));
+        let start = ClusterTime(1 << 60);
+        let day = Duration::from_secs(24 * 3600);
         let last = SavedBackup {
             snapshot: "a".into(),
             taken_at: start,

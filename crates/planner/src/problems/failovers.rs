@@ -73,7 +73,8 @@ fn unprotected(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Opti
 pub(super) fn ended_lease(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<Problem> {
     let tasks = view.tasks_of_service(&service.id);
     tasks.filter(|it| it.wanted() && it.may_run() && !view.is_lost(it)).find_map(|task| {
-        let (lease, node) = (task.lease()?, view.node(&task.node?)?);
+        let lease = task.lease()?;
+        let node = view.node(&task.node?)?;
         node.status.stopped_at.filter(|at| now.since(*at) >= lease)?;
         let host = hostname(node);
         let text = format!(

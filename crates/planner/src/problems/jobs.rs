@@ -30,7 +30,8 @@ fn of_job(job: &Service, kind: ProblemKind, text: &str, advice: String) -> Probl
 fn failed(job: &Service, wall: Timestamp) -> Option<Problem> {
     let status = job.job?;
     let run = status.last_run.filter(|run| run.failures > 0)?;
-    let (name, ago) = (&job.spec.annotations.name, in_words(wall.since(run.ended_at)));
+    let name = &job.spec.annotations.name;
+    let ago = in_words(wall.since(run.ended_at));
     let mut text = format!("the last run of job {name} {} {ago} ago", run.outcome.as_str());
     if run.failures > 1 {
         text += &format!(" ({} in a row)", run.failures);
@@ -79,7 +80,8 @@ fn unplaced(view: &Snapshot, job: &Service) -> Option<Problem> {
 fn hanging(job: &Service, wall: Timestamp) -> Option<Problem> {
     let status = job.job.filter(|it| it.outcome().is_none() && it.skipped > 0)?;
     let started = status.started_at().filter(|started| *started < status.last_missed)?;
-    let (name, ago) = (&job.spec.annotations.name, in_words(wall.since(started)));
+    let name = &job.spec.annotations.name;
+    let ago = in_words(wall.since(started));
     let text = format!("job {name} skips runs: the run that started {ago} ago has not ended");
     let advice =
         format!("limit its runs, for example `swarm service update --job-timeout 1h {name}`");

@@ -15,8 +15,8 @@ use crate::volumes::members::members_by_node;
 
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     let all = view.services().filter_map(|service| {
-        let (over, name) =
-            (exhausted(view, service, observed.now)?, &service.spec.annotations.name);
+        let over = exhausted(view, service, observed.now)?;
+        let name = &service.spec.annotations.name;
         let text = format!("{over}: updates, drains, moves and backups of the other members wait");
         let fault = service_fault(service, ProblemKind::DisruptionBudget, &text);
         let of_node = over.nodes.iter().find_map(|node| nodes::cause(view, *node));
@@ -33,7 +33,8 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
 
 /// A node has more members than the service can spare, and a node without a member could take one.
 fn crowded(view: &Snapshot, service: &Service) -> Option<Problem> {
-    let (homes, count) = (members_by_node(view, service), service.spec.member_count());
+    let homes = members_by_node(view, service);
+    let count = service.spec.member_count();
     let spare = count.saturating_sub(service.spec.min_serving_tasks()).max(1);
     let (node, members) = homes.iter().find(|(_, it)| it.len() as u64 > spare)?;
     let tasks = |slot: u64| view.tasks_in_slot(&service.id, slot).filter(|it| it.wanted());
@@ -83,7 +84,8 @@ pub(super) fn explain_delay(
     volume: &Volume,
     problem: Problem,
 ) -> Problem {
-    let (name, activity) = (volume.name(), &volume.activity);
+    let name = volume.name();
+    let activity = &volume.activity;
     let (kind, remedy) = match problem.kind {
         ProblemKind::Backup => {
             (OperationKind::Backup, format!(", or run `swarm volume backup --force {name}`"))

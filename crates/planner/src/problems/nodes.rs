@@ -36,7 +36,8 @@ pub(super) fn problems(
     observed: &Observations,
     volumes: &[VolumeStatus],
 ) -> Vec<Problem> {
-    let (mut all, mut by_node) = (Vec::new(), BTreeMap::<_, Vec<&str>>::new());
+    let mut all = Vec::new();
+    let mut by_node = BTreeMap::<_, Vec<&str>>::new();
     for status in volumes.iter().filter(|it| it.volume.copy.has_data()) {
         by_node.entry(status.node).or_default().push(status.volume.name());
     }
@@ -168,7 +169,8 @@ fn unreachable(node: &Node, observed: &Observations) -> Option<Problem> {
 }
 
 fn reported_by_host(node: &Node, observed: &Observations) -> Vec<Problem> {
-    let (mut all, mut counts) = (Vec::new(), BTreeMap::<&str, usize>::new());
+    let mut all = Vec::new();
+    let mut counts = BTreeMap::<&str, usize>::new();
     for warning in node.description.warnings.iter().filter(|it| !it.starts_with(FULL_DISK)) {
         let (text, advice) = warning.rsplit_once("; ").unwrap_or((warning.as_str(), ""));
         // The details after the first phrase change while the problem lasts.

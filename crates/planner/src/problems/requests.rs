@@ -10,7 +10,8 @@ use super::{Observations, service_fault};
 /// A problem for each failing route. The problem of its login or its tasks is its cause, if there is one.
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     let failing = view.routes().filter_map(|(service, route)| {
-        let (address, name) = (route.address(), &service.spec.annotations.name);
+        let address = route.address();
+        let name = &service.spec.annotations.name;
         let tally = observed.requests.failing(&(service.id, address.clone()), observed.now)?;
         let text =
             format!("https://{address} of service {name} fails: {tally} got a 5xx or no answer");

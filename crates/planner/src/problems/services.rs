@@ -144,7 +144,8 @@ impl<'v> Review<'v> {
     }
 
     fn purpose(&self, service: &Service) -> Purpose {
-        let (spec, name) = (&service.spec, &service.spec.annotations.name);
+        let spec = &service.spec;
+        let name = &service.spec.annotations.name;
         let has_clients = !spec.endpoint.ports.is_empty() || spec.is_routed();
         match self.migrations.contains(&name.to_ascii_lowercase()) {
             true => Purpose::Completes,
@@ -155,7 +156,8 @@ impl<'v> Review<'v> {
 
     /// A global service for which no node is suitable, ready and active.
     fn without_node(&self, service: &Service) -> Option<Problem> {
-        let (view, name) = (self.view, &service.spec.annotations.name);
+        let view = self.view;
+        let name = &service.spec.annotations.name;
         let tasks = || view.tasks_of_service(&service.id).filter(|task| task.wanted());
         // Paused nodes keep their tasks.
         if tasks().any(|task| !view.is_lost(task)) {
@@ -171,7 +173,8 @@ impl<'v> Review<'v> {
 
     fn crash_loop(&self, service: &Service, slots: &[Slot<'_>]) -> Option<Problem> {
         let crashes = slots.iter().find_map(|slot| slot.crashes(self.observed.now))?;
-        let (name, last) = (&service.spec.annotations.name, *crashes.first()?);
+        let name = &service.spec.annotations.name;
+        let last = *crashes.first()?;
         let is_killed = last.status.container.as_ref().is_some_and(|it| it.out_of_memory);
         let memory = if is_killed { " (out of memory)" } else { "" };
         // A global service often fails on one node only, such as for a port of its host.
@@ -189,7 +192,8 @@ impl<'v> Review<'v> {
     /// The output of the health check follows the first colon of the text. Viewers do not get it.
     fn unhealthy(&self, service: &Service, slots: &[Slot<'_>]) -> Option<Problem> {
         let mut tasks = slots.iter().filter_map(|slot| slot.unhealthy(self.view));
-        let (task, name) = (tasks.next()?, &service.spec.annotations.name);
+        let task = tasks.next()?;
+        let name = &service.spec.annotations.name;
         let (reference, of_service) = match task.template.global {
             true => (task.id.to_string(), format!(" of service {name}")),
             false => (format!("{name}.{}", task.slot), String::new()),
@@ -214,7 +218,8 @@ impl<'v> Review<'v> {
     }
 
     fn shortage(&self, service: &Service, slots: &[Slot<'_>], desired: u64) -> Option<Verdict> {
-        let (view, name) = (self.view, &service.spec.annotations.name);
+        let view = self.view;
+        let name = &service.spec.annotations.name;
         let gaps: Vec<(&Slot<'_>, Gap)> =
             slots.iter().filter_map(|slot| Some((slot, slot.gap(view)?))).collect();
         let running = (slots.len() - gaps.len()) as u64;
@@ -340,7 +345,9 @@ pub(super) fn closed_route(view: &Snapshot, service: &Service) -> Option<Problem
 
 /// A fault while the service that failed still has a problem. `keys` are those of the other problems.
 fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option<Problem> {
-    let (stack, revision, status) = (deployment.stack(), deployment.revision, &deployment.status);
+    let stack = deployment.stack();
+    let revision = deployment.revision;
+    let status = &deployment.status;
     let outcome = match status.state {
         DeploymentState::Failed => "was not rolled back",
         DeploymentState::RolledBack => "was rolled back",

@@ -85,7 +85,8 @@ impl<'v> Slot<'v> {
         if self.tasks.iter().any(serves) {
             return None;
         }
-        let (task, status) = (self.current, &self.current.status);
+        let task = self.current;
+        let status = &self.current.status;
         let blocked = |since, why| Some(Gap { since, why, is_starting: false });
         // A task that stops may hold the port or the memory that its successor needs.
         let is_stopping = |it: &&Task| it.may_run() && !view.is_lost(it);

@@ -107,7 +107,8 @@ fn problem(view: &Snapshot, data: &Data, writer: &Service, names: &str, advice: 
 }
 
 pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
-    let (volume, name) = (&*status.volume, status.volume.name());
+    let volume = &*status.volume;
+    let name = status.volume.name();
     let has_data = volume.scope == VolumeScope::PerNode || volume.copy.has_data();
     (status.services.is_empty() && has_data && !status.copies.is_empty()).then(|| {
         let text = format!("volume {name} has data, and no service mounts it");
@@ -116,7 +117,8 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
              shows where it is",
             how_to_mount(name, &volume.stack)
         );
-        let (key, kind) = (format!("{}/unused_volume", key(volume)), ProblemKind::UnusedVolume);
+        let key = format!("{}/unused_volume", key(volume));
+        let kind = ProblemKind::UnusedVolume;
         Problem { severity: Severity::Warning, ..of_volume(volume, key, kind, &text, &advice) }
     })
 }

@@ -91,7 +91,8 @@ fn failed(volume: &Volume, kind: ProblemKind, faults: &[String]) -> Option<Probl
 }
 
 fn no_backup(volume: &Volume) -> Problem {
-    let (name, key) = (volume.name(), format!("{}/no_backup", key(volume)));
+    let name = volume.name();
+    let key = format!("{}/no_backup", key(volume));
     let advice = format!(
         "run `swarm volume update --label-add swarm.backup.schedule='0 3 * * *' {name}`; this needs \
          a repository: `swarm update --backup-repository ADDRESS --backup-secret SECRET`"
@@ -103,7 +104,8 @@ fn no_backup(volume: &Volume) -> Problem {
 
 /// The schedule of any volume saves its whole group.
 fn no_schedule(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -> Option<Problem> {
-    let (volume, name) = (&*status.volume, status.volume.name());
+    let volume = &*status.volume;
+    let name = status.volume.name();
     let last = volume.activity.last_backup.as_ref().filter(|_| status.lacks_schedule())?;
     if VolumeGroup::of(view, volume).volumes.iter().any(|it| it.policy().schedule.is_some()) {
         return None;
@@ -116,7 +118,8 @@ fn no_schedule(view: &Snapshot, observed: &Observations, status: &VolumeStatus) 
 }
 
 fn no_standby(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -> Option<Problem> {
-    let (volume, name) = (&*status.volume, status.volume.name());
+    let volume = &*status.volume;
+    let name = status.volume.name();
     let age = observed.now.since(volume.meta.created_at);
     if age < USUAL_FIRST_DELAY || status.state != VolumeState::Ready || status.services.is_empty() {
         return None;
@@ -133,7 +136,8 @@ fn no_standby(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -
 }
 
 fn damage(volume: &Volume) -> Option<String> {
-    let (name, snapshot) = (volume.name(), &volume.activity.damaged_snapshot);
+    let name = volume.name();
+    let snapshot = &volume.activity.damaged_snapshot;
     (!snapshot.is_empty()).then(|| {
         format!(
             "the backups of volume {name} are damaged: snapshot {snapshot:.12} or others cannot be restored; \
@@ -151,7 +155,8 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
     let mut all = Vec::new();
     for node in view.nodes().filter(|node| node.status.state == NodeState::Ready) {
         for copy in &node.volumes {
-            let (name, mark) = (&copy.name, copy.mark);
+            let name = &copy.name;
+            let mark = copy.mark;
             let owner = view.volume_by_name(name).map(|it| it.id).or(mark.map(|it| it.volume));
             let Some(owner) = owner.and_then(|id| by_id.get(&id)) else { continue };
             let volume = &*owner.volume;

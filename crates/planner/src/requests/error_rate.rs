@@ -40,7 +40,8 @@ pub(crate) fn judge(limit: ErrorLimit, before: Tally, after: Tally) -> Finding {
     if after.error_rate() <= limit.rate() {
         return Finding::WithinLimit;
     }
-    let (lowest, earlier) = (wilson_bound(after, -Z_AFTER), before.error_rate());
+    let lowest = wilson_bound(after, -Z_AFTER);
+    let earlier = before.error_rate();
     let highest_before = match before.errors {
         // Without an error, nothing suggests that the earlier release broke the limit.
         0 => wilson_bound(before, Z_BEFORE).min(limit.rate()),
@@ -64,7 +65,8 @@ pub(crate) fn baseline_size(limit: ErrorLimit) -> u64 {
 /// The upper end of the Wilson score interval, or the lower end for a negative `z`.
 #[expect(clippy::cast_precision_loss, reason = "exact up to 2^53")]
 fn wilson_bound(tally: Tally, z: f64) -> f64 {
-    let (errors, squared) = (tally.errors as f64, z * z);
+    let errors = tally.errors as f64;
+    let squared = z * z;
     let spread = z * (errors * (1.0 - tally.error_rate()) + squared / 4.0).sqrt();
     (errors + squared / 2.0 + spread) / (tally.requests as f64 + squared)
 }
@@ -111,8 +113,8 @@ mod tests {
             Tally { requests, errors: failed.count() as u64 }
         };
         let releases = (0..1000).filter(|_| {
-            let (before, mut after) =
-                (draw(baseline_size(LIMIT), percent_before), Tally::default());
+            let before = draw(baseline_size(LIMIT), percent_before);
+            let mut after = Tally::default();
             let fails_early = (0..30).any(|_| {
                 after = after.plus(draw(10, percent_after));
                 judge(LIMIT, before, after) == Finding::FarWorse

@@ -56,7 +56,8 @@ impl RequestHistory {
     pub fn expire(&mut self, now: ClusterTime, exists: impl Fn(ServiceId, &str) -> bool) {
         self.routes.retain(|(service, address), Series { samples, .. }| {
             let within = |age: Duration| samples.partition_point(|(at, _)| now.since(*at) <= age);
-            let (recent, watched) = (within(RETENTION), within(ErrorLimit::MAX_WATCH));
+            let recent = within(RETENTION);
+            let watched = within(ErrorLimit::MAX_WATCH);
             samples.truncate(recent.max(watched.min(QUIET_SAMPLES)));
             recent > 0 || exists(*service, address)
         });
@@ -107,7 +108,8 @@ impl RequestHistory {
     /// Leaves out redirected names, whose requests reach no task.
     fn of(&self, service: &Service) -> impl Iterator<Item = &Series> {
         let redirects = service.spec.routes().into_iter().filter(|it| it.redirect_to.is_some());
-        let (redirects, service) = (Vec::from_iter(redirects.map(|it| it.address())), service.id);
+        let redirects = Vec::from_iter(redirects.map(|it| it.address()));
+        let service = service.id;
         let routes = self.routes.range((service, String::new())..);
         routes
             .take_while(move |((id, _), _)| *id == service)
@@ -148,7 +150,8 @@ mod tests {
 
     #[test]
     fn quiet_route_keeps_its_samples_for_a_long_watch() {
-        let (route, mut history) = ((ServiceId::MIN, String::new()), RequestHistory::default());
+        let route = (ServiceId::MIN, String::new());
+        let mut history = RequestHistory::default();
         for minute in 0..30 {
             history.record(route.clone(), &RequestCounts::default(), at(60 * minute));
         }

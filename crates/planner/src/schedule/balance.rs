@@ -155,7 +155,8 @@ impl<'v> Balance<'v> {
         goal: Goal,
         now: Option<ClusterTime>,
     ) -> Self {
-        let (services, totals) = (BTreeMap::new(), BTreeMap::new());
+        let services = BTreeMap::new();
+        let totals = BTreeMap::new();
         let mut balance =
             Self { view, node_set, goal, now, services, totals, moving: 0, steady_at: None };
         for service in view.services().filter(|service| !service.spec.mode.is_job()) {
@@ -381,7 +382,8 @@ impl<'v> Spread<'v> {
     /// Compares the branches of two nodes at one level; `None` if it is the same branch.
     fn compare(&self, depth: usize, nodes: [&'v Node; 2]) -> Option<(Evens<'v>, [u64; 2])> {
         let paths = nodes.map(|node| self.path(node));
-        let [source, target] = [&paths[0][..=depth], &paths[1][..=depth]];
+        let source = &paths[0][..=depth];
+        let target = &paths[1][..=depth];
         let evens = Evens::Label {
             name: self.levels[depth].name(),
             values: [source[depth], target[depth]],

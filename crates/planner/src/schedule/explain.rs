@@ -204,7 +204,8 @@ fn lacking(wanted: &Reservations, node: &Node, info: &NodeInfo) -> Vec<String> {
 fn hundredths(amount: i64, unit: i64) -> String {
     let hundredths = amount.saturating_mul(100) / unit;
     let sign = if hundredths < 0 { "-" } else { "" };
-    let (whole, rest) = (hundredths.unsigned_abs() / 100, hundredths.unsigned_abs() % 100);
+    let whole = hundredths.unsigned_abs() / 100;
+    let rest = hundredths.unsigned_abs() % 100;
     let text = format!("{sign}{whole}.{rest:02}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }

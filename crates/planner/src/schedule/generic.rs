@@ -111,7 +111,9 @@ impl Left<'_> {
 
 /// Computes the free units of one kind.
 pub(super) fn left<'n>(kind: &str, has: &'n [GenericResource], info: &NodeInfo) -> Left<'n> {
-    let (mut units, mut number, mut is_named) = (Vec::new(), 0_i64, false);
+    let mut units = Vec::new();
+    let mut number = 0_i64;
+    let mut is_named = false;
     for resource in has {
         match resource {
             GenericResource::Named { kind: of, value } if cdi::is_of_kind(kind, of) => {
@@ -169,7 +171,8 @@ mod tests {
         #[test]
         fn nothing_is_given_twice(steps in proptest::collection::vec((0..4_i64, any::<bool>()), 0..40)) {
             let has = [number("ssd", 5), unit("gpu", "a"), unit("gpu", "b"), unit("gpu", "c")];
-            let (mut info, mut held) = (NodeInfo::default(), Vec::new());
+            let mut info = NodeInfo::default();
+            let mut held = Vec::new();
             for (count, take) in steps {
                 let wanted = [number("gpu", count), number("ssd", count)];
                 match claim(&wanted, &has, &info) {

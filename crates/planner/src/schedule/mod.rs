@@ -239,7 +239,9 @@ fn confirm(
     requirements: &Requirements<'_>,
     waiting: &PendingTask,
 ) {
-    let (view, template, volumes) = (builder.view, &waiting.template, requirements.volumes);
+    let view = builder.view;
+    let template = &waiting.template;
+    let volumes = requirements.volumes;
     let mut refusals = Refusals::default();
     builder.examined += 1;
     if let Some(node) = waiting.node.and_then(|node| view.node(&node)) {
@@ -290,7 +292,8 @@ fn spread(
                 charges.add(node.id, template, given);
                 load = 1;
             }
-            let (of_service, total) = (best.of_service + load, best.total + load);
+            let of_service = best.of_service + load;
+            let total = best.total + load;
             Some(Candidate { of_service, total, ..best })
         });
         if !placed {

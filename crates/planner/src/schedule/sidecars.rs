@@ -16,7 +16,9 @@ use crate::volumes::placement::{TaskVolumes, VolumeRule, has_folders, may_have_v
 /// Gives each sidecar its primary and that node. Returns the tasks to place. The sidecars come first,
 /// because their primaries have counted on the capacity.
 pub(super) fn bind(builder: &mut PlanBuilder<'_>, waiting: Vec<PendingTask>) -> Vec<PendingTask> {
-    let (view, mut bound, mut others) = (builder.view, Vec::new(), Vec::new());
+    let view = builder.view;
+    let mut bound = Vec::new();
+    let mut others = Vec::new();
     for task in waiting {
         if task.template.spec.primary().is_none() {
             others.push(task);
@@ -38,7 +40,8 @@ pub(super) fn bind(builder: &mut PlanBuilder<'_>, waiting: Vec<PendingTask>) -> 
 
 /// Restarts a primary whose sidecars have their data on another node, as after `swarm volume move`.
 fn follow_volumes(builder: &mut PlanBuilder<'_>, primary: &Task) {
-    let (view, mut root) = (builder.view, primary);
+    let view = builder.view;
+    let mut root = primary;
     for _ in 0..MAX_CHAIN {
         let Some(next) = root.primary.and_then(|id| view.task(&id)) else { break };
         root = next.as_ref();
@@ -50,7 +53,8 @@ fn follow_volumes(builder: &mut PlanBuilder<'_>, primary: &Task) {
         && root.node != Some(node)
         && view.node(&node).is_some_and(|node| suits(&service.spec, node));
     if can_move && root.wanted() && !builder.touched(root.id) {
-        let (desired, reason) = (TaskState::Shutdown, Reason::VolumeOperation);
+        let desired = TaskState::Shutdown;
+        let reason = Reason::VolumeOperation;
         let stop = Change::SetDesired { task: root.id, desired, reason };
         builder.decide_on(root, reason, Vec::new(), vec![stop]);
     }
@@ -64,7 +68,8 @@ pub(super) fn place_primary(
     failures: &Failures,
     waiting: &PendingTask,
 ) {
-    let (view, before) = (builder.view, charges.made.len());
+    let view = builder.view;
+    let before = charges.made.len();
     volumes::place(builder, charges, failures, waiting);
     let Some(node) = charges.made.get(before).map(|(node, ..)| *node) else { return };
     let Some(service) = waiting.template.service.and_then(|id| view.service(&id)) else { return };

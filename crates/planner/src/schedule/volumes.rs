@@ -32,7 +32,8 @@ pub(super) fn is_resident(
     if awaited.is_empty() {
         return false;
     }
-    let (view, template) = (builder.view, &waiting.template);
+    let view = builder.view;
+    let template = &waiting.template;
     let home = waiting.node.or_else(|| {
         let volumes = TaskVolumes::of(view, template, waiting.slot, &builder.bindings);
         match volumes.rule {
@@ -51,7 +52,8 @@ pub(super) fn reserve(
     awaited: &BTreeMap<ServiceId, (NodeId, u64)>,
     others: &[PendingTask],
 ) {
-    let (view, retry_at) = (builder.view, builder.now.after(RESERVATION_RETRY));
+    let view = builder.view;
+    let retry_at = builder.now.after(RESERVATION_RETRY);
     for (service, (node, count)) in awaited {
         let Some((service, node)) = view.service(service).zip(view.node(node)) else { continue };
         let template = Arc::new(Template::of(service.id, service.meta.spec_version, &service.spec));
@@ -124,7 +126,8 @@ fn apart_from_members(
 }
 
 fn create_volumes(builder: &mut PlanBuilder<'_>, waiting: &PendingTask, volumes: &TaskVolumes) {
-    let (view, template) = (builder.view, &waiting.template);
+    let view = builder.view;
+    let template = &waiting.template;
     let Some(mounter) = Mounter::of_template(template) else { return };
     for mount in volumes.untracked(view) {
         if !builder.new_volumes.insert(mount.name.clone()) {
@@ -154,7 +157,9 @@ fn place_with_data(
     requirements: &Requirements<'_>,
     waiting: &PendingTask,
 ) -> bool {
-    let (view, template, volumes) = (builder.view, &waiting.template, requirements.volumes);
+    let view = builder.view;
+    let template = &waiting.template;
+    let volumes = requirements.volumes;
     let avoided = failures.many(template.service, template.spec_version, builder.now);
     let last = volumes.last_node(view, template, waiting.slot).and_then(|id| view.node(&id));
     let is_vacant = |node: &&Node| {

@@ -57,7 +57,8 @@ fn faults(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
 
 /// Why the tasks of `sidecar` cannot join those of `primary`.
 fn mismatch(sidecar: &ServiceSpec, primary: &ServiceSpec) -> Option<String> {
-    let (own, name) = (&sidecar.annotations.name, &primary.annotations.name);
+    let own = &sidecar.annotations.name;
+    let name = &primary.annotations.name;
     let joins_ipc = service_of(&sidecar.task.container()?.ipc).is_some();
     let is_shareable = [SHAREABLE, "host"].contains(&primary.task.container()?.ipc.as_str());
     let is_any_task = matches!(sidecar.mode, ServiceMode::ReplicatedJob { .. });
@@ -80,7 +81,8 @@ fn warnings(view: &Snapshot, spec: &ServiceSpec) -> Vec<String> {
     let as_primary = sidecars_of(view, spec).into_iter().map(|it| (&it.spec, spec));
     let mut warnings = Vec::new();
     for (sidecar, primary) in as_sidecar.chain(as_primary) {
-        let (own, name) = (&sidecar.annotations.name, &primary.annotations.name);
+        let own = &sidecar.annotations.name;
+        let name = &primary.annotations.name;
         if let Some((tasks, slots)) = replicas(sidecar).zip(replicas(primary))
             && tasks != slots
             && tasks > 0

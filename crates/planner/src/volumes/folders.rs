@@ -110,7 +110,8 @@ impl<'v> Home<'v> {
     }
 
     fn rule(&self, view: &Snapshot) -> VolumeRule {
-        let (location, problem) = (self.to_string(), self.problem(view));
+        let location = self.to_string();
+        let problem = self.problem(view);
         match self.node {
             Some(node) => VolumeRule::Pinned { node: node.id, location, problem },
             None => VolumeRule::Blocked(problem.unwrap_or(location)),
@@ -122,7 +123,8 @@ impl<'v> Home<'v> {
         mounter.in_slot(view, slot).iter().find_map(|mount| {
             let volume = view.volume_by_name(&mount.name).filter(|it| it.copy.has_data())?;
             let other = volume.node.filter(|it| !self.is(*it))?;
-            let (name, host) = (volume.name(), &self.host);
+            let name = volume.name();
+            let host = &self.host;
             let remedy = match self.node {
                 Some(node) if node.takes_tasks() && view.is_down(other) => {
                     format!(
@@ -243,7 +245,8 @@ pub(super) fn group_rule(
 /// Whether a user has moved the service away from the node of this task, and no update replaces the task.
 /// That happens if the deployment of the move is rolled back.
 pub(crate) fn is_left_behind(view: &Snapshot, service: &Service, task: &Task) -> bool {
-    let (spec, name) = (&service.spec, &service.spec.annotations.name);
+    let spec = &service.spec;
+    let name = &service.spec.annotations.name;
     view.folder_ties(spec.annotations.stack()).iter().any(|it| it.service == *name)
         && task.spec().force_update == spec.task.force_update
         && use_of(view, &task.template)
@@ -266,7 +269,8 @@ pub(crate) fn review(
                 && user.shared(&tie.folders).is_some_and(|it| it.is_writable)
         };
         let apart = shared_ties(view, &user).find(is_apart).map(|tie| {
-            let (other, host) = (&tie.service, &tie.hostname);
+            let other = &tie.service;
+            let host = &tie.hostname;
             format!(
                 "{home}, but it shares a folder with service {other} on {host}: {}",
                 home.way_out()
@@ -289,7 +293,8 @@ fn separate_folder(view: &Snapshot, service: &Service) -> Option<String> {
     let user = FolderUse::of_spec(&service.spec)?;
     view.folder_users(user.stack).filter(|it| it.id != service.id).find_map(|other| {
         let theirs = FolderUse::of_spec(&other.spec).filter(|it| it.needs_tie)?;
-        let (folder, home) = (user.shared(&theirs.folders)?, Home::of(view, &theirs));
+        let folder = user.shared(&theirs.folders)?;
+        let home = Home::of(view, &theirs);
         let is_common = |node: &Node| {
             suits(&service.spec, node) && suits(&other.spec, node) && home.as_ref().is_none_or(|it| it.is(node.id))
         };

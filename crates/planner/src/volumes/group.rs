@@ -27,7 +27,9 @@ impl<'v> VolumeGroup<'v> {
     pub(crate) fn of(view: &'v Snapshot, volume: &'v Volume) -> Self {
         let mut volumes = BTreeMap::from([(volume.name(), volume)]);
         let mut services = BTreeMap::new();
-        let (mut seen, mut slots, mut names) = (BTreeSet::new(), Vec::new(), vec![volume.name()]);
+        let mut seen = BTreeSet::new();
+        let mut slots = Vec::new();
+        let mut names = vec![volume.name()];
         while let Some(name) = names.pop() {
             let mut found = view.possible_users(name);
             while let Some(service) = found.pop() {
@@ -70,7 +72,8 @@ pub(super) fn members<'v>(
     let mut found: Vec<&Service> = service.map(|it| sidecars::family(view, it)).unwrap_or_default();
     // The task may have an older spec than its service, with other volumes.
     found.retain(|it| volumes.is_empty() || Some(it.id) != template.service);
-    let (mut members, mut visited) = (Vec::<&Service>::new(), 0);
+    let mut members = Vec::<&Service>::new();
+    let mut visited = 0;
     loop {
         let Some(service) = found.pop() else {
             let Some(volume) = volumes.get(visited) else { return (members, volumes) };

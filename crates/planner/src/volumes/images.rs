@@ -18,7 +18,8 @@ pub(crate) fn refusal<'v>(
     service: &Service,
     task: &Task,
 ) -> Option<(&'v Volume, &'v ImageRecord)> {
-    let (name, image) = (&service.spec.annotations.name, &task.spec().container()?.image);
+    let name = &service.spec.annotations.name;
+    let image = &task.spec().container()?.image;
     guarded(view, task).into_iter().find_map(|volume| {
         let record = volume.images.iter().find(|it| it.service == *name)?;
         record.refuses(image, service.order_of(image)).then_some((volume, record))
@@ -55,7 +56,8 @@ pub(crate) fn blocks_return<'v>(
     service: &Service,
     earlier: &ServiceSpec,
 ) -> Option<&'v Volume> {
-    let (name, image) = (&earlier.annotations.name, earlier.image());
+    let name = &earlier.annotations.name;
+    let image = earlier.image();
     let order = Some(service).filter(|it| it.spec.annotations.name == *name);
     let order = order.map(|it| it.order_of(image)).unwrap_or_default();
     newer_tasks(view, service, earlier).into_iter().find_map(|(task, volume)| {
@@ -75,7 +77,8 @@ pub(crate) fn successor<'v>(
     present: Option<&Service>,
     earlier: &ServiceSpec,
 ) -> Option<&'v str> {
-    let (name, image) = (&earlier.annotations.name, earlier.image());
+    let name = &earlier.annotations.name;
+    let image = earlier.image();
     let order = present.map(|it| it.order_of(image)).unwrap_or_default();
     let id = present.map_or(ServiceId::MIN, |it| it.id);
     written(view, id, earlier).into_keys().find_map(|data| {
@@ -92,7 +95,8 @@ pub(crate) fn newer_tasks<'v>(
     service: &Service,
     earlier: &ServiceSpec,
 ) -> Vec<(&'v Task, &'v Volume)> {
-    let (image, mut found) = (service.spec.image(), Vec::new());
+    let image = service.spec.image();
+    let mut found = Vec::new();
     if is_same_image(image, earlier.image()) {
         return found;
     }
@@ -111,7 +115,9 @@ pub(crate) fn newer_tasks<'v>(
 
 /// The end of the message of an update that stays on the `newer` image.
 pub(crate) fn retention_message(service: &Service, volume: &Volume, newer: &str) -> String {
-    let (name, volume, newer) = (&service.spec.annotations.name, volume.name(), familiar(newer));
+    let name = &service.spec.annotations.name;
+    let volume = volume.name();
+    let newer = familiar(newer);
     format!(
         "service {name} was not rolled back: volume {volume} may have changed since {newer} \
          started; `swarm service rollback {name}` goes back; a volume of plain files can have the \

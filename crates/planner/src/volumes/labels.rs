@@ -33,7 +33,8 @@ pub fn update_labels(
     set: &Labels,
     remove: &[String],
 ) -> Result<VolumeDecision, String> {
-    let (name, mut labels) = (volume.name(), volume.annotations.labels.clone());
+    let name = volume.name();
+    let mut labels = volume.annotations.labels.clone();
     if set.keys().chain(remove).any(|key| key == SCOPE_LABEL) {
         return Err(format!("label {SCOPE_LABEL} cannot be changed here: use --scope"));
     }
@@ -51,7 +52,8 @@ pub fn update_labels(
     if set.contains_key(BACKUP_SCHEDULE_LABEL) {
         warnings.extend(missing_repository(view, name, &labels.fields.policy));
     }
-    let (old, new) = (volume.policy(), &labels.fields.policy);
+    let old = volume.policy();
+    let new = &labels.fields.policy;
     if (old.auto_failover, old.standby) != (new.auto_failover, new.standby) {
         let group = VolumeGroup::of(view, volume);
         let users =
@@ -91,8 +93,8 @@ pub(super) fn follow_spec(
             (!mounts.is_empty()).then(|| Labels::from_iter(all))
         };
         let Some(after) = of(new) else { continue };
-        let (before, mut labels) =
-            (old.and_then(of).unwrap_or_default(), volume.annotations.labels.clone());
+        let before = old.and_then(of).unwrap_or_default();
+        let mut labels = volume.annotations.labels.clone();
         for key in BTreeSet::from_iter(before.keys().chain(after.keys())) {
             match after.get(key) {
                 value if value == before.get(key) => {}

@@ -96,7 +96,8 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
             (Ok(_), None) => (VolumeState::Ready, String::new()),
         };
         let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
-        let (standby_problem, volume) = (standby_problem(view, volume), Arc::clone(volume));
+        let standby_problem = standby_problem(view, volume);
+        let volume = Arc::clone(volume);
         VolumeStatus { volume, state, node, problem, services, copies, standby_problem }
     };
     view.volumes_with_prefix("").map(status).collect()
@@ -129,7 +130,8 @@ fn check_restores(volume: &Volume) -> Result<(), Fault> {
     let mut outcomes = volume.activity.outcomes.iter().rev();
     let failed = outcomes.find(|it| it.kind.switches_copy()).filter(|it| !it.error.is_empty());
     let Some(failed) = failed else { return Ok(()) };
-    let (name, kind) = (volume.name(), failed.kind.as_str());
+    let name = volume.name();
+    let kind = failed.kind.as_str();
     let message = format!(
         "volume {name} has no data, because its {kind} failed: {}; run `swarm volume {kind} --node \
          NODE {name}` again, or start empty with `swarm volume reset {name}`",
@@ -255,7 +257,8 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
 
 /// Why the node of a volume takes no tasks; `None` if it does.
 pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Option<Fault> {
-    let (name, host) = (volume.name(), hostname(node));
+    let name = volume.name();
+    let host = hostname(node);
     let start = || {
         if volume.operation().is_none() && is_pending(view, volume, view.at()) {
             return format!("wait for its automatic failover, or start {host} again");

@@ -133,7 +133,8 @@ pub(crate) fn record_slots(
         let slots = slots.iter().filter(|slot| **slot <= MAX_SLOTS);
         Vec::from_iter(slots.flat_map(|slot| own_volumes(view, service, *slot)))
     };
-    let (mut returning, mut leaving) = (volumes(kept), volumes(removed));
+    let mut returning = volumes(kept);
+    let mut leaving = volumes(removed);
     returning.retain(|it| {
         it.activity.is_retired && view.tasks_mounting(it.name()).any(|task| task.wanted())
     });
@@ -151,7 +152,8 @@ pub(crate) fn record_slots(
 /// Flips `is_retired`. Skips a volume that this plan has already changed, because the state would reject
 /// a second change.
 fn toggle_retired(builder: &mut PlanBuilder<'_>, volume: &Volume) {
-    let (view, object) = (builder.view, ObjectId::Volume(volume.id));
+    let view = builder.view;
+    let object = ObjectId::Volume(volume.id);
     // Orphaning a task also changes its volume.
     let tasks = view.tasks_mounting(volume.name()).map(|it| ObjectId::Task(it.id));
     if tasks.chain([object]).any(|it| builder.has_changed(it)) {

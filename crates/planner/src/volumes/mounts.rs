@@ -62,7 +62,8 @@ impl<'s> Mounter<'s> {
 
     /// `None` for a task without a service.
     pub(crate) fn of_template(template: &'s Template) -> Option<Self> {
-        let (annotations, task) = (&template.service_annotations, &template.spec);
+        let annotations = &template.service_annotations;
+        let task = &template.spec;
         Some(Self { id: template.service?, annotations, task, is_global: template.global })
     }
 

@@ -260,8 +260,8 @@ fn group(
         let counts = |task: &Task| task.may_run() && (is_shared || task.slot == slot);
         for task in view.tasks_of_service(&member.id).filter(|task| counts(task)) {
             let Some(node) = task.node else { continue };
-            let (held, reserved) =
-                (group.held.entry(node).or_default(), &task.spec().resources.reservations);
+            let held = group.held.entry(node).or_default();
+            let reserved = &task.spec().resources.reservations;
             *held = (
                 held.0.saturating_add(reserved.nano_cpus),
                 held.1.saturating_add(reserved.memory_bytes),
@@ -394,7 +394,8 @@ pub fn image_volumes(
              declares with `swarm volume rm`"
         ));
     }
-    let (mut changes, mut mounts) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut mounts = Vec::new();
     for mount in paths.iter().map(|path| mounter.anonymous(path, task.slot)) {
         let volume = view.volume_by_name(&mount.name).map(|it| Volume::clone(it));
         let volume = volume.unwrap_or_else(|| {

@@ -84,7 +84,8 @@ pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
     let mut volumes =
         Vec::from_iter(view.volumes_concerning(node).filter(|it| it.node == Some(node)));
     volumes.sort_by(|left, right| left.name().cmp(right.name()));
-    let (mut steps, mut covered) = (Vec::new(), BTreeSet::<VolumeId>::new());
+    let mut steps = Vec::new();
+    let mut covered = BTreeSet::<VolumeId>::new();
     for volume in volumes.into_iter().filter(|it| it.copy.has_data()) {
         let recovery = Recovery::of(view, volume).filter(|_| !covered.contains(&volume.id));
         let is_open = recovery != Some(Recovery::Standby) && !covered.contains(&volume.id);

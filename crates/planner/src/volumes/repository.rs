@@ -47,7 +47,8 @@ pub(super) fn record_damage(
                 && it.error.contains(&format!("/{}: ", volume.name()))
     };
     let has_failed_check = activity.outcome(Check).is_some_and(shows_damage);
-    let (damaged, is_ok) = (&mut activity.damaged_snapshot, outcome.error.is_empty());
+    let damaged = &mut activity.damaged_snapshot;
+    let is_ok = outcome.error.is_empty();
     match outcome.kind {
         Restore | RestoreAs if shows_damage(outcome) => damaged.clone_from(&operation.snapshot),
         Restore | RestoreAs if is_ok && !has_failed_check && *damaged == operation.snapshot => {

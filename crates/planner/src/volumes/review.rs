@@ -107,7 +107,8 @@ fn changed_scopes<'v>(
 
 /// As [`on_different_nodes`]. The managers cannot move a volume that no service has mounted yet.
 fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> String {
-    let (problem, name) = (on_different_nodes(first, second), second.0);
+    let problem = on_different_nodes(first, second);
+    let name = second.0;
     match view.volume_by_name(name) {
         Some(_) => problem,
         None => format!("{problem}; before that, run a service that mounts only volume {name}"),
@@ -117,7 +118,8 @@ fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> 
 /// The stacks `shop` and `shop_x` can both derive the name `shop_x_data`. If `shop` was first, its
 /// deployer would get the data of `shop_x`.
 fn name_clash(view: &Snapshot, spec: &ServiceSpec, name: &str) -> Option<String> {
-    let (own, other) = (spec.annotations.stack(), &view.volume_by_name(name)?.stack);
+    let own = spec.annotations.stack();
+    let other = &view.volume_by_name(name)?.stack;
     has_better_claim(name, own, other).then(|| {
         format!("volume {name} belongs to stack {other}: choose another name for the volume or the stack")
     })
@@ -152,7 +154,8 @@ impl Findings {
         scopes: &[(&Volume, VolumeScope)],
         last_warned_slot: u64,
     ) -> Self {
-        let (mut findings, mounter) = (Self::default(), Mounter::of_spec(id, spec));
+        let mut findings = Self::default();
+        let mounter = Mounter::of_spec(id, spec);
         for (data, _) in mounter
             .untracked_writes(1)
             .filter(|_| starts_first(spec) && concurrency(spec) != Some(0))
@@ -228,7 +231,8 @@ impl Findings {
 
     /// Warns of anonymous volumes whose data the tasks of a slot will not see again.
     fn anonymous(&mut self, view: &Snapshot, mounter: &Mounter<'_>, slot: u64) {
-        let (service, tracked) = (&mounter.annotations.name, mounter.in_slot(view, slot));
+        let service = &mounter.annotations.name;
+        let tracked = mounter.in_slot(view, slot);
         let is_tracked = |it: &&Mount| tracked.iter().any(|tracked| tracked.target == it.target);
         for mount in mounter.volume_mounts().filter(|it| is_anonymous(it) && !is_tracked(it)) {
             self.warnings.push(format!(

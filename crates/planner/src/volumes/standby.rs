@@ -39,7 +39,8 @@ pub(crate) fn first_round_delayed_until(
 /// Why a failover cannot use the standby copy of a volume; `None` if it can, or if none is recorded.
 pub(crate) fn standby_problem(view: &Snapshot, volume: &Volume) -> Option<String> {
     let standby = volume.activity.standby.as_ref()?;
-    let (name, host) = (volume.name(), node_name(view, standby.node));
+    let name = volume.name();
+    let host = node_name(view, standby.node);
     let is_same = |it: &&StandbyCopy| (it.node, it.taken_at) == (standby.node, standby.taken_at);
     VolumeGroup::of(view, volume).volumes.iter().find_map(|member| {
         let other = member.name();

@@ -27,7 +27,8 @@ fn a_new_service_is_admitted_as_fast_beside_many_as_beside_few() {
     let changes = Vec::from_iter((0..20_000).map(create));
     let views = [&changes[..200], &changes[..]]
         .map(|it| it.chunks(200).fold(world.view(), |view, changes| view.after(changes).unwrap()));
-    let (caller, policy) = (&Caller::local_admin(), &ConflictPolicy::default());
+    let caller = &Caller::local_admin();
+    let policy = &ConflictPolicy::default();
     // The fastest of many tries does not depend on the load of the machine.
     let mut fastest = [Duration::MAX; 2];
 

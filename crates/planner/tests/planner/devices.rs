@@ -72,7 +72,8 @@ fn update_stops_first_if_the_only_gpu_is_reserved() {
                 Some(UpdateConfig { order: UpdateOrder::StartFirst, ..Default::default() });
         });
         world.run();
-        let (old, mut together) = (world.wanted_in(service, 1).id, 0);
+        let old = world.wanted_in(service, 1).id;
+        let mut together = 0;
 
         world.update(service, |spec| spec.task.force_update += 1);
         for _ in 0..40 {

@@ -49,7 +49,8 @@ fn runs(world: &World, service: ServiceId) -> bool {
 
 fn mount(spec: &mut ServiceSpec, kind: MountKind, source: &str) {
     let TaskRuntime::Container(container) = &mut spec.task.runtime else { panic!("no container") };
-    let (source, target) = (source.to_owned(), "/data".to_owned());
+    let source = source.to_owned();
+    let target = "/data".to_owned();
     container.mounts.push(Mount { kind, source, target, ..Mount::default() });
 }
 

@@ -29,7 +29,8 @@ fn label(world: &mut World, node: NodeId, value: &str, availability: Availabilit
 /// Reduces the memory of the node.
 fn shrink(world: &mut World, node: NodeId, memory_bytes: i64) {
     let found = world.view().node(&node).expect("it is there").clone();
-    let (session, fresh) = (found.session.clone().expect("it has one"), world.session());
+    let session = found.session.clone().expect("it has one");
+    let fresh = world.session();
     let description = NodeDescription { memory_bytes, ..found.description.clone() };
     world.change(Change::OpenSession(Box::new(OpenSession {
         node,

@@ -49,7 +49,8 @@ fn each_node_names_first_failing_filter_and_cause() {
     let web = world.service_of(1, |spec| {
         spec.endpoint = host_port(80);
         let wanted = &mut spec.task.resources.reservations;
-        (wanted.nano_cpus, wanted.memory_bytes) = (1_500_000_000, 1 << 30);
+        wanted.nano_cpus = 1_500_000_000;
+        wanted.memory_bytes = 1 << 30;
         wanted.generic = vec![GenericResource::Discrete { kind: "gpu".to_owned(), value: 1 }];
         spec.task.placement.constraints = vec!["node.labels.rack == 1".to_owned()];
         let amd = Platform { os: "linux".to_owned(), architecture: "amd64".to_owned() };
@@ -109,7 +110,8 @@ fn task_does_not_conflict_with_itself() {
         spec.task.resources.reservations.nano_cpus = 3_000_000_000;
     });
     world.run();
-    let (first, other) = (world.wanted_in(web, 1), world.wanted_in(web, 2));
+    let first = world.wanted_in(web, 1);
+    let other = world.wanted_in(web, 2);
 
     let explained = verdicts(&world, first.id);
 

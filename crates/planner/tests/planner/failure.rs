@@ -44,7 +44,8 @@ fn a_failure_pauses_an_update_and_a_paused_one_does_nothing() {
 fn failures_are_tolerated_up_to_max_failure_ratio() {
     for (fails, end) in [(2, UpdateState::Completed), (3, UpdateState::Paused)] {
         for limit in [0, 5] {
-            let (max_failure_millionths, monitor) = (500_000, Duration::ZERO);
+            let max_failure_millionths = 500_000;
+            let monitor = Duration::ZERO;
             let config =
                 UpdateConfig { max_failure_millionths, monitor, ..UpdateConfig::default() };
             let (mut world, web) = running(4, config);

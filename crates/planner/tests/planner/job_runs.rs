@@ -28,7 +28,8 @@ fn cluster() -> World {
 /// A job with two tasks in each run, which restart without a delay.
 fn create(world: &mut World, mode: ServiceMode, labels: &[(&str, &str)]) -> ServiceId {
     let job = world.service_of(0, |spec| {
-        (spec.mode, spec.task.restart.delay) = (mode, Duration::ZERO);
+        spec.mode = mode;
+        spec.task.restart.delay = Duration::ZERO;
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         spec.annotations.labels = labels.collect();
     });
@@ -248,7 +249,8 @@ fn wall_clock_that_is_set_back_repeats_no_run() {
 
 #[test]
 fn update_of_a_scheduled_job_is_refused_if_its_new_constraints_leave_no_node() {
-    let (typo, any) = ("node.labels.typo==1", "node.labels.typo!=1");
+    let typo = "node.labels.typo==1";
+    let any = "node.labels.typo!=1";
     for mode in MODES {
         let mut world = cluster();
         let job = create(&mut world, mode, &[(SCHEDULE_LABEL, "0 3 * * *")]);

@@ -86,7 +86,8 @@ impl World {
     }
 
     fn happen(&mut self, what: &ClusterEvent) {
-        let (services, nodes) = (self.services(), self.nodes());
+        let services = self.services();
+        let nodes = self.nodes();
         match *what {
             ClusterEvent::Create { replicas, kind } => {
                 self.service_of(replicas, |spec| special(spec, kind));
@@ -174,7 +175,8 @@ fn special(spec: &mut ServiceSpec, kind: u8) {
             spec.update = Some(UpdateConfig { parallelism: 2, delay, ..config });
         }
         10 => {
-            let (failure_action, max_failure_millionths) = (FailureAction::Rollback, 300_000);
+            let failure_action = FailureAction::Rollback;
+            let max_failure_millionths = 300_000;
             spec.update = Some(UpdateConfig { failure_action, max_failure_millionths, ..config });
         }
         1 => spec.task.restart.condition = RestartCondition::None,
@@ -388,7 +390,8 @@ proptest! {
         for service in services {
             let counts: Vec<usize> =
                 world.nodes().iter().map(|node| world.count_on(service, *node)).collect();
-            let (min, max) = (counts.iter().min(), counts.iter().max());
+            let min = counts.iter().min();
+            let max = counts.iter().max();
             prop_assert!(max.zip(min).is_some_and(|(max, min)| max - min <= 1), "{counts:?}");
         }
     }
@@ -407,7 +410,8 @@ proptest! {
         let plan = world.step();
 
         prop_assert_eq!(plan.groups.len(), 1);
-        let (own, nodes) = (usize::try_from(own).expect("small"), 3);
+        let own = usize::try_from(own).expect("small");
+        let nodes = 3;
         prop_assert!(plan.examined <= 2 * own + nodes + 2, "{}", plan.examined);
     }
 }

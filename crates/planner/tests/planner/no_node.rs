@@ -152,7 +152,8 @@ fn rollback_of_a_paused_job_neither_stops_nor_repeats_its_earlier_run() {
         world.update(job, |spec| constrain(spec, &[TYPO]));
         assert_eq!(world.finish(job), Some(UpdateState::Paused), "{mode:?}");
         world.pass(SECOND);
-        let (state, started_at) = (UpdateState::RollbackStarted, Some(world.now));
+        let state = UpdateState::RollbackStarted;
+        let started_at = Some(world.now);
         let status = UpdateStatus { state, started_at, ..UpdateStatus::swapped() };
 
         world.change(Change::RollbackService(job, Box::new(status)));

@@ -31,7 +31,9 @@ struct Timeline {
 
 /// Plays 80 s of an update. A new task fails after it has run for `lifetime`.
 fn play(world: &mut World, web: ServiceId, lifetime: Duration) -> Timeline {
-    let (began, replicas, mut timeline) = (world.now, world.wanted(web).len(), Timeline::default());
+    let began = world.now;
+    let replicas = world.wanted(web).len();
+    let mut timeline = Timeline::default();
     world.roll(web, "web:2");
     for _ in 0..800 {
         world.settle();

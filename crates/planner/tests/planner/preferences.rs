@@ -127,7 +127,8 @@ proptest! {
         world.settle();
 
         let even = |counts: Vec<usize>| {
-            let (min, max) = (counts.iter().min().copied(), counts.iter().max().copied());
+            let min = counts.iter().min().copied();
+            let max = counts.iter().max().copied();
             max.unwrap_or(0) - min.unwrap_or(0) <= 1
         };
         prop_assert!(even(by_label(&world, web, "az").into_values().collect()));

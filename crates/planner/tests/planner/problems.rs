@@ -161,7 +161,8 @@ fn tasks_of_a_service_make_one_problem() {
             "unhealthy",
             |_| {},
             |world, web| {
-                let (task, err) = (world.wanted(web)[0].id, format!("{UNHEALTHY}: exit 1"));
+                let task = world.wanted(web)[0].id;
+                let err = format!("{UNHEALTHY}: exit 1");
                 let status = TaskStatus { state: Running, err, ..TaskStatus::default() };
                 let status = TaskStatus { unhealthy: true, revision: 1, ..status };
                 world.observe(task, status).expect("the report is taken");
@@ -228,7 +229,8 @@ fn dead_node_is_the_cause_of_its_services_and_of_those_that_wait_for_them() {
     });
     world.run();
 
-    let (found, key) = (world.problems(), format!("node/{ssd}"));
+    let found = world.problems();
+    let key = format!("node/{ssd}");
     let causes = Vec::from_iter(found.iter().map(|it| (it.object.as_str(), it.cause.as_ref())));
     let cause = Some(&key);
     assert_eq!(causes, [("w1", None), ("agent", cause), ("db", cause), ("shop", cause)]);
@@ -249,7 +251,8 @@ fn dependency_without_a_task_is_the_cause_of_an_unhealthy_service() {
         world.problems().into_iter().find(|it| it.kind == Unhealthy).map(|it| it.cause)
     };
 
-    let (task, err) = (world.wanted(api)[0].id, format!("{UNHEALTHY}: exit 1"));
+    let task = world.wanted(api)[0].id;
+    let err = format!("{UNHEALTHY}: exit 1");
     let status = TaskStatus { state: TaskState::Running, err, ..TaskStatus::default() };
     let status = TaskStatus { unhealthy: true, revision: 1, ..status };
     world.observe(task, status).expect("the report is taken");
@@ -286,7 +289,8 @@ fn nodes_and_the_cluster_have_problems() {
         ),
         (
             |_, node, observed| {
-                (observed.voters, observed.unreachable) = (5, [(node, "a:2377".into())].into());
+                observed.voters = 5;
+                observed.unreachable = [(node, "a:2377".into())].into();
             },
             (ManagerUnreachable, Fault, "do not reach its manager"),
         ),
@@ -356,7 +360,8 @@ fn failed_and_hanging_runs_are_problems() {
     let at = |hours: u32| World::new(0).now.before(hours * HOUR);
     let running = JobStatus { iteration: 1, last_execution: at(4), ..JobStatus::default() };
     let ended = |outcome, failures| {
-        let (ended_at, succeeded_at) = (at(2).latest_wall(), at(4).latest_wall());
+        let ended_at = at(2).latest_wall();
+        let succeeded_at = at(4).latest_wall();
         let run = RunResult { iteration: 1, outcome, ended_at, failures, succeeded_at };
         JobStatus { last_run: Some(run), ..running }
     };

@@ -61,7 +61,8 @@ fn proxy_runs_on_every_node_from_the_first_route_to_the_last() {
 #[test]
 fn tasks_are_replaced_only_to_join_or_leave_the_network() {
     let (mut world, _) = routed();
-    let (api, traefik) = (world.service(2), proxy(&world).id);
+    let api = world.service(2);
+    let traefik = proxy(&world).id;
     world.run();
     assert_eq!(joined(&world, api), 0);
 
@@ -111,8 +112,10 @@ fn public_name_of_the_page_needs_the_proxy() {
 fn users_may_only_restart_the_proxy() {
     use ProxyRefusal::{Name, Removal, Update};
     let (mut world, web) = routed();
-    let (view, proxy) = (world.view(), proxy(&world));
-    let (network, web) = (view.proxy_network().unwrap(), view.service(&web).unwrap());
+    let view = world.view();
+    let proxy = proxy(&world);
+    let network = view.proxy_network().unwrap();
+    let web = view.service(&web).unwrap();
     let update = |service: &Service, edit: &dyn Fn(&mut ServiceSpec)| {
         let mut spec = service.spec.clone();
         spec.task.force_update += 1;

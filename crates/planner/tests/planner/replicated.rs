@@ -146,7 +146,9 @@ fn come_and_go(world: &mut World, service: ServiceId, count: usize) {
             is_move: false,
             earlier_starts: Vec::new(),
         };
-        let (desired, reason, message) = (TaskState::Shutdown, Reason::TaskEnded, String::new());
+        let desired = TaskState::Shutdown;
+        let reason = Reason::TaskEnded;
+        let message = String::new();
         let changes = vec![
             Change::CreateTask(Box::new(new)),
             Change::SetDesired { task, desired, reason },

@@ -266,7 +266,8 @@ fn with_a_window_only_the_attempts_within_it_count() {
 /// Otherwise a restart whose delay exceeds the window would never count.
 #[test]
 fn the_window_begins_when_a_task_starts() {
-    let (delay, window) = (Duration::from_secs(30), Duration::from_secs(10));
+    let delay = Duration::from_secs(30);
+    let window = Duration::from_secs(10);
     let policy = RestartPolicy { max_attempts: 1, delay, window, ..RestartPolicy::default() };
     let (mut world, web) = running(policy);
 
@@ -287,7 +288,8 @@ fn attempts_made_after_a_clock_was_put_back_do_not_fill_the_window() {
     let window = Duration::from_secs(60);
     let policy = RestartPolicy { max_attempts: 2, window, ..when(RestartCondition::Any) };
     let (mut world, web) = running(policy);
-    let (right, ahead) = (world.now, world.now.after(Duration::from_secs(2 * 3600)));
+    let right = world.now;
+    let ahead = world.now.after(Duration::from_secs(2 * 3600));
     world.now = ahead;
     world.apply(Vec::new());
     world.now = right;

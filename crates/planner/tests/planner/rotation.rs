@@ -39,7 +39,8 @@ impl Shop {
     fn service(&mut self, mode: ServiceMode, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
         let version = self.version;
         let id = self.world.service_of(0, |spec| {
-            (spec.mode, spec.task.restart.delay) = (mode, Duration::ZERO);
+            spec.mode = mode;
+            spec.task.restart.delay = Duration::ZERO;
             let TaskRuntime::Container(container) = &mut spec.task.runtime else { return };
             let name = NAME.to_owned();
             match version {
@@ -125,11 +126,13 @@ fn new_version(world: &mut World, is_secret: bool) -> (ObjectId, Change) {
     let annotations = Annotations { name: NAME.to_owned(), ..Annotations::default() };
     let meta = Meta::default();
     if is_secret {
-        let (id, spec) = (world.id(), SecretSpec { annotations, ..SecretSpec::default() });
+        let id = world.id();
+        let spec = SecretSpec { annotations, ..SecretSpec::default() };
         let secret = objects::secret(id, spec);
         return (ObjectId::Secret(id), Change::CreateSecret(Box::new(secret)));
     }
-    let (id, spec) = (world.id(), ConfigSpec { annotations, ..ConfigSpec::default() });
+    let id = world.id();
+    let spec = ConfigSpec { annotations, ..ConfigSpec::default() };
     (ObjectId::Config(id), Change::CreateConfig(Box::new(Config { id, meta, spec })))
 }
 

@@ -65,7 +65,8 @@ impl Pair {
 
     /// The number of running tasks of `app` in a running task of the same slot and node.
     fn joined(&self) -> usize {
-        let (primaries, sidecars) = (self.world.wanted(self.vpn), self.world.wanted(self.app));
+        let primaries = self.world.wanted(self.vpn);
+        let sidecars = self.world.wanted(self.app);
         let joined = sidecars.iter().filter(|it| {
             primaries.iter().any(|primary| {
                 (Some(primary.id), primary.slot, primary.node) == (it.primary, it.slot, it.node)
@@ -252,7 +253,9 @@ fn chain_and_job_run_on_the_node_of_the_first_primary() {
     let third = pair.world.service_of(1, |spec| join(spec, "app"));
     let job = pair.world.service_of(1, |spec| {
         join(spec, "vpn");
-        (spec.mode, spec.update, spec.rollback) = (JOB, None, None);
+        spec.mode = JOB;
+        spec.update = None;
+        spec.rollback = None;
         spec.task.restart.condition = RestartCondition::OnFailure;
     });
     pair.run();
@@ -312,7 +315,8 @@ fn job_with_a_target_joins_only_that_task() {
         let target = world.wanted_in(vpn, slot).id;
         let debug = |world: &mut World, name: &str| {
             let job = world.service_of(1, |spec| {
-                (spec.mode, spec.annotations.name) = (JOB, name.to_owned());
+                spec.mode = JOB;
+                spec.annotations.name = name.to_owned();
                 join(spec, "vpn");
                 crate::deployments::container(spec).target_task = Some(target);
             });

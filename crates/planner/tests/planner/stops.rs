@@ -96,7 +96,8 @@ fn run_that_is_cut_off_is_repeated_only_if_its_policy_allows_a_retry() {
 fn global_run_stays_interrupted_when_its_node_is_removed() {
     let mut world = World::new(2);
     let job = world.service_of(1, |it| {
-        (it.mode, it.task.restart) = (ServiceMode::GlobalJob, policies()[0].clone())
+        it.mode = ServiceMode::GlobalJob;
+        it.task.restart = policies()[0].clone();
     });
     world.run();
     let node = world.wanted(job)[0].node.expect("it runs");

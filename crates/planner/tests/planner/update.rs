@@ -210,7 +210,8 @@ fn a_change_of_placement_keeps_tasks_whose_node_satisfies_it() {
 
 #[test]
 fn the_next_slot_waits_for_the_delay_and_the_end_for_the_monitor() {
-    let (delay, monitor) = (3 * SECOND, 2 * SECOND);
+    let delay = 3 * SECOND;
+    let monitor = 2 * SECOND;
     let config = UpdateConfig { delay, monitor, ..UpdateConfig::default() };
     let (mut world, web) = running(2, config);
     let began = world.now;

@@ -132,7 +132,8 @@ impl World {
 
     /// As [`Self::step`], but the state may reject groups because a port or address is in use.
     pub(crate) fn try_step(&mut self) -> (Plan, Vec<Refusal>) {
-        let (view, mut refusals) = (self.view(), Vec::new());
+        let view = self.view();
+        let mut refusals = Vec::new();
         self.dirty.set_clock_ahead(self.clock_ahead);
         self.dirty.set_requests(Arc::clone(&self.requests));
         let plan = round(&view, &mut self.dirty, &mut self.planner_ids, self.now);

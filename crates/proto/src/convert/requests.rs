@@ -14,7 +14,8 @@ mirror!(RequestWatch { baseline: filled, has_ended: same, warning: same } as {
 
 impl From<&RequestCounts> for v1::RequestCounts {
     fn from(it: &RequestCounts) -> Self {
-        let (tally, latency) = (filled::enc(&it.tally), it.latency.to_vec());
+        let tally = filled::enc(&it.tally);
+        let latency = it.latency.to_vec();
         Self { tally, latency, latency_sum_us: it.latency_sum_us }
     }
 }

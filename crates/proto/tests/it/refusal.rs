@@ -61,7 +61,8 @@ fn a_snapshot_of_a_newer_level_is_refused_before_the_rest_is_read() {
 #[test]
 fn a_snapshot_begins_with_its_only_header() {
     let header = Record::Header(SnapshotHeader::default());
-    let (mut once, mut twice) = (Vec::new(), Vec::new());
+    let mut once = Vec::new();
+    let mut twice = Vec::new();
     RecordEncoder::new().push(&header, &mut once);
     twice.extend([once.clone(), once].concat());
     let mut decoder = RecordDecoder::new();

@@ -35,7 +35,8 @@ impl Raft {
     /// Starts pre-votes while the leader refuses connections. Stops at a heartbeat, a new term, or the
     /// election timeout.
     pub(crate) async fn campaign_early(&self) -> Result<(), Fatal<Types>> {
-        let (me, followed) = (self.0.member, self.present_vote());
+        let me = self.0.member;
+        let followed = self.present_vote();
         // No leader is known, so an election has already started.
         let Some((leader, member)) = self.0.leader() else { return Ok(()) };
         // Of two candidates in one term, openraft prefers the higher id. So that one goes first.

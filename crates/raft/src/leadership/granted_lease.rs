@@ -33,7 +33,8 @@ impl GrantedLease {
     pub(crate) fn new(raft: OpenRaft) -> Self {
         // If openraft's own lease is longer, openraft waits for it too.
         let spread = rand::random_range(0.33..0.66);
-        let (granted, shortened) = (watch::Sender::new(None), Notify::new());
+        let granted = watch::Sender::new(None);
+        let shortened = Notify::new();
         Self {
             granted,
             shortened,

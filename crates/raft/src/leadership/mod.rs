@@ -85,7 +85,8 @@ impl HeartbeatMode {
 impl LeadershipWatcher {
     /// Runs until raft ends or the owner drops it.
     pub(crate) async fn run(mut self) {
-        let (mut quorum_lost, mut tenure) = (None, None::<Tenure>);
+        let mut quorum_lost = None;
+        let mut tenure = None::<Tenure>;
         loop {
             let metrics = self.metrics.borrow_and_update().clone();
             self.publish_members(&metrics);
@@ -93,7 +94,8 @@ impl LeadershipWatcher {
                 self.fault.raise(StopReason::Raft(fatal.to_string()));
                 break;
             }
-            let (resigned, lease) = (self.transfer.borrow_and_update().resigned, self.lease.get());
+            let resigned = self.transfer.borrow_and_update().resigned;
+            let lease = self.lease.get();
             let (found, expires) = match assess(&metrics, lease, self.incarnation) {
                 (Leadership::Leader { term, .. }, _) if resigned == Some(term) => {
                     (Leadership::NoQuorum, None)
@@ -130,7 +132,8 @@ impl LeadershipWatcher {
         if let Some(ended) = before.filter(|it| it.term != term) {
             self.lease.deposed(ended);
         }
-        let (tenure, now) = (before.filter(|it| it.term == term), Instant::now());
+        let tenure = before.filter(|it| it.term == term);
+        let now = Instant::now();
         if !found.is_leader() {
             return tenure;
         }

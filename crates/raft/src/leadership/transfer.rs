@@ -112,7 +112,8 @@ impl Raft {
         let failed = || MembershipError::NotLeader { leader: None };
         let (transferee, term) = self.drain(to, deadline).await.ok_or_else(failed)?;
         self.0.transfer.send_modify(|it| it.resigned = Some(term));
-        let (raft, mut leadership) = (self.0.raft.clone(), self.leadership());
+        let raft = self.0.raft.clone();
+        let mut leadership = self.leadership();
         // A task, because openraft must learn of the resignation even if the caller gives up.
         drop(self.spawn(async move {
             // Step down first: voters elect the transferee before the lease expires.

@@ -71,7 +71,8 @@ pub(super) fn finish(opened: Opened) -> Result<Opened, OpenError> {
 
     state.push(entry);
     state.durable(size);
-    (state.vote, state.committed) = (Some(vote), Some(id));
+    state.vote = Some(vote);
+    state.committed = Some(id);
     tracing::warn!(
         epoch = manifest.get().epoch,
         "this member is a cluster of its own from here on"

@@ -157,7 +157,8 @@ fn open_checked(store: &StoreOptions) -> Result<Opened, OpenError> {
     let seal = Seal { sealer: store.sealer.clone(), store: manifest.get().store };
     let tree = SledStore::open(&store.tree(), store.disk.clone(), seal)?;
     // sled has locked its file, so no other process uses the write-ahead log.
-    let (disk, sealer) = (store.disk.clone(), store.sealer.clone());
+    let disk = store.disk.clone();
+    let sealer = store.sealer.clone();
     let mut wal = Wal::open(&store.wal(), disk, sealer, manifest.get().wal)?;
     let mut promised = manifest.get().clone();
     if let Some(PendingWrites { puts, last }) = wal.take() {
@@ -185,7 +186,8 @@ fn sync_found(
         if last.map(|last| last.id) > manifest.last.map(|last| last.id) {
             manifest.last = last;
         }
-        (manifest.vote, manifest.wal) = (state.vote, wal.next());
+        manifest.vote = state.vote;
+        manifest.wal = wal.next();
     })?;
     Ok(())
 }
@@ -217,7 +219,8 @@ where
 {
     let (requests, inbox) = mpsc::channel(MAX_QUEUED_REQUESTS);
     let shared = std::sync::Arc::new(Shared::default());
-    let (log_fault, db) = (store.fault.clone(), store.tree().join("db"));
+    let log_fault = store.fault.clone();
+    let db = store.tree().join("db");
     let (send_manifest, manifest) = tokio::sync::oneshot::channel();
     let theirs = shared.clone();
     let prepare = move || {
@@ -249,8 +252,8 @@ fn load(tree: &SledStore, manifest: &Manifest) -> Result<(Tag, LogState), OpenEr
     }
     let tail = load_entries(tree, manifest, &mut state)?;
     if state.last < manifest.last.map(|last| last.id) {
-        let (found, wanted) =
-            (format_log_id(state.last), format_log_id(manifest.last.map(|last| last.id)));
+        let found = format_log_id(state.last);
+        let wanted = format_log_id(manifest.last.map(|last| last.id));
         return Err(damaged(tree, format!("it ends at {found}, but {wanted} was acknowledged")));
     }
     state.committed = committed(tree)?;

@@ -166,7 +166,8 @@ impl SledStore {
         let clear = put_entry(entry, after).encode_to_vec();
         let count = clear.len().div_ceil(CHUNK).max(1);
         let chunks = u32::try_from(count).unwrap_or(u32::MAX);
-        let (mut tag, mut size) = (Tag::default(), 0);
+        let mut tag = Tag::default();
+        let mut size = 0;
         for (chunk, clear) in (0..chunks).zip(clear.chunks(CHUNK)) {
             let position = self.seal.position(entry.log_id, chunk, chunks);
             let sealed = self.seal.sealer.seal(&position, clear);
@@ -272,7 +273,8 @@ fn unopened(path: &Path, error: sled::Error) -> OpenError {
 
 impl Seal {
     fn position(&self, id: LogId, chunk: u32, chunks: u32) -> RecordPosition {
-        let (kind, term) = (Kind::LogEntry, id.leader_id.term);
+        let kind = Kind::LogEntry;
+        let term = id.leader_id.term;
         RecordPosition { store: self.store, kind, index: id.index, term, chunk, chunks }
     }
 }
@@ -309,7 +311,8 @@ impl Entries<'_> {
         let (index, chunk) = parse_key(&found).ok_or(Broken::Key)?;
         let (term, rest) = value.split_first_chunk().ok_or(Broken::Part { index })?;
         let (chunks, sealed) = rest.split_first_chunk().ok_or(Broken::Part { index })?;
-        let (term, chunks) = (u64::from_be_bytes(*term), u32::from_be_bytes(*chunks));
+        let term = u64::from_be_bytes(*term);
+        let chunks = u32::from_be_bytes(*chunks);
         Ok(Some(Row { index, chunk, term, chunks, sealed: sealed.to_vec() }))
     }
 

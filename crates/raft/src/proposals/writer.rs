@@ -153,7 +153,8 @@ mod tests {
         for _ in 0..32 {
             let queue = Arc::new(ProposalQueue::new(Limits::default()));
             let (answer, answered) = oneshot::channel();
-            let (group, since) = (create("queued", b""), Instant::now());
+            let group = create("queued", b"");
+            let since = Instant::now();
             let proposal = PendingProposal { group, size: 1, since, led: None, answer };
             queue.push(Lane::Control, proposal).unwrap();
 

@@ -123,7 +123,8 @@ pub(crate) fn vote_request(message: v1::RequestVote) -> Result<VoteRequest<Types
 }
 
 pub(crate) fn put_vote_result(answer: &VoteResponse<Types>) -> Response {
-    let (vote, last) = (Some(put_vote(answer.vote)), answer.last_log_id.map(put_log_id));
+    let vote = Some(put_vote(answer.vote));
+    let last = answer.last_log_id.map(put_log_id);
     Response::Vote(v1::VoteResult { vote, last, granted: answer.vote_granted })
 }
 

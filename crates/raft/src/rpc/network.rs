@@ -100,7 +100,8 @@ impl RaftNetworkV2<Types> for Client {
                 None => appends.next().await?,
                 Some(due) => this.next_append(&mut appends, due).await?,
             };
-            let (sent_at, last) = (Instant::now(), append.entries.last().map(|it| it.log_id));
+            let sent_at = Instant::now();
+            let last = append.entries.last().map(|it| it.log_id);
             let answer = this.append(append).await;
             let is_outside_quorum =
                 last.is_some() && last <= this.network.log.committed() && !this.has_callers();
@@ -180,8 +181,10 @@ impl Client {
         if *self.network.heartbeats.borrow() == HeartbeatMode::Paused {
             return Err(failed(&RpcError::Unreachable("this leader has no quorum".into())));
         }
-        let (prev, last) = (entries.prev_log_id, entries.last_log_id());
-        let (is_heartbeat, lease) = (entries.entries.is_empty(), self.network.lease.get());
+        let prev = entries.prev_log_id;
+        let last = entries.last_log_id();
+        let is_heartbeat = entries.entries.is_empty();
+        let lease = self.network.lease.get();
         // A leader with a stalled disk sends no heartbeats, so that the followers elect a new leader.
         if is_heartbeat && self.network.log.is_stalled(lease) {
             return Err(failed(&RpcError::Unreachable("the disk of this leader hangs".into())));

@@ -118,7 +118,8 @@ impl Peers {
         request: Request,
         time_limit: Duration,
     ) -> Result<Response, RpcError> {
-        let (member, request) = (self.present(to, member), self.request(to, request));
+        let member = self.present(to, member);
+        let request = self.request(to, request);
         let answered = timeout(time_limit, self.transport.call(&member, request)).await;
         if let Ok(Err(RpcError::Unreachable(_))) = &answered {
             // The member may be back at its listed address. If not, it announces itself again.

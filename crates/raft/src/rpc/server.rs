@@ -92,7 +92,8 @@ impl RaftService {
             Request::Ready(()) if self.raft.is_complete() => Response::Done(()),
             Request::Ready(()) => done(Err(MembershipError::Busy { retry_after: RETRY_AFTER })),
             Request::MovedTo(addr) => {
-                let (moved, deadline) = (Member { node: caller, addr }, Instant::now() + TIMEOUT);
+                let moved = Member { node: caller, addr };
+                let deadline = Instant::now() + TIMEOUT;
                 done(self.raft.follow_address(message.from, moved, deadline).await)
             }
             request => {
@@ -218,7 +219,8 @@ impl RaftService {
     }
 
     pub(super) fn check_receiver(&self, epoch: u64, to: u64) -> Result<(), Status> {
-        let (own, me) = (self.raft.peers().epoch(), self.raft.peers().me());
+        let own = self.raft.peers().epoch();
+        let me = self.raft.peers().me();
         if epoch != own {
             let text = format!("this manager is in epoch {own}, not {epoch}");
             return Err(Status::failed_precondition(text));
@@ -287,7 +289,8 @@ impl raft_server::Raft for RaftService {
     ) -> Result<tonic::Response<Self::ReplicateStream>, Status> {
         let caller = caller(&request)?;
         let end = tokio::time::sleep(MAX_LIFETIME);
-        let (service, mut requests) = (self.clone(), request.into_inner());
+        let service = self.clone();
+        let mut requests = request.into_inner();
         // The first request may take longer to arrive, as in a unary call.
         let first = requests.message().await?;
         let first = [Ok(first.ok_or_else(|| Status::invalid_argument("the stream is empty"))?)];

@@ -81,7 +81,8 @@ impl RaftService {
     /// The vote of this member if it has applied the entries of the snapshot. That happens when the
     /// sender did not wait for the end of an earlier transfer.
     async fn has_applied(&self, leader: Vote, meta: &SnapshotMeta) -> Result<Option<Vote>, Status> {
-        let (raft, last) = (self.raft.openraft(), meta.last_log_id);
+        let raft = self.raft.openraft();
+        let last = meta.last_log_id;
         if last.is_none() || raft.metrics().borrow_watched().last_applied < last {
             return Ok(None);
         }

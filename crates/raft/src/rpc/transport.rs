@@ -84,7 +84,8 @@ impl Dial {
     ) -> Self {
         let connect: Arc<Connect> = Arc::new(connect);
         Self(Arc::new(move |state| -> Arc<dyn Transport> {
-            let (channels, streams) = (Mutex::default(), Mutex::default());
+            let channels = Mutex::default();
+            let streams = Mutex::default();
             Arc::new(GrpcTransport { connect: connect.clone(), state, channels, streams })
         }))
     }

@@ -110,7 +110,8 @@ pub(super) fn write(
 /// Maximum size of a snapshot of this state.
 pub(super) fn length(state: &Snapshot) -> u64 {
     let mut encoder = RecordEncoder::new();
-    let (mut clear, mut bytes) = (Vec::new(), 0);
+    let mut clear = Vec::new();
+    let mut bytes = 0;
     for record in state.records() {
         encoder.push(&record, &mut clear);
         bytes += clear.len() as u64;
@@ -141,7 +142,8 @@ impl SnapshotWriter {
         let id = snapshot_id(&meta.snapshot_id).map_err(io::Error::other)?;
         let file = disk.create(path)?;
         disk.append(&file, path, &MAGIC)?;
-        let (path, disk) = (path.to_path_buf(), disk.clone());
+        let path = path.to_path_buf();
+        let disk = disk.clone();
         // A file has one key, also during a key rotation.
         let seal = Seal { sealer: seal.sealer.as_it_is(), store: seal.store };
         let position = SnapshotPosition::new(&seal, &id, meta);

@@ -168,7 +168,9 @@ impl Snapshots {
         let _lock = self.lock().await;
         meta.snapshot_id = hex(&rand::random::<[u8; 16]>());
         let temporary = self.temporary(&meta.snapshot_id);
-        let (this, target, described) = (self.clone(), temporary.clone(), meta.clone());
+        let this = self.clone();
+        let target = temporary.clone();
+        let described = meta.clone();
         let began = Instant::now();
         self.run_on_thread(move || {
             let Inner { disk, seal, closing, .. } = &*this.0;
@@ -254,7 +256,8 @@ impl Snapshots {
             self.adopt(&path, meta).await?;
             return Ok(state);
         }
-        let (this, expected) = (self.clone(), meta.clone());
+        let this = self.clone();
+        let expected = meta.clone();
         let read = self.run_on_thread(move || {
             let id = snapshot_id(&expected.snapshot_id)?;
             let read = file::read(&received.path, &this.0.seal, &id, &expected)?;
@@ -282,7 +285,9 @@ impl Snapshots {
         }
         let path = self.path(&meta);
         if *temporary != *path {
-            let (disk, from, to) = (self.0.disk.clone(), temporary.to_path_buf(), path.clone());
+            let disk = self.0.disk.clone();
+            let from = temporary.to_path_buf();
+            let to = path.clone();
             let renamed = self.run_on_thread(move || disk.rename(&from, &to)).await?;
             renamed.map_err(StopReason::disk("rename", &path))?;
         }
@@ -301,14 +306,16 @@ impl Snapshots {
     }
 
     pub(super) async fn remove(&self, path: &Path) -> Result<(), StopReason> {
-        let (disk, target) = (self.0.disk.clone(), path.to_path_buf());
+        let disk = self.0.disk.clone();
+        let target = path.to_path_buf();
         let removed = self.run_on_thread(move || disk.remove(&target)).await?;
         removed.map_err(StopReason::disk("remove", path))
     }
 
     fn hold(&self, path: PathBuf, meta: SnapshotMeta) -> io::Result<Current> {
         let file = Arc::new(File::open(&path)?);
-        let (size, key) = (file.metadata()?.len(), file::key_of(&file)?);
+        let size = file.metadata()?.len();
+        let key = file::key_of(&file)?;
         let file =
             SnapshotFile { path, file, seal: self.0.seal.clone(), state: Restored::default() };
         Ok(Current { meta, file, size, key })

@@ -120,11 +120,14 @@ impl Snapshots {
         self.discard_partial().await?;
         let path = self.temporary(&hex(&rand::random::<[u8; 16]>()));
         let (disk, seal) = self.parts();
-        let (disk, seal, described, target) =
-            (disk.clone(), seal.clone(), meta.clone(), path.clone());
+        let disk = disk.clone();
+        let seal = seal.clone();
+        let described = meta.clone();
+        let target = path.clone();
         let out =
             self.run_on_thread(move || SnapshotWriter::create(&target, &disk, &seal, &described));
-        let (out, digest) = (out.await?, begin_digest(&meta));
+        let out = out.await?;
+        let digest = begin_digest(&meta);
         let partial = PartialSnapshot {
             meta,
             out: None,
@@ -195,8 +198,10 @@ impl IncomingSnapshot {
         let meta = partial.meta.clone();
         let id = snapshot_id(&meta.snapshot_id).map_err(TransferError::invalid)?;
         let (disk, seal) = snapshots.parts();
-        let (disk, seal) = (disk.clone(), seal.clone());
-        let (source, to) = (partial.path.clone(), snapshots.path(&meta));
+        let disk = disk.clone();
+        let seal = seal.clone();
+        let source = partial.path.clone();
+        let to = snapshots.path(&meta);
         let target = to.clone();
         let finished = snapshots.run_on_thread(move || {
             out.finish().map_err(StopReason::disk("write", &source))?;

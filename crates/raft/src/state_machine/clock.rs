@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn time_continues_slower_until_a_late_wall_clock_has_caught_up() {
-        let (start, ahead) = (Instant::now(), RIGHT.after(2 * HOUR));
+        let start = Instant::now();
+        let ahead = RIGHT.after(2 * HOUR);
         let mut last = reading(start, 0, 0, ahead);
         assert_eq!(last.cluster_time(), ahead, "of another leader");
 

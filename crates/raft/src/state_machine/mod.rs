@@ -51,7 +51,8 @@ impl StateMachine {
     ) -> Self {
         let (meta, state) = found.unwrap_or_default();
         let publisher = Arc::new(Publisher::new(state.snapshot(), backlog, fault.clone()));
-        let (applied, membership) = (meta.last_log_id, meta.last_membership);
+        let applied = meta.last_log_id;
+        let membership = meta.last_membership;
         Self { state, applied, membership, snapshots, publisher, fault }
     }
 
@@ -112,7 +113,8 @@ impl RaftStateMachine<Types> for StateMachine {
             last_membership: self.membership.clone(),
             snapshot_id: String::new(),
         };
-        let (snapshots, fault) = (self.snapshots.clone(), self.fault.clone());
+        let snapshots = self.snapshots.clone();
+        let fault = self.fault.clone();
         Builder { meta, state: self.state.snapshot(), snapshots, fault }
     }
 
@@ -124,7 +126,8 @@ impl RaftStateMachine<Types> for StateMachine {
         let (meta, file) = snapshot;
         let installed = self.snapshots.install(meta.clone(), file).await;
         self.state = installed.map_err(|reason| failed(&self.fault, reason))?;
-        (self.applied, self.membership) = (meta.last_log_id, meta.last_membership);
+        self.applied = meta.last_log_id;
+        self.membership = meta.last_membership;
         self.publisher.replace(self.state.snapshot());
         Ok(())
     }

@@ -53,7 +53,8 @@ impl Publisher {
     /// Publishes the state after an entry.
     pub(crate) fn publish(&self, snapshot: Snapshot, batch: Arc<Batch>, check: Option<HashCheck>) {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
-        (current.snapshot, current.check) = (snapshot, check);
+        current.snapshot = snapshot;
+        current.check = check;
         // An error means that there is no watcher.
         let _ = current.batches.send(batch);
     }

@@ -15,7 +15,8 @@ use crate::{Lane, Limits, MembershipError, Options, ProposeError, Raft};
 async fn a_member_moves_to_another_address() {
     let mut cluster = Cluster::of(3, 26, Limits::default()).await;
     let leader = cluster.leader().await;
-    let (moved, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let moved = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.kill(moved).await;
 
     cluster.raft(other).readdress(node(moved), addr(7), soon()).await.unwrap();
@@ -36,8 +37,8 @@ async fn two_members_have_a_quorum_again_after_one_moved() {
     let stays = cluster.leader().await;
     let moves = 1 - stays;
     cluster.kill(moves).await;
-    let (group, deadline) =
-        (create("uncommitted", b""), Instant::now() + Duration::from_millis(200));
+    let group = create("uncommitted", b"");
+    let deadline = Instant::now() + Duration::from_millis(200);
     let written = cluster.raft(stays).propose(Lane::Control, group, deadline).await;
     assert!(matches!(written, Err(ProposeError::Unknown { .. })), "{written:?}");
     let options = Options { addr: addr(7), ..cluster.options(moves) };

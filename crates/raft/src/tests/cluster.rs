@@ -54,14 +54,17 @@ pub(super) struct Net {
 impl Net {
     fn seeded(seed: u64) -> Arc<Self> {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
-        let (servers, faults) = (Mutex::default(), Mutex::default());
+        let servers = Mutex::default();
+        let faults = Mutex::default();
         Arc::new(Self { servers, faults, random, carried: AtomicUsize::default() })
     }
 
     /// Loses and duplicates that many messages per thousand, and delays all by up to `delay`.
     pub(super) fn weather(&self, lost: u32, twice: u32, delay: Duration) {
         let mut faults = self.faults.lock().unwrap();
-        (faults.lost, faults.twice, faults.delay) = (lost, twice, delay);
+        faults.lost = lost;
+        faults.twice = twice;
+        faults.delay = delay;
     }
 
     /// Cuts off each transfer of a snapshot after that many parts.
@@ -221,9 +224,12 @@ impl Cluster {
     /// A cluster with one voter for each of these disks.
     pub(super) async fn on(disks: Vec<Disk>, seed: u64, limits: Limits) -> Self {
         let home = tempfile::tempdir().unwrap();
-        let (net, rafts, election) = (Net::seeded(seed), Vec::new(), None);
+        let net = Net::seeded(seed);
+        let rafts = Vec::new();
+        let election = None;
         let mut this = Self { net, rafts, limits, election, disks, home };
-        let (first, disk) = (Arc::unwrap_or_clone(create("founding", b"")), this.disk(0));
+        let first = Arc::unwrap_or_clone(create("founding", b""));
+        let disk = this.disk(0);
         let founder = Raft::bootstrap_on(disk, this.options(0), sealer(), first).await.unwrap();
         this.serve(0, founder);
         for number in 1..this.disks.len() {

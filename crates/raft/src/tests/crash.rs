@@ -38,7 +38,8 @@ fn victim() {
         let raft = if round == "0" { found(settings).await } else { reopen(settings).await };
         let mut writers = tokio::task::JoinSet::new();
         for writer in 0..WRITERS {
-            let (raft, round) = (raft.clone(), round.clone());
+            let raft = raft.clone();
+            let round = round.clone();
             writers.spawn(async move {
                 for number in 0.. {
                     let name = format!("r{round}-w{writer}-n{number}");
@@ -67,7 +68,8 @@ fn kill_one(dir: &Path, round: u64, random: &mut StdRng) -> BTreeMap<String, u64
     let mut note = |line: String| {
         // The kill may cut the last line.
         let mut words = line.split_once("acknowledged ").unwrap_or_default().1.split(' ');
-        let (name, version) = (words.next(), words.next().and_then(|it| it.parse().ok()));
+        let name = words.next();
+        let version = words.next().and_then(|it| it.parse().ok());
         name.zip(version).map(|(name, version)| acknowledged.insert(name.into(), version))
     };
     while note(lines.next().expect("the victim ended by itself").unwrap()).is_none() {}
@@ -90,7 +92,8 @@ async fn nothing_acknowledged_is_lost_by_a_kill() {
     let rounds = std::env::var("SWARM_CRASH_ROUNDS").ok().and_then(|it| it.parse().ok());
     let rounds: u64 = rounds.unwrap_or(3);
     let random = &mut StdRng::seed_from_u64(5);
-    let (mut dir, mut all) = (tempfile::tempdir().unwrap(), BTreeMap::new());
+    let mut dir = tempfile::tempdir().unwrap();
+    let mut all = BTreeMap::new();
     // On a slow disk, few writes are acknowledged in a round, so there are more rounds.
     for round in 0..rounds + ROUNDS_A_STORE {
         if round >= rounds && all.len() > WRITERS {
@@ -98,7 +101,8 @@ async fn nothing_acknowledged_is_lost_by_a_kill() {
         }
         let round = round % ROUNDS_A_STORE;
         if round == 0 {
-            (dir, all) = (tempfile::tempdir().unwrap(), BTreeMap::new());
+            dir = tempfile::tempdir().unwrap();
+            all = BTreeMap::new();
         }
         let acknowledged = kill_one(dir.path(), round, random);
         all.extend(acknowledged.clone());

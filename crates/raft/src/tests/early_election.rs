@@ -59,7 +59,8 @@ async fn a_leader_asks_for_no_votes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_late_answer_to_an_earlier_append_does_not_shorten_the_lease() {
     let cluster = Cluster::of(1, 85, Limits::default()).await;
-    let (lease, first) = (cluster.raft(0).granted_lease(), tokio::time::Instant::now());
+    let lease = cluster.raft(0).granted_lease();
+    let first = tokio::time::Instant::now();
 
     lease.grant(first + Duration::from_millis(1), Duration::from_secs(600));
     lease.grant(first, Duration::ZERO);
@@ -72,7 +73,8 @@ async fn the_late_answer_to_an_earlier_append_does_not_shorten_the_lease() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_follower_votes_within_the_lease_of_a_leader_whose_connections_are_reset() {
     let (cluster, old, followers) = without_timers(82).await;
-    let (term, lease) = (cluster.raft(old).info().term, cluster.raft(old).0.lease.get());
+    let term = cluster.raft(old).info().term;
+    let lease = cluster.raft(old).0.lease.get();
     let before_last_append = Instant::now();
     write_to_all(&cluster, old).await;
 

@@ -84,7 +84,8 @@ async fn a_killed_leader_is_replaced_and_returns() {
 async fn next_leader_sends_only_missing_entries() {
     let mut cluster = Cluster::of(3, 13, Limits::default()).await;
     let old = cluster.leader().await;
-    let (entries, size) = (40, 50_000);
+    let entries = 40;
+    let size = 50_000;
     for number in 0..entries {
         cluster.put(old, &format!("large-{number}"), &vec![b'x'; size]).await;
     }
@@ -95,7 +96,8 @@ async fn next_leader_sends_only_missing_entries() {
     cluster.kill(old).await;
     cluster.put((old + 1) % 3, "after", b"").await;
 
-    let (log, carried) = (entries * size, cluster.net.carried() - before);
+    let log = entries * size;
+    let carried = cluster.net.carried() - before;
     assert!(carried < log / 10, "{carried} bytes for a log of {log}");
     cluster.end().await;
 }
@@ -115,7 +117,8 @@ async fn a_partitioned_leader_is_replaced_and_returns() {
 
     cluster.isolate(&[old]);
     let lost = {
-        let (raft, lease) = (cluster.raft(old).clone(), Instant::now() + Duration::from_secs(1));
+        let raft = cluster.raft(old).clone();
+        let lease = Instant::now() + Duration::from_secs(1);
         tokio::spawn(async move { raft.propose(Lane::Control, create("lost", b""), lease).await })
     };
     eventually("the old leader gives up", || !leads(&cluster, old)).await;
@@ -262,7 +265,8 @@ async fn a_member_whose_disk_hangs_refuses_requests_when_64_wait() {
     let cluster = Cluster::on(vec![Disk::seen_by(gate.clone())], 14, Limits::default()).await;
     let raft = cluster.raft(0);
     let server = RaftService::new(raft.clone());
-    let (vote, last) = (Vote::new_committed(9, 9), raft.0.log.last());
+    let vote = Vote::new_committed(9, 9);
+    let last = raft.0.log.last();
     let entries =
         AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
     let request = Request::from(Append { entries, has_quorum: true, lease: Duration::ZERO });
@@ -316,7 +320,8 @@ async fn transfer_passes_over_a_member_that_has_just_ended() {
 async fn lost_transfer_is_followed_by_an_election() {
     let cluster = Cluster::of(2, 18, Limits::default()).await;
     let old = cluster.leader().await;
-    let (raft, term) = (cluster.raft(old), cluster.raft(old).info().term);
+    let raft = cluster.raft(old);
+    let term = cluster.raft(old).info().term;
 
     raft.0.transfer.send_modify(|it| it.resigned = Some(term));
     raft.openraft().trigger().transfer_leader(0).await.unwrap();
@@ -423,8 +428,10 @@ async fn a_group_is_written_only_in_the_term_it_depends_on() {
 async fn partitioned_follower_forgets_its_leader_and_keeps_its_term() {
     let cluster = Cluster::of(3, 31, Limits::default()).await;
     let leader = cluster.leader().await;
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (raft, term) = (cluster.raft(follower), cluster.raft(leader).info().term);
+    let follower = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
+    let raft = cluster.raft(follower);
+    let term = cluster.raft(leader).info().term;
     eventually("it knows that it votes", || raft.votes()).await;
 
     cluster.isolate(&[follower]);
@@ -450,7 +457,8 @@ async fn a_follower_respects_the_lease_in_the_appends_of_its_leader() {
     eventually("it knows that it votes", || raft.votes()).await;
     cluster.isolate(&[follower]);
     cluster.net.reset(follower, other);
-    let (term, has_stood) = (raft.info().term, || cluster.net.resets(follower, other) > 0);
+    let term = raft.info().term;
+    let has_stood = || cluster.net.resets(follower, other) > 0;
     let grant = |lease| raft.granted_lease().grant(tokio::time::Instant::now(), lease);
     let request = put_vote_request(&VoteRequest::new(Vote::new(term + 9, 9), raft.0.log.last()));
     let request = raft.peers().request(raft.peers().me(), request);

@@ -76,7 +76,8 @@ async fn members_of_the_old_cluster_are_refused() {
     cluster.put(leader, "theirs", b"2").await;
     cluster.put(0, "ours", b"3").await;
 
-    let (ours, theirs) = (cluster.raft(0), cluster.raft(leader));
+    let ours = cluster.raft(0);
+    let theirs = cluster.raft(leader);
     for (from, to) in [(ours, theirs), (theirs, ours)] {
         for member in [old, to.info().member] {
             let request = from.peers().request(member, Request::Status(()));
@@ -144,7 +145,8 @@ async fn a_crash_at_any_step_leaves_the_old_cluster_or_the_forced_one() {
         cluster.kill(number).await;
     }
     let home = tempfile::tempdir().unwrap();
-    let (mut before, mut after) = (0, 0);
+    let mut before = 0;
+    let mut after = 0;
     for steps in 0.. {
         let mut forced = None;
         for (round, again) in [i64::MAX, steps, 3, 6].into_iter().enumerate() {

@@ -82,7 +82,8 @@ async fn a_follower_with_a_full_disk_does_not_block_writes() {
     let (cluster, disks) = cluster(3, 72).await;
     let leader = cluster.leader().await;
     let term = cluster.raft(leader).info().term;
-    let (full, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let full = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
 
     disks[full].leave(FreeSpace::None);
     until(cluster.raft(full).free_space(), |free_space| *free_space == FreeSpace::None).await;
@@ -121,7 +122,8 @@ struct SmallDisk(tempfile::TempDir);
 impl SmallDisk {
     fn new(size: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (kind, size) = (Some("tmpfs"), format!("size={size}"));
+        let kind = Some("tmpfs");
+        let size = format!("size={size}");
         mount(kind, dir.path(), kind, MsFlags::empty(), Some(size.as_str())).unwrap();
         Self(dir)
     }

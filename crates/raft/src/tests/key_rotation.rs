@@ -105,7 +105,8 @@ async fn a_member_that_is_sent_a_snapshot_can_change_its_key_meanwhile() {
     cluster.raft(0).reseal(&rotating()).await.unwrap();
     cluster.net.break_snapshots(13);
     cluster.join(1).await;
-    let (newcomer, files) = (cluster.raft(1).clone(), cluster.dir(1).join("snapshots"));
+    let newcomer = cluster.raft(1).clone();
+    let files = cluster.dir(1).join("snapshots");
     let rotates = tokio::spawn(async move {
         let came = || std::fs::read_dir(&files).unwrap().next().is_some();
         eventually("something came", came).await;
@@ -150,7 +151,8 @@ async fn a_rotation_ends_if_its_last_entry_is_replaced() {
     eventually("all entries are applied", || applied().is_some_and(is_last)).await;
     let leader = cluster.raft(0).peers().me();
     cluster.kill(0).await;
-    let (raft, applied) = (cluster.raft(1), applied());
+    let raft = cluster.raft(1);
+    let applied = applied();
     let id = |term, ahead| {
         LogId::new(LeaderId { term, node_id: leader }, applied.unwrap().index + ahead)
     };
@@ -165,7 +167,8 @@ async fn a_rotation_ends_if_its_last_entry_is_replaced() {
     };
     append(200, &[id(200, 1)], applied).await;
 
-    let (new_key, replacement) = (rotating(), [id(100, 1), id(300, 2)]);
+    let new_key = rotating();
+    let replacement = [id(100, 1), id(300, 2)];
     let rotation = tokio::time::timeout_at(soon().into(), raft.reseal(&new_key));
     let (rotated, ()) = tokio::join!(rotation, append(300, &replacement, Some(id(300, 2))));
 

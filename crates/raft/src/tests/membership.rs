@@ -22,7 +22,9 @@ async fn members_come_and_go_while_others_write() {
     let stop = Arc::new(AtomicBool::new(false));
     let written = Arc::new(AtomicUsize::new(0));
     let writer = {
-        let (raft, stop, written) = (cluster.raft(0).clone(), stop.clone(), written.clone());
+        let raft = cluster.raft(0).clone();
+        let stop = stop.clone();
+        let written = written.clone();
         tokio::spawn(async move {
             while !stop.load(Ordering::Relaxed) {
                 let number = written.load(Ordering::Relaxed);
@@ -62,7 +64,8 @@ async fn the_store_of_a_voter_can_be_opened_again() {
     let mut cluster = Cluster::of(1, 27, Limits::default()).await;
     cluster.join(1).await;
     let ready = |cluster: &Cluster| {
-        let (peers, id) = (cluster.raft(0).peers().clone(), cluster.raft(1).info().member);
+        let peers = cluster.raft(0).peers().clone();
+        let id = cluster.raft(1).info().member;
         let member = Member { node: node(1), addr: addr(1) };
         async move { peers.call(id, &member, Request::Ready(()), Duration::from_secs(2)).await }
     };
@@ -112,7 +115,8 @@ async fn leadership_is_transferred_before_an_election_timeout() {
 async fn a_chosen_member_becomes_the_leader() {
     let cluster = Cluster::of(3, 36, Limits::default()).await;
     let old = cluster.leader().await;
-    let (next, other) = ((old + 1) % 3, (old + 2) % 3);
+    let next = (old + 1) % 3;
+    let other = (old + 2) % 3;
 
     let refused = cluster.raft(other).transfer_leadership(node(7), soon()).await;
     cluster.raft(other).transfer_leadership(node(next), soon()).await.unwrap();
@@ -126,7 +130,8 @@ async fn a_chosen_member_becomes_the_leader() {
 async fn a_change_without_a_quorum_is_refused_and_changes_nothing() {
     let mut cluster = Cluster::of(3, 24, Limits::default()).await;
     let leader = cluster.leader().await;
-    let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
+    let dead = (leader + 1) % 3;
+    let alive = (leader + 2) % 3;
     cluster.kill(dead).await;
     eventually("it is missed", || cluster.raft(leader).info().reachable.len() == 2).await;
 
@@ -235,7 +240,8 @@ async fn a_request_for_another_member_is_refused() {
 
     let cluster = Cluster::of(1, 28, Limits::default()).await;
     let raft = cluster.raft(0);
-    let (server, me) = (RaftService::new(raft.clone()), raft.info().member);
+    let server = RaftService::new(raft.clone());
+    let me = raft.info().member;
     let group = create("forged", b"");
     let group = Some(group.as_ref().into());
     let propose = Request::Propose(Propose { is_status: false, group, timeout_ms: 5000 });
@@ -389,7 +395,8 @@ async fn a_restored_leader_refuses_members_with_newer_entries() {
     assert!(applied(0) > applied(1), "how much either has does not tell");
     cluster.net.heal();
 
-    let (number, member) = (cluster.raft(1).info().member, Member { node: node(1), addr: addr(1) });
+    let number = cluster.raft(1).info().member;
+    let member = Member { node: node(1), addr: addr(1) };
     let asked = cluster.raft(0).add(number, member, soon()).await;
     assert!(matches!(asked, Err(MembershipError::Ahead { .. })), "{asked:?}");
     cluster.end().await;

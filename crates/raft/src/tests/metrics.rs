@@ -25,7 +25,8 @@ async fn a_commit_that_is_cut_off_is_not_counted() {
     let mut tries = 0..20;
     let (old, before) = loop {
         let old = cluster.leader().await;
-        let (raft, led) = (cluster.raft(old), *cluster.raft(old).leadership().borrow());
+        let raft = cluster.raft(old);
+        let led = *cluster.raft(old).leadership().borrow();
         cluster.put(old, "counted", b"").await;
         let before = figure(raft, "swarm_raft_commit_seconds_count");
 
@@ -111,7 +112,8 @@ async fn every_election_is_counted_once_by_all() {
         let more = || changes(cluster.raft(*other)).saturating_sub(before);
         eventually("the next leader is seen", || more() > 0).await;
         // Read in this order, because there may be another election between the two.
-        let (more, elections) = (more(), cluster.raft(*other).info().term - term);
+        let more = more();
+        let elections = cluster.raft(*other).info().term - term;
         assert!(more <= elections, "{more} changes in {elections} terms");
     }
     cluster.end().await;

@@ -47,7 +47,8 @@ impl Recorder {
 /// Checks that every write is synced before a later step depends on it: an acknowledgement, the
 /// manifest, a reused write-ahead log, the name of a snapshot, or the removal of its entries.
 fn assert_ordered(steps: &[(Step, PathBuf)]) {
-    let (mut dirty, mut unnamed) = (BTreeSet::new(), BTreeSet::new());
+    let mut dirty = BTreeSet::new();
+    let mut unnamed = BTreeSet::new();
     for (step, path) in steps {
         let waiting = dirty.iter().find(|dirty: &&PathBuf| match step {
             Step::Acknowledge => ["db", "manifest", "wal"].iter().any(|it| dirty.ends_with(it)),

@@ -20,7 +20,8 @@ async fn followers_get_an_entry_before_the_sync_of_the_leader_but_do_not_apply_i
     let disks = gates.iter().map(|gate| Disk::seen_by(gate.clone())).collect();
     let cluster = Cluster::on(disks, 72, Limits::default()).await;
     let leader = cluster.leader().await;
-    let (follower, absent) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let absent = (leader + 2) % 3;
     (0..3).for_each(|number| cluster.stop_election_timer(number));
     cluster.isolate(&[absent]);
     cluster.put(leader, "before", b"").await;
@@ -71,7 +72,8 @@ async fn on_doomed_disks(seed: u64) -> (Cluster, [Arc<Doomed>; 3]) {
 async fn a_leader_that_lost_an_entry_after_sending_it_does_not_continue_its_term() {
     let (mut cluster, doomed) = on_doomed_disks(73).await;
     let old = cluster.leader().await;
-    let (term, before) = (cluster.raft(old).info().term, cluster.raft(old).0.log.last());
+    let term = cluster.raft(old).info().term;
+    let before = cluster.raft(old).0.log.last();
 
     doomed[old].gate.set(true);
     cluster.put(old, "lost", b"").await;
@@ -132,7 +134,8 @@ async fn leader_that_crashes_behind_its_commit_index_starts_again() {
 async fn follower_that_was_restored_from_an_image_gets_its_lost_entries() {
     let mut cluster = Cluster::of(3, 75, Limits::default()).await;
     let leader = cluster.leader().await;
-    let (follower, image) = ((leader + 1) % 3, cluster.dir(9));
+    let follower = (leader + 1) % 3;
+    let image = cluster.dir(9);
     cluster.kill(follower).await;
     copy(&cluster.dir(follower), &image);
     cluster.start(follower).await;

@@ -4,7 +4,8 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_store_has_the_state_in_another_epoch() {
-    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let old = tempfile::tempdir().unwrap();
+    let new = tempfile::tempdir().unwrap();
     let raft = found(options(old.path())).await;
     for number in 0..20 {
         put(&raft, &format!("n{number}"), &[7; 500]).await;
@@ -19,7 +20,8 @@ async fn a_restored_store_has_the_state_in_another_epoch() {
     restored.shutdown().await;
 
     let reopened = reopen(options(new.path())).await;
-    let (info, now) = (reopened.info(), reopened.read(soon()).await.unwrap());
+    let info = reopened.info();
+    let now = reopened.read(soon()).await.unwrap();
     assert_eq!((info.epoch, info.members.len(), info.voters.len()), (77, 1, 1), "{info:?}");
     assert!(now.applied() > state.applied(), "{} after {}", now.applied(), state.applied());
     assert_eq!(get(&now, "n19"), Some(vec![7; 500]));

@@ -91,7 +91,8 @@ async fn a_member_is_added_over_a_slow_line() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_is_added_is_sent_the_log_once() {
     let mut cluster = Cluster::of(1, 66, Limits::default()).await;
-    let (entries, size) = (100, 20_000);
+    let entries = 100;
+    let size = 20_000;
     for number in 0..entries {
         cluster.put(0, &format!("large-{number}"), &vec![b'x'; size]).await;
     }
@@ -101,7 +102,8 @@ async fn a_member_that_is_added_is_sent_the_log_once() {
     cluster.add(1).await;
 
     // Without the hint in a conflict, each guess at the end of the log would send half a megabyte.
-    let (log, carried) = (entries * size, cluster.net.carried() - before);
+    let log = entries * size;
+    let carried = cluster.net.carried() - before;
     assert!((log..log * 5 / 4).contains(&carried), "{carried} bytes for a log of {log}");
     cluster.end().await;
 }

@@ -175,7 +175,8 @@ async fn a_member_that_first_writes_its_own_snapshot_starts_no_election() {
 async fn assert_catches_up_without_election(compaction: Duration) {
     let mut cluster = Cluster::of(3, 16, limits()).await;
     let leader = cluster.leader().await;
-    let (behind, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let behind = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let absent = cluster.raft(behind).info().last;
     cluster.kill(behind).await;
     fill(&cluster, leader, 0, absent).await;
@@ -248,7 +249,8 @@ async fn compaction_continues_after_a_snapshot_of_the_same_entries() {
     cluster.put(0, "before", b"1").await;
     let raft = cluster.raft(0);
     raft.reseal(&sealer()).await.unwrap();
-    let (before, files) = (raft.info().snapshot, cluster.dir(0).join("snapshots"));
+    let before = raft.info().snapshot;
+    let files = cluster.dir(0).join("snapshots");
 
     let new_key = rotating();
     let (rotated, ()) = tokio::join!(raft.reseal(&new_key), async {
@@ -309,7 +311,8 @@ async fn the_log_is_dropped_up_to_the_end_of_a_snapshot_that_is_being_sent() {
     for number in 0..4 {
         cluster.put(0, &format!("first-{number}"), &[7; 1_000]).await;
     }
-    let (raft, snapshots) = (cluster.raft(0), cluster.raft(0).snapshots());
+    let raft = cluster.raft(0);
+    let snapshots = cluster.raft(0).snapshots();
     eventually("a snapshot of a log that is whole", || snapshots.get().is_some()).await;
     let (meta, _) = snapshots.get().unwrap();
     let end = meta.last_log_id.unwrap().index;
@@ -417,7 +420,8 @@ async fn a_snapshot_that_was_taken_already_is_not_taken_again() {
 }
 
 fn offer(vote: Vote, meta: &SnapshotMeta) -> Part {
-    let (vote, snapshot) = (Some(put_vote(vote)), Some(put_snapshot(meta)));
+    let vote = Some(put_vote(vote));
+    let snapshot = Some(put_snapshot(meta));
     Part::Offer(SnapshotOffer { vote, snapshot, skipped_chunks: 0 })
 }
 
@@ -445,7 +449,8 @@ async fn parts_of_two_snapshots_are_refused() {
         eventually("another one", || cluster.raft(0).info().snapshot > before).await;
         snapshots.push(parts(cluster.raft(0)).await);
     }
-    let [first, second] = [&snapshots[0], &snapshots[1]];
+    let first = &snapshots[0];
+    let second = &snapshots[1];
     let ends = [first.len() - 1, second.len() - 1];
     let mixed: [Vec<&Part>; 6] = [
         first[..1].iter().chain(&second[1..]).collect(),
@@ -457,7 +462,8 @@ async fn parts_of_two_snapshots_are_refused() {
     ];
     cluster.join(1).await;
     let raft = cluster.raft(1).clone();
-    let (peers, server) = (raft.peers(), RaftService::new(raft.clone()));
+    let peers = raft.peers();
+    let server = RaftService::new(raft.clone());
     let install = async |parts: &[&Part]| {
         let parts = parts.iter().map(|part| Ok(peers.part(peers.me(), (*part).clone())));
         server.receive(futures::stream::iter(parts.collect::<Vec<_>>())).await

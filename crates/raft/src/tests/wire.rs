@@ -64,7 +64,8 @@ async fn test_host(home: &std::path::Path, root: &RootCa, number: usize) -> Test
 async fn only_managers_may_call_the_raft_service() {
     let home = tempfile::tempdir().unwrap();
     let root = RootCa::generate(Timestamp::now()).unwrap();
-    let [a, b] = [test_host(home.path(), &root, 0).await, test_host(home.path(), &root, 1).await];
+    let a = test_host(home.path(), &root, 0).await;
+    let b = test_host(home.path(), &root, 1).await;
     let sealers: [Sealer; 2] = [sealer(), sealer()];
     let [first, second] = sealers;
     let group = std::sync::Arc::unwrap_or_clone(create("founding", b""));
@@ -130,7 +131,8 @@ async fn a_snapshot_larger_than_any_message_arrives() {
     const LIMIT: usize = 200 << 10;
     let home = tempfile::tempdir().unwrap();
     let root = RootCa::generate(Timestamp::now()).unwrap();
-    let [a, b] = [test_host(home.path(), &root, 0).await, test_host(home.path(), &root, 1).await];
+    let a = test_host(home.path(), &root, 0).await;
+    let b = test_host(home.path(), &root, 1).await;
     let group = std::sync::Arc::unwrap_or_clone(create("founding", b""));
     let founder = Raft::bootstrap(a.options, sealer(), group).await.unwrap();
     let joiner = Raft::join(b.options, sealer(), 1).await.unwrap();
@@ -141,7 +143,8 @@ async fn a_snapshot_larger_than_any_message_arrives() {
     for name in &names {
         put(&founder, name, &[7; EACH]).await;
     }
-    let (all, raft) = (founder.info().applied, founder.openraft());
+    let all = founder.info().applied;
+    let raft = founder.openraft();
     raft.trigger().snapshot().await.unwrap();
     // openraft ignores a purge until it knows the snapshot.
     let known = || raft.metrics().borrow_watched().snapshot.map(|last| last.index);

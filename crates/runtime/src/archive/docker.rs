@@ -90,7 +90,8 @@ fn check_name(path: &str, member: &Member) -> Result<(), BadArchive> {
     let hex = file.strip_suffix(".json").unwrap_or(file);
     let announced = format!("sha256:{hex}");
     if is_hex(hex) && announced != member.digest {
-        let (what, found) = (path.to_owned(), member.digest.clone());
+        let what = path.to_owned();
+        let found = member.digest.clone();
         return Err(BadArchive::Mismatch { what, found, announced });
     }
     Ok(())

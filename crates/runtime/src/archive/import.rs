@@ -55,7 +55,8 @@ pub(crate) async fn read(
 }
 
 fn document(wanted: &Import, layer: &str) -> Value {
-    let (created, platform) = (Timestamp::now().to_string(), &wanted.platform);
+    let created = Timestamp::now().to_string();
+    let platform = &wanted.platform;
     let mut document = json!({
         "created": created,
         "os": platform.os,

@@ -100,7 +100,8 @@ pub(crate) async fn receive(
     space: &FreeSpace,
     limits: ArchiveLimits,
 ) -> Result<Spool, Error> {
-    let (dir, space) = (directory(space)?, space.clone());
+    let dir = directory(space)?;
+    let space = space.clone();
     stream::read(source, move |pieces| sort(pieces, dir, &space, limits)).await
 }
 

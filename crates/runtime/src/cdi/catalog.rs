@@ -38,7 +38,8 @@ impl Catalog {
 
     /// The edits for these devices, in the order of their use. The common edits of a file come once.
     pub(super) fn edits(&self, devices: &[&CdiDevice]) -> Vec<&Edits> {
-        let (mut edits, mut files) = (Vec::new(), BTreeSet::new());
+        let mut edits = Vec::new();
+        let mut files = BTreeSet::new();
         for it in devices {
             let key = (it.kind.clone(), it.name.clone());
             let Some((index, device)) = self.definitions.get(&key) else { continue };
@@ -52,7 +53,8 @@ impl Catalog {
     }
 
     fn add_dir(&mut self, dir: &Path) {
-        let (mut own, mut twice) = (Definitions::new(), BTreeSet::new());
+        let mut own = Definitions::new();
+        let mut twice = BTreeSet::new();
         for path in self.paths(dir) {
             let file = match File::read(&path) {
                 Ok(file) => file,
@@ -64,7 +66,8 @@ impl Catalog {
             for (index, device) in file.devices.iter().enumerate() {
                 let key = (file.kind.clone(), device.name.clone());
                 if let Some(why) = device.fault() {
-                    let ((kind, name), path) = (&key, path.display());
+                    let (kind, name) = &key;
+                    let path = path.display();
                     self.warn(format!("CDI device {kind}={name} in {path} is not used: {why}"));
                     self.definitions.remove(&key);
                 } else if own.insert(key.clone(), (self.files.len(), index)).is_some() {
@@ -76,7 +79,8 @@ impl Catalog {
         self.definitions.extend(own);
         for key in twice {
             self.definitions.remove(&key);
-            let ((kind, name), dir) = (key, dir.display());
+            let (kind, name) = key;
+            let dir = dir.display();
             self.warn(format!("CDI device {kind}={name} is not used: {dir} defines it twice"));
         }
     }

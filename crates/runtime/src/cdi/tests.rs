@@ -44,8 +44,10 @@ fn one(kind: &str, edits: &Value) -> String {
 #[test]
 fn gpu_with_several_names_counts_once_and_broken_files_hide_nothing() {
     let root = tempfile::tempdir().unwrap();
-    let (rdt, plain) = (json!({ "intelRdt": { "closID": "a" } }), json!({ "env": ["A=1"] }));
-    let (rdt, twice) = (one("a.io/rdt", &rdt), one("a.io/twice", &plain));
+    let rdt = json!({ "intelRdt": { "closID": "a" } });
+    let plain = json!({ "env": ["A=1"] });
+    let rdt = one("a.io/rdt", &rdt);
+    let twice = one("a.io/twice", &plain);
     let files = [("a.yaml", "{"), ("n.yaml", NVIDIA), ("r.json", &*rdt), ("notes.txt", "{")];
     let first = folder(root.path(), "etc", &files);
     let files = [("n.yaml", NVIDIA), ("t.json", &*twice), ("u.json", &*twice)];

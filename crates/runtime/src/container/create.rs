@@ -115,7 +115,8 @@ impl Runtime {
 
     /// How to mount the root file system; `None` when there is none.
     pub(crate) async fn mounts(&self, id: &str) -> Result<Option<Vec<Mount>>, Error> {
-        let (snapshotter, key) = (self.options.snapshotter.clone(), id.to_owned());
+        let snapshotter = self.options.snapshotter.clone();
+        let key = id.to_owned();
         let request = MountsRequest { snapshotter, key };
         let found = rpc("get mounts", RPC_TIMEOUT, self.link.snapshots().mounts(request)).await;
         Ok(found.or_absent()?.map(|found| found.mounts))

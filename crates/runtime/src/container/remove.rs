@@ -75,7 +75,8 @@ impl Runtime {
     }
 
     pub(super) async fn remove_snapshot(&self, id: &str) -> Result<(), Error> {
-        let (snapshotter, key) = (self.options.snapshotter.clone(), id.to_owned());
+        let snapshotter = self.options.snapshotter.clone();
+        let key = id.to_owned();
         let request = RemoveSnapshotRequest { snapshotter, key };
         let removed =
             rpc("remove snapshot", RPC_TIMEOUT * 3, self.link.snapshots().remove(request)).await;

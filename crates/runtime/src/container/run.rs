@@ -75,7 +75,8 @@ impl Runtime {
             self.mount_subpaths(id, &extension).await?;
             // Each earlier start has a deadline, so this wait ends.
             let permit = self.starts.acquire(&extension.stack).await;
-            let (runtime, id) = (self.clone(), id.to_owned());
+            let runtime = self.clone();
+            let id = id.to_owned();
             let begun = async move {
                 let _held = (turn, permit);
                 runtime.begin(&id, &record, task.is_some(), permitted).await
@@ -247,7 +248,8 @@ impl Runtime {
                 // A daemon that was killed in the midst of this left the shim without a process.
                 process => process.map(|ended| list::exit(ended.exit_status, ended.exited_at)),
             };
-            let (runtime, id) = (self.clone(), id.to_owned());
+            let runtime = self.clone();
+            let id = id.to_owned();
             let reaped = async move {
                 let _turn = turn;
                 runtime.make_room().await;

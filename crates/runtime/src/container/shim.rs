@@ -54,7 +54,9 @@ mod tests {
 
     #[test]
     fn only_the_shims_of_this_container_are_meant() {
-        let (namespace, id, address) = ("swarm".into(), "one".into(), "/run/c.sock".into());
+        let namespace = "swarm".into();
+        let id = "one".into();
+        let address = "/run/c.sock".into();
         let shim = Shim { namespace, id, address };
         let is = |line: &str| shim.is(line.replace(' ', "\0").as_bytes());
 

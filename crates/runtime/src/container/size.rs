@@ -56,7 +56,8 @@ impl Runtime {
 
     /// The name of the snapshot below another one; empty below the first layer of an image.
     async fn parent_snapshot(&self, snapshot: &str) -> Result<String, Error> {
-        let (snapshotter, key) = (self.options.snapshotter.clone(), snapshot.to_owned());
+        let snapshotter = self.options.snapshotter.clone();
+        let key = snapshot.to_owned();
         let request = StatSnapshotRequest { snapshotter, key };
         let found = rpc("stat snapshot", RPC_TIMEOUT, self.link.snapshots().stat(request)).await?;
         Ok(found.info.unwrap_or_default().parent)

@@ -117,7 +117,8 @@ impl BlobFile {
 
     /// Hands the blob to containerd, unless it is there. It is on the disk when this returns.
     pub(crate) async fn store(mut self, link: &Link, labels: &Labels) -> Result<(), Error> {
-        let (digest, size) = (self.digest.clone(), self.size);
+        let digest = self.digest.clone();
+        let size = self.size;
         let upload = Upload { digest: &digest, size, labels };
         if let Some(folder) = super::folder(link).await? {
             let blobs = folder.join(BLOBS);

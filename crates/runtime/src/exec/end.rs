@@ -61,7 +61,8 @@ impl Name {
     pub(super) async fn exit(self) -> Result<u32, Error> {
         let mut away = None;
         loop {
-            let (container_id, exec_id) = (self.id.clone(), self.exec.clone());
+            let container_id = self.id.clone();
+            let exec_id = self.exec.clone();
             let request = WaitRequest { container_id, exec_id };
             let waited = rpc("wait", ROUND, self.runtime.link.tasks().wait(request)).await;
             match waited.or_absent() {
@@ -124,7 +125,8 @@ impl Name {
 
     /// Removes what containerd holds of a command that ended.
     async fn delete(&self) -> Result<(), Error> {
-        let (container_id, exec_id) = (self.id.clone(), self.exec.clone());
+        let container_id = self.id.clone();
+        let exec_id = self.exec.clone();
         let request = DeleteProcessRequest { container_id, exec_id };
         let mut tasks = self.runtime.link.tasks();
         let deleted = rpc("delete a command", RPC_TIMEOUT, tasks.delete_process(request)).await;

@@ -22,7 +22,8 @@ impl Runtime {
         if config.args.is_empty() {
             return Err(bad("has no command".into()));
         }
-        let (id, spec) = (record.id.as_str(), record.spec.unwrap_or_default());
+        let id = record.id.as_str();
+        let spec = record.spec.unwrap_or_default();
         let mut spec: Value =
             serde_json::from_slice(&spec.value).map_err(|why| bad(why.to_string()))?;
         let identity = match config.user.as_str() {

@@ -138,7 +138,8 @@ impl Exec {
                     continue;
                 }
                 () = sleep_until(silence.unwrap_or_else(Instant::now)), if silence.is_some() => {
-                    (*stdout, *stderr) = (None, None);
+                    *stdout = None;
+                    *stderr = None;
                     None
                 }
             };

@@ -65,7 +65,8 @@ impl Runtime {
     /// Reads any blob of the node. The stream fails if the blob is missing.
     #[must_use]
     pub fn blob(&self, digest: &str) -> BlobStream {
-        let (link, digest) = (self.link.clone(), digest.to_owned());
+        let link = self.link.clone();
+        let digest = digest.to_owned();
         Box::pin(async move { content::stream(&link, &digest).await }.flatten_stream())
     }
 
@@ -80,7 +81,8 @@ impl Runtime {
             let records = self.records().await?;
             let pulled = records.iter().filter(|it| it.labels.contains_key(DIGEST));
             let pulled: BTreeSet<&str> = pulled.map(digest).collect();
-            let (mut present, mut images) = (BTreeMap::new(), Vec::new());
+            let mut present = BTreeMap::new();
+            let mut images = Vec::new();
             for record in records.iter().filter(|it| repository(&it.name) != NAMELESS) {
                 let Some(target) = &record.target else { continue };
                 let content = match known.get(&target.digest) {

@@ -68,7 +68,8 @@ mod tests {
     use crate::archive::Blob;
 
     fn bundle(names: &[&str], size: u64) -> Bundle {
-        let (media_type, digest) = (String::new(), String::new());
+        let media_type = String::new();
+        let digest = String::new();
         Bundle {
             names: names.iter().map(|&it| it.to_owned()).collect(),
             manifest_type: String::new(),

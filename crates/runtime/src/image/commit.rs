@@ -109,7 +109,8 @@ impl Runtime {
     /// The image that a container was made of: the media type of its manifest, the manifest and the
     /// configuration document. If the image with the digest `own` is gone, one with the same layers serves.
     async fn image_of(&self, id: &str, own: &str) -> Result<(String, Manifest, Value), Error> {
-        let (snapshotter, key) = (self.options.snapshotter.clone(), id.to_owned());
+        let snapshotter = self.options.snapshotter.clone();
+        let key = id.to_owned();
         let request = StatSnapshotRequest { snapshotter, key };
         let snapshot =
             rpc("stat snapshot", RPC_TIMEOUT, self.link.snapshots().stat(request)).await?;
@@ -138,8 +139,10 @@ impl Runtime {
         diff_ids: &[String],
     ) -> Result<(), Error> {
         let mut names = chain(diff_ids);
-        let (name, parent) = (names.pop().unwrap_or_default(), names.pop().unwrap_or_default());
-        let (file, labels) = (tar.reopen().map_err(Error::io("open a blob"))?, Labels::new());
+        let name = names.pop().unwrap_or_default();
+        let parent = names.pop().unwrap_or_default();
+        let file = tar.reopen().map_err(Error::io("open a blob"))?;
+        let labels = Labels::new();
         let fill = move |mounts: Vec<Mount>| async move {
             let lost = || Error::ImageMissing { reference: "of the container".into() };
             self.unpack_layer(file, Layers::of(&mounts).ok_or_else(lost)?).await
@@ -174,6 +177,7 @@ fn push(list: &mut Value, value: Value) {
 }
 
 fn unreadable(why: serde_json::Error) -> Error {
-    let (document, why) = ("the image of the container".into(), why.to_string());
+    let document = "the image of the container".into();
+    let why = why.to_string();
     BadArchive::Document { document, why }.into()
 }

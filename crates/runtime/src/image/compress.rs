@@ -53,7 +53,8 @@ impl Store<'_> {
             copied.and_then(|_| gzip.finish()).map_err(Error::of_write("compress a layer"))
         });
         let blob = written.await?.finish();
-        let (digest, size) = (blob.digest.clone(), blob.size);
+        let digest = blob.digest.clone();
+        let size = blob.size;
         self.blob_file(blob, &Labels::new()).await?;
         content::set_label(&self.link, plain, GZIP, format!("{digest} {size}")).await?;
         Ok((digest, size))

@@ -173,7 +173,8 @@ impl Runtime {
                 }
                 (found, _) => found?,
             };
-            let (digest, media_type) = (found.digest.clone(), found.media_type.clone());
+            let digest = found.digest.clone();
+            let media_type = found.media_type.clone();
             let size = found.bytes.len() as u64;
             // The platforms are optional: callers can use the digest alone.
             let manifests = timeout_at(deadline, pull::manifests(&remote, found)).await;

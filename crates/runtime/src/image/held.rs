@@ -48,7 +48,8 @@ impl Runtime {
         references: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<HeldImage>>, Error>> {
         Box::pin(async move {
-            let (records, mut images) = (self.records().await?, Vec::new());
+            let records = self.records().await?;
+            let mut images = Vec::new();
             for reference in references {
                 let image = reference.parse::<ImageRef>().ok();
                 let Some((record, image)) = image.and_then(|it| Some((find(&records, &it)?, it)))
@@ -56,7 +57,8 @@ impl Runtime {
                     images.push(None);
                     continue;
                 };
-                let (origin, manifest) = (record.labels.get(DIGEST), manifest_digest(record));
+                let origin = record.labels.get(DIGEST);
+                let manifest = manifest_digest(record);
                 let is_loaded = origin.is_none();
                 let is_public = !is_loaded
                     && references.len() == 1
@@ -112,7 +114,8 @@ impl Runtime {
                 if !content::holds(&self.link, &target.digest).await? {
                     return Ok(false);
                 }
-                let (media_type, digest) = (target.media_type.as_str(), target.digest.as_str());
+                let media_type = target.media_type.as_str();
+                let digest = target.digest.as_str();
                 let size = u64::try_from(target.size).unwrap_or(0);
                 let named = Named { name: &name, media_type, digest, size, origin: "" };
                 Store::new(self, &lease).name(named).await.map(|_| true)
@@ -134,7 +137,8 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<BlobStream, Error>> {
         Box::pin(async move {
             let missing = || Error::ImageMissing { reference: reference.into() };
-            let (image, records) = (reference::parse(reference)?, self.records().await?);
+            let image = reference::parse(reference)?;
+            let records = self.records().await?;
             let top = manifest_digest(find(&records, &image).ok_or_else(missing)?);
             let manifest = self.manifest(top).await?.ok_or_else(missing)?;
             let is_part = top == digest
@@ -174,7 +178,8 @@ fn manifest_digest(record: &Record) -> &str {
 /// A digest counts only within its repository, because a login is valid for a repository. A pulled record
 /// comes before a loaded one.
 fn find<'a>(records: &'a [Record], image: &ImageRef) -> Option<&'a Record> {
-    let (name, repository) = (reference::name(image), image.repository());
+    let name = reference::name(image);
+    let repository = image.repository();
     let has_digest = |record: &Record, digest: &str| {
         manifest_digest(record) == digest
             || record.labels.get(DIGEST).is_some_and(|it| it == digest)

@@ -92,7 +92,8 @@ mod tests {
         for (size, proof, length) in
             [(5, &proof, Some(1024)), (5, &digest, None), (4, &proof, None)]
         {
-            let (path, proof) = ("a/layer.tar".to_owned(), proof.clone());
+            let path = "a/layer.tar".to_owned();
+            let proof = proof.clone();
             let member = OmittedMember { path, digest: String::new(), size, proof };
             let content = Box::pin(stream::iter([Ok(b"layer".to_vec())]));
 

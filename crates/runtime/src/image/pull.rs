@@ -118,7 +118,8 @@ impl Runtime {
             Err(Error::Registry(refusal)) => Some(Err(refusal.clone())),
             Err(_) => None,
         };
-        let (auth, platform) = (auth.clone(), platform.clone());
+        let auth = auth.clone();
+        let platform = platform.clone();
         *turn = result.map(|result| Pulled { at: Instant::now(), auth, platform, result });
         pulled
     }

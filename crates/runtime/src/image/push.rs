@@ -75,7 +75,8 @@ impl Runtime {
         let mut manifest: Manifest = serde_json::from_slice(&bytes).map_err(|_| missing())?;
 
         let to = Destination::open(image, auth, self.options.registries()).await?;
-        let (store, mut elsewhere) = (Store::new(self, lease), self.repositories(image).await?);
+        let store = Store::new(self, lease);
+        let mut elsewhere = self.repositories(image).await?;
         let local: Vec<String> = manifest.layers.iter().map(|it| it.digest.clone()).collect();
         // A digest in the name fixes the manifest.
         if image.digest().is_none() && compress(&store, &to, &mut manifest, &mut elsewhere).await? {
@@ -106,7 +107,8 @@ impl Runtime {
         // The name may have moved to a different image during the upload.
         let now = self.record(name.clone()).await?.and_then(|record| record.target);
         if now.is_some_and(|now| now.digest == target.digest) {
-            let (media_type, digest) = (&target.media_type, &target.digest);
+            let media_type = &target.media_type;
+            let digest = &target.digest;
             let size = u64::try_from(target.size).unwrap_or_default();
             store
                 .name(Named { name: &name, media_type, digest, size, origin: &pushed.digest })
@@ -196,7 +198,8 @@ async fn compress(
         if let Some(repository) = elsewhere.get(&layer.digest).cloned() {
             elsewhere.insert(compressed.digest.clone(), repository);
         }
-        (*layer, is_changed) = (compressed, true);
+        *layer = compressed;
+        is_changed = true;
     }
     Ok(is_changed)
 }
@@ -215,14 +218,16 @@ async fn watch(
     upload: impl Future<Output = Result<(), RegistryError>>,
 ) -> Result<(), RegistryError> {
     let mut upload = std::pin::pin!(upload);
-    let (mut last, mut since) = (0, Instant::now());
+    let mut last = 0;
+    let mut since = Instant::now();
     loop {
         if let Ok(done) = timeout(PROGRESS_INTERVAL, &mut upload).await {
             return done;
         }
         let now = sent.load(Ordering::Relaxed);
         if now != last {
-            (last, since) = (now, Instant::now());
+            last = now;
+            since = Instant::now();
             report.bytes(Phase::Uploading, now);
         } else if since.elapsed() > STALL_TIMEOUT {
             let why = format!("it took no bytes for {} s", STALL_TIMEOUT.as_secs());

@@ -72,7 +72,8 @@ impl Runtime {
             }
             let layers = self.unpacked_layers(&digest).await?;
             let spare = self.check_removal(reference, &records, spare).await?;
-            let (mut untagged, labels) = (Vec::new(), self.image_labels(&digest).await);
+            let mut untagged = Vec::new();
+            let labels = self.image_labels(&digest).await;
             for record in records {
                 if self.drop_name(&record, spare).await? == Dropped::Gone {
                     self.events.image("untag", &digest, None, &labels);
@@ -83,7 +84,8 @@ impl Runtime {
             // The end of a lease makes containerd collect all unreferenced content.
             let lease = lease::take(&self.link, "remove").await?;
             lease::release(&self.link, &lease).await?;
-            let (mut deleted, mut freed) = (Vec::new(), 0);
+            let mut deleted = Vec::new();
+            let mut freed = 0;
             for (blob, size) in blobs {
                 if !content::holds(&self.link, &blob).await? && !deleted.contains(&blob) {
                     deleted.push(blob);
@@ -115,7 +117,8 @@ impl Runtime {
 
     /// `None` when there is no such snapshot.
     pub(crate) async fn layer_size(&self, name: &str) -> Result<Option<u64>, Error> {
-        let (snapshotter, key) = (self.options.snapshotter.clone(), name.to_owned());
+        let snapshotter = self.options.snapshotter.clone();
+        let key = name.to_owned();
         let request = UsageRequest { snapshotter, key };
         let found =
             rpc("measure snapshot", RPC_TIMEOUT, self.link.snapshots().usage(request)).await;
@@ -147,7 +150,8 @@ impl Runtime {
 
     /// Adds a record that keeps the content of an image when its names are gone.
     async fn keep_nameless(&self, record: &Record) -> Result<(), Error> {
-        let (name, target) = (format!("{NAMELESS}@{}", digest(record)), record.target.clone());
+        let name = format!("{NAMELESS}@{}", digest(record));
+        let target = record.target.clone();
         let image = Some(Record { name, target, ..Record::default() });
         let request = CreateImageRequest { image, ..CreateImageRequest::default() };
         rpc("create image", RPC_TIMEOUT, self.link.images().create(request)).await.or_present()?;
@@ -286,7 +290,8 @@ mod tests {
     use crate::Exit;
 
     fn container(name: &str, status: Status) -> ContainerState {
-        let (id, image) = (format!("id of {name}"), "docker.io/library/web:1".to_owned());
+        let id = format!("id of {name}");
+        let image = "docker.io/library/web:1".to_owned();
         ContainerState {
             id,
             name: name.to_owned(),

@@ -197,7 +197,8 @@ impl ImageArchive {
         to.write_all(&header(&path(&blob.digest)?, blob.size)?).await.map_err(broken)?;
         let copied = content::copy(&self.link, &blob.digest, to).await?;
         if copied != blob.size {
-            let (found, announced) = (format!("{copied} bytes"), format!("{} bytes", blob.size));
+            let found = format!("{copied} bytes");
+            let announced = format!("{} bytes", blob.size);
             let what = format!("blob {}", blob.digest);
             return Err(BadArchive::Mismatch { what, found, announced }.into());
         }

@@ -223,7 +223,8 @@ impl<'a> Store<'a> {
     async fn hold(&self, name: &str) -> Result<bool, Error> {
         lease::hold(&self.link, self.lease, &format!("snapshots/{}", self.snapshotter), name)
             .await?;
-        let (snapshotter, key) = (self.snapshotter.into(), name.into());
+        let snapshotter = self.snapshotter.into();
+        let key = name.into();
         let request = StatSnapshotRequest { snapshotter, key };
         let found = rpc("stat snapshot", RPC_TIMEOUT, self.link.snapshots().stat(request)).await;
         Ok(found.or_absent()?.is_some())

@@ -66,7 +66,8 @@ impl LogReader {
             return Err(Error::NoLogs { id: id.into() });
         }
         flush::flush_writer(&dir).await;
-        let (query, from) = (*query, dir.clone());
+        let query = *query;
+        let from = dir.clone();
         let stack = || runtime.log_owner(id).unwrap_or_default().stack;
         let threads = pattern.is_some().then(|| (runtime.searches.clone(), stack()));
         let opened = tokio::task::spawn_blocking(move || match pattern {
@@ -79,8 +80,10 @@ impl LogReader {
             Follow::No => None,
             Follow::UntilEnd => Some(Box::pin(ended(runtime, id.to_owned()))),
         };
-        let (reader, until) = (Some(reader), query.until);
-        let (complete, ask_at) = (false, Instant::now() + ASK_WRITER);
+        let reader = Some(reader);
+        let until = query.until;
+        let complete = false;
+        let ask_at = Instant::now() + ASK_WRITER;
         Ok(Self {
             dir,
             reader,

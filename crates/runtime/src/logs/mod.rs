@@ -146,7 +146,8 @@ impl Runtime {
             Log::None if config.open_stdin => (1, 1),
             Log::None => return Ok(()),
         };
-        let (dir, reserve) = (self.log_path(&config.id), self.options.disk_reserve);
+        let dir = self.log_path(&config.id);
+        let reserve = self.options.disk_reserve;
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         made.and_then(|()| flush::make(&dir))
             .and_then(|()| if config.open_stdin { pipes::make(&dir, config.tty) } else { Ok(()) })

@@ -82,7 +82,8 @@ fn blocks(dir: &Path, since: i64) -> io::Result<Vec<Position>> {
 fn last(dir: &Path, blocks: &[Position], wanted: &Wanted, lines: u64) -> io::Result<LogPosition> {
     let mut end = end(dir)?;
     let mut begin = LogPosition { position: end, skip: [0; 2] };
-    let (mut missing, mut beyond) = (lines, 0);
+    let mut missing = lines;
+    let mut beyond = 0;
     // Whether the first record of a stream goes on with a line that began before.
     let mut continues = [false; 2];
     for position in blocks.iter().rev() {
@@ -100,7 +101,8 @@ fn last(dir: &Path, blocks: &[Position], wanted: &Wanted, lines: u64) -> io::Res
         for (known, first) in continues.iter_mut().zip(block.continues) {
             *known = first.unwrap_or(*known);
         }
-        (begin.position, end) = (*position, *position);
+        begin.position = *position;
+        end = *position;
     }
     Ok(begin)
 }

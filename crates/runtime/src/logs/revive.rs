@@ -24,7 +24,8 @@ fn was_killed(dir: &Path) -> bool {
 
 fn write_note(id: &str, dir: &Path, effect: &str) {
     tracing::warn!(container = id, "the log writer was killed: {effect}");
-    let (note, mut frames) = (format!("swarm: the log writer was killed: {effect}\n"), Vec::new());
+    let note = format!("swarm: the log writer was killed: {effect}\n");
+    let mut frames = Vec::new();
     Lines::new(Kind::Stderr).push(note.as_bytes(), now(), &mut frames);
     Store::open(dir, Bounds::read(dir)).append(&frames, now());
 }

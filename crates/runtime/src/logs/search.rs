@@ -155,7 +155,8 @@ mod tests {
     fn log(text: &str) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let bounds = Bounds { max_bytes: 300_000, max_files: 99, reserve: 0 };
-        let (mut store, mut lines) = (Store::open(dir.path(), bounds), Lines::new(Kind::Stdout));
+        let mut store = Store::open(dir.path(), bounds);
+        let mut lines = Lines::new(Kind::Stdout);
         for piece in text.as_bytes().chunks(5000) {
             let mut frames = Vec::new();
             lines.push(piece, 1, &mut frames);

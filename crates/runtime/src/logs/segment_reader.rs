@@ -105,7 +105,8 @@ impl SegmentReader {
     /// Reads until lines match, or for one [`SLICE`].
     fn find(&mut self, search: &mut Search) -> io::Result<(Vec<LogLine>, Progress)> {
         // The cache of a clone belongs to this thread, and is freed while the reader waits.
-        let (pattern, began) = (search.pattern.clone(), Instant::now());
+        let pattern = search.pattern.clone();
+        let began = Instant::now();
         loop {
             let end = search.tail.as_ref().map(|(_, end)| *end).or(self.end);
             let (mut lines, mut progress) = self.matches(end, &pattern, &mut search.joiner)?;
@@ -116,7 +117,9 @@ impl SegmentReader {
                 if progress == Progress::Over {
                     let (position, skip) = tail.start();
                     self.cursor.seek(position);
-                    (search.tail, search.skip, progress) = (None, skip, Progress::More);
+                    search.tail = None;
+                    search.skip = skip;
+                    progress = Progress::More;
                 }
             }
             let skipped = lines.len().min(usize::try_from(search.skip).unwrap_or(usize::MAX));
@@ -134,7 +137,8 @@ impl SegmentReader {
         pattern: &LogPattern,
         joiner: &mut Joiner,
     ) -> io::Result<(Vec<LogLine>, Progress)> {
-        let (mut lines, until) = (Vec::new(), self.wanted.until);
+        let mut lines = Vec::new();
+        let until = self.wanted.until;
         let is_part = |it: &Record<'_>| it.partial || it.continues;
         let is_wanted = |it: &Record<'_>| {
             is_part(it) || it.kind == Kind::Dropped || it.at >= until || pattern.matches(it.data)
@@ -193,7 +197,8 @@ fn dropped(data: &[u8]) -> String {
         let bytes = data.get(at..).and_then(<[u8]>::first_chunk::<8>);
         bytes.map_or(0, |bytes| u64::from_le_bytes(*bytes))
     };
-    let (lines, bytes) = (number(0), number(8));
+    let lines = number(0);
+    let bytes = number(8);
     format!("swarm: {lines} lines ({bytes} bytes) were dropped here, the log could not be written")
 }
 

@@ -28,7 +28,9 @@ pub(super) fn numbered(dir: &Path, bounds: Bounds, count: i64) {
         let kind = if number % 2 == 0 { Kind::Stdout } else { Kind::Stderr };
         let data = format!("line {number} {}", "x".repeat(300));
         let mut frame = Vec::new();
-        let (partial, continues, at) = (false, false, second(number));
+        let partial = false;
+        let continues = false;
+        let at = second(number);
         encode(&mut frame, &Record { kind, partial, continues, at, data: data.as_bytes() });
         store.append(&frame, at);
     }
@@ -201,7 +203,8 @@ fn a_log_leaves_the_reserve_of_the_disk() {
 fn a_line_in_parts_is_one_line_of_a_tail() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Store::open(dir.path(), Bounds::default());
-    let (mut out, mut err) = (Lines::new(Kind::Stdout), Lines::new(Kind::Stderr));
+    let mut out = Lines::new(Kind::Stdout);
+    let mut err = Lines::new(Kind::Stderr);
     let long = vec![b'x'; 1 << 20];
     let mut frames = Vec::new();
     for (at, piece) in [&b"first\n"[..], &long[..], b"end\nlast\n"].into_iter().enumerate() {
@@ -227,10 +230,15 @@ fn follower_reads_across_rotation() {
     let bounds = Bounds { max_bytes: 4000, max_files: 2, reserve: 0 };
     let query = LogQuery { follow: Follow::UntilEnd, ..LogQuery::default() };
     let mut reader = SegmentReader::open(dir.path(), &query).unwrap();
-    let (mut store, mut seen) = (Store::open(dir.path(), bounds), 0);
+    let mut store = Store::open(dir.path(), bounds);
+    let mut seen = 0;
     for number in 0..500u32 {
-        let (mut frame, data) = (Vec::new(), [7; 200]);
-        let (kind, partial, continues, at) = (Kind::Stdout, false, false, i64::from(number));
+        let mut frame = Vec::new();
+        let data = [7; 200];
+        let kind = Kind::Stdout;
+        let partial = false;
+        let continues = false;
+        let at = i64::from(number);
         encode(&mut frame, &Record { kind, partial, continues, at, data: &data });
         store.append(&frame, at);
         // Never more than a segment behind.

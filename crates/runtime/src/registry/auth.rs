@@ -151,7 +151,9 @@ impl Challenge {
         if !scheme.eq_ignore_ascii_case("bearer") {
             return None;
         }
-        let (mut realm, mut service, mut scope) = (None, None, None);
+        let mut realm = None;
+        let mut service = None;
+        let mut scope = None;
         for (key, value) in parameters(rest) {
             match key.to_ascii_lowercase().as_str() {
                 "realm" => realm = Some(value),
@@ -171,7 +173,8 @@ fn parameters(mut rest: &str) -> Vec<(String, String)> {
         let value;
         if let Some(quoted) = after.strip_prefix('"') {
             let Some((inside, behind)) = quoted.split_once('"') else { break };
-            (value, rest) = (inside, behind);
+            value = inside;
+            rest = behind;
         } else {
             (value, rest) = after.split_once(',').unwrap_or((after, ""));
         }

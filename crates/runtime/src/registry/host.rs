@@ -103,7 +103,8 @@ impl RegistryHost {
             Kind::Token(token) => Some(Zeroizing::new(format!("Bearer {}", token.as_str()))),
             _ => configured.map(|value| Zeroizing::new(value.to_owned())),
         };
-        let (domain, scope) = (domain.to_owned(), scope.to_owned());
+        let domain = domain.to_owned();
+        let scope = scope.to_owned();
         let authorization = Mutex::new(authorization);
         Ok(Self { endpoint, domain, scope, auth, client, destinations, authorization })
     }

@@ -253,7 +253,8 @@ pub(crate) async fn tags(
     let remote = Remote::open(image, auth, settings)?;
     let list = format!("{}/tags/list", image.path());
     let bad = |why: String| RegistryError::Document { what: list.clone(), why };
-    let (mut tags, mut path) = (Vec::new(), list.clone());
+    let mut tags = Vec::new();
+    let mut path = list.clone();
     while tags.len() <= MAX_TAGS {
         let response = remote.ask(Method::GET, &path, true, 0).await?;
         let link = response.headers().get(LINK).and_then(|link| link.to_str().ok());

@@ -151,7 +151,8 @@ mod tests {
         let place = |request_url: &str, location: &str| {
             upload_url(&request_url.parse().unwrap(), location).map(|place| place.to_string())
         };
-        let (plain, secure) = ("http://localhost:5000/v2/a/", "https://r.io/v2/a/");
+        let plain = "http://localhost:5000/v2/a/";
+        let secure = "https://r.io/v2/a/";
 
         assert_eq!(place(plain, "/x?y=1").as_deref(), Some("http://localhost:5000/x?y=1"));
         assert_eq!(place(secure, "https://s3.io/x").as_deref(), Some("https://s3.io/x"));

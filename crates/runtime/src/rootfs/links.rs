@@ -24,7 +24,8 @@ pub(crate) fn follow(
     mut link_at: impl FnMut(&Path) -> io::Result<Option<PathBuf>>,
 ) -> io::Result<PathBuf> {
     let reversed = |path: &Path| path.iter().rev().map(OsString::from).collect::<Vec<_>>();
-    let (mut at, mut left) = (PathBuf::from("/"), reversed(path));
+    let mut at = PathBuf::from("/");
+    let mut left = reversed(path);
     for _ in 0..MAX_STEPS {
         let Some(name) = left.pop() else { return Ok(at) };
         match Path::new(&name).components().next() {
@@ -69,7 +70,8 @@ impl Layers {
                 Err(Errno::NOENT) => continue,
                 opened => Some(opened?),
             };
-            let (mut lower, mut is_opaque) = (PathBuf::new(), false);
+            let mut lower = PathBuf::new();
+            let mut is_opaque = false;
             for name in path.components().filter(|it| matches!(it, Component::Normal(_))) {
                 lower.push(name);
                 let Some(dir) = &at else { continue };

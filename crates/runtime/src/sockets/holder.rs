@@ -56,7 +56,8 @@ pub(super) fn start(program: &Path, path: &Path) -> io::Result<Link> {
 /// When the arguments or the standard input are something else.
 pub fn run(mut arguments: impl Iterator<Item = OsString>) -> io::Result<()> {
     let path = PathBuf::from(arguments.next().ok_or(io::ErrorKind::InvalidInput)?);
-    let (daemons, own) = (io::stdin(), file(&path));
+    let daemons = io::stdin();
+    let own = file(&path);
     let mut holder = Holder { sockets: BTreeMap::new(), daemon: None, alone_since: Instant::now() };
     let mut checked_at = Instant::now();
     loop {
@@ -100,7 +101,10 @@ impl Holder {
                     Ok(entry) => self.sockets.extend(entry.map(|entry| {
                         (entry.path.clone(), Held { file: file(&entry.path), entry })
                     })),
-                    Err(_) => (self.daemon, self.alone_since) = (None, Instant::now()),
+                    Err(_) => {
+                        self.daemon = None;
+                        self.alone_since = Instant::now();
+                    }
                 }
             }
             (Some(_), _) | (None, 0) => {
@@ -170,7 +174,8 @@ mod tests {
     #[test]
     fn caller_gets_503_after_the_restart_timeout() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, daemons) = (dir.path().join("a"), link::listen(&dir.path().join("h")).unwrap());
+        let path = dir.path().join("a");
+        let daemons = link::listen(&dir.path().join("h")).unwrap();
         let listener = UnixListener::bind(&path).unwrap();
         let entry = Entry { path: path.clone(), data: Vec::new(), listener };
         let sockets = [(path.clone(), Held { file: file(&path), entry })].into();

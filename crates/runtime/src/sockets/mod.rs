@@ -122,7 +122,8 @@ impl Sockets {
     /// see [`holder::run`]. Needs a Tokio runtime.
     #[must_use]
     pub fn resume(run_dir: &Path, program: &Path) -> Self {
-        let (run_dir, program) = (run_dir.to_owned(), program.to_owned());
+        let run_dir = run_dir.to_owned();
+        let program = program.to_owned();
         let (holder, entries) = match Link::connect(&run_dir.join(HOLDER)) {
             Ok((link, entries)) => (Some(link), entries),
             Err(error) => {
@@ -132,7 +133,8 @@ impl Sockets {
         };
         let sockets = entries.into_iter().filter_map(Socket::from_entry);
         let table = sockets.map(|it| (it.binding.path.clone(), Arc::new(it))).collect();
-        let (holder, table) = (Mutex::new(holder), watch::Sender::new(table));
+        let holder = Mutex::new(holder);
+        let table = watch::Sender::new(table);
         Self(Arc::new(Shared { run_dir, program, holder, table }))
     }
 
@@ -185,7 +187,8 @@ impl Sockets {
 
     /// Removes the sockets of a container. The holder drops a socket whose file is gone.
     pub(crate) fn close(&self, container: &str) -> io::Result<()> {
-        let (_holder, dir) = (self.holder(), self.dir(container));
+        let _holder = self.holder();
+        let dir = self.dir(container);
         self.0.table.send_modify(|table| {
             table.retain(|path, socket| {
                 let is_removed = path.starts_with(&dir);

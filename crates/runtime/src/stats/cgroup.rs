@@ -91,12 +91,13 @@ impl Hierarchies {
             usage.cpu_ns = field(&needed(dir, "cpu.stat")?, "usage_usec").saturating_mul(1000);
         }
         if let Some(dir) = legacy("memory") {
-            let (used, stat) =
-                (needed(&dir, "memory.usage_in_bytes")?, needed(&dir, "memory.stat")?);
+            let used = needed(&dir, "memory.usage_in_bytes")?;
+            let stat = needed(&dir, "memory.stat")?;
             usage.memory_bytes = resident(&used, field(&stat, "total_inactive_file"));
             usage.memory_limit_bytes = limit(&text(&dir, "memory.limit_in_bytes")?);
         } else if let Some(dir) = &unified {
-            let (used, stat) = (text(dir, "memory.current")?, text(dir, "memory.stat")?);
+            let used = text(dir, "memory.current")?;
+            let stat = text(dir, "memory.stat")?;
             usage.memory_bytes = resident(&used, field(&stat, "inactive_file"));
             usage.memory_limit_bytes = limit(&text(dir, "memory.max")?);
         }
@@ -191,7 +192,8 @@ fn legacy_block(text: &str) -> Block {
     let mut block = Block::default();
     for line in text.lines() {
         let mut words = line.split_whitespace().skip(1);
-        let (kind, bytes) = (words.next(), words.next().map_or(0, number));
+        let kind = words.next();
+        let bytes = words.next().map_or(0, number);
         match kind {
             Some("Read") => block.read = block.read.saturating_add(bytes),
             Some("Write") => block.written = block.written.saturating_add(bytes),

@@ -128,7 +128,8 @@ impl Counters {
     }
 
     fn legacy_cpu(&mut self, dir: &Path) -> io::Result<()> {
-        let (stat, each) = (text(dir, "cpuacct.stat")?, text(dir, "cpuacct.usage_percpu")?);
+        let stat = text(dir, "cpuacct.stat")?;
+        let each = text(dir, "cpuacct.usage_percpu")?;
         self.cpu_user_ns = field(&stat, "user").saturating_mul(TICK_NS);
         self.cpu_kernel_ns = field(&stat, "system").saturating_mul(TICK_NS);
         self.per_cpu_ns = each.split_whitespace().map(number).collect();
@@ -218,6 +219,7 @@ fn block_counter(
     value: u64,
 ) -> Option<BlockCounter> {
     let (major, minor) = device.split_once(':')?;
-    let (major, minor) = (major.parse().ok()?, minor.parse().ok()?);
+    let major = major.parse().ok()?;
+    let minor = minor.parse().ok()?;
     Some(BlockCounter { list, major, minor, operation: operation.to_owned(), value })
 }

@@ -50,7 +50,8 @@ pub(super) fn take(probe: &Path) -> io::Result<u64> {
         fs::set_permissions(probe, fs::metadata(probe)?.permissions())?;
         ctime(probe)
     };
-    let (first, deadline) = (touch()?, Instant::now() + TICK_TIMEOUT);
+    let first = touch()?;
+    let deadline = Instant::now() + TICK_TIMEOUT;
     loop {
         thread::sleep(Duration::from_millis(1));
         let next = touch()?;
@@ -80,7 +81,8 @@ fn find_change(top: &Path, checkpoint: u64, before: Option<TopFolder>) -> io::Re
             open.pop();
             continue;
         };
-        let (at, name) = (dir.fd()?, entry.file_name());
+        let at = dir.fd()?;
+        let name = entry.file_name();
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
         }
@@ -143,7 +145,8 @@ mod tests {
             fs::write(top.join("file"), "a").unwrap();
             fs::write(top.join("deep/file"), "a").unwrap();
 
-            let (checkpoint, before) = (take(dir.path()).unwrap(), TopFolder::read(&top));
+            let checkpoint = take(dir.path()).unwrap();
+            let before = TopFolder::read(&top);
             edit(&top).unwrap();
 
             let is_change = !["read", "same mode"].contains(&case);

@@ -191,7 +191,8 @@ fn provide(dir: &Path, volume: &NewVolume, required: &RequiredCopy) -> Result<()
     if present.as_ref().and_then(|it| it.mark).is_some_and(|mark| required.accepts(&mark)) {
         return Ok(());
     }
-    let (id, generation) = (required.volume, required.generation);
+    let id = required.volume;
+    let generation = required.generation;
     let mark = CopyMark { volume: id, generation, id: IdSource::system().draw(), revision: 0 };
     match &required.copy {
         CurrentCopy::Recorded { .. } => return Ok(()),
@@ -312,7 +313,8 @@ mod tests {
             (CurrentCopy::Empty, &["other=b", "pg=", "pg.stale-1=a"]),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            let (dir, required) = (dir.path(), required(2, copy));
+            let dir = dir.path();
+            let required = required(2, copy);
             create(dir, "pg", "a");
             create(dir, "other", "b");
 

@@ -61,7 +61,8 @@ fn is_open(dir: &Path, filling: &Filling) -> io::Result<bool> {
 fn one(dir: &Path, reserve: u64, image: &OwnedFd, filling: &Filling) -> io::Result<()> {
     let Some(from) = directory(image, &filling.target)? else { return Ok(()) };
     // The start would refuse such a mount, but only after a copy of the whole image.
-    let (found, root) = (rustix::fs::fstat(&from)?, rustix::fs::fstat(image)?);
+    let found = rustix::fs::fstat(&from)?;
+    let root = rustix::fs::fstat(image)?;
     if (found.st_dev, found.st_ino) == (root.st_dev, root.st_ino) {
         let text = format!("{} is a link to / in the image: mount it elsewhere", filling.target);
         return Err(io::Error::other(text));

@@ -61,7 +61,8 @@ impl Runtime {
     /// Takes the checkpoint of a container again after runc has created its mount points, which can
     /// be inside of the volume. After a failure, these count as changes.
     pub(crate) async fn renew_checkpoint(&self, name: &str, container: &str) {
-        let (volume, id) = (name.to_owned(), container.to_owned());
+        let volume = name.to_owned();
+        let id = container.to_owned();
         // Most volumes have no checkpoint, and their containers must not wait for the lock.
         let read = move |dir: &Path| Images::read(dir, &volume).map_err(Error::io(ACTION));
         let is_due = self.on_disk(ACTION, read).await.is_ok_and(|it| it.taken_for(&id).is_some());
@@ -263,7 +264,8 @@ mod tests {
 
     /// Returns whether the container may start with the image of that number.
     fn start(dir: &Path, container: &str, index: u64) -> bool {
-        let (image, order) = (format!("db:{index}"), ImageOrder { epoch: 1, index });
+        let image = format!("db:{index}");
+        let order = ImageOrder { epoch: 1, index };
         let guard = ImageGuard { service: "db".into(), image, order, ..ImageGuard::default() };
         edit(dir, "pg", |it| it.guard(&guard, Some(container.into()))).unwrap().is_none()
     }
@@ -281,7 +283,8 @@ mod tests {
             ("create release renew clock", false),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            let (dir, data) = (dir.path(), store::data(dir.path(), "pg"));
+            let data = store::data(dir.path(), "pg");
+            let dir = dir.path();
             fs::create_dir_all(&data).unwrap();
             assert!(start(dir, "old", 1));
 

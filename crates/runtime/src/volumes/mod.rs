@@ -97,7 +97,8 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<Volume, Error>> {
         Box::pin(async move {
             let held = self.hold_volumes([wanted.name.clone()].into()).await?;
-            let (wanted, events) = (wanted.clone(), self.events.clone());
+            let wanted = wanted.clone();
+            let events = self.events.clone();
             self.change(&held, "create a volume", move |dir| create(dir, &wanted, &events)).await
         })
     }
@@ -140,7 +141,8 @@ impl Runtime {
             }
             self.forget_starts(name);
             self.make_room().await;
-            let (name, events) = (name.to_owned(), self.events.clone());
+            let name = name.to_owned();
+            let events = self.events.clone();
             self.change(&held, "remove a volume", move |dir| remove(dir, &name, &events)).await
         })
     }
@@ -164,7 +166,8 @@ impl Runtime {
         call: &'static str,
         work: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let (held, changes) = (Arc::clone(held), self.volume_changes.clone());
+        let held = Arc::clone(held);
+        let changes = self.volume_changes.clone();
         self.on_disk(call, move |dir| {
             let done = work(dir);
             drop(held);

@@ -41,7 +41,8 @@ pub(crate) fn mount_spec(options: &BTreeMap<String, String>) -> Result<Option<Mo
         let value = options.get(key).filter(|value| !value.is_empty());
         value.cloned().ok_or_else(|| format!("missing required option: {key:?}"))
     };
-    let (kind, device) = (needed("type")?, needed("device")?);
+    let kind = needed("type")?;
+    let device = needed("device")?;
     if [&kind, &device].iter().any(|text| text.contains('\0')) {
         return Err("an option contains a NUL byte".into());
     }

@@ -32,12 +32,14 @@ impl Runtime {
         Box::pin(async move {
             let end = Instant::now() + limit;
             self.walk("all volumes", "measure volumes", move |dir| {
-                let (mut left, mut sizes) = (store::list(dir)?, BTreeMap::new());
+                let mut left = store::list(dir)?;
+                let mut sizes = BTreeMap::new();
                 left.retain(|volume| volume.options.is_empty());
                 // Each volume gets a share of the time. In the second round, large ones get the rest.
                 for _ in 0..2 {
                     for (index, volume) in left.iter().enumerate() {
-                        let (now, count) = (Instant::now(), left.len() - index);
+                        let now = Instant::now();
+                        let count = left.len() - index;
                         let share = end.saturating_duration_since(now)
                             / count.try_into().unwrap_or(u32::MAX);
                         let size = measure(&volume.mountpoint, now + share);
@@ -63,7 +65,8 @@ pub struct VolumeSize {
 
 /// `None` after the deadline, and if a directory cannot be read or is nested too deeply.
 pub(crate) fn measure(top: &Path, deadline: Instant) -> Option<VolumeSize> {
-    let (flags, fields) = (AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS);
+    let flags = AtFlags::SYMLINK_NOFOLLOW;
+    let fields = StatxFlags::BASIC_STATS;
     let device = |stat: &Statx| (stat.stx_dev_major, stat.stx_dev_minor);
     let own = device(&statx(CWD, top, flags, fields).ok()?);
     let mut open = vec![Dir::new(openat(CWD, top, DIRECTORY, Mode::empty()).ok()?).ok()?];
@@ -76,7 +79,8 @@ pub(crate) fn measure(top: &Path, deadline: Instant) -> Option<VolumeSize> {
             }
             Some(entry) => entry.ok()?,
         };
-        let (at, name) = (dir.fd().ok()?, entry.file_name());
+        let at = dir.fd().ok()?;
+        let name = entry.file_name();
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
         }
@@ -114,7 +118,8 @@ mod tests {
     fn size_counts_hard_links_once_and_follows_no_symlink() {
         const MIB: u64 = 1 << 20;
         let dir = tempfile::tempdir().unwrap();
-        let (top, later) = (dir.path().join("data"), Instant::now() + Duration::from_secs(60));
+        let top = dir.path().join("data");
+        let later = Instant::now() + Duration::from_secs(60);
         let noise: Vec<u8> = (0..MIB).map(|_| rand::random()).collect();
         fs::create_dir_all(top.join("deep")).unwrap();
         fs::write(top.join("deep/file"), &noise).unwrap();

@@ -116,7 +116,8 @@ impl StagingDir {
         if !self.runtime.users(old).await?.is_empty() {
             return Ok(None);
         }
-        let (old, staged) = (old.to_owned(), self.path.join(name));
+        let old = old.to_owned();
+        let staged = self.path.join(name);
         self.change(move |_, dir| {
             let _held = held;
             let mark = read_mark(dir, &old).map_err(Error::io("read the mark of a volume"))?;

@@ -97,7 +97,8 @@ impl Copying<'_> {
                 if there.is_none() {
                     mkdirat(to, name, Mode::RWXU)?;
                 }
-                let (below, target) = (open_directory(from, name)?, open_directory(to, name)?);
+                let below = open_directory(from, name)?;
+                let target = open_directory(to, name)?;
                 self.directory(below.as_fd(), target.as_fd(), path)
             }
             (FileType::RegularFile, there) => {
@@ -240,13 +241,15 @@ fn settle(kind: FileType, stat: &Stat, to: BorrowedFd, name: &CStr) -> io::Resul
     if FileType::from_raw_mode(fstat(&node)?.st_mode) != kind {
         return Ok(());
     }
-    let (uid, gid) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
+    let uid = Uid::from_raw(stat.st_uid);
+    let gid = Gid::from_raw(stat.st_gid);
     chownat(&node, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH)?;
     Ok(chmod(format!("/proc/self/fd/{}", node.as_raw_fd()), mode(stat))?)
 }
 
 fn own(to: BorrowedFd, name: &CStr, stat: &Stat) -> io::Result<()> {
-    let (uid, gid) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
+    let uid = Uid::from_raw(stat.st_uid);
+    let gid = Gid::from_raw(stat.st_gid);
     Ok(chownat(to, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?)
 }
 

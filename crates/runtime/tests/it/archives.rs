@@ -416,7 +416,8 @@ impl Harm {
             Self::Cut(at) => bytes.truncate(at % size),
             Self::Splice { from, to, length } => {
                 let length = length.min(size);
-                let (from, to) = (from % (size - length + 1), to % (size - length + 1));
+                let from = from % (size - length + 1);
+                let to = to % (size - length + 1);
                 bytes.copy_within(from..from + length, to);
             }
             _ => {}

@@ -7,7 +7,8 @@ use crate::world::{TIMEOUT, World, shell};
 
 /// Reads to the end.
 async fn all(attached: &mut Attached) -> (Vec<u8>, Vec<u8>) {
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
     while let Some((stream, data)) = timeout(TIMEOUT, attached.next()).await.unwrap().unwrap() {
         let to = if stream == LogStream::Stdout { &mut stdout } else { &mut stderr };
         to.extend_from_slice(&data);

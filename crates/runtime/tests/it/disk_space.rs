@@ -65,7 +65,8 @@ async fn registry_with(layer: Vec<u8>, diff_id: &str) -> Mock {
 fn give_disk(world: &World, flags: MsFlags, size: &str) -> PathBuf {
     let socket = world.tenant.containerd().socket();
     let dir = socket.with_file_name("root/io.containerd.snapshotter.v1.overlayfs");
-    let (kind, options) = (Some("tmpfs"), format!("size={size}"));
+    let kind = Some("tmpfs");
+    let options = format!("size={size}");
     nix::mount::mount(kind, &dir, kind, flags, Some(options.as_str())).unwrap();
     std::fs::create_dir_all(dir.join("snapshots")).unwrap();
     dir
@@ -81,7 +82,8 @@ async fn a_layer_that_would_fill_the_disk_is_refused_while_it_is_unpacked() {
     assert!(layer.len() < 16 << 10);
     let blob = digest(&layer);
     let mock = registry_with(layer, &diff_id).await;
-    let (before, auth) = (world.holdings(), Auth::default());
+    let before = world.holdings();
+    let auth = Auth::default();
 
     let refused = runtime.pull(&mock.name(), &auth, |_| {}).await.unwrap_err().to_string();
 

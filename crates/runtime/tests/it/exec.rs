@@ -26,7 +26,8 @@ async fn host(world: World) -> World {
 
 /// Output, error output and exit code.
 async fn rest(mut exec: Exec) -> (String, String, Result<u32, Error>) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let code = timeout(TIMEOUT, async {
         loop {
             match exec.next().await {

@@ -196,7 +196,8 @@ fn writer_stops_only_on_signal_from_its_shim() {
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
         fs::File::options().read(true).write(true).open(path).unwrap()
     };
-    let (mut held, _error) = (pipe("out"), pipe("err"));
+    let mut held = pipe("out");
+    let _error = pipe("err");
     let retained = || {
         let files = fs::read_dir(dir.path().join("log")).into_iter().flatten().flatten();
         let retained: Vec<u8> = files.flat_map(|file| fs::read(file.path()).unwrap()).collect();

@@ -118,7 +118,8 @@ impl Mock {
         let server = tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (shared, noted) = (Arc::clone(&shared), Arc::clone(&noted));
+                let shared = Arc::clone(&shared);
+                let noted = Arc::clone(&noted);
                 connections.spawn(async move { serve(stream, &shared, &noted).await });
             }
         });

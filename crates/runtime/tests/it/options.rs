@@ -265,7 +265,8 @@ async fn memory_and_swap_are_bound_as_asked() {
 #[tokio::test]
 async fn files_below_a_bind_leave_nothing_on_the_host() {
     let world = World::with_busybox().await;
-    let (host, file) = (world.dir().join("host"), world.dir().join("file"));
+    let host = world.dir().join("host");
+    let file = world.dir().join("file");
     std::fs::create_dir(&host).unwrap();
     std::fs::write(&file, "config").unwrap();
     let point = host.join("conf/app");

@@ -61,7 +61,8 @@ async fn a_layer_of_two_images_is_fetched_and_unpacked_once() {
     let count = |progress: &swarm_runtime::Progress| {
         unpacked.fetch_add(usize::from(progress.phase == Phase::Unpacking), Ordering::SeqCst);
     };
-    let (auth, second) = (Auth::default(), format!("{}/web:2", mock.host));
+    let auth = Auth::default();
+    let second = format!("{}/web:2", mock.host);
     let name = mock.name();
 
     let (one, two) = tokio::join!(
@@ -79,7 +80,8 @@ async fn a_layer_of_two_images_is_fetched_and_unpacked_once() {
 async fn a_tag_is_resolved_to_the_index_without_a_pull() {
     const LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
     let world = World::empty().await;
-    let (image, mut content) = (image(), Content::of(&image()));
+    let mut content = Content::of(&image());
+    let image = image();
     let platform = |os: &str, architecture: &str| json!({ "os": os, "architecture": architecture });
     let entry = |platform: Value| json!({ "mediaType": OCI, "digest": image.digest(), "size": 1, "platform": platform });
     let entries = [platform("linux", "amd64"), platform("linux", "arm64")].map(entry);
@@ -105,7 +107,8 @@ async fn a_tag_is_resolved_to_the_index_without_a_pull() {
 
 #[tokio::test]
 async fn a_digest_whose_tag_was_pulled_is_not_fetched_again() {
-    let (world, is_gone) = (World::empty().await, Arc::new(AtomicBool::new(false)));
+    let world = World::empty().await;
+    let is_gone = Arc::new(AtomicBool::new(false));
     let gone = Arc::clone(&is_gone);
     let mock = Mock::start(Content::of(&image()), move |_, _| {
         gone.load(Ordering::SeqCst).then(|| Reply::status(404))
@@ -137,7 +140,8 @@ async fn a_silent_registry_is_given_up_and_that_of_an_archive_not_asked() {
         Some(Reply { cut: Some(0), hang: true, body: vec![0], ..Reply::status(200) })
     })
     .await;
-    let (name, auth) = (mock.name(), Auth::default());
+    let name = mock.name();
+    let auth = Auth::default();
     let mut archive = Vec::new();
     let config = Config { cmd: vec!["/bin/sh".into()], ..Config::default() };
     busybox(&name, &config, Layers::Plain).write(Format::Oci, &mut archive).unwrap();
@@ -196,7 +200,8 @@ async fn removing_an_image_by_its_digest_spares_a_name_that_moves() {
         busybox("web:1", &config, Layers::Plain).write(Format::Oci, &mut bytes).unwrap();
         bytes
     };
-    let (mut old, mut new) = (of("1"), of("2"));
+    let mut old = of("1");
+    let mut new = of("2");
     for _ in 0..20 {
         let digest = world.load(&old).await.unwrap()[0].digest.clone();
 
@@ -218,7 +223,8 @@ async fn a_broken_connection_goes_on_where_it_broke() {
     let piece = bytes.len() / 5 + 1;
     for knows_ranges in [true, false] {
         let sent = Arc::new(AtomicUsize::new(0));
-        let (counted, wanted) = (Arc::clone(&sent), path.clone());
+        let counted = Arc::clone(&sent);
+        let wanted = path.clone();
         let calls = AtomicUsize::new(0);
         let mock = Mock::start(content.clone(), move |request, content| {
             if request.path != wanted {
@@ -229,7 +235,8 @@ async fn a_broken_connection_goes_on_where_it_broke() {
             let mut cut = piece;
             if !knows_ranges {
                 let whole = crate::mock::RecordedRequest { from: 0, ..request.clone() };
-                (reply, cut) = (content.reply(&whole), piece * call);
+                reply = content.reply(&whole);
+                cut = piece * call;
             }
             counted.fetch_add(cut.min(reply.body.len()), Ordering::SeqCst);
             reply.cut = Some(cut);
@@ -343,7 +350,8 @@ async fn mirrors_are_asked_first_and_never_see_credentials() {
     let empty = Mock::good(Content::default()).await;
     let mirror = Mock::start(Content::of(&image()), |request, content| {
         let path = request.path.split('?').next().unwrap_or_default().to_owned();
-        let (host, blob) = (request.path.ends_with("?ns=r.test"), path.contains("/blobs/"));
+        let host = request.path.ends_with("?ns=r.test");
+        let blob = path.contains("/blobs/");
         let request = crate::mock::RecordedRequest { path, ..request.clone() };
         (host && blob).then(|| content.reply(&request))
     })
@@ -376,14 +384,16 @@ async fn cancelled_pull_keeps_partial_download() {
     let (path, bytes) = content.largest();
     let half = bytes.len() / 2;
     let hangs = Arc::new(AtomicBool::new(true));
-    let (hanging, wanted) = (Arc::clone(&hangs), path.clone());
+    let hanging = Arc::clone(&hangs);
+    let wanted = path.clone();
     let mock = Mock::start(content, move |request, content| {
         let hang = request.path == wanted && hanging.load(Ordering::SeqCst);
         hang.then(|| Reply { cut: Some(half), hang, ..content.reply(request) })
     })
     .await;
     let first = tokio::spawn({
-        let (runtime, name) = (world.runtime.clone(), mock.name());
+        let runtime = world.runtime.clone();
+        let name = mock.name();
         async move { runtime.pull(&name, &Auth::default(), |_| {}).await }
     });
     let has_partial = || world.ctr(&["content", "active"]).contains("swarm-fetch");
@@ -468,7 +478,9 @@ async fn image_of_another_platform_is_superseded_by_that_of_this_host() {
     content.manifest("1", list, index.as_bytes());
     content.manifest(&pin, list, index.as_bytes());
     let mock = Mock::good(content).await;
-    let (runtime, auth, vax) = (&world.runtime, Auth::default(), "vax".parse().unwrap());
+    let runtime = &world.runtime;
+    let auth = Auth::default();
+    let vax = "vax".parse().unwrap();
 
     for name in [mock.name(), format!("{}/web@{pin}", mock.host)] {
         runtime.pull_for(&vax, &name, &auth, |_| {}).await.unwrap();

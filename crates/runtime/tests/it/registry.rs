@@ -37,7 +37,8 @@ impl Pair {
         let own_key = KeyPair::generate().unwrap();
         let own = CertificateParams::new(["127.0.0.1".into()]).unwrap();
         let own = own.signed_by(&own_key, &issuer).unwrap();
-        let (certificate, key) = (dir.join("own.crt"), dir.join("own.key"));
+        let certificate = dir.join("own.crt");
+        let key = dir.join("own.key");
         std::fs::write(&certificate, own.pem()).unwrap();
         std::fs::write(&key, own_key.serialize_pem()).unwrap();
         let front = Front { tls: Some((certificate, key)), login: Some(login()) };
@@ -130,7 +131,8 @@ async fn a_certificate_that_is_its_own_ca_is_trusted_for_its_name() {
         std::fs::copy(certificate, dir.join("ca.crt")).unwrap();
         registry
     };
-    let (good, other) = (start("127.0.0.1"), start("other.test"));
+    let good = start("127.0.0.1");
+    let other = start("other.test");
     let pull = async |registry: &Registry| {
         let name = format!("{}/web:1", registry.host());
         world.runtime.pull(&name, &Auth::default(), |_| {}).await

@@ -16,7 +16,8 @@ fn json(status: u16, body: &str) -> Reply {
 
 #[tokio::test]
 async fn pull_that_is_up_to_date_costs_one_head_and_a_limit_one_request() {
-    let (world, auth) = (World::empty().await, Auth::default());
+    let world = World::empty().await;
+    let auth = Auth::default();
     let mock = Mock::good(Content::of(&image())).await;
     let limit = json(429, r#"{"errors":[{"message":"pull rate limit"}]}"#).with("Retry-After", "9");
     let limited = Mock::start(Content::default(), move |_, _| Some(limit.clone())).await;
@@ -35,7 +36,8 @@ async fn pull_that_is_up_to_date_costs_one_head_and_a_limit_one_request() {
 
 #[tokio::test]
 async fn lower_layer_is_unpacked_while_the_upper_one_is_missing() {
-    let (world, image) = (World::empty().await, image());
+    let world = World::empty().await;
+    let image = image();
     let members = image.members(testbed::Format::Oci).unwrap();
     let manifest = &members[&format!("blobs/sha256/{}", &image.digest()[7..])];
     let manifest: serde_json::Value = serde_json::from_slice(manifest).unwrap();
@@ -93,7 +95,8 @@ async fn mirror_that_redirects_to_another_registry_keeps_its_login_and_header() 
 
 #[tokio::test]
 async fn real_mirror_with_a_login_lists_tags_and_serves_them() {
-    let (world, auth) = (World::empty().await, Auth::default());
+    let world = World::empty().await;
+    let auth = Auth::default();
     let open = Registry::start(world.dir(), &Front::default());
     image().push(&open.host(), "hub/web", "1").unwrap();
     let front = Front { login: Some(("ann".into(), "pw".into())), ..Front::default() };
@@ -112,9 +115,13 @@ async fn real_mirror_with_a_login_lists_tags_and_serves_them() {
 
 #[tokio::test]
 async fn registry_that_withholds_a_layer_delays_no_pull_from_another_registry() {
-    let (world, auth, content) = (World::empty().await, Auth::default(), Content::of(&image()));
-    let (layer, stalls) = (content.largest().0, Arc::new(tokio::sync::Notify::new()));
-    let (good, stalled) = (Mock::good(content.clone()).await, Arc::clone(&stalls));
+    let world = World::empty().await;
+    let auth = Auth::default();
+    let content = Content::of(&image());
+    let layer = content.largest().0;
+    let stalls = Arc::new(tokio::sync::Notify::new());
+    let good = Mock::good(content.clone()).await;
+    let stalled = Arc::clone(&stalls);
     let slow = Mock::start(content, move |request, content| {
         request.path.ends_with(&layer).then(|| {
             stalls.notify_one();
@@ -122,7 +129,8 @@ async fn registry_that_withholds_a_layer_delays_no_pull_from_another_registry() 
         })
     })
     .await;
-    let (slow_name, deadline) = (slow.name(), std::time::Duration::from_secs(25));
+    let slow_name = slow.name();
+    let deadline = std::time::Duration::from_secs(25);
     let second = async {
         stalled.notified().await;
         world.runtime.pull(&good.name(), &auth, |_| {}).await

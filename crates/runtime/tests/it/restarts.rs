@@ -44,7 +44,8 @@ async fn a_start_that_containerd_did_not_survive_is_carried_on() {
     for late in (0..100).step_by(10) {
         let id = format!("cut-{late}");
         world.shell(&id, "exec sleep 600").await;
-        let (runtime, name) = (world.runtime.clone(), id.clone());
+        let runtime = world.runtime.clone();
+        let name = id.clone();
         let cut = tokio::spawn(async move { runtime.start(&name).await });
         sleep(Duration::from_millis(late)).await;
 
@@ -141,7 +142,8 @@ async fn create_task(world: &World, id: &str) {
     let mounts = MountsRequest { snapshotter: "overlayfs".into(), key: id.into() };
     let mounts = with_namespace!(mounts, world.options.namespace);
     let rootfs = SnapshotsClient::new(channel.clone()).mounts(mounts).await.unwrap();
-    let (program, dir) = (world.options.log_writer.display(), world.output_path(id));
+    let program = world.options.log_writer.display();
+    let dir = world.output_path(id);
     let output = format!("binary://{program}?--dir={}", dir.display());
     let request = CreateTaskRequest {
         container_id: id.into(),

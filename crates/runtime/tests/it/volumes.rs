@@ -234,7 +234,8 @@ async fn a_refused_container_leaves_nothing_mounted() {
     assert!(!mounts.contains(&*made.mountpoint.to_string_lossy()));
 
     // The source of `--volumes-from` was removed with its volume, after the node had looked it up.
-    let (mounts, required_volumes) = (vec![volume("gone", "/data")], vec!["gone".to_owned()]);
+    let mounts = vec![volume("gone", "/data")];
+    let required_volumes = vec!["gone".to_owned()];
     let heir = ContainerConfig { mounts, required_volumes, ..shell("heir", "true") };
     let refused = world.runtime.create(&heir).await;
     assert!(matches!(refused, Err(Error::BadVolume { .. })), "{refused:?}");
@@ -289,8 +290,8 @@ async fn a_volume_that_hangs_holds_up_no_other() {
     nix::unistd::mkfifo(&mark, Mode::S_IRWXU).unwrap();
     let server = Unread(mark);
     let mounts = vec![volume("hangs", "/bin")];
-    let (runtime, config) =
-        (world.runtime.clone(), ContainerConfig { mounts, ..shell("stuck", "true") });
+    let runtime = world.runtime.clone();
+    let config = ContainerConfig { mounts, ..shell("stuck", "true") };
     let stuck = tokio::spawn(async move { runtime.create(&config).await });
 
     let others = async {

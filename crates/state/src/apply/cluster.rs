@@ -53,7 +53,8 @@ impl Txn {
         }
         let removed_nodes = old.removed_nodes.clone();
         let mut cluster = Cluster { meta: old.meta, removed_nodes, ..new.clone() };
-        let (before, after) = (old.repository.state, new.repository.state);
+        let before = old.repository.state;
+        let after = new.repository.state;
         if new.epoch > old.epoch {
             if after == RepositoryState::Owned {
                 cluster.repository.state = RepositoryState::Forced;

@@ -15,8 +15,8 @@ impl Txn {
     /// from the same state only one is written.
     pub(super) fn create_deployment(&mut self, deployment: &Deployment) -> Result<(), Refusal> {
         let newest = self.tables.deployments_of(deployment.stack()).last();
-        let (found, expected) =
-            (newest.map_or(0, |it| it.revision), deployment.revision.saturating_sub(1));
+        let found = newest.map_or(0, |it| it.revision);
+        let expected = deployment.revision.saturating_sub(1);
         if found != expected {
             let object = ObjectId::Deployment(newest.map_or(deployment.id, |it| it.id));
             return Err(Refusal::Stale { object, expected, found });

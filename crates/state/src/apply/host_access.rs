@@ -163,7 +163,8 @@ impl Txn {
 
     /// The services that share namespaces with `service`, also through others, and that service.
     fn family<'t>(&'t self, service: &'t Service) -> Vec<&'t Service> {
-        let (mut members, mut visited) = (vec![service], 0);
+        let mut members = vec![service];
+        let mut visited = 0;
         while let Some(&member) = members.get(visited) {
             visited += 1;
             let primaries = possible_primaries(member).filter_map(|it| self.service_named(it));
@@ -204,7 +205,8 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "tests make ids, apply does not")]
     fn write(state: &Snapshot, step: &str) -> Result<Snapshot, Refusal> {
         let words = Vec::from_iter(step.split(' '));
-        let (mut spec, mut container) = (ServiceSpec::default(), ContainerSpec::default());
+        let mut spec = ServiceSpec::default();
+        let mut container = ContainerSpec::default();
         for word in &words[2..] {
             match word.split_once('=') {
                 Some(("pid", name)) => container.pid = format!("service:{name}"),
@@ -227,7 +229,8 @@ mod tests {
             Some(old) => Change::UpdateService(old.id, Box::new(spec)),
             None => Change::CreateService(Box::new(Service::new(IdSource::system().draw(), spec))),
         };
-        let (caller, is_deployer) = (words[0].to_owned(), words[0] == "dora");
+        let caller = words[0].to_owned();
+        let is_deployer = words[0] == "dora";
         let origin = Origin { caller, is_deployer, ..Origin::default() };
         state.after(&[Change::Origin(Box::new(origin)), change])
     }

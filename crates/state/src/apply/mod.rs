@@ -81,7 +81,8 @@ pub(crate) enum Writer {
 pub(crate) fn group(txn: &mut Txn, group: &Group) -> Result<(), Refusal> {
     group.expect.iter().try_for_each(|expect| txn.expect(expect))?;
     let has_quota = group.expect.iter().any(|it| it.what == Expected::WithinQuota);
-    let (before, first) = (has_quota.then(|| txn.tables.clone()), txn.events.len());
+    let before = has_quota.then(|| txn.tables.clone());
+    let first = txn.events.len();
     changes(txn, &group.changes)?;
     before.map_or(Ok(()), |before| crate::quota::check(&before, &txn.tables, &txn.events[first..]))
 }
@@ -173,7 +174,8 @@ impl Txn {
 
     /// Undoes a group: restores the tables, and truncates the events to that length.
     pub(crate) fn go_back(&mut self, tables: Tables, events: usize) {
-        (self.tables, self.open) = (tables, None);
+        self.tables = tables;
+        self.open = None;
         self.events.truncate(events);
     }
 
@@ -264,7 +266,8 @@ impl Txn {
     }
 
     fn stamp_new(&self, meta: &mut Meta) {
-        let (index, at) = (self.index, self.at);
+        let index = self.index;
+        let at = self.at;
         *meta = Meta {
             version: index,
             spec_version: index,
@@ -287,7 +290,8 @@ impl Txn {
 
     fn stamp(&self, meta: &mut Meta, writer: Writer) {
         let index = self.index;
-        (meta.version, meta.updated_at) = (index, self.at);
+        meta.version = index;
+        meta.updated_at = self.at;
         meta.updated_ahead_secs = self.ahead_secs();
         if writer == Writer::User {
             meta.spec_version = index;

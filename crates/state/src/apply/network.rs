@@ -25,7 +25,9 @@ impl Txn {
     ) -> Result<(), Refusal> {
         let old = self.need::<Network>(id)?;
         self.need_own_subnets(id, ipam)?;
-        let (ipam, vnis, driver_options) = (ipam.to_vec(), vnis.to_vec(), driver_options.clone());
+        let ipam = ipam.to_vec();
+        let vnis = vnis.to_vec();
+        let driver_options = driver_options.clone();
         self.update(Network { ipam, vnis, driver_options, ..(**old).clone() }, Writer::Planner)
     }
 

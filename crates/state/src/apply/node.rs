@@ -52,7 +52,8 @@ impl Txn {
         if node.role != NodeRole::Manager {
             return invalid(format!("node {id} is not a manager"));
         }
-        let (manager_key, revoked_at) = (key.to_vec(), Some(self.at));
+        let manager_key = key.to_vec();
+        let revoked_at = Some(self.at);
         let node = Node { manager_key, revoked_at, ..(**node).clone() };
         self.update(node, Writer::Planner)
     }
@@ -108,7 +109,8 @@ impl Txn {
                 self.record_orphaned_writer(&task)?;
                 task.status.state = TaskState::Orphaned;
                 task.status.message = "the node was removed".to_owned();
-                (task.status.at, task.status.applied_at) = (self.wall, self.at);
+                task.status.at = self.wall;
+                task.status.applied_at = self.at;
                 self.update(task, Writer::Planner)?;
             }
         }

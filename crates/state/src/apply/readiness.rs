@@ -12,7 +12,8 @@ impl Txn {
     pub(super) fn stamped(&self, report: &TaskStatus, known: &TaskStatus) -> TaskStatus {
         let step = |it: &TaskStatus| (it.state, it.stopping, it.revision);
         let applied_at = if step(report) == step(known) { known.applied_at } else { self.at };
-        let (mut readiness, before) = (report.readiness, known.readiness);
+        let mut readiness = report.readiness;
+        let before = known.readiness;
         if readiness.is_stale || readiness.transitions <= before.transitions {
             readiness.passes &= before.passes;
         }
@@ -45,7 +46,8 @@ impl Txn {
 
     pub(super) fn revoke_readiness(&mut self, tasks: Vec<Task>) -> Result<(), Refusal> {
         for mut task in tasks.into_iter().filter(Task::passes_readiness) {
-            (task.status.readiness.passes, task.status.readiness.changed_at) = (false, self.at);
+            task.status.readiness.passes = false;
+            task.status.readiness.changed_at = self.at;
             self.update(task, Writer::Report)?;
         }
         Ok(())

@@ -40,7 +40,8 @@ impl Txn {
 
     /// Refuses if no secret has the name of `old` any more, and a route or a rollback needs it.
     fn check_route_secret(&self, old: &Secret) -> Result<(), Refusal> {
-        let (tables, name) = (&self.tables, &old.spec.annotations.name);
+        let tables = &self.tables;
+        let name = &old.spec.annotations.name;
         if tables.secret_by_name(name).is_some() {
             return Ok(());
         }
@@ -53,7 +54,8 @@ impl Txn {
 impl Tables {
     /// Refuses `spec` for the service `id` if it breaks a rule of routes.
     pub(crate) fn check_routes(&self, id: ServiceId, spec: &ServiceSpec) -> Result<(), Refusal> {
-        let (name, routes) = (&spec.annotations.name, spec.routes());
+        let name = &spec.annotations.name;
+        let routes = spec.routes();
         routes.iter().try_for_each(|route| self.check_address(id, spec, route))?;
         for secret in spec.route_secrets() {
             // A deploy removes older versions, and a rollback renames them.
@@ -94,7 +96,8 @@ impl Tables {
             )));
         }
         for (other, theirs) in self.routes(Some(host)).filter(|(it, _)| it.id != id) {
-            let (name, stack) = (&other.spec.annotations.name, other.spec.annotations.stack());
+            let name = &other.spec.annotations.name;
+            let stack = other.spec.annotations.stack();
             if stack != spec.annotations.stack() {
                 let owner = if stack.is_empty() { "no stack" } else { stack };
                 return Err(Refusal::Taken(format!(

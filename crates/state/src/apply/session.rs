@@ -39,7 +39,8 @@ impl Txn {
             hostname_taken: self.is_hostname_taken(&node, open)?,
             ..before
         };
-        let (before, description) = (node.description, (*open.description).clone());
+        let before = node.description;
+        let description = (*open.description).clone();
         let is_renamed = !before.hostname.eq_ignore_ascii_case(&description.hostname);
         self.update(Node { session: Some(session), status, description, ..node }, Writer::Report)?;
         if is_renamed { self.pass_on_hostname(&before.hostname) } else { Ok(()) }

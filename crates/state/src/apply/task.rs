@@ -54,7 +54,8 @@ impl Txn {
             return invalid(format!("task {} belongs on another node", task.id));
         }
         self.need::<Node>(assign.node)?;
-        (task.node, task.primary) = (Some(assign.node), assign.primary);
+        task.node = Some(assign.node);
+        task.primary = assign.primary;
         task.generic.clone_from(&assign.generic);
         task.needs_folders = self.tie_folders(&task, assign.node)?;
         task.volumes = self.bind_volumes(assign.node, &assign.volumes)?;
@@ -70,7 +71,8 @@ impl Txn {
             return Ok(());
         }
         why.clone_into(&mut task.status.err);
-        (task.status.at, task.status.applied_at) = (self.wall, self.at);
+        task.status.at = self.wall;
+        task.status.applied_at = self.at;
         self.rewrite(task, Writer::Planner)
     }
 
@@ -125,7 +127,8 @@ impl Txn {
             TaskState::Orphaned => return invalid(format!("the node of task {id} is not down")),
             _ => return invalid(format!("a manager cannot end a task as {state}")),
         }
-        let (at, applied_at) = (self.wall, self.at);
+        let at = self.wall;
+        let applied_at = self.at;
         let message = message.to_owned();
         task.status = TaskStatus { state, message, at, applied_at, ..task.status };
         self.rewrite(task, Writer::Planner)
@@ -174,7 +177,8 @@ impl Txn {
                 self.confirm_folders(&task, *node)?;
             }
         }
-        let (was_ready, service) = (task.passes_readiness(), task.service());
+        let was_ready = task.passes_readiness();
+        let service = task.service();
         task.status = self.stamped(status, &task.status);
         let promoted = service.filter(|_| task.passes_readiness() && !was_ready);
         self.rewrite(task, Writer::Report)?;

@@ -51,7 +51,8 @@ impl Txn {
         replaced: &str,
         writer: Writer,
     ) -> Result<(), Refusal> {
-        let (id, is_ordered) = (service.id, self.order_image(&mut service, replaced));
+        let id = service.id;
+        let is_ordered = self.order_image(&mut service, replaced);
         self.update(service, writer)?;
         if is_ordered { self.renew_image_guards(id) } else { Ok(()) }
     }

@@ -66,12 +66,14 @@ impl Txn {
         id: VolumeId,
         activity: &VolumeActivity,
     ) -> Result<(), Refusal> {
-        let (old, mut activity) = (self.need::<Volume>(id)?, activity.clone());
+        let old = self.need::<Volume>(id)?;
+        let mut activity = activity.clone();
         if activity.old_copies != old.activity.old_copies {
             self.forget_removed_copies(id, &mut activity);
         }
         let volume = Volume { activity, ..Volume::clone(old) };
-        let (name, phase) = (volume.name(), volume.operation().map(|it| it.phase));
+        let name = volume.name();
+        let phase = volume.operation().map(|it| it.phase);
         if phase.is_some() && volume.scope == VolumeScope::PerNode {
             return invalid(format!("volume {name} has a copy on each node"));
         }
@@ -186,7 +188,8 @@ impl Txn {
         let volumes = self.tables.volumes.into_iter().map(|(_, volume)| Volume::clone(volume));
         let affected = |it: &Volume| it.operation().is_some() || !it.activity.moved_from.is_empty();
         for mut volume in volumes.filter(affected).collect::<Vec<_>>() {
-            (volume.activity.operation, volume.activity.moved_from) = (None, Vec::new());
+            volume.activity.operation = None;
+            volume.activity.moved_from = Vec::new();
             volume.activity.standby_round = None;
             self.update(volume, Writer::Planner)?;
         }

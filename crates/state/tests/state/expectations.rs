@@ -14,7 +14,8 @@ fn each_expectation_holds_or_refuses_with_actual_value() {
     let (task, node, session) = world.assigned();
     let decided = world.index;
     world.must(observe(task, node, session, TaskState::Running));
-    let (object, version) = (ObjectId::Task(task), world.index);
+    let object = ObjectId::Task(task);
+    let version = world.index;
     let nobody = ObjectId::Task(world.ids.draw());
     let mut act = |object, what| world.act_if(expect(object, what), vec![]).map(drop);
 
@@ -86,7 +87,8 @@ fn a_request_keeps_its_first_result_whatever_comes_under_its_id() {
     let create = |world: &mut World, name: &str| {
         Change::CreateService(Box::new(service(world.ids.draw(), spec(name))))
     };
-    let (a, b) = (create(&mut world, "a"), create(&mut world, "b"));
+    let a = create(&mut world, "a");
+    let b = create(&mut world, "b");
     let first = world.group(vec![], vec![a]);
     let other = Group { changes: vec![b], ..(*first).clone() };
 
@@ -100,7 +102,8 @@ fn a_request_keeps_its_first_result_whatever_comes_under_its_id() {
 fn a_group_refused_at_its_end_leaves_nothing_of_any_kind() {
     let mut world = World::new();
     let (task, node, session) = world.assigned();
-    let (web, net) = (world.service("web"), world.network("net"));
+    let web = world.service("web");
+    let net = world.network("net");
     let before: Vec<_> = world.view().records().skip(1).filter(is_object).collect();
     let fresh = world.new_task(web, 7);
     let changes = vec![

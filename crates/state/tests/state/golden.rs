@@ -26,8 +26,12 @@ fn history() -> Vec<Vec<Change>> {
     mesh.spec.ingress = true;
     let create = |task, slot| {
         let template = NewTemplate::Service { service: id(5), spec_version: 5 };
-        let (replaces, start_after, job_iteration) = (None, ClusterTime(7), Some(3));
-        let (id, node, desired) = (id(task), None, TaskState::Running);
+        let replaces = None;
+        let start_after = ClusterTime(7);
+        let job_iteration = Some(3);
+        let id = id(task);
+        let node = None;
+        let desired = TaskState::Running;
         let new = CreateTask {
             id,
             template,

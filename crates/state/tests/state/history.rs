@@ -88,7 +88,8 @@ fn a_node_that_goes_down_and_returns_is_recorded() {
 #[test]
 fn the_creation_of_a_service_takes_few_bytes() {
     let mut world = World::new();
-    let (caller, command) = ("root on manager-1".to_owned(), "stack deploy".to_owned());
+    let caller = "root on manager-1".to_owned();
+    let command = "stack deploy".to_owned();
     let origin = Origin { caller, command, run: Some(world.ids.draw()), is_deployer: false };
     let create = Change::CreateService(Box::new(service(world.ids.draw(), spec("web"))));
     world.act(vec![Change::Origin(Box::new(origin)), create]).unwrap();
@@ -164,7 +165,8 @@ fn a_level_without_a_history_has_none() {
 #[test]
 fn a_service_keeps_the_older_version_of_a_secret() {
     let mut world = World::new();
-    let (old, new) = (world.secret("key"), world.ids.draw());
+    let old = world.secret("key");
+    let new = world.ids.draw();
     let using = |replicas| {
         let mut spec = scaled("web", replicas);
         let reference = SecretReference { id: old, name: "key".into(), target: Default::default() };

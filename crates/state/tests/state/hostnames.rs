@@ -33,7 +33,8 @@ fn selected_by(world: &World, hostname: &str) -> Vec<NodeId> {
 #[test]
 fn a_node_does_not_get_the_host_name_of_another() {
     let mut world = World::new();
-    let (db, hostile) = (joined(&mut world, "db1", "a"), joined(&mut world, "w1", "b"));
+    let db = joined(&mut world, "db1", "a");
+    let hostile = joined(&mut world, "w1", "b");
 
     report(&mut world, hostile, "DB1", "b");
     assert_eq!(selected_by(&world, "db1"), [db]);

@@ -121,8 +121,10 @@ impl World {
 
     /// A task on a ready node with an open session.
     pub(crate) fn assigned(&mut self) -> (TaskId, NodeId, SessionId) {
-        let (service, node) = (self.service("assigned"), self.node(NodeRole::Worker));
-        let (session, task) = (self.session(node), self.task(service, 1));
+        let service = self.service("assigned");
+        let node = self.node(NodeRole::Worker);
+        let session = self.session(node);
+        let task = self.task(service, 1);
         self.must(assign(task, node));
         (task, node, session)
     }
@@ -179,7 +181,8 @@ pub(crate) fn open_as(node: NodeId, session: SessionId, hostname: &str, boot_id:
 }
 
 pub(crate) fn assign(task: TaskId, node: NodeId) -> Change {
-    let (generic, message) = (vec![], "assigned".to_owned());
+    let generic = vec![];
+    let message = "assigned".to_owned();
     Change::AssignTask(Box::new(AssignTask {
         task,
         node,
@@ -208,6 +211,7 @@ pub(crate) fn cluster(id: ClusterId) -> Cluster {
 }
 
 pub(crate) fn rollback() -> UpdateStatus {
-    let (state, message) = (UpdateState::RollbackStarted, String::new());
+    let state = UpdateState::RollbackStarted;
+    let message = String::new();
     UpdateStatus { state, started_at: None, completed_at: None, unplaced_tasks: 0, message }
 }

@@ -46,7 +46,8 @@ fn change(world: &mut World, die: u8) -> Option<Change> {
         9 => end(a_task()?.id, [TaskState::Shutdown, TaskState::Orphaned][usize::from(die / 128)]),
         10 => Change::RemoveTask(a_task()?.id),
         11 => {
-            let (hostname, boot_id) = (format!("host-{}", die / 100), format!("{}", die % 3));
+            let hostname = format!("host-{}", die / 100);
+            let boot_id = format!("{}", die % 3);
             open_as(a_node()?.id, world.ids.draw(), &hostname, &boot_id)
         }
         12 | 13 => {
@@ -154,7 +155,8 @@ proptest! {
     /// task repeatedly.
     #[test]
     fn a_group_is_the_sum_of_its_changes(dice in prop::collection::vec(any::<u8>(), 1..16)) {
-        let (mut apart, mut together) = (World::new(), World::new());
+        let mut apart = World::new();
+        let mut together = World::new();
         let changes = life_of_two(&mut apart, &dice);
         prop_assert_eq!(&changes, &life_of_two(&mut together, &dice));
 
@@ -177,7 +179,8 @@ proptest! {
 
 /// Returns changes of an existing task, and of a task that the first change creates.
 fn life_of_two(world: &mut World, dice: &[u8]) -> Vec<Change> {
-    let (service, node) = (world.service("two"), world.node(NodeRole::Worker));
+    let service = world.service("two");
+    let node = world.node(NodeRole::Worker);
     let old = world.task(service, 1);
     let new = world.new_task(service, 2);
     let ids = [old, new.id];

@@ -62,7 +62,8 @@ fn removed_node_cannot_rejoin_and_stays_recorded() {
 #[test]
 fn a_manager_is_removed_only_after_both_roles_are_given_up() {
     let mut world = World::new();
-    let (a, _) = (world.node(NodeRole::Manager), world.node(NodeRole::Manager));
+    let a = world.node(NodeRole::Manager);
+    world.node(NodeRole::Manager);
     let remove = Change::RemoveNode { node: a, refuse_until: Timestamp(9) };
     world.must(Change::UpdateNode(a, NodeSpec::default()));
     refuse(&mut world, remove.clone(), "demote it");
@@ -73,7 +74,8 @@ fn a_manager_is_removed_only_after_both_roles_are_given_up() {
 #[test]
 fn a_manager_loses_its_key_with_its_role_and_older_certificates_are_revoked() {
     let mut world = World::new();
-    let (a, _) = (world.node(NodeRole::Manager), world.node(NodeRole::Manager));
+    let a = world.node(NodeRole::Manager);
+    world.node(NodeRole::Manager);
     let key = |world: &World| {
         let view = world.view();
         let node = view.node(&a).unwrap();
@@ -117,7 +119,8 @@ fn the_mesh_stays_while_a_port_of_it_is_not_worked_out() {
 #[test]
 fn the_mesh_goes_with_the_addresses_of_the_nodes() {
     let mut world = World::new();
-    let (mesh, node) = (ingress(&mut world), world.node(NodeRole::Worker));
+    let mesh = ingress(&mut world);
+    let node = world.node(NodeRole::Worker);
     world.must(Change::CreateNetwork(Box::new(mesh.clone())));
     let address = "10.0.0.2/24".parse().unwrap();
     let attachments = vec![NodeAttachment { network: mesh.id, address }];
@@ -174,7 +177,8 @@ fn a_new_job_runs_at_once_and_a_scheduled_one_when_due() {
         let job = world.view().service_by_name(name).unwrap().job.unwrap();
         (job.last_execution, job.scheduled_until)
     };
-    let (never, now) = (ClusterTime::default(), ClusterTime(1));
+    let never = ClusterTime::default();
+    let now = ClusterTime(1);
 
     assert_eq!(run("now", &[]), (now, never.latest_wall()));
     assert_eq!(run("nightly", &[("swarm.schedule", "0 3 * * *")]), (never, now.latest_wall()));
@@ -189,7 +193,9 @@ fn an_update_keeps_the_ports_that_the_service_still_has() {
     let with = |target: u16, published: u16, protocol: Protocol| {
         let mut spec = publishing("web", PublishMode::Host);
         let port = &mut spec.endpoint.ports[0];
-        (port.target, port.published, port.protocol) = (target, published, protocol);
+        port.target = target;
+        port.published = published;
+        port.protocol = protocol;
         spec
     };
     for (target, published, protocol, is_retained) in [
@@ -214,7 +220,8 @@ fn an_update_keeps_the_ports_that_the_service_still_has() {
 #[test]
 fn an_attachment_has_a_node_and_holds_its_network() {
     let mut world = World::new();
-    let (net, node) = (world.network("net"), world.node(NodeRole::Worker));
+    let net = world.network("net");
+    let node = world.node(NodeRole::Worker);
     let target = NetworkTarget::Network(net);
     let networks = vec![NetworkAttachmentConfig { target, ..Default::default() }];
     let runtime = TaskRuntime::Attachment(ContainerRef::default());
@@ -248,7 +255,8 @@ fn an_attachment_has_a_node_and_holds_its_network() {
 #[test]
 fn a_task_stays_on_its_node_and_reports_only_once_assigned() {
     let mut world = World::new();
-    let (a, b) = (world.node(NodeRole::Worker), world.node(NodeRole::Worker));
+    let a = world.node(NodeRole::Worker);
+    let b = world.node(NodeRole::Worker);
     let session = world.session(a);
     let change = create(&mut world, global("agent"));
     world.must(change);
@@ -272,7 +280,8 @@ fn removed_node_stays_refused_while_only_the_clusters_clock_has_passed_its_certi
     world.must(remove(first));
 
     let groups = vec![world.group(Vec::new(), vec![remove(second)])];
-    let (at, clock_ahead) = (ClusterTime(600), std::time::Duration::from_nanos(400));
+    let at = ClusterTime(600);
+    let clock_ahead = std::time::Duration::from_nanos(400);
     let entry = Entry { level: LEVEL, at, groups, check: None, clock_ahead };
     world.state.apply(world.view().applied() + 1, &entry).unwrap();
 
@@ -283,7 +292,8 @@ fn removed_node_stays_refused_while_only_the_clusters_clock_has_passed_its_certi
 fn revision_holds_only_the_version_that_its_rollback_restores() {
     let mut world = World::new();
     let [old, new, other] = ["old", "key", "other"].map(|name| world.secret(name));
-    let (before, after) = (ObjectId::Secret(old), ObjectId::Secret(new));
+    let before = ObjectId::Secret(old);
+    let after = ObjectId::Secret(new);
     let deployment = Deployment {
         id: world.ids.draw(),
         meta: Meta::default(),

@@ -59,7 +59,8 @@ fn endpoint(network: NetworkId, last: u8) -> Box<Endpoint> {
 }
 
 pub(crate) fn pending(task: TaskId, network: NetworkId, last: u8) -> Change {
-    let (addresses, aliases) = (vec![address(last)], vec![]);
+    let addresses = vec![address(last)];
+    let aliases = vec![];
     Change::SetTaskPending(task, vec![NetworkAttachment { network, addresses, aliases }])
 }
 
@@ -71,13 +72,12 @@ fn references_must_exist_under_their_name_and_stay() {
     let change = create(&mut world, with_secret("a", SecretId::MIN, "key"));
     refuse(&mut world, change, "not found");
 
-    let (net, key) = (world.network("net"), world.secret("key"));
+    let net = world.network("net");
+    let key = world.secret("key");
     let change = create(&mut world, with_secret("a", key, "other"));
     refuse(&mut world, change, "is named");
-    let (change, other) = (
-        create(&mut world, on_network("a", net)),
-        create(&mut world, with_secret("b", key, "key")),
-    );
+    let change = create(&mut world, on_network("a", net));
+    let other = create(&mut world, with_secret("b", key, "key"));
     world.must(change);
     world.must(other);
     refuse(&mut world, Change::RemoveNetwork(net), "in use by service a");
@@ -175,7 +175,8 @@ fn the_endpoint_of_a_service_has_ports_that_are_worked_out() {
 #[test]
 fn addresses_identifiers_subnets_and_the_mesh_belong_to_one() {
     let mut world = World::new();
-    let (one, two) = (world.network("one"), world.network("two"));
+    let one = world.network("one");
+    let two = world.network("two");
     let config = |subnet: &str| {
         let subnet = subnet.parse().unwrap();
         vec![IpamConfig { subnet, range: None, gateway: None, reserved: Default::default() }]
@@ -195,7 +196,8 @@ fn addresses_identifiers_subnets_and_the_mesh_belong_to_one() {
     second.spec.annotations.name = "second".to_owned();
     refuse(&mut world, Change::CreateNetwork(Box::new(second)), "already present");
 
-    let (web, db) = (world.service("web"), world.service("db"));
+    let web = world.service("web");
+    let db = world.service("db");
     world.must(Change::SetEndpoint(web, endpoint(one, 2)));
     refuse(&mut world, Change::SetEndpoint(db, endpoint(one, 2)), "is held by");
     let task = world.task(web, 1);
@@ -211,7 +213,8 @@ fn addresses_identifiers_subnets_and_the_mesh_belong_to_one() {
 #[test]
 fn the_last_manager_stays() {
     let mut world = World::new();
-    let (a, b) = (world.node(NodeRole::Manager), world.node(NodeRole::Manager));
+    let a = world.node(NodeRole::Manager);
+    let b = world.node(NodeRole::Manager);
     let worker = || Box::new(NodeSpec::default());
     let demote = |id| Change::UpdateNode(id, *worker());
     refuse(&mut world, Change::RemoveNode { node: a, refuse_until: Timestamp(9) }, "demote it");
@@ -227,11 +230,13 @@ fn the_last_manager_stays() {
 fn a_slot_is_served_by_one_chain_of_tasks() {
     let mut world = World::new();
     let service = world.service("web");
-    let (first, rival) = (world.new_task(service, 1), world.new_task(service, 1));
+    let first = world.new_task(service, 1);
+    let rival = world.new_task(service, 1);
     let create = |task: &CreateTask| Change::CreateTask(Box::new(task.clone()));
     world.must(create(&first));
     refuse(&mut world, create(&rival), "is served by task");
-    let (next, twin) = (world.new_task(service, 1), world.new_task(service, 1));
+    let next = world.new_task(service, 1);
+    let twin = world.new_task(service, 1);
     let groups = [next, twin].map(|task| world.group(vec![], vec![create(&task)])).to_vec();
     let results = world.entry(groups).results;
     assert!(results[0].is_ok() && results[1].is_err());
@@ -254,7 +259,8 @@ fn a_slot_is_served_by_one_chain_of_tasks() {
 #[test]
 fn a_global_service_has_one_chain_per_node() {
     let mut world = World::new();
-    let (a, b) = (world.node(NodeRole::Worker), world.node(NodeRole::Worker));
+    let a = world.node(NodeRole::Worker);
+    let b = world.node(NodeRole::Worker);
     let change = create(&mut world, global("agent"));
     world.must(change);
     let id = world.view().service_by_name("agent").unwrap().id;

@@ -19,7 +19,8 @@ fn routed(name: &str, stack: &str, addresses: &str) -> ServiceSpec {
 
 fn on_port(mut spec: ServiceSpec, port: u16, protocol: Protocol) -> ServiceSpec {
     spec.endpoint = publishing("", PublishMode::Host).endpoint;
-    (spec.endpoint.ports[0].published, spec.endpoint.ports[0].protocol) = (port, protocol);
+    spec.endpoint.ports[0].published = port;
+    spec.endpoint.ports[0].protocol = protocol;
     spec
 }
 
@@ -79,7 +80,8 @@ fn services_of_one_write_can_exchange_their_addresses() {
 fn routes_and_published_ports_of_the_proxy_exclude_each_other() {
     for port in [80, 443] {
         let mut world = World::new();
-        let (web, nginx) = (routed("web", "shop", "a.example"), spec("nginx"));
+        let web = routed("web", "shop", "a.example");
+        let nginx = spec("nginx");
         let why = |service| format!("service {service} publishes port {port}");
 
         refuse_new(&mut world, on_port(web.clone(), port, Protocol::Tcp), &why("web"));

@@ -34,7 +34,8 @@ fn scenario_2_a_failed_group_leaves_no_trace_and_no_event() {
     let mut world = World::new();
     world.service("web");
     let before: Vec<_> = world.view().records().skip(1).collect();
-    let (fresh, clash) = (world.ids.draw(), world.ids.draw());
+    let fresh = world.ids.draw();
+    let clash = world.ids.draw();
     let create = |id, name| Change::CreateService(Box::new(service(id, spec(name))));
 
     let failed = world.group(vec![], vec![create(fresh, "new"), create(clash, "WEB")]);
@@ -69,7 +70,8 @@ fn scenario_3_groups_before_and_after_a_failed_one_stay() {
 #[test]
 fn scenario_4_names_are_unique_in_any_case_and_renames_conflict() {
     let mut world = World::new();
-    let (web, _) = (world.service("Web"), world.service("db"));
+    let web = world.service("Web");
+    world.service("db");
     world.network("web");
 
     let renamed = world.act(vec![Change::UpdateService(web, Box::new(spec("DB")))]);
@@ -152,11 +154,13 @@ fn damaged_snapshots_are_refused() {
 #[test]
 fn a_retry_gets_the_first_result_until_it_is_forgotten() {
     let mut world = World::new();
-    let (id, other) = (world.ids.draw(), world.ids.draw());
+    let id = world.ids.draw();
+    let other = world.ids.draw();
     let create = |id| vec![Change::CreateService(Box::new(service(id, spec("web"))))];
     let first = world.group(vec![], create(id));
     let refused = world.group(vec![], create(other));
-    let (refusal_code, message) = (String::new(), "no".to_owned());
+    let refusal_code = String::new();
+    let message = "no".to_owned();
     let reason = Box::new(swarm_types::AbortReason { status_code: 6, refusal_code, message });
     let abort = |of: &swarm_types::Group| {
         swarm_types::Group { changes: vec![Change::Abort(reason.clone())], ..of.clone() }.into()

@@ -9,7 +9,9 @@ use swarm_types::{Change, ClusterId, Record, RequestId, Sensitive};
 use crate::kit::{World, cluster};
 
 fn create_alert() -> Change {
-    let (id, kind, url) = (RequestId::MIN, AlertKind::Json, Sensitive::default());
+    let id = RequestId::MIN;
+    let kind = AlertKind::Json;
+    let url = Sensitive::default();
     let alert = Alert {
         id,
         name: "chat".into(),

@@ -71,7 +71,8 @@ impl<'s> Input<'s> {
     }
 
     async fn pass_one(&mut self) -> Option<End> {
-        let (sender, is_empty) = (&*self.sender, self.waits.is_empty());
+        let sender = &*self.sender;
+        let is_empty = self.waits.is_empty();
         let room = async {
             match sender {
                 Some(Sender::Command(sender)) => sender.has_room().await,

@@ -179,7 +179,8 @@ enum LogFormat {
 
 pub(crate) async fn run(args: Daemon, global: &Global, out: &mut Printer) -> anyhow::Result<()> {
     let settings = args.settings.or(read(args.config.as_deref())?);
-    let (log_format, metrics_addr) = (settings.log_format, settings.metrics_addr);
+    let log_format = settings.log_format;
+    let metrics_addr = settings.metrics_addr;
     let options = settings.into_options()?;
     if args.check {
         return host::check(&options, out).await;
@@ -330,7 +331,8 @@ impl Settings {
                 SUBNET_BITS.end()
             );
         }
-        let (default, builds) = (Options::default(), self.builds()?);
+        let default = Options::default();
+        let builds = self.builds()?;
         let run_dir = self.run_dir.unwrap_or(default.run_dir);
         let docker_socket = self.docker_socket.unwrap_or_else(|| run_dir.join("docker.sock"));
         Ok(Options {

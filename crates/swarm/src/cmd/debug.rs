@@ -50,7 +50,8 @@ pub(crate) struct DebugTask {
 }
 
 pub(crate) async fn run(args: DebugTask, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let (is_shell, has_terminal) = (args.command.is_empty(), std::io::stdin().is_terminal());
+    let is_shell = args.command.is_empty();
+    let has_terminal = std::io::stdin().is_terminal();
     let interactive = args.interactive || is_shell;
     let tty = args.tty || is_shell && has_terminal && std::io::stdout().is_terminal();
     anyhow::ensure!(

@@ -91,9 +91,12 @@ pub(crate) async fn run(args: Exec, client: &Client, out: &mut Printer) -> anyho
     if args.detach {
         return attached::finish(leave(&mut output, &sender, &mut signals).await?);
     }
-    let (interactive, tty, detach_keys) = (args.interactive, args.tty, args.detach_keys);
+    let interactive = args.interactive;
+    let tty = args.tty;
+    let detach_keys = args.detach_keys;
     let streams = Streams { interactive, tty, detach_keys };
-    let (output, sender) = (Output::Command(Box::new(output)), Some(Sender::Command(sender)));
+    let output = Output::Command(Box::new(output));
+    let sender = Some(Sender::Command(sender));
     let mut session = Session { client, process: Process::Command, output, sender, signals };
     let end = session.converse(&streams, &about, out).await?;
     let Session { output, sender, mut signals, .. } = session;

@@ -55,7 +55,8 @@ pub(crate) fn show(
     values: ShowValues,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (template, now) = (out.row_template()?, Timestamp::now());
+    let template = out.row_template()?;
+    let now = Timestamp::now();
     // A command that removes the objects it has created, such as `run --like`, leaves no change to show.
     for change in changes.iter().filter(|it| it.specs.iter().any(|spec| spec.newest().is_some())) {
         match &template {
@@ -109,8 +110,10 @@ fn row(change: &StackChange, values: ShowValues) -> Row {
         spec
     };
     let specs = change.visible().map(|it| {
-        let ((kind, name), what) = (it.title(), change.verb(it));
-        let (old, new) = (object(&it.before), object(&it.after));
+        let (kind, name) = it.title();
+        let what = change.verb(it);
+        let old = object(&it.before);
+        let new = object(&it.after);
         let edits = edits(change, it, values);
         value!({
             "Kind": kind, "Name": name, "Action": what, "Old": old, "New": new, "Differences": edits,

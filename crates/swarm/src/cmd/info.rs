@@ -225,7 +225,8 @@ mod tests {
             let found = rows(info, days).into_iter().find(|(it, _)| *it == label);
             found.map(|(_, value)| value)
         };
-        let (led, alone) = (manager(true), manager(false));
+        let led = manager(true);
+        let alone = manager(false);
 
         assert_eq!(render(&led, None, " Quorum").unwrap(), "2 of 3");
         assert_eq!(render(&alone, None, " Quorum").unwrap(), "2 of 3, not reached");

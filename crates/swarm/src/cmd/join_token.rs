@@ -44,7 +44,8 @@ pub(crate) struct Command<'a> {
 
 impl fmt::Display for Command<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (role, token) = (self.role.as_str(), text(&self.token.token));
+        let role = self.role.as_str();
+        let token = text(&self.token.token);
         writeln!(f, "To add a {role} to this swarm, run the following command:\n")?;
         writeln!(f, "    swarm join --token {token} {}", self.token.manager)
     }

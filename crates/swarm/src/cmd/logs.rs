@@ -261,7 +261,8 @@ async fn open(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<(Lines, Reader)> {
-    let (mut query, filter) = (options.query(), source.filter());
+    let mut query = options.query();
+    let filter = source.filter();
     let nodes = match filter {
         Some(_) => client.nodes(Consistency::Linearizable).await?.value,
         None => Vec::new(),
@@ -281,8 +282,8 @@ async fn open(
     query.addresses = stored.addresses();
     let present = BTreeSet::from_iter(tasks.iter().map(|task| task.id));
     stored.logs.retain(|log| !present.contains(&log.task));
-    let (mut lines, mut reader) =
-        (Lines::new(options.look, &nodes), Reader::new(client.clone(), query));
+    let mut lines = Lines::new(options.look, &nodes);
+    let mut reader = Reader::new(client.clone(), query);
     lines.learn_removed(&stored.logs);
     lines.learn(&tasks);
     reader.read_removed(&stored.logs);

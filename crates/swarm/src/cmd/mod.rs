@@ -293,7 +293,8 @@ async fn look_up<T, E>(
     names: &[String],
     mut find: impl AsyncFnMut(&str) -> Result<T, E>,
 ) -> (Vec<T>, Vec<E>) {
-    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
     for name in names {
         match find(name).await {
             Ok(one) => found.push(one),

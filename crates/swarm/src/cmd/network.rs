@@ -191,7 +191,8 @@ fn config_of(configs: &mut [IpamConfig], address: IpAddr) -> anyhow::Result<&mut
 
 async fn ls(args: &Ls, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let filters = args.filter.of(&["driver", "id", "label", "name", "scope"])?;
-    let (ids, names) = (filters.expressions("id")?, filters.expressions("name")?);
+    let ids = filters.expressions("id")?;
+    let names = filters.expressions("name")?;
     let mut networks = client.networks(Consistency::Linearizable).await?.value;
     networks.retain(|network| {
         let spec = &network.spec;
@@ -227,7 +228,8 @@ fn list(mut networks: Vec<Network>, whole_ids: bool) -> List {
 }
 
 async fn inspect(args: &Inspect, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
     for name in &args.networks {
         match client.network(name, Consistency::Linearizable).await {
             Ok(network) => {
@@ -318,7 +320,8 @@ async fn prune(args: Prune, client: &Client, out: &mut Printer) -> anyhow::Resul
     networks.retain(|network| {
         !network.spec.is_implicit() && filters.prunes(&network.spec.annotations.labels)
     });
-    let (mut removed, mut failed) = (Vec::new(), Vec::new());
+    let mut removed = Vec::new();
+    let mut failed = Vec::new();
     for network in networks {
         match client.prune_network(network.id).await {
             Ok(()) => removed.push(network.spec.annotations.name),

@@ -65,7 +65,8 @@ pub(crate) async fn run(
             refusal = &mut access_ended => return Err(refusal).context("stopped forwarding"),
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => {
                 let (stream, _) = accepted.context("accept a connection")?;
-                let (target, client) = (target.clone(), client.clone());
+                let target = target.clone();
+                let client = client.clone();
                 connections.spawn(async move { forward(stream, &target, port, &client).await });
             }
             Some(ended) = connections.join_next() => if let Err(error) = ended? {

@@ -75,7 +75,8 @@ pub(crate) async fn of_services(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
     for name in names {
         match client.service(name, display.read.consistency()).await {
             Ok(service) => found.push(service.value.id),

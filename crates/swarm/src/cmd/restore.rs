@@ -117,7 +117,8 @@ async fn earlier_restore(args: &Restore, client: &Client) -> anyhow::Result<Opti
     );
     ensure!(info.is_manager && info.is_drill == args.drill, IN_A_SWARM);
     let cluster = client.cluster().await.context(IN_A_SWARM)?;
-    let (given, stored) = (&args.from.repository, cluster.spec.backup.map(|it| it.repository));
+    let given = &args.from.repository;
+    let stored = cluster.spec.backup.map(|it| it.repository);
     ensure!(given.is_none() || *given == stored, IN_A_SWARM);
     cluster.restored.filter(|it| Some(it.node) == info.node).context(IN_A_SWARM).map(Some)
 }
@@ -129,7 +130,8 @@ async fn from_file(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     let file = args.file.as_deref().context("no backup given: name a file, or --repository")?;
-    let (name, from_stdin) = (file.display().to_string(), file == Path::new(STREAM));
+    let name = file.display().to_string();
+    let from_stdin = file == Path::new(STREAM);
     ensure!(!from_stdin || args.key.key_file.is_some(), "pass --key-file to read from stdin");
     let input: Box<dyn Read + Send> = match from_stdin {
         true => Box::new(io::stdin()),
@@ -164,7 +166,8 @@ async fn from_repository(
     let status = if earlier.is_some() { client.cluster().await?.backup } else { None };
     let last_saved = status.map(|it| it.snapshot).unwrap_or_default();
     let (snapshot, newest) = source.choose(wanted, &last_saved).await?;
-    let (root, id) = (source.root(), snapshot.id.as_str());
+    let root = source.root();
+    let id = snapshot.id.as_str();
     let (point, images) = match earlier {
         Some(point) => {
             (resume(point, id, out)?, images::load(root, id, &newest, client, out).await)

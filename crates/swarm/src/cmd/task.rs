@@ -88,7 +88,8 @@ pub(super) async fn only_task(
         ServiceOrTask::Task(task, _) => return Ok(*task),
         ServiceOrTask::Service(service) => service,
     };
-    let (name, tasks) = (&service.spec.annotations.name, live_tasks(&service, client).await?);
+    let name = &service.spec.annotations.name;
+    let tasks = live_tasks(&service, client).await?;
     // A task and its replacement have the same name, and count as one.
     let names: BTreeSet<String> = tasks.iter().map(task_table::name).collect();
     prefer.choose(&tasks).filter(|_| names.len() == 1).cloned().with_context(|| {

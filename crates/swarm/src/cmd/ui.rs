@@ -38,7 +38,8 @@ pub(crate) async fn run(args: Ui, client: &Client, out: &mut Printer) -> anyhow:
     let link = client.open_page().await?;
     let reachable = first_reachable(&link).await;
     let host = reachable.or(link.hosts.first()).map_or("localhost", String::as_str);
-    let (page, token) = (origin(host, link.port), String::from_utf8_lossy(link.token.expose()));
+    let page = origin(host, link.port);
+    let token = String::from_utf8_lossy(link.token.expose());
     out.line(format_args!("{page}/login#{token}"))?;
     out.note(
         "The link works once, within 5 minutes. The browser then stays logged in for 30 days.",

@@ -238,8 +238,8 @@ fn keep_on(spec: &mut ServiceSpec, node: NodeId) {
     if FolderUse::of_spec(spec).is_some() {
         return;
     }
-    let (constraints, constraint) =
-        (&mut spec.task.placement.constraints, format!("node.id=={node}"));
+    let constraints = &mut spec.task.placement.constraints;
+    let constraint = format!("node.id=={node}");
     if !constraints.contains(&constraint) {
         constraints.push(constraint);
     }

@@ -99,7 +99,8 @@ impl Lists {
         it.dns.search = self.dns_search;
         it.sysctls.extend(self.sysctl);
         it.ulimits = values::last_of_each(self.ulimit, |limit| limit.name.clone());
-        (it.capability_add, it.capability_drop) = (cap_add, cap_drop);
+        it.capability_add = cap_add;
+        it.capability_drop = cap_drop;
         spec.annotations.labels.extend(self.label);
         spec.endpoint.ports = self.publish.into_iter().flat_map(|ports| ports.0).collect();
         spec.task.placement.constraints = self.constraint;

@@ -86,7 +86,8 @@ fn network_fields(flag: &str, text: &str) -> anyhow::Result<(String, Vec<String>
     if !text.contains('=') {
         return Ok((text.to_owned(), Vec::new()));
     }
-    let (mut name, mut aliases) = (String::new(), Vec::new());
+    let mut name = String::new();
+    let mut aliases = Vec::new();
     for field in text.split(',') {
         match field.split_once('=') {
             Some(("name", value)) => value.clone_into(&mut name),

@@ -222,8 +222,10 @@ pub(super) fn capabilities(
     if add.is_empty() && drop.is_empty() {
         return;
     }
-    let (mut add, mut drop) = (grammar::caps(add), grammar::caps(drop));
-    let (mut adds, mut drops) = (grammar::caps(added.iter()), grammar::caps(dropped.iter()));
+    let mut add = grammar::caps(add);
+    let mut drop = grammar::caps(drop);
+    let mut adds = grammar::caps(added.iter());
+    let mut drops = grammar::caps(dropped.iter());
     if add.remove("RESET") {
         adds.clear();
     }
@@ -252,7 +254,8 @@ pub(super) fn effective<'a>(
         names.remove("RESET");
         if names.contains("ALL") { BTreeSet::from(["ALL".to_owned()]) } else { names }
     };
-    let (add, drop) = (collapsed(grammar::caps(add)), collapsed(grammar::caps(drop)));
+    let add = collapsed(grammar::caps(add));
+    let drop = collapsed(grammar::caps(drop));
     let drop = drop.difference(&add).cloned().collect();
     (add.into_iter().collect(), drop)
 }

@@ -85,7 +85,9 @@ fn fault(line: &str) -> Option<String> {
 
 #[test]
 fn each_advised_command_parses() {
-    let (mut files, mut faults, mut count) = (Vec::new(), Vec::new(), 0);
+    let mut files = Vec::new();
+    let mut faults = Vec::new();
+    let mut count = 0;
     sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut files);
 
     for file in files {

@@ -44,8 +44,8 @@ pub(super) fn listed(program: Command) -> Command {
         let _ = writeln!(text, "\n{style}{heading}:{style:#}");
         // The client alone lacks the commands of the daemon.
         for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
-            let (name, about) =
-                (command.get_name(), command.get_about().cloned().unwrap_or_default());
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
             let _ = writeln!(text, "  {literal}{name:width$}{literal:#}  {about}");
         }
     }

@@ -72,9 +72,11 @@ impl std::fmt::Debug for Printer {
 impl Printer {
     /// Prints to stdout and stderr. `format` is the value of `--format`.
     pub(crate) fn new(format: Option<Format>, quiet: bool) -> Self {
-        let (out, err) = (Box::new(stdout::Stdout(io::stdout())), Box::new(io::stderr()));
+        let out = Box::new(stdout::Stdout(io::stdout()));
+        let err = Box::new(io::stderr());
         let is_terminal = io::stderr().is_terminal();
-        let (defaults, progress) = (Defaults::read(), Progress::default());
+        let defaults = Defaults::read();
+        let progress = Progress::default();
         Self { format, defaults, quiet, progress, is_terminal, is_verbatim: false, out, err }
     }
 
@@ -86,7 +88,8 @@ impl Printer {
         out: Box<dyn Write + Send>,
         err: Box<dyn Write + Send>,
     ) -> Self {
-        let (defaults, progress) = (Defaults::default(), Progress::default());
+        let defaults = Defaults::default();
+        let progress = Progress::default();
         Self { format, defaults, quiet, progress, is_terminal: false, is_verbatim: false, out, err }
     }
 
@@ -160,7 +163,8 @@ impl Printer {
 
     /// Prints a question without a line break, so that the answer follows on the same line.
     pub(crate) fn prompt(&mut self, question: impl Display) {
-        let (question, err) = (printable(&question.to_string()), self.err());
+        let question = printable(&question.to_string());
+        let err = self.err();
         let _ = write!(err, "{question}").and_then(|()| err.flush());
     }
 

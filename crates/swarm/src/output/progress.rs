@@ -91,8 +91,8 @@ mod tests {
 
     #[test]
     fn a_terminal_replaces_the_lines_until_other_output_follows() {
-        let (mut progress, size) =
-            (Progress::default(), Some(TerminalSize { rows: 4, columns: 5 }));
+        let mut progress = Progress::default();
+        let size = Some(TerminalSize { rows: 4, columns: 5 });
 
         assert_eq!(progress.text(lines(&["a: 1", "b: 1"]), size), "a: 1\nb: 1\n");
         assert_eq!(progress.text(lines(&["a: 2", "b: 1"]), size), "\x1b[2A\x1b[Ja: 2\nb: 1\n");

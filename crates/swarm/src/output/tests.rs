@@ -26,7 +26,8 @@ impl Write for Sink {
 
 /// Returns a printer, and the buffers for its stdout and stderr.
 pub(crate) fn printer(format: Option<&str>, quiet: bool) -> (Printer, Sink, Sink) {
-    let (out, err) = (Sink::default(), Sink::default());
+    let out = Sink::default();
+    let err = Sink::default();
     let format = format.map(Format::parse);
     let printer = Printer::into(format, quiet, Box::new(out.clone()), Box::new(err.clone()));
     (printer, out, err)

@@ -37,7 +37,8 @@ pub(crate) fn check<'a>(
     let folders: Vec<PathBuf> = folders.collect();
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let is_local = |source: &&str| {
-        let (is_relative, source) = (source.starts_with('.'), Path::new(source));
+        let is_relative = source.starts_with('.');
+        let source = Path::new(source);
         let is_in = |folder: &PathBuf| folder.parent().is_some() && source.starts_with(folder);
         is_relative
             || folders.iter().any(is_in)

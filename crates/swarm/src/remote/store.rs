@@ -62,7 +62,8 @@ impl Context {
         Some(match serde_json::from_slice(bytes).ok()? {
             Stored::Ssh { host } => Self::Ssh(host.parse().ok()?),
             Stored::User { user, address, managers, root, chain, key, renewable } => {
-                let (key, is_renewable) = (Sensitive::new(key.as_bytes().to_vec()), renewable);
+                let key = Sensitive::new(key.as_bytes().to_vec());
+                let is_renewable = renewable;
                 Self::User(UserContext { user, address, managers, root, chain, key, is_renewable })
             }
         })
@@ -157,7 +158,8 @@ impl Store {
     /// Removes a context with all copies of its key. It stays the current one, so that the next
     /// command fails and does not change another cluster.
     pub(crate) fn remove(&self, name: &str) -> anyhow::Result<()> {
-        let (file, docker) = (self.file(name)?, self.docker_folder(name));
+        let file = self.file(name)?;
+        let docker = self.docker_folder(name);
         if docker.exists() {
             fs::remove_dir_all(&docker).with_context(|| format!("remove {}", docker.display()))?;
         }

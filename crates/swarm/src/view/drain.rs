@@ -47,11 +47,16 @@ mod tests {
         ];
         for (number, (edit, is_blocked)) in cases.into_iter().enumerate() {
             let web = fixture::service("web", 1);
-            let (mut w1, w2) = (fixture::node("w1", 1), fixture::node("w2", 2));
-            let (mut old, mut new) = (fixture::task(&web, 1, 1), fixture::task(&web, 1, 2));
-            (w1.spec.availability, old.node) = (Availability::Drain, Some(w1.id));
-            (new.node, new.meta.spec_version) = (Some(w2.id), 5);
-            (new.status.state, new.status.err) = (TaskState::Rejected, "no such image".into());
+            let mut w1 = fixture::node("w1", 1);
+            let w2 = fixture::node("w2", 2);
+            let mut old = fixture::task(&web, 1, 1);
+            let mut new = fixture::task(&web, 1, 2);
+            w1.spec.availability = Availability::Drain;
+            old.node = Some(w1.id);
+            new.node = Some(w2.id);
+            new.meta.spec_version = 5;
+            new.status.state = TaskState::Rejected;
+            new.status.err = "no such image".into();
             edit(&mut w1, &mut old, &mut new);
 
             let reason = format!("{DRAIN_WAITS}: the last one failed on w2: no such image");

@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn local_node_is_marked_in_tables_only() {
-        let (m1, w2) = (fixture::node("m1", 1), fixture::node("w2", 2));
+        let m1 = fixture::node("m1", 1);
+        let w2 = fixture::node("w2", 2);
         let id = m1.id;
         let w3 = fixture::node("w3", 3);
         let reachable = [id, w2.id].into();

@@ -91,7 +91,8 @@ fn name(row: &ServiceRow) -> &str {
 
 fn replicas(row: &ServiceRow) -> String {
     if let Some(job) = row.job {
-        let (most, total) = (row.concurrent(), row.desired);
+        let most = row.concurrent();
+        let total = row.desired;
         return format!("{}/{most} ({}/{total} completed)", job.running, job.completed);
     }
     let counts = format!("{}/{}", row.running, row.desired);
@@ -126,7 +127,8 @@ mod tests {
 
     #[test]
     fn table_says_what_outdated_tasks_run() {
-        let (same, build) = ("docker.io/library/web:1", "web:1@sha256:0");
+        let same = "docker.io/library/web:1";
+        let build = "web:1@sha256:0";
         for (outdated, expected) in [
             (vec![], "web:1"),
             (vec![("web:0@sha256:0", 2), ("web:0", 1)], "web:1 (3 tasks run web:0)"),

@@ -75,7 +75,8 @@ pub(crate) fn list(mut tasks: Vec<Task>, nodes: &[Node], width: Width, now: Time
         natural_cmp(&name(a), &name(b)).then(b.meta.created_at.cmp(&a.meta.created_at))
     });
 
-    let (mut above, mut rows) = (String::new(), Vec::new());
+    let mut above = String::new();
+    let mut rows = Vec::new();
     for task in &tasks {
         let name = name(task);
         let node = task.node.map(|id| match hosts.get(&id) {

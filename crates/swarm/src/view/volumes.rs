@@ -89,7 +89,8 @@ pub(crate) mod tests {
             vec![fixture::node("m1", 1), fixture::node("w1", 2), fixture::node("w2", 3)];
         for (index, generation) in [(1, 2), (2, 1)] {
             let mark = CopyMark { volume: VolumeId::MIN, generation, id: CopyId::MIN, revision: 0 };
-            let (name, mark) = ("pg".to_owned(), Some(mark));
+            let name = "pg".to_owned();
+            let mark = Some(mark);
             nodes[index].volumes = vec![ReportedVolume { name, mark, ..ReportedVolume::default() }];
         }
         let volume = Volume {
@@ -152,7 +153,8 @@ pub(crate) mod tests {
         let mut cluster = cluster();
         assert_eq!(cluster.location("pg"), "volume pg is on w1");
         assert_eq!(cluster.location("new"), "volume new is on no node yet, and starts empty");
-        (cluster.volumes[0].volume.scope, cluster.volumes[0].node) = (VolumeScope::PerNode, None);
+        cluster.volumes[0].volume.scope = VolumeScope::PerNode;
+        cluster.volumes[0].node = None;
         assert_eq!(cluster.location("pg"), "volume pg has a separate copy on each node: w1, w2");
         cluster.volumes.clear();
         assert_eq!(cluster.location("pg"), "volume pg exists on w1, w2");

@@ -72,7 +72,8 @@ impl Environment {
 
     /// Puts the login into a `rest:` address, because restic before 0.16.1 reads it only there.
     pub(super) fn add_login(&self, address: &str) -> Zeroizing<String> {
-        let (user, password) = (self.get(REST_USERNAME), self.get(REST_PASSWORD));
+        let user = self.get(REST_USERNAME);
+        let password = self.get(REST_PASSWORD);
         Zeroizing::new(match address.split_once("://") {
             Some((scheme, location)) if scheme.starts_with("rest:") && !user.is_empty() => {
                 format!("{scheme}://{}:{}@{location}", *escape(user), *escape(password))
@@ -103,7 +104,8 @@ impl fmt::Debug for Environment {
 fn parse_line(line: &str) -> Result<(&str, &str), String> {
     let line = line.strip_prefix("export ").unwrap_or(line);
     let (name, value) = line.split_once('=').ok_or("has no `=`; write KEY=VALUE")?;
-    let (name, value) = (name.trim(), value.trim());
+    let name = name.trim();
+    let value = value.trim();
     if !is_allowed(name) {
         // Other text before a `=` may be a part of a key in base64.
         let is_name = name.chars().all(|c| c.is_ascii_uppercase() || c == '_');

@@ -74,7 +74,8 @@ impl Repository {
     ///
     /// As [`Self::backup`].
     pub async fn save_files(&self, files: &[(&str, &Path)]) -> Result<Snapshot, Error> {
-        let (mut sandbox, mut bytes) = (Sandbox::default(), 0);
+        let mut sandbox = Sandbox::default();
+        let mut bytes = 0;
         for &(name, file) in files {
             sandbox = sandbox.read(file, &file_path(name)?);
             let metadata = tokio::fs::metadata(file).await;
@@ -135,7 +136,8 @@ impl Repository {
     ///
     /// As [`Self::check`].
     pub async fn forget(&self, keep: &Retention, cache: &Path) -> Result<(), Error> {
-        let (all, now) = (self.list(None).await?, SystemTime::now());
+        let all = self.list(None).await?;
+        let now = SystemTime::now();
         let Some(newest) = all.iter().rfind(|it| it.time <= now) else { return Ok(()) };
         self.remove(&expired(&all, newest, *keep), cache).await
     }
@@ -243,7 +245,9 @@ impl Repository {
     async fn require_volume(&self, snapshot: &str) -> Result<u64, Error> {
         require_id(snapshot)?;
         self.check_folder().await?;
-        let (mut has_data, mut has_other, mut files) = (false, false, None::<u64>);
+        let mut has_data = false;
+        let mut has_other = false;
+        let mut files = None::<u64>;
         let run = self.restic(Sandbox::default(), Access::Read)?;
         let listed = run.args(["ls", "--json", snapshot, "/"]).lines(|line| {
             let entry: Value = serde_json::from_str(line).unwrap_or_default();

@@ -110,7 +110,8 @@ impl<'a> Messages<'a> {
 
     /// The error of a failed run. `fallback` is its text if restic printed nothing.
     pub(super) fn error(&self, fallback: impl ToString) -> Error {
-        let (address, message) = (self.repository.address.clone(), self.excerpt.or(fallback));
+        let address = self.repository.address.clone();
+        let message = self.excerpt.or(fallback);
         match self.failure {
             Some(Failure::WrongPassword) => Error::WrongPassword { address },
             Some(Failure::Damaged) => Error::Damaged { address, message },

@@ -89,8 +89,8 @@ impl From<&Repository> for BackupRepository {
         let (writer, claims_address, claims_env_file) = writer
             .map(|it| (it.id, it.address, Sensitive::new(it.environment.to_file())))
             .unwrap_or_default();
-        let (address, env_file) =
-            (repository.address.clone(), Sensitive::new(repository.env_file()));
+        let address = repository.address.clone();
+        let env_file = Sensitive::new(repository.env_file());
         Self { address, env_file, writer, claims_address, claims_env_file }
     }
 }

@@ -126,7 +126,8 @@ impl Run<'_> {
     /// Runs the command to its end, and passes each line of its output to `on_line`.
     pub(super) async fn lines(self, mut on_line: impl FnMut(&str)) -> Result<(), Error> {
         let mut process = Process::spawn("restic", self.command)?;
-        let (pid, stdout) = (process.child.id(), process.child.stdout.take());
+        let pid = process.child.id();
+        let stdout = process.child.stdout.take();
         let mut messages = Messages::new(self.repository);
         let printed = AtomicU64::new(0);
         let output = lines::for_each(stdout, MAX_OUTPUT_LINE, |line| {
@@ -159,12 +160,14 @@ async fn expired(timeout: Option<Duration>, moved_bytes: impl Fn() -> Option<u64
         tokio::time::sleep(timeout).await;
         return format!("no answer within {} s", timeout.as_secs());
     }
-    let (mut last_bytes, mut last_progress) = (0, Instant::now());
+    let mut last_bytes = 0;
+    let mut last_progress = Instant::now();
     loop {
         tokio::time::sleep(STALL_TIMEOUT / 10).await;
         let bytes = moved_bytes();
         if let Some(bytes) = bytes.filter(|bytes| *bytes >= last_bytes + MIN_PROGRESS) {
-            (last_bytes, last_progress) = (bytes, Instant::now());
+            last_bytes = bytes;
+            last_progress = Instant::now();
         }
         let limit = if bytes.is_some() { STALL_TIMEOUT } else { UNMONITORED_TIMEOUT };
         if last_progress.elapsed() >= limit {

@@ -44,7 +44,8 @@ pub struct Tags<'a> {
 
 impl Tags<'_> {
     pub(super) fn arguments(&self, cluster: &str) -> Vec<String> {
-        let (generation, lineage) = (self.generation.to_string(), self.lineage.to_string());
+        let generation = self.generation.to_string();
+        let lineage = self.lineage.to_string();
         let tags = [
             (CLUSTER_TAG, cluster),
             (STACK_TAG, self.stack),
@@ -254,7 +255,9 @@ mod tests {
 
     #[test]
     fn image_records_return_from_the_tags_without_checkpoints() {
-        let (service, writer, image) = ("db".into(), "pg".into(), "pg:17@sha256:ab".into());
+        let service = "db".into();
+        let writer = "pg".into();
+        let image = "pg:17@sha256:ab".into();
         let order = ImageOrder { epoch: 2, index: 7 };
         let record = ImageRecord { service, writer, image, order, ..ImageRecord::default() };
         let records = [ImageRecord { checkpoint: 5, ..record.clone() }];
@@ -279,7 +282,10 @@ mod tests {
 
     #[test]
     fn latest_needs_an_id_if_it_may_be_other_data() {
-        let (id, cluster, stack, volume) = ("1".into(), "a".into(), "shop".into(), "v".into());
+        let id = "1".into();
+        let cluster = "a".into();
+        let stack = "shop".into();
+        let volume = "v".into();
         let old = Snapshot { id, cluster, stack, volume, ..Snapshot::default() };
         let new = || Snapshot { id: "2".into(), ..old.clone() };
         for (new, cluster, doubt) in [

@@ -82,7 +82,8 @@ impl Folders {
     }
 
     pub(crate) fn assert_equal(&self) {
-        let (source, target) = (describe(&self.source), describe(&self.target));
+        let source = describe(&self.source);
+        let target = describe(&self.target);
         for path in source.keys().chain(target.keys()) {
             assert_eq!(source.get(path), target.get(path), "{path:?}");
         }
@@ -91,7 +92,8 @@ impl Folders {
 
 /// All that a copy must keep of each file.
 fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
-    let (mut files, mut first_names) = (BTreeMap::new(), BTreeMap::new());
+    let mut files = BTreeMap::new();
+    let mut first_names = BTreeMap::new();
     let mut pending = vec![root.to_owned()];
     while let Some(path) = pending.pop() {
         let name = path.strip_prefix(root).unwrap().to_owned();

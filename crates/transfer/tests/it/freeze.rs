@@ -100,7 +100,8 @@ async fn frozen_when_dropped_thaws() {
 #[tokio::test]
 async fn frozen_during_other_freeze_waits_without_using_its_limit() {
     let [shared, other] = [freezers()[0]; 2].map(Container::idle);
-    let (writers, limit) = (shared.writers(), Duration::from_secs(1));
+    let writers = shared.writers();
+    let limit = Duration::from_secs(1);
     let gate = Gate::default();
     let first = swarm_transfer::frozen::<()>(&writers, DEADLINE, &gate, async {
         frozen(&other.writers(), DEADLINE, async { Ok(()) }).await.unwrap();

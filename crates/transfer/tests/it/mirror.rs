@@ -81,7 +81,8 @@ async fn mirror_copies_changes_that_keep_size_and_mtime() {
 
 #[tokio::test]
 async fn finish_reads_only_changed_files_and_updates_in_place() {
-    let (folders, progress) = (Folders::new(), Progress::default());
+    let folders = Folders::new();
+    let progress = Progress::default();
     sh(&folders.source, "mkdir d; head -c 4M /dev/urandom > d/cold; head -c 1M d/cold > d/hot");
     let target = Box::new(Folder(folders.target.clone()));
     let mirror =
@@ -90,7 +91,8 @@ async fn finish_reads_only_changed_files_and_updates_in_place() {
     mirror.precopy(NO_WRITERS).await.unwrap();
     assert_eq!(progress.bytes(), 5 << 20);
     mirror.precopy(NO_WRITERS).await.unwrap();
-    let (before, hot) = (progress.bytes(), fs::File::open(folders.target.join("d/hot")).unwrap());
+    let before = progress.bytes();
+    let hot = fs::File::open(folders.target.join("d/hot")).unwrap();
 
     sh(&folders.source, "echo page 1<> d/hot; : > d/new");
     tokio::spawn(async move { mirror.finish(NO_WRITERS).await }).await.unwrap().unwrap();
@@ -102,7 +104,8 @@ async fn finish_reads_only_changed_files_and_updates_in_place() {
 
 #[tokio::test]
 async fn replicate_of_fresh_files_without_writers_reads_them_once() {
-    let (folders, progress) = (Folders::new(), Progress::default());
+    let folders = Folders::new();
+    let progress = Progress::default();
     // As in a clone by `cp --archive`, the top folder changes last.
     sh(&folders.source, "head -c 1M /dev/urandom > data; touch .");
     let target = Box::new(Folder(folders.target.clone()));
@@ -196,7 +199,8 @@ async fn precopy_of_folder_swapped_for_link_leaks_nothing() {
 
 #[tokio::test]
 async fn mirror_failure_names_its_cause() {
-    let (folders, small) = (Folders::new(), Disk::tmpfs("size=64K"));
+    let folders = Folders::new();
+    let small = Disk::tmpfs("size=64K");
     sh(&folders.source, "head -c 2M /dev/urandom > big");
     let refusing = Hooked(Folder(folders.target.clone()), |_| Err(Error::Peer("refused".into())));
     let cases = [

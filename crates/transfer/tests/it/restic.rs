@@ -81,7 +81,8 @@ impl Fixture {
         let slow = BackupOptions { rate_limit: Some(10_000), ..self.options("killed", None) };
         let started = Notify::new();
         let on_progress = |_| started.notify_one();
-        let (repository, volume) = (&self.repository, &self.folders.source);
+        let repository = &self.repository;
+        let volume = &self.folders.source;
         tokio::select! {
             ended = repository.backup(volume, &slow, &on_progress) => panic!("{ended:?}"),
             () = started.notified() => assert_eq!(self.count("locks"), 1),
@@ -140,8 +141,10 @@ async fn forget_after_killed_backup_keeps_last_of_each_path() {
 #[tokio::test]
 async fn verify_removes_only_a_backup_that_reuses_damaged_data() {
     let fixture = Fixture::with_repository().await;
-    let (repository, cache) = (&fixture.repository, &fixture.cache);
-    let (source, folder) = (&fixture.folders.source, std::path::Path::new(repository.address()));
+    let repository = &fixture.repository;
+    let cache = &fixture.cache;
+    let source = &fixture.folders.source;
+    let folder = std::path::Path::new(repository.address());
     sh(source, "head -c 8M /dev/urandom > noise");
     let old = fixture.backup("b1", None).await.unwrap();
     sh(
@@ -165,7 +168,8 @@ async fn verify_removes_only_a_backup_that_reuses_damaged_data() {
 #[tokio::test]
 async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
     let fixture = Fixture::with_repository().await;
-    let (source, cache) = (&fixture.folders.source, &fixture.cache);
+    let source = &fixture.folders.source;
+    let cache = &fixture.cache;
     let saved = fixture.backup("b1", None).await.unwrap();
     fixture.kill_backup().await;
     let second = fixture.root.clone().writing_as("second");
@@ -173,7 +177,8 @@ async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
 
     second.claim().await.unwrap();
 
-    let (options, unsaved) = (fixture.options("b2", None), fixture.root.volume("unsaved"));
+    let options = fixture.options("b2", None);
+    let unsaved = fixture.root.volume("unsaved");
     for refused in [
         unclaimed,
         unsaved.backup(source, &options, &|_| ()).await.map(drop),
@@ -201,12 +206,14 @@ async fn image_is_saved_and_read_despite_the_lock_of_a_former_owner() {
     fixture.kill_backup().await;
     let second = fixture.root.clone().writing_as("second");
     second.claim().await.unwrap();
-    let (locked, names) = (second.volume("pg"), ["web:1".to_owned()]);
+    let locked = second.volume("pg");
+    let names = ["web:1".to_owned()];
     let write = |mut pipe: Sender| async move { pipe.write_all(b"layers").await };
 
     locked.save_image(&names, &fixture.cache, write).await.unwrap();
 
-    let (all, mut archive) = (locked.snapshots().await.unwrap(), [0; 6]);
+    let all = locked.snapshots().await.unwrap();
+    let mut archive = [0; 6];
     let (mut pipe, read) = locked.read_image(Snapshot::of_image(&all, "web:1").unwrap()).unwrap();
     read.await.unwrap();
     pipe.read_exact(&mut archive).await.unwrap();
@@ -318,7 +325,8 @@ fn volume_password_equals_that_of_openssl() {
 #[tokio::test]
 async fn save_file_creates_repository_and_load_file_returns_bytes() {
     let fixture = Fixture::new();
-    let (cluster, copy) = (fixture.root.cluster(), fixture.folders.root.path().join("copy"));
+    let cluster = fixture.root.cluster();
+    let copy = fixture.folders.root.path().join("copy");
     assert_eq!(cluster.snapshots().await.unwrap(), []);
     fixture.root.claim().await.unwrap();
 
@@ -369,7 +377,8 @@ async fn start_seaweedfs(folder: PathBuf) -> (tokio::process::Child, u16) {
     }
     weed.env("AWS_ACCESS_KEY_ID", "swarm").env("AWS_SECRET_ACCESS_KEY", "s3-secret");
     weed.current_dir(folder).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-    let (child, port) = (weed.spawn().unwrap(), ports[0][0]);
+    let child = weed.spawn().unwrap();
+    let port = ports[0][0];
     let listening = async {
         let mut poll = tokio::time::interval(Duration::from_millis(100));
         while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {

@@ -59,7 +59,8 @@ async fn snapshot_without_space_fails_before_the_pause() {
     let disk = Disk::tmpfs("size=4M");
     let folders = Folders::below(&disk.path);
     sh(&folders.source, "head -c 3M /dev/urandom > data");
-    let (pairs, writers) = (pairs([&folders]), Writers::default());
+    let pairs = pairs([&folders]);
+    let writers = Writers::default();
 
     // A freeze would wait forever.
     let gate = Gate::default();

@@ -260,7 +260,9 @@ impl Parser {
         volumes: Kind,
     ) -> LabelFields {
         let mut fields = LabelFields::default();
-        (container.api_role, container.container_name, container.literal_env) = (None, None, false);
+        container.api_role = None;
+        container.container_name = None;
+        container.literal_env = false;
         self.read(Kind::Service, service, &mut fields, container);
         let labels = std::mem::take(&mut container.labels);
         self.read(kind, &labels, &mut fields, container);
@@ -316,7 +318,8 @@ impl Parser {
             }
             _ => "remove it",
         };
-        let (home, here) = (home.as_str(), kind.as_str());
+        let home = home.as_str();
+        let here = kind.as_str();
         let message = || {
             format!(
                 "misplaced label: {key} is a label of a {home}, and has no effect on a {here}; {advice}"

@@ -579,7 +579,8 @@ fn route_options(fields: &mut LabelFields) -> Result<&mut RouteOptions, Fault> {
 }
 
 fn hsts(options: &mut RouteOptions, text: &str) -> Result<(), Fault> {
-    let (name, one_year) = ("strict-transport-security", "max-age=31536000");
+    let name = "strict-transport-security";
+    let one_year = "max-age=31536000";
     let is_on: bool = text.parse().ok().ok_or(Fault::Value)?;
     if is_on && options.headers.insert(name.to_owned(), one_year.to_owned()).is_some() {
         return Err(explained("swarm.https.headers sets this header too; remove one of them"));

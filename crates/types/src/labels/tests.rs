@@ -62,7 +62,8 @@ fn validation_overwrites_forged_fields() {
 
 #[test]
 fn lowest_role_of_service_and_container_counts() {
-    let (read, deploy) = ("swarm.api=read", "swarm.api=deploy");
+    let read = "swarm.api=read";
+    let deploy = "swarm.api=deploy";
     for (own, container, expected) in [
         ("", "", None),
         ("", deploy, Some(Role::Deployer)),

@@ -159,7 +159,8 @@ impl PlannedObject {
     /// An object without a spec and without tasks.
     #[must_use]
     pub fn new(kind: &str, name: &str, action: DeployAction) -> Self {
-        let (kind, name) = (kind.to_owned(), name.to_owned());
+        let kind = kind.to_owned();
+        let name = name.to_owned();
         Self { kind, name, action, runs_job: false, spec: None, replaced_tasks: Vec::new() }
     }
 }

@@ -114,7 +114,8 @@ impl HostFolder {
     /// True if one of the paths contains the other.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
-        let (own, other) = (Path::new(&self.path), Path::new(&other.path));
+        let own = Path::new(&self.path);
+        let other = Path::new(&other.path);
         own.starts_with(other) || other.starts_with(own)
     }
 }
@@ -174,7 +175,8 @@ impl<'s> FolderUse<'s> {
         let is_placed = constraints.iter().any(|it| !it.starts_with("node.platform."));
         let needs_tie = !container.attached
             && (!is_placed || is_only_writer || container.mounts.iter().any(is_device));
-        let (stack, service) = (service.stack(), service.name.as_str());
+        let stack = service.stack();
+        let service = service.name.as_str();
         let image = container.image.as_str();
         Some(Self { stack, service, image, constraints, folders, is_placed, needs_tie })
     }

@@ -34,7 +34,8 @@ impl Network {
     #[must_use]
     pub fn new(id: NetworkId, spec: NetworkSpec) -> Self {
         let ipam = spec.ipam.as_ref().map(|ipam| ipam.configs.clone()).unwrap_or_default();
-        let (meta, driver_options) = (Meta::default(), BTreeMap::new());
+        let meta = Meta::default();
+        let driver_options = BTreeMap::new();
         Self { id, meta, spec, ipam, vnis: Vec::new(), driver_options }
     }
 }

@@ -124,7 +124,8 @@ impl Node {
     /// The address for calls of other nodes; `None` if the node does not listen, or has no address.
     #[must_use]
     pub fn peer_addr(&self) -> Option<SocketAddr> {
-        let (ip, port) = (self.status.addr.parse().ok()?, self.description.peer_port);
+        let ip = self.status.addr.parse().ok()?;
+        let port = self.description.peer_port;
         (port != 0).then(|| SocketAddr::new(ip, port))
     }
 

@@ -58,7 +58,8 @@ impl VolumeActivity {
             return;
         }
         self.leave_standby(command, left_at);
-        let (name, reason) = (String::new(), format!("replaced by {command}"));
+        let name = String::new();
+        let reason = format!("replaced by {command}");
         self.old_copies.push(OldCopy { generation, name, left_at, reason, lost_writes: None });
     }
 

@@ -61,7 +61,8 @@ impl Service {
     /// allocated yet. `spec` should come from [`validate()`](crate::validate()).
     #[must_use]
     pub fn new(id: ServiceId, spec: ServiceSpec) -> Self {
-        let (meta, endpoint) = (Meta::default(), Endpoint::default());
+        let meta = Meta::default();
+        let endpoint = Endpoint::default();
         let deployer = String::new();
         Self {
             id,

@@ -134,7 +134,8 @@ impl Template {
         if self.spec_version == service.meta.spec_version {
             return SpecDiff::Nothing;
         }
-        let (wanted, found) = (&*service.spec.task_spec(), &self.spec);
+        let wanted = &*service.spec.task_spec();
+        let found = &self.spec;
         if self.endpoint != service.spec.endpoint
             || self.keeps_unhealthy() != service.spec.keeps_unhealthy()
             || self.service_annotations.fields.readiness
@@ -146,7 +147,8 @@ impl Template {
         if wanted == found {
             return SpecDiff::Nothing;
         }
-        let (mut wanted, found) = (without_volume_options(wanted), &without_volume_options(found));
+        let mut wanted = without_volume_options(wanted);
+        let found = &without_volume_options(found);
         if let (TaskRuntime::Container(container), Some(found)) =
             (&mut wanted.runtime, found.container())
         {

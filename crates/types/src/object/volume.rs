@@ -150,7 +150,8 @@ impl Volume {
     /// Why the volume accepts no other change now, for the user; `None` without an operation.
     #[must_use]
     pub fn busy_reason(&self) -> Option<String> {
-        let (name, kind) = (self.name(), self.operation()?.kind.as_str());
+        let name = self.name();
+        let kind = self.operation()?.kind.as_str();
         Some(format!(
             "volume {name} is busy: its {kind} is in progress; wait for it, or run `swarm volume \
              cancel {name}`"

@@ -75,7 +75,8 @@ impl ImageRecord {
 
     /// Makes the files count as changed, because the checkpoints do not apply to them.
     pub fn forget_checkpoints(&mut self) {
-        (self.checkpoint, self.predecessors) = (0, Vec::new());
+        self.checkpoint = 0;
+        self.predecessors = Vec::new();
     }
 
     fn replace_image(&mut self, image: &str, checkpoint: u64) {
@@ -167,14 +168,17 @@ impl ImageGuard {
         for record in records.iter_mut().filter(|it| self.removed.contains(&it.writer)) {
             record.writer.clone_from(&self.service);
         }
-        let (service, image) = (self.service.clone(), self.image.clone());
+        let service = self.service.clone();
+        let image = self.image.clone();
         records.push(ImageRecord { service, image, checkpoint, ..ImageRecord::default() });
     }
 
     /// Why the task waits, for the user. `newer` is the result of [`Self::check`].
     #[must_use]
     pub fn refusal(&self, volume: &str, newer: &str) -> String {
-        let (service, image, older) = (&self.service, &self.image, familiar(&self.image));
+        let service = &self.service;
+        let image = &self.image;
+        let older = familiar(&self.image);
         format!(
             "an older image does not start by itself: volume {volume} may have changed since \
              {older} ran; run `swarm service update --image {image} {service}` to start it anyway, or name \
@@ -214,8 +218,11 @@ mod tests {
     /// Runs steps such as `db a 1`, in which service `db` starts image `a` with order 1. Returns
     /// whether the last start is allowed.
     fn starts(script: &str) -> bool {
-        let (mut records, mut guard) = (Vec::<ImageRecord>::new(), ImageGuard::default());
-        let (mut files, mut is_allowed, mut standby) = (1, true, Vec::new());
+        let mut records = Vec::<ImageRecord>::new();
+        let mut guard = ImageGuard::default();
+        let mut files = 1;
+        let mut is_allowed = true;
+        let mut standby = Vec::new();
         for step in script.split(", ") {
             assert!(is_allowed, "{script}: before {step}");
             match step.split(' ').collect::<Vec<_>>()[..] {
@@ -226,7 +233,8 @@ mod tests {
                 ["move"] => guard.inherited = std::mem::replace(&mut records, standby.clone()),
                 ["restore"] => guard.inherited.clear(),
                 [service, image, order] => {
-                    (guard.service, guard.image) = (service.to_owned(), image.to_owned());
+                    guard.service = service.to_owned();
+                    guard.image = image.to_owned();
                     guard.order.index = order.parse().unwrap();
                     is_allowed = guard.check(&mut records, |it| it != files).is_none();
                     guard.record_start(&mut records, files);

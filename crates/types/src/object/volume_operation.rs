@@ -70,7 +70,8 @@ impl VolumeActivity {
     /// This activity while `operation` runs.
     #[must_use]
     pub fn with(&self, operation: Operation) -> Self {
-        let (mut activity, kind) = (self.clone(), operation.kind);
+        let mut activity = self.clone();
+        let kind = operation.kind;
         *activity.running_mut(kind) = Some(operation);
         activity
     }

@@ -184,7 +184,8 @@ impl Route {
             if routes.iter().any(|it| it.host == host) {
                 return Err(InvalidRoute::Twice(host.to_string()));
             }
-            let (path, redirect_to) = (String::new(), Some(target.clone()));
+            let path = String::new();
+            let redirect_to = Some(target.clone());
             routes.push(Self { host, path, port: None, certificate: None, redirect_to });
         }
         Ok(())

@@ -102,7 +102,8 @@ pub(crate) fn headers(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut headers = BTreeMap::new();
     for line in lines {
         let (name, value) = line.split_once(':').ok_or("write each line as NAME: VALUE")?;
-        let (name, value) = (header_name(name)?, value.trim());
+        let name = header_name(name)?;
+        let value = value.trim();
         if !value.bytes().all(|it| matches!(it, b' '..=b'~')) {
             return Err(format!("the value of {name} must be printable ASCII"));
         }

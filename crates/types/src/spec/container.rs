@@ -322,7 +322,8 @@ mod tests {
             ("own", "", "own"),
             ("own", "x", "own x"),
         ] {
-            let (command, args) = (words(command), words(args));
+            let command = words(command);
+            let args = words(args);
             let mut spec = ContainerSpec { command, args, ..ContainerSpec::default() };
 
             spec.inherit(&image);

@@ -154,7 +154,8 @@ impl IpamConfig {
     /// Whether the subnets share addresses.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
-        let (a, b) = (self.subnet, other.subnet);
+        let a = self.subnet;
+        let b = other.subnet;
         a.contains(b.network()) || b.contains(a.network())
     }
 
@@ -216,8 +217,8 @@ mod tests {
 
     #[test]
     fn each_network_gets_its_own_unique_local_subnet() {
-        let (spec, mut ids) =
-            (NetworkSpec { ipv6: true, ..Default::default() }, IdSource::seeded(1));
+        let spec = NetworkSpec { ipv6: true, ..Default::default() };
+        let mut ids = IdSource::seeded(1);
 
         let [a, b] = [(); 2].map(|()| spec.ipv6_subnet(ids.draw()).unwrap());
 

@@ -100,7 +100,8 @@ fn four_digits(numerator: u128, divisor: u128) -> String {
         _ => 0,
     };
     let scale = 10u128.pow(decimals);
-    let (scaled, rest) = (numerator * scale / divisor, numerator * scale % divisor);
+    let scaled = numerator * scale / divisor;
+    let rest = numerator * scale % divisor;
     // Half goes to the even neighbour, as C's printf does.
     let up = 2 * rest > divisor || 2 * rest == divisor && scaled % 2 == 1;
     let scaled = scaled + u128::from(up);

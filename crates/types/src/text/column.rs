@@ -9,14 +9,17 @@ const SHORT_ID: usize = 12;
 /// A total order: names that differ in leading zeros only are not equal.
 #[must_use]
 pub fn natural_cmp(a: &str, b: &str) -> Ordering {
-    let (mut left, mut right) = (a.as_bytes(), b.as_bytes());
+    let mut left = a.as_bytes();
+    let mut right = b.as_bytes();
     while let (Some(x), Some(y)) = (left.first(), right.first()) {
         let order = if x.is_ascii_digit() && y.is_ascii_digit() {
-            let (x, y) = (take_number(&mut left), take_number(&mut right));
+            let x = take_number(&mut left);
+            let y = take_number(&mut right);
             x.len().cmp(&y.len()).then_with(|| x.cmp(y))
         } else {
             let order = x.cmp(y);
-            (left, right) = (&left[1..], &right[1..]);
+            left = &left[1..];
+            right = &right[1..];
             order
         };
         if order.is_ne() {

@@ -21,7 +21,8 @@ impl Decimal {
         if !all_digits(whole) || !all_digits(fraction) {
             return None;
         }
-        let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+        let whole = whole.trim_start_matches('0');
+        let fraction = fraction.trim_end_matches('0');
         if whole.len() > DIGITS_MAX || fraction.len() > DIGITS_MAX {
             return None;
         }

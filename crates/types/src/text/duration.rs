@@ -58,7 +58,8 @@ pub fn format_duration(duration: Duration) -> String {
         1_000..1_000_000 => format!("{}µs", decimal(nanos, 1_000)),
         1_000_000..1_000_000_000 => format!("{}ms", decimal(nanos, 1_000_000)),
         _ => {
-            let (hours, minutes) = (duration.as_secs() / 3600, duration.as_secs() / 60);
+            let hours = duration.as_secs() / 3600;
+            let minutes = duration.as_secs() / 60;
             let seconds = decimal(nanos - u128::from(minutes) * 60_000_000_000, 1_000_000_000);
             match (hours, minutes % 60) {
                 (0, 0) => format!("{seconds}s"),
@@ -80,7 +81,8 @@ fn decimal(nanos: u128, unit: u128) -> String {
 #[must_use]
 pub fn human_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
-    let (minutes, hours) = (seconds / 60, seconds.saturating_add(1800) / 3600);
+    let minutes = seconds / 60;
+    let hours = seconds.saturating_add(1800) / 3600;
     match (seconds, minutes, hours) {
         (0, ..) => "Less than a second".to_owned(),
         (1, ..) => "1 second".to_owned(),

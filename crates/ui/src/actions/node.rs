@@ -48,7 +48,8 @@ fn drain_effects(
         let group = running.iter().filter(|it| fate(it) == outcome);
         let services: BTreeSet<String> =
             group.clone().map(|it| it.template.service_annotations.name.clone()).collect();
-        let (count, services) = (tasks(group.count() as u64), names(&Vec::from_iter(services)));
+        let count = tasks(group.count() as u64);
+        let services = names(&Vec::from_iter(services));
         effects.push(format!("Tasks of {services} will {outcome} ({count})."));
     }
     if !pinned.is_empty() {
@@ -79,7 +80,7 @@ fn question(
         return Err(Refusal::outdated());
     }
     let spec = Box::new(NodeSpec { availability, ..node.spec.clone() });
-    let (title, version) =
-        (format!("{verb} {}", node.description.hostname), node.meta.spec_version);
+    let title = format!("{verb} {}", node.description.hostname);
+    let version = node.meta.spec_version;
     Ok(Question { title, effects, version, write: Write::UpdateNode(Box::new(node), spec) })
 }

@@ -55,7 +55,8 @@ pub(super) fn scale(row: ServiceRow, replicas: u64) -> Result<Question, Refusal>
 }
 
 pub(super) fn restart(row: ServiceRow) -> Result<Question, Refusal> {
-    let (name, spec) = (name(&row), &row.service.spec);
+    let name = name(&row);
+    let spec = &row.service.spec;
     let Some(settings) = spec.update.as_ref().filter(|_| !spec.mode.is_job()) else {
         return Err(Refusal::conflict(format!("{name} is a job: run it instead.")));
     };
@@ -93,13 +94,15 @@ pub(super) fn roll_back(row: ServiceRow) -> Result<Question, Refusal> {
     if row.service.spec.mode.is_job() {
         effects.push("A rollback starts no run.".to_owned());
     }
-    let (title, version) = (format!("Roll back {name}"), row.service.meta.spec_version);
+    let title = format!("Roll back {name}");
+    let version = row.service.meta.spec_version;
     Ok(Question { title, effects, version, write: Write::RollBackService(Box::new(row.service)) })
 }
 
 pub(super) async fn run(client: &Client, id: &str) -> Result<Question, Refusal> {
     let row = read(client, id).await?;
-    let (name, spec) = (name(&row), &row.service.spec);
+    let name = name(&row);
+    let spec = &row.service.spec;
     let count = match spec.mode {
         ServiceMode::ReplicatedJob { total_completions, .. } => tasks(total_completions),
         ServiceMode::GlobalJob => "One task on each suitable node".to_owned(),
@@ -122,7 +125,8 @@ fn update(
     effects: Vec<String>,
     edit: impl FnOnce(&mut ServiceSpec),
 ) -> Question {
-    let (version, mut spec) = (row.service.meta.spec_version, row.service.spec.clone());
+    let version = row.service.meta.spec_version;
+    let mut spec = row.service.spec.clone();
     edit(&mut spec);
     let write = Write::UpdateService(Box::new(row.service), Box::new(spec));
     Question { title, effects, version, write }

@@ -17,7 +17,8 @@ async fn read(client: &Client, id: &str) -> Result<ClusterVolume, ClientError> {
 
 pub(super) async fn back_up(client: &Client, id: &str) -> Result<Question, Refusal> {
     let listed = read(client, id).await?;
-    let (volume, name) = (&listed.volume, listed.volume.name());
+    let volume = &listed.volume;
+    let name = listed.volume.name();
     let policy = volume.policy();
     let mut effects = vec![format!(
         "Node {} will save the volume in the backup repository, together with the other volumes of \
@@ -41,7 +42,8 @@ pub(super) async fn back_up(client: &Client, id: &str) -> Result<Question, Refus
 
 pub(super) async fn fail_over(client: &Client, id: &str) -> Result<Question, Refusal> {
     let listed = read(client, id).await?;
-    let (name, standby) = (listed.volume.name(), listed.volume.activity.standby.as_ref());
+    let name = listed.volume.name();
+    let standby = listed.volume.activity.standby.as_ref();
     let (node, standby) = listed.failover_node.zip(standby).ok_or_else(Refusal::outdated)?;
     let operation = VolumeOperation::new(OperationKind::Failover, name);
     let title = format!("Use the standby copy of {name}");
@@ -50,7 +52,8 @@ pub(super) async fn fail_over(client: &Client, id: &str) -> Result<Question, Ref
 
 pub(super) async fn restore(client: &Client, id: &str) -> Result<Question, Refusal> {
     let listed = read(client, id).await?;
-    let (name, backup) = (listed.volume.name(), listed.volume.activity.last_backup.as_ref());
+    let name = listed.volume.name();
+    let backup = listed.volume.activity.last_backup.as_ref();
     let (node, backup) = listed.restore_node.zip(backup).ok_or_else(Refusal::outdated)?;
     let operation = VolumeOperation {
         node: Some(node),
@@ -76,8 +79,8 @@ async fn use_older_copy(
         client.services(Consistency::Linearizable)
     )?;
     let target = nodes.value.iter().find(|it| it.id == target).ok_or_else(Refusal::outdated)?;
-    let (old, age) =
-        (&listed.hostname, human_duration(Timestamp::now().since(taken_at)).to_lowercase());
+    let old = &listed.hostname;
+    let age = human_duration(Timestamp::now().since(taken_at)).to_lowercase();
     let writers = rows.value.iter().filter(|row| listed.services.iter().any(|it| it == name(row)));
     let mut specs = writers.map(|row| &row.service.spec.task);
     // The managers wait for the end of a lease. Without one, only the user knows that the writer has ended.

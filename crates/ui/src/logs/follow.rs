@@ -77,15 +77,19 @@ async fn follow(
 ) -> Result<(), ClientError> {
     let (report, mut reports) = mpsc::channel(1);
     // Dropping the set ends the readers.
-    let (mut readers, mut reading) = (JoinSet::new(), 0_usize);
-    let (mut look, mut may_grow, mut sent) = (Instant::now(), true, Value::Null);
+    let mut readers = JoinSet::new();
+    let mut reading = 0_usize;
+    let mut look = Instant::now();
+    let mut may_grow = true;
+    let mut sent = Value::Null;
     let mut found = tasks::of(source, &[], client).await?;
     if scope == Scope::All || found.iter().all(|task| task.status.container.is_none()) {
         let removed = removed::of(source, &found, &query, client).await?;
         sender.send(message(&json!({ "tasks": names(&removed.writers) }))).await;
         let calls = progress.add_removed(removed, &query);
         reading += calls.len();
-        let (client, report) = (client.clone(), report.clone());
+        let client = client.clone();
+        let report = report.clone();
         readers.spawn(async move {
             for (query, places) in calls {
                 read(client.clone(), query, places, report.clone()).await;
@@ -113,7 +117,8 @@ async fn follow(
             let status = progress.status(Instant::now());
             let text = if status == sent { message(&json!({})) } else { message(&status) };
             sender.send(text).await;
-            (sent, look) = (status, Instant::now() + POLL_INTERVAL);
+            sent = status;
+            look = Instant::now() + POLL_INTERVAL;
             while readers.try_join_next().is_some() {}
         }
         if !may_grow && reading == 0 {
@@ -240,7 +245,8 @@ impl Progress {
 
     /// Records what a reader has read. Returns the message with the lines, if there are any.
     fn add(&mut self, parts: Vec<LogPart>, place: Vec<u8>, now: Instant) -> Option<Value> {
-        let (mut writer, mut lines) = (None, Vec::new());
+        let mut writer = None;
+        let mut lines = Vec::new();
         for part in parts {
             match part {
                 LogPart::Failure { task, why } => {
@@ -316,7 +322,9 @@ mod tests {
 
     #[test]
     fn new_tasks_join_once() {
-        let (all, now, mut progress) = (writers(2), Instant::now(), Progress::default());
+        let all = writers(2);
+        let now = Instant::now();
+        let mut progress = Progress::default();
 
         assert_eq!(progress.select(all[..1].to_vec(), now), [all[0].id]);
         assert_eq!(progress.select(all.clone(), now), [all[1].id]);
@@ -325,9 +333,12 @@ mod tests {
 
     #[test]
     fn failed_log_is_reported_and_continues_at_its_place() {
-        let (all, now, mut progress) = (writers(1), Instant::now(), Progress::default());
+        let all = writers(1);
+        let now = Instant::now();
+        let mut progress = Progress::default();
         let task = all[0].id;
-        let (at, data) = (Timestamp(7000), b"a\xff".to_vec());
+        let at = Timestamp(7000);
+        let data = b"a\xff".to_vec();
         let line = LogPart::Line { task, at, stderr: true, data, partial: false };
         progress.select(all.clone(), now);
 
@@ -348,8 +359,10 @@ mod tests {
 
     #[test]
     fn many_tasks_share_the_earlier_lines() {
-        let (now, mut progress) = (Instant::now(), Progress::default());
-        let (task, at) = (writers(1)[0].id, Timestamp(0));
+        let now = Instant::now();
+        let mut progress = Progress::default();
+        let task = writers(1)[0].id;
+        let at = Timestamp(0);
         let line = LogPart::Line { task, at, stderr: false, data: Vec::new(), partial: false };
 
         assert_eq!(progress.share(MAX_LINES, 10), MAX_LINES);
@@ -364,8 +377,9 @@ mod tests {
 
     #[test]
     fn number_of_tasks_is_limited() {
-        let (mut all, now, mut progress) =
-            (writers(MAX_TASKS + 5), Instant::now(), Progress::default());
+        let mut all = writers(MAX_TASKS + 5);
+        let now = Instant::now();
+        let mut progress = Progress::default();
 
         assert_eq!(progress.select(all.clone(), now).len(), MAX_TASKS);
         all.reverse();

@@ -76,7 +76,9 @@ impl Request {
         let time = |millis: &str| {
             millis.parse::<i64>().ok().map(|it| Timestamp(it.saturating_mul(1_000_000)))
         };
-        let (mut source, mut query, mut places) = (None, LogQuery::default(), Places::new());
+        let mut source = None;
+        let mut query = LogQuery::default();
+        let mut places = Places::new();
         let mut scope = Scope::All;
         for (name, value) in form_urlencoded::parse(parameters.as_bytes()) {
             match &*name {
@@ -164,7 +166,8 @@ mod tests {
     #[test]
     fn request_has_range_and_places() {
         let mut ids = IdSource::seeded(1);
-        let (a, b): (TaskId, TaskId) = (ids.draw(), ids.draw());
+        let a: TaskId = ids.draw();
+        let b: TaskId = ids.draw();
         let parameters = format!("stack=shop&since=5&until=7&tail=9&after={a}.AQI~{b}._w");
 
         let request = Request::parse("/logs/lines", &parameters).unwrap();

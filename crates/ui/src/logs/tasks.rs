@@ -60,8 +60,8 @@ pub(super) async fn writers(tasks: &[Task], client: &Client) -> Result<Vec<Write
 }
 
 fn writer(task: &Task, nodes: &[Node]) -> Writer {
-    let (service, has_ended) =
-        (&task.template.service_annotations.name, task.status.state.is_terminal());
+    let service = &task.template.service_annotations.name;
+    let has_ended = task.status.state.is_terminal();
     Writer { has_ended, ..Writer::ended(task.id, service, task.slot, task.node, nodes) }
 }
 

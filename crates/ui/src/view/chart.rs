@@ -321,7 +321,8 @@ fn period(at: Timestamp, range: UsageRange) -> u32 {
 
 /// The SVG paths of a line and of the area below it. Periods without a point are gaps.
 fn paths(corners: &[(u32, u64)], top: u64) -> (String, String) {
-    let (mut stroke, mut area) = (String::new(), String::new());
+    let mut stroke = String::new();
+    let mut area = String::new();
     let corner =
         |column: u32, value: u64| format!("{column},{}", 100 - (value * 100 / top).min(100));
     for run in corners.chunk_by(|before, after| before.0 + 1 == after.0) {

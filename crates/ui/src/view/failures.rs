@@ -45,14 +45,16 @@ pub(super) fn list(cluster: &Cluster, tasks: &[&Task]) -> Markup {
 fn grouped<'a>(cluster: &Cluster, tasks: &[&'a Task]) -> Vec<Failure<'a>> {
     let mut failed: Vec<&Task> = tasks.iter().copied().filter(|it| it.has_failed()).collect();
     failed.sort_by_key(|task| (Reverse(task.status.at), task.id));
-    let (unsolved, mut groups) = (unsolved(cluster), Vec::<Failure<'a>>::new());
+    let unsolved = unsolved(cluster);
+    let mut groups = Vec::<Failure<'a>>::new();
     for task in failed {
         let error = ending(task).replace(task.id.as_str(), "…");
         let is_open = unsolved.get(&slot(task)) == Some(&Some(task.id));
         match groups.iter_mut().find(|it| it.last.service() == task.service() && it.error == error)
         {
             Some(group) => {
-                (group.count, group.is_open) = (group.count + 1, group.is_open || is_open)
+                group.count += 1;
+                group.is_open = group.is_open || is_open;
             }
             None => groups.push(Failure { last: task, error, count: 1, is_open }),
         }

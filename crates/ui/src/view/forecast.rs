@@ -9,7 +9,8 @@ use crate::cluster::host;
 
 /// Names the worst loss. Empty until the forecasts are read, and for a stack without tasks or with a fault.
 pub(super) fn line(scene: &Scene<'_>, stack: &str) -> Markup {
-    let (cluster, forecasts) = (scene.cluster, &scene.readings.forecasts);
+    let cluster = scene.cluster;
+    let forecasts = &scene.readings.forecasts;
     let all = forecasts
         .iter()
         .flat_map(|(node, it)| it.services.iter().map(move |service| (*node, it, service)));
@@ -20,7 +21,8 @@ pub(super) fn line(scene: &Scene<'_>, stack: &str) -> Markup {
     let Some((node, forecast, service)) = worst.filter(|_| is_sound) else {
         return Markup::default();
     };
-    let (node, name) = (cluster.node(node).map_or("", host), &service.name);
+    let node = cluster.node(node).map_or("", host);
+    let name = &service.name;
     let up = cluster.nodes.iter().filter(|it| it.is_up()).count();
     html! {
         p.more.forecast {

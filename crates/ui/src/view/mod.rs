@@ -63,7 +63,9 @@ pub(crate) async fn page(address: Option<&Address>, visitor: &Visitor) -> (Statu
             return (StatusCode::SERVICE_UNAVAILABLE, document);
         }
     };
-    let (readings, feed, now) = (&Readings::default(), feed.as_ref(), Timestamp::now());
+    let readings = &Readings::default();
+    let feed = feed.as_ref();
+    let now = Timestamp::now();
     let (status, page) =
         render(address, &Scene { visitor, cluster: &cluster, feed, readings, now });
     (status, layout::document(Some(address), visitor, &cluster.problems, &page))

@@ -82,7 +82,8 @@ fn ports(service: &Service) -> String {
 pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
     let cluster = scene.cluster;
     let row = cluster.service(name)?;
-    let (service, routes) = (&row.service, routes_of(cluster, row));
+    let service = &row.service;
+    let routes = routes_of(cluster, row);
     let all: Vec<&Task> = cluster.tasks.iter().collect();
     let is_mounted = |it: &&ClusterVolume| it.services.iter().any(|service| service == name);
     let volumes: Vec<&ClusterVolume> = cluster.volumes.iter().filter(is_mounted).collect();
@@ -156,7 +157,8 @@ fn facts(scene: &Scene<'_>, row: &ServiceRow) -> Markup {
 
 /// The settings that explain most failures. `swarm service inspect` has the rest.
 fn settings(service: &Service, container: &ContainerSpec, role: Role) -> Markup {
-    let (task, limits) = (&service.spec.task, &service.spec.task.resources.limits);
+    let task = &service.spec.task;
+    let limits = &service.spec.task.resources.limits;
     let command = container.command.iter().chain(&container.args).map(String::as_str).map(quoted);
     let command = command.collect::<Vec<_>>().join(" ");
     let mounts = container.mounts.iter().map(|it| match it.source.as_str() {

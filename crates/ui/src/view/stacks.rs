@@ -82,7 +82,8 @@ pub(super) fn logs(scene: &Scene<'_>, name: &str) -> Option<Page> {
 
 /// `None` for a stack with neither services nor deployments.
 fn frame(scene: &Scene<'_>, name: &str, body: Markup) -> Option<Page> {
-    let (rows, newest) = (services_of(scene, name), newest(scene, name));
+    let rows = services_of(scene, name);
+    let newest = newest(scene, name);
     if rows.is_empty() && newest.is_none() {
         return None;
     }

@@ -77,7 +77,8 @@ pub(super) fn table(cluster: &Cluster, tasks: &[&Task]) -> Markup {
     if tasks.is_empty() {
         return empty("No tasks", Markup::default());
     }
-    let (mut tasks, reasons) = (tasks.to_vec(), reasons(&cluster.tasks));
+    let mut tasks = tasks.to_vec();
+    let reasons = reasons(&cluster.tasks);
     tasks.sort_by(|a, b| {
         let is_fine = |task: &Task| matches!(state(cluster, task).0, Tone::Good | Tone::Neutral);
         (is_fine(a), service_name(a)).cmp(&(is_fine(b), service_name(b)))

@@ -10,7 +10,8 @@ use super::*;
 const DIGEST: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 fn row(name: &str) -> ServiceRow {
-    let (service, outdated) = (fixture::service(name, 1), Default::default());
+    let service = fixture::service(name, 1);
+    let outdated = Default::default();
     ServiceRow {
         service,
         running: 1,
@@ -52,7 +53,8 @@ fn problem(kind: ProblemKind, object: &str, text: &str) -> Problem {
 
 fn html_for(role: Role, address: &Address, cluster: &Cluster) -> String {
     let visitor = &Visitor::with(Rights::new(role, Stacks::All));
-    let (readings, now) = (&Readings::default(), Timestamp(0));
+    let readings = &Readings::default();
+    let now = Timestamp(0);
     update(address, &Scene { visitor, cluster, feed: None, readings, now }).0
 }
 
@@ -80,7 +82,8 @@ async fn names_and_errors_cannot_become_markup() {
     cluster.services.push(row(evil));
     cluster.problems.push(problem(ProblemKind::CrashLoop, evil, evil));
 
-    let (service, task) = (Address::Service(evil.to_owned()), Address::Task(cluster.tasks[0].id));
+    let service = Address::Service(evil.to_owned());
+    let task = Address::Task(cluster.tasks[0].id);
     for address in [Address::Overview, Address::Stacks, web(), service, task] {
         let page = html_of(&address, &cluster);
         assert!(page.contains("&lt;script&gt;") && !page.contains("<script"), "{page}");
@@ -139,7 +142,8 @@ async fn overview_begins_with_the_problems_and_folds_their_effects() {
 
 #[tokio::test]
 async fn equal_errors_are_one_row_and_solved_ones_are_folded() {
-    let (exit, pull) = ("task: container ID ended", "no such image");
+    let exit = "task: container ID ended";
+    let pull = "no such image";
     let mut cluster = cluster(&[(1, exit), (1, exit), (2, ""), (2, pull), (2, exit)]);
 
     let page = html_of(&web(), &cluster);
@@ -165,7 +169,8 @@ async fn viewer_gets_no_buttons_and_learns_why_values_are_blank() {
 
 #[tokio::test]
 async fn pages_without_objects_say_so() {
-    let (name, mut ids) = (|| "x".to_owned(), IdSource::seeded(1));
+    let name = || "x".to_owned();
+    let mut ids = IdSource::seeded(1);
     for (address, text) in [
         (Address::Overview, "No services yet"),
         (Address::Volumes, "No volumes"),

@@ -91,7 +91,8 @@ fn next_backup(volume: &Volume, now: Timestamp) -> Markup {
 pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
     let cluster = scene.cluster;
     let listed = cluster.volume(name)?;
-    let (volume, activity) = (&listed.volume, &listed.volume.activity);
+    let volume = &listed.volume;
+    let activity = &listed.volume.activity;
     let label = |key: &str| volume.annotations.labels.get(key).cloned().unwrap_or_default();
     let body = html! {
         (problems::list(&cluster.problems_of(Subject::Volume, name)))
@@ -127,7 +128,8 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
 fn progress(volume: &Volume) -> Markup {
     html! {
         @if let Some(operation) = volume.operation() {
-            @let (done, all) = (operation.progress.bytes, operation.progress.total_bytes);
+            @let done = operation.progress.bytes;
+            @let all = operation.progress.total_bytes;
             label.note id="progress" {
                 b { "The " (operation.kind.as_str()) " runs" }
                 @if all > 0 { ": " (decimal_size(done)) " of " (decimal_size(all)) }

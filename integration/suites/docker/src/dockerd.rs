@@ -124,7 +124,8 @@ fn link_programs(root: &Path, bin: &Path) -> io::Result<()> {
     ] {
         symlink(root.join(path), bin.join(name))?;
     }
-    let (root, architecture) = (root.display(), std::env::consts::ARCH);
+    let root = root.display();
+    let architecture = std::env::consts::ARCH;
     let libraries = format!("{root}/usr/lib/{architecture}-linux-gnu");
     for name in ["iptables", "ip6tables"] {
         let script = format!(

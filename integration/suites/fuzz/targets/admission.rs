@@ -21,8 +21,11 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let hostnames = ["*.internal".to_owned()].into();
     let rights = Rights { hostnames, ..Rights::new(Role::Deployer, Stacks::All) };
     let caller = &Caller { principal: Principal::User(UserId::MIN), name: "dora".into(), rights };
-    let (view, policy, ids) = (&*CLUSTER, &ConflictPolicy::default(), &mut IdSource::seeded(1));
-    let (id, cx) = (ids.draw(), AdmissionContext { view, caller, policy, now: view.at() });
+    let view = &*CLUSTER;
+    let policy = &ConflictPolicy::default();
+    let ids = &mut IdSource::seeded(1);
+    let id = ids.draw();
+    let cx = AdmissionContext { view, caller, policy, now: view.at() };
     let Ok(plan) = admit(cx, Submission::CreateService(id, spec), ids) else { return };
 
     let after = view.after(&plan.changes).expect("the state accepts an admitted spec");

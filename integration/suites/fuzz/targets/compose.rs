@@ -19,7 +19,8 @@ impl ClientHost for Laptop<'_> {
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    let (host, dialect) = (&Laptop(data), [Dialect::Compose, Dialect::Stack][data.len() % 2]);
+    let host = &Laptop(data);
+    let dialect = [Dialect::Compose, Dialect::Stack][data.len() % 2];
     let source = Source { name: "compose.yaml".to_owned(), text: data.into() };
     if let Ok(mut project) = swarm_compose::load(vec![source], Path::new("/"), host, dialect, true)
     {

@@ -185,7 +185,8 @@ fn spec(name: &str, mark: Mark) -> ServiceSpec {
 
 fn read(service: Option<v1::Service>) -> Option<Read> {
     let service = service?;
-    let (meta, named) = (service.meta?, service.spec?.annotations?);
+    let meta = service.meta?;
+    let named = service.spec?.annotations?;
     Some(Read {
         id: field::id(&service.id, "id").ok()?,
         spec_version: meta.spec_version,

@@ -101,7 +101,8 @@ impl Op {
 
 impl fmt::Display for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (start, end) = (self.start / 1000, self.end / 1000);
+        let start = self.start / 1000;
+        let end = self.end / 1000;
         write!(f, "{start:>10} .. {end:>10} us  m{}  {:?}", self.manager, self.outcome)
     }
 }

@@ -91,7 +91,8 @@ fn architecture_page_has_every_crate_and_only_real_arrows() {
 
 /// Each path behind `crate::` in the code of a crate, with the module of its file.
 fn imports(name: &str) -> Vec<(String, String)> {
-    let (source, mut files) = (root().join("crates").join(name).join("src"), Vec::new());
+    let source = root().join("crates").join(name).join("src");
+    let mut files = Vec::new();
     rust_files(&source, &mut files);
     files.retain(|it| !it.ends_with("tests.rs"));
     let mut found = Vec::new();

@@ -56,7 +56,8 @@ impl Cluster {
     #[must_use]
     pub fn of(managers: u8, workers: u8) -> Self {
         let cluster = Self::named();
-        let (managers, workers) = (managers.to_string(), workers.to_string());
+        let managers = managers.to_string();
+        let workers = workers.to_string();
         let _ = cluster.dev(&["up", "--managers", &managers, "--workers", &workers]).ok();
         cluster
     }

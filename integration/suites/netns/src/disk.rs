@@ -46,7 +46,8 @@ impl Disk {
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&mount));
 
         let _ = cluster.dev(&["kill", node]).ok();
-        let (link, volumes) = (cluster.volume_dir(node), mount.join("volumes"));
+        let link = cluster.volume_dir(node);
+        let volumes = mount.join("volumes");
         run(Command::new("mv").arg(&link).arg(&volumes));
         symlink(&volumes, &link).unwrap_or_else(|why| panic!("link the disk of {node}: {why}"));
         let _ = cluster.dev(&["start", node]).ok();

@@ -66,7 +66,9 @@ pub(crate) fn request(
     let head = format!("GET / HTTP/1.1\r\nHost: {server}\r\nConnection: {next}\r\n\r\n");
     stream.write_all(head.as_bytes())?;
     let mut reader = BufReader::new(&stream);
-    let (mut status, mut length, mut is_last) = (String::new(), 0, false);
+    let mut status = String::new();
+    let mut length = 0;
+    let mut is_last = false;
     loop {
         let mut line = String::new();
         if reader.read_line(&mut line)? == 0 {

@@ -23,10 +23,12 @@ impl Repository {
     /// When the cluster refuses them.
     #[must_use]
     pub fn set_up(cluster: &Cluster) -> Self {
-        let (dir, secret) = (cluster.dir().join("repository"), cluster.dir().join("backup.env"));
+        let dir = cluster.dir().join("repository");
+        let secret = cluster.dir().join("backup.env");
         let written = fs::write(&secret, format!("RESTIC_PASSWORD={PASSWORD}\n"));
         written.and_then(|()| fs::create_dir(&dir)).unwrap_or_else(|why| panic!("{why}"));
-        let (address, secret) = (dir.display().to_string(), secret.display().to_string());
+        let address = dir.display().to_string();
+        let secret = secret.display().to_string();
         let _ = cluster.swarm("m1", &["secret", "create", "backup", &secret]).ok();
         let update = ["update", "--backup-repository", &address, "--backup-secret", "backup"];
         let _ = cluster.swarm("m1", &update).ok();

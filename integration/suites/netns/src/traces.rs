@@ -24,7 +24,8 @@ impl Traces {
     #[must_use]
     pub fn of(cluster: &Cluster) -> Self {
         let dir = cluster.dir();
-        let (mut files, mut netns) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut netns = Vec::new();
         netns.extend(File::open(dir.join("hub.netns")));
         for node in entries(&dir) {
             netns.extend(File::open(node.join("netns")));

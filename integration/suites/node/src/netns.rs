@@ -41,7 +41,8 @@ impl Netns {
     ///
     /// When there is no such file, or no namespace is bound to it: it is made before, and removed after.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let (file, own) = (File::open(path)?, fs::metadata("/proc/self/ns/net")?);
+        let file = File::open(path)?;
+        let own = fs::metadata("/proc/self/ns/net")?;
         let is_bound = file.metadata()?.dev() == own.dev();
         is_bound.then_some(Self { file }).ok_or_else(|| io::ErrorKind::NotFound.into())
     }

@@ -56,7 +56,8 @@ impl Stream {
     /// When none comes in time; the message has the lines that came instead.
     #[track_caller]
     pub fn until(&self, words: &[&str]) -> String {
-        let (deadline, mut seen) = (Instant::now() + DEADLINE, Vec::new());
+        let deadline = Instant::now() + DEADLINE;
+        let mut seen = Vec::new();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             match self.lines.recv_timeout(left) {

@@ -127,6 +127,8 @@ fn rows(listed: &Ran) -> Vec<Row> {
 /// A line of `ctr tasks ls`: id, pid, status.
 fn running_process(line: &str) -> Option<(String, Process)> {
     let mut words = line.split_whitespace();
-    let (id, pid, status) = (words.next()?, words.next()?.parse().ok()?, words.next()?);
+    let id = words.next()?;
+    let pid = words.next()?.parse().ok()?;
+    let status = words.next()?;
     (status == "RUNNING").then(|| (id.to_owned(), Process(pid)))
 }

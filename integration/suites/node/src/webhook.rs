@@ -19,7 +19,9 @@ fn answer(listener: &TcpListener, status: &str) -> io::Result<(String, String)> 
     listener.set_nonblocking(true)?;
     let (mut stream, _) = listener.accept()?;
     stream.set_read_timeout(Some(DEADLINE))?;
-    let (mut reader, mut head, mut body) = (BufReader::new(&stream), String::new(), String::new());
+    let mut reader = BufReader::new(&stream);
+    let mut head = String::new();
+    let mut body = String::new();
     while reader.read_line(&mut head)? > "\r\n".len() {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     reader.take(length.unwrap_or(0)).read_to_string(&mut body)?;

@@ -123,7 +123,8 @@ impl<'a> Load<'a> {
     }
 
     fn await_moment(&mut self, moment: Moment) {
-        let (ended, running) = (self.wrote().len(), self.node.processes());
+        let ended = self.wrote().len();
+        let running = self.node.processes();
         until(&format!("{moment:?}"), || {
             self.look();
             let come = match moment {

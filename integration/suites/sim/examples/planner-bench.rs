@@ -110,7 +110,8 @@ impl Bench {
     }
 
     fn apply_plan(&mut self, groups: Vec<Group>) {
-        let (mut entry, mut changes) = (Vec::new(), 0);
+        let mut entry = Vec::new();
+        let mut changes = 0;
         for group in groups {
             if changes + group.changes.len() > PER_ENTRY {
                 self.apply(std::mem::take(&mut entry));
@@ -143,7 +144,8 @@ impl Bench {
         let mut spent = Spent::default();
         loop {
             let view = self.cluster.view();
-            let (start, start_wall) = (cpu_time(), Instant::now());
+            let start = cpu_time();
+            let start_wall = Instant::now();
             let plan = round(&view, &mut self.dirty, &mut self.ids, self.cluster.now);
             let wall = start_wall.elapsed();
             spent.planning += cpu_time() - start;

@@ -14,10 +14,12 @@ use sim::Scenario;
 
 fn main() -> ExitCode {
     let mut numbers = std::env::args().skip(1).filter_map(|number| number.parse::<u64>().ok());
-    let (seeds, first) = (numbers.next().unwrap_or(20), numbers.next().unwrap_or(100));
+    let seeds = numbers.next().unwrap_or(20);
+    let first = numbers.next().unwrap_or(100);
     let managers = numbers.next().and_then(|it| usize::try_from(it).ok()).unwrap_or(0);
     let start = Instant::now();
-    let (mut steps, mut failed) = (0, 0);
+    let mut steps = 0;
+    let mut failed = 0;
     for seed in first..first + seeds {
         let even = managers == 0 && seed % 2 == 1;
         let scenario = Scenario {

@@ -70,7 +70,8 @@ impl Cluster {
     /// A cluster of that many nodes, all ready.
     #[must_use]
     pub fn new(nodes: usize) -> Self {
-        let (state, ids) = (State::new(), IdSource::seeded(1));
+        let state = State::new();
+        let ids = IdSource::seeded(1);
         let now = ClusterTime(1_000_000_000_000_000_000);
         let mut cluster =
             Self { state, now, ids, has_api: false, has_volumes: false, log: Vec::new() };
@@ -86,8 +87,9 @@ impl Cluster {
 
     /// Decides on the request of an admin.
     pub(crate) fn admit(&mut self, submission: Submission) -> Result<DeployPlan, Rejection> {
-        let (view, caller, policy) =
-            (&self.view(), &Caller::local_admin(), &ConflictPolicy::default());
+        let view = &self.view();
+        let caller = &Caller::local_admin();
+        let policy = &ConflictPolicy::default();
         admit(AdmissionContext { view, caller, policy, now: self.now }, submission, &mut self.ids)
     }
 
@@ -284,11 +286,13 @@ impl Cluster {
             5 => spec.endpoint = host_port(),
             6 => spec.mode = ServiceMode::Global,
             STARTS_FIRST => {
-                let (order, config) = (UpdateOrder::StartFirst, UpdateConfig::default());
+                let order = UpdateOrder::StartFirst;
+                let config = UpdateConfig::default();
                 spec.update = Some(UpdateConfig { order, parallelism: 2, ..config });
             }
             ROLLS_BACK => {
-                let (failure_action, config) = (FailureAction::Rollback, UpdateConfig::default());
+                let failure_action = FailureAction::Rollback;
+                let config = UpdateConfig::default();
                 let delay = Duration::from_secs(3);
                 spec.update = Some(UpdateConfig { failure_action, delay, ..config });
             }

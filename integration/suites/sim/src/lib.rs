@@ -177,7 +177,8 @@ impl Sim {
         let applied = self.cluster.apply(groups);
         self.driver.note(&applied.events);
         let after = self.cluster.view();
-        let (batch, now) = (&applied.events, self.cluster.now);
+        let batch = &applied.events;
+        let now = self.cluster.now;
         self.rules.check(&Step { before: &before, after: &after, batch, now, clock: now });
         self.releases.iter_mut().for_each(|releases| releases.check(&after));
         let results = applied.results.into_iter();
@@ -252,7 +253,8 @@ impl Sim {
         let node = self.dice.pick(&nodes).unwrap();
         match self.dice.roll(24) {
             0 if services.len() < 5 => {
-                let (kind, replicas) = (self.dice.roll(cluster::KINDS), self.dice.roll(6));
+                let kind = self.dice.roll(cluster::KINDS);
+                let replicas = self.dice.roll(6);
                 let create = self.cluster.service(kind, replicas);
                 self.change(create);
             }

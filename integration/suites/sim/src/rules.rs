@@ -49,7 +49,8 @@ impl Rules {
     ///
     /// When a rule is broken; that is what the simulator is for.
     pub(crate) fn check(&mut self, step: &Step<'_>) {
-        let (mut nodes, mut services) = (BTreeSet::new(), BTreeSet::new());
+        let mut nodes = BTreeSet::new();
+        let mut services = BTreeSet::new();
         for event in &step.batch.events {
             let task = match event {
                 Event::Created(Object::Task(task)) => {
@@ -355,7 +356,8 @@ fn nothing_given_twice(view: &Snapshot, id: NodeId) {
         return;
     };
     let tasks: Vec<&Arc<Task>> = view.tasks_on_node(&id).filter(|it| it.may_run()).collect();
-    let (mut ports, mut units) = (BTreeSet::new(), BTreeSet::new());
+    let mut ports = BTreeSet::new();
+    let mut units = BTreeSet::new();
     for task in tasks.iter().filter(|task| !feasibility::waits(task)) {
         for port in feasibility::ports(task) {
             assert!(ports.insert(port), "port {port:?} of {id} is given twice");

@@ -109,7 +109,8 @@ impl FromStr for Scenario {
         };
         let number = |text: &str| text.parse::<u64>().map_err(|_| InvalidScenario);
         let count = |text: &str| usize::try_from(number(text)?).map_err(|_| InvalidScenario);
-        let (managers, nodes) = (count(managers)?, count(nodes)?);
+        let managers = count(managers)?;
+        let nodes = count(nodes)?;
         Ok(Self {
             seed: number(seed)?,
             managers,

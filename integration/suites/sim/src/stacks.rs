@@ -184,7 +184,8 @@ impl Sim {
         };
         let id = origin.id;
         let plan = if self.dice.roll(5) == 0 {
-            let (target, deadline) = (RollbackTarget::Previous, defaults::PROGRESS_DEADLINE);
+            let target = RollbackTarget::Previous;
+            let deadline = defaults::PROGRESS_DEADLINE;
             self.cluster
                 .admit(Submission::RollBackStack(STACK.into(), target, deadline, origin))
                 .unwrap_or_default()

@@ -52,7 +52,8 @@ fn with_operator(seed: u64) -> Scenario {
 
 /// Plays histories on all processors until one breaks a rule, and says how many.
 fn play_all(scenarios: impl Iterator<Item = Scenario> + Send) -> usize {
-    let (scenarios, broken) = (Mutex::new(scenarios), Mutex::new(Vec::new()));
+    let scenarios = Mutex::new(scenarios);
+    let broken = Mutex::new(Vec::new());
     let next = || scenarios.lock().unwrap().next().filter(|_| broken.lock().unwrap().is_empty());
     let work = || {
         let mut played = 0_usize;

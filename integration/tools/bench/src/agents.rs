@@ -56,14 +56,16 @@ fn measure(node: &Node, token: &str, count: u32, time: Duration) -> Result<(), F
     runtime.block_on(async {
         let control = Control::of(&node.dir().join("state")).map_err(|why| why.to_string());
         control?.create_everywhere().await?;
-        let (tally, start) = (Tally::new(count), Instant::now());
+        let tally = Tally::new(count);
+        let start = Instant::now();
         join(token, 0..count, &tally, |node| _ = tokio::spawn(keep_reporting(node))).await?;
         let rate = f64::from(count) / start.elapsed().as_secs_f64();
         figure(&format!("agents_{count}_admitted"), rate, "1/s");
         let deadline = Instant::now() + READY;
         while tally.running.load(Ordering::Relaxed) < u64::from(count) {
             if Instant::now() > deadline {
-                let (there, error) = (&tally.running, &tally.last_error);
+                let there = &tally.running;
+                let error = &tally.last_error;
                 return Err(format!("{there:?} of {count} nodes have their task: {error:?}").into());
             }
             sleep(Duration::from_millis(100)).await;
@@ -82,7 +84,8 @@ async fn weigh(node: &Node, tally: &Tally, count: u32, time: Duration) -> Result
     tally.slowest_us.store(0, Ordering::Relaxed);
     tally.failed_reports.store(0, Ordering::Relaxed);
     let report_count = tally.reports.load(Ordering::Relaxed);
-    let (before, start) = (cpu(node.pid())?, Instant::now());
+    let before = cpu(node.pid())?;
+    let start = Instant::now();
     sleep(time).await;
     let elapsed = start.elapsed().as_secs_f64();
     let cores = (cpu(node.pid())? - before).as_secs_f64() / elapsed;
@@ -124,7 +127,8 @@ pub(crate) async fn join(
     tally: &Arc<Tally>,
     mut joined: impl FnMut(Arc<Simulated>),
 ) -> Result<(), Failure> {
-    let (mut gate, mut opened) = (Gate::open(token)?, Instant::now());
+    let mut gate = Gate::open(token)?;
+    let mut opened = Instant::now();
     let mut joining = JoinSet::new();
     let calls = tunnels::serve();
     let mut start = |node: Simulated| {
@@ -140,7 +144,8 @@ pub(crate) async fn join(
             start(simulated?);
         }
         if opened.elapsed() > MAX_CONNECTION_AGE {
-            (gate, opened) = (Gate::open(token)?, Instant::now());
+            gate = Gate::open(token)?;
+            opened = Instant::now();
         }
         joining.spawn(gate.clone().admit(number, tally.clone()));
     }

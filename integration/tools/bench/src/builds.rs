@@ -56,7 +56,8 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         ("docker_build_cached", "--no-cache=false", false),
         ("docker_build_edited", "--no-cache=false", true),
     ] {
-        let (mut ours, mut theirs) = (Vec::<f64>::new(), Vec::<f64>::new());
+        let mut ours = Vec::<f64>::new();
+        let mut theirs = Vec::<f64>::new();
         for round in 0..rounds {
             if is_edited {
                 fs::write(&source, format!("{round}"))?;

@@ -53,7 +53,9 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         swarm(&cluster, "m1", &format!("{create} --name {own} busybox:test httpd -f -vv"))?;
     }
 
-    let (start, mut due, mut samples) = (Instant::now(), Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut due = Instant::now();
+    let mut samples = Vec::new();
     for number in 0..rounds {
         round(&cluster, number, &stack).map_err(|error| format!("round {number}: {error}"))?;
         due += period;

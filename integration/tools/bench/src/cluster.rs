@@ -33,7 +33,9 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     repeat("cluster_leader_stopped_to_write", rounds, || rig.lose_leader(Stop::Graceful))?;
 
     rig.serve(TASKS)?;
-    let (mut down, mut moved, mut ended) = (Vec::new(), Vec::new(), Vec::new());
+    let mut down = Vec::new();
+    let mut moved = Vec::new();
+    let mut ended = Vec::new();
     for _ in 0..rounds {
         let lost = rig.lose_worker(TASKS)?;
         down.push(lost.down.as_secs_f64());

@@ -56,7 +56,8 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     };
     // The first task of a node also prepares the image.
     cycle(&cluster, &callers, 1)?;
-    let (mut idle, idle_many) = (one_by_one()?, together(batches.div_ceil(2))?);
+    let mut idle = one_by_one()?;
+    let idle_many = together(batches.div_ceil(2))?;
     fill(&cluster.netns(NODE), connections(effort))?;
     let mut busy = one_by_one()?;
     // A busy node removes 192 namespaces at once, first after 256 tasks. So the full size skips 60 tasks

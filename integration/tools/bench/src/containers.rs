@@ -36,9 +36,11 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     for (name, count, rounds) in
         [("docker_run", 1, rounds), ("docker_run_at_once", many, rounds.div_ceil(3))]
     {
-        let (mut times, mut ratios) = (Vec::new(), Vec::new());
+        let mut times = Vec::new();
+        let mut ratios = Vec::new();
         for _ in 0..rounds {
-            let (least, time) = (at_once(count, floor), at_once(count, ours));
+            let least = at_once(count, floor);
+            let time = at_once(count, ours);
             times.push(time);
             ratios.push(time / least);
         }

@@ -56,7 +56,9 @@ fn one_run(node: &Node, creates: usize) -> Result<Medians, Box<dyn std::error::E
     runtime.block_on(async {
         let mut control = Control::of(&node.dir().join("state"))?;
         let mut disk = RawDisk::beside(&node.dir().join("state"))?;
-        let (mut create, mut raw, mut trip) = (Vec::new(), Vec::new(), Vec::new());
+        let mut create = Vec::new();
+        let mut raw = Vec::new();
+        let mut trip = Vec::new();
         // Connects, and warms what is used first.
         control.create().await?;
         for _ in 0..creates {
@@ -68,7 +70,8 @@ fn one_run(node: &Node, creates: usize) -> Result<Medians, Box<dyn std::error::E
             control.round_trip().await?;
             trip.push(millis(start.elapsed()));
         }
-        let (disk, round_trip) = (median(&mut raw), median(&mut trip));
+        let disk = median(&mut raw);
+        let round_trip = median(&mut trip);
         let middle = median(&mut create);
         let slow = create.get(create.len() * 99 / 100).copied().unwrap_or(f64::NAN);
         Ok(Medians { create: middle, disk, round_trip, slow })

@@ -60,7 +60,8 @@ fn measure(cluster: &Cluster, shared: &str) -> Result<[f64; 2]> {
     update("next")?;
     let start = Instant::now();
     update("good")?;
-    let (release, start) = (start.elapsed(), Instant::now());
+    let release = start.elapsed();
+    let start = Instant::now();
     match update("broken") {
         Err(error) if error.to_string().contains("update rolled back") => {
             Ok([release.as_secs_f64(), start.elapsed().as_secs_f64()])

@@ -31,20 +31,24 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Full => (4, 300, 3),
         Effort::Smoke => (1, 3, 1),
     };
-    let (cluster, dir) = (Cluster::up(workers), tempfile::tempdir()?);
+    let cluster = Cluster::up(workers);
+    let dir = tempfile::tempdir()?;
     let nodes = Vec::from_iter(
         ["m1".to_owned()].into_iter().chain((1..=workers).map(|it| format!("w{it}"))),
     );
-    let (home, gets) = (cluster.netns("m1"), Gets::default());
+    let home = cluster.netns("m1");
+    let gets = Gets::default();
     let registry = home.run(|| Registry::start(dir.path(), &Front::default()));
     for node in &nodes {
         let listener = cluster.netns(node).run(|| TcpListener::bind(PROXY))?;
-        let (host, gets) = (registry.host(), gets.clone());
+        let host = registry.host();
+        let gets = gets.clone();
         // The thread inherits the network of m1, and ends with the process.
         drop(home.run(|| thread::spawn(move || proxy(&listener, &host, &gets))));
     }
     let rig = Rig { cluster, nodes, registry, gets, megabytes };
-    let (mut shared, mut alone) = (Vec::new(), Vec::new());
+    let mut shared = Vec::new();
+    let mut alone = Vec::new();
     for round in 0..rounds {
         shared.push(rig.deploy(&format!("shared{round}"), &[])?);
         alone.push(rig.deploy(&format!("alone{round}"), &rig.nodes)?);
@@ -85,7 +89,8 @@ impl Rig {
             let _ = self.cluster.swarm(node, &Vec::from_iter(line.split(' '))).ok();
         };
         self.gets.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        let (before, start) = (self.cpu()?, Instant::now());
+        let before = self.cpu()?;
+        let start = Instant::now();
         thread::scope(|scope| {
             for node in pullers {
                 scope.spawn(|| swarm(node, format!("image pull {image}")));
@@ -93,7 +98,8 @@ impl Rig {
         });
         let job = "--mode global-job --network host --no-resolve-image";
         swarm("m1", format!("service create --name {name} {job} {image} true"));
-        let (time, cpu) = (start.elapsed().as_secs_f64(), self.cpu()?.saturating_sub(before));
+        let time = start.elapsed().as_secs_f64();
+        let cpu = self.cpu()?.saturating_sub(before);
         let gets = self.gets.lock().unwrap_or_else(PoisonError::into_inner).values().max().copied();
         swarm("m1", format!("service rm {name}"));
         for node in &self.nodes {
@@ -139,7 +145,9 @@ fn proxy(listener: &TcpListener, registry: &str, gets: &Gets) {
 /// A request of a node has no body and fits into one read.
 fn forward(mut client: &TcpStream, registry: &str, gets: &Gets) -> io::Result<()> {
     let server = TcpStream::connect(registry)?;
-    let (mut answers, mut requests, mut back) = (&server, &server, client);
+    let mut answers = &server;
+    let mut requests = &server;
+    let mut back = client;
     thread::scope(|scope| {
         scope.spawn(move || io::copy(&mut answers, &mut back).and(back.shutdown(Shutdown::Write)));
         let mut buffer = [0; 8192];

@@ -78,7 +78,8 @@ impl Cluster<'_> {
     async fn phases(&self, token: &str, idle: Duration) -> Result<(), Failure> {
         let mut control = self.control()?;
         workload::remove_ingress(&mut control).await?;
-        let (nodes, mut services) = (self.nodes, Vec::<Service>::new());
+        let nodes = self.nodes;
+        let mut services = Vec::<Service>::new();
         let tasks = u64::from(nodes * workload::TASKS_PER_NODE);
 
         self.phase("join", async {
@@ -143,7 +144,8 @@ impl Cluster<'_> {
         service: &Service,
         tasks: u64,
     ) -> Result<(), Failure> {
-        let (before, replicas) = (self.bytes(), workload::replicas(self.nodes, 3) + 1);
+        let before = self.bytes();
+        let replicas = workload::replicas(self.nodes, 3) + 1;
         let mode = ServiceMode::Replicated { replicas: replicas.into() };
         workload::update(control, service, |spec| spec.mode = mode).await?;
         self.settle(tasks + 1).await?;
@@ -246,7 +248,8 @@ impl Cluster<'_> {
                 return Err(format!("{name} has not ended within {DEADLINE:?}").into());
             }
         }
-        let (pid, bytes) = (self.node.pid(), self.bytes_since(&began.bytes));
+        let pid = self.node.pid();
+        let bytes = self.bytes_since(&began.bytes);
         let print = |what: &str, value: f64, unit: &str| {
             figure(&format!("large_{name}_{what}"), value, unit)
         };

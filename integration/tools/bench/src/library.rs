@@ -80,7 +80,9 @@ fn run(example: &str, arguments: &[&str]) -> Result<Figures, Box<dyn std::error:
 
 fn parse(line: &str) -> Option<(String, f64, String)> {
     let mut words = line.split(' ');
-    let (name, value, unit) = (words.next()?, words.next()?.parse().ok()?, words.next()?);
+    let name = words.next()?;
+    let value = words.next()?.parse().ok()?;
+    let unit = words.next()?;
     words.next().is_none().then(|| (name.to_owned(), value, unit.to_owned()))
 }
 

@@ -29,7 +29,9 @@ pub(crate) fn run(effort: Effort) -> Outcome {
     reset_peak(node.pid())?;
     let before = resident(node.pid())?;
     for (name, pattern) in PATTERNS {
-        let (mut ours, mut greps, mut ratios) = (vec![], vec![], vec![]);
+        let mut ours = vec![];
+        let mut greps = vec![];
+        let mut ratios = vec![];
         for _ in 0..runs {
             let mut grep = Command::new("grep");
             let grep = time(grep.env("LC_ALL", "C").args(["-E", pattern]).arg(&plain), blocks)?;
@@ -50,7 +52,8 @@ pub(crate) fn run(effort: Effort) -> Outcome {
 /// Runs a search, which must find that many lines.
 fn time(search: &mut Command, matches: usize) -> Result<Duration> {
     let began = Instant::now();
-    let (output, took) = (search.output()?, began.elapsed());
+    let output = search.output()?;
+    let took = began.elapsed();
     match String::from_utf8_lossy(&output.stdout).lines().count() {
         found if found == matches => Ok(took),
         found => Err(format!("{search:?} found {found} of {matches} lines").into()),

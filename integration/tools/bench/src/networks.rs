@@ -91,8 +91,11 @@ impl Ends {
 fn between_containers(cluster: &Cluster, ends: &Ends, rounds: usize) -> Outcome {
     let tunnel = Tunnel::new(cluster, "m1", "w1");
     let [task, service] = ends.addresses;
-    let (mut own, mut by_hand, mut virtual_ip) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut connects, mut virtual_connects) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut by_hand = Vec::new();
+    let mut virtual_ip = Vec::new();
+    let mut connects = Vec::new();
+    let mut virtual_connects = Vec::new();
     for _ in 0..rounds {
         own.push(throughput(&ends.client, &ends.server, task)?);
         by_hand.push(throughput(&tunnel.client, &tunnel.server, tunnel.address)?);
@@ -118,7 +121,8 @@ pub(crate) fn published(effort: Effort) -> Outcome {
     let plain = Published::new(&cluster, "w1");
     let client = cluster.netns("m1");
     let mesh = SocketAddr::from((cluster.address("w1"), PORT));
-    let (mut own, mut by_hand) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut by_hand = Vec::new();
     for _ in 0..rounds {
         own.push(requests(&client, &ends.server, mesh)?);
         by_hand.push(requests(&client, &plain.server, plain.address)?);

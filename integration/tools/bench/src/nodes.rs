@@ -41,7 +41,8 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Smoke => (5, 1, 1),
     };
     let nodes = usize::try_from(setting("BENCH_NODES", nodes)?.max(5))?;
-    let (tasks, has_overlay) = (nodes * per_node, setting("BENCH_OVERLAY", 1)? != 0);
+    let tasks = nodes * per_node;
+    let has_overlay = setting("BENCH_OVERLAY", 1)? != 0;
     note(format_args!("nodes: {nodes} nodes with {tasks} tasks; one node with {alone}"));
     let (deploy, update) = {
         let one = Rig::up("nodes_one", 1, 0)?;
@@ -89,7 +90,9 @@ impl Rig {
 
     /// Prints the time of `work`, and returns its CPU time per task in milliseconds.
     fn phase(&self, phase: &str, tasks: usize, work: impl FnOnce() -> Outcome) -> Result<f64> {
-        let (start, before, machine) = (Instant::now(), cpu(&self.cluster)?, machine_cpu()?);
+        let start = Instant::now();
+        let before = cpu(&self.cluster)?;
+        let machine = machine_cpu()?;
         work().map_err(|error| format!("{phase}: {error}"))?;
         figure(&format!("{}_{phase}", self.name), start.elapsed().as_secs_f64(), "s");
         sleep(AFTERMATH);
@@ -127,7 +130,8 @@ impl Rig {
     }
 
     fn idle(&self) -> Outcome {
-        let (start, before) = (Instant::now(), cpu(&self.cluster)?);
+        let start = Instant::now();
+        let before = cpu(&self.cluster)?;
         sleep(AFTERMATH);
         let used = cpu(&self.cluster)? - before;
         figure("nodes_idle_cpu", used.as_secs_f64() / start.elapsed().as_secs_f64(), "cores");

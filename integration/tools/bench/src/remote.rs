@@ -14,7 +14,8 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Full => (20, 101),
         Effort::Smoke => (1, 1),
     };
-    let (node, home) = (Node::founded(), tempfile::tempdir()?);
+    let node = Node::founded();
+    let home = tempfile::tempdir()?;
     for at in 0..services {
         let line = format!("service create -d --no-resolve-image --replicas 0 --name s{at} web:1");
         let _ = node.swarm(&Vec::from_iter(line.split(' '))).ok();

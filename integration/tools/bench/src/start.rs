@@ -17,7 +17,9 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Full => 9,
         Effort::Smoke => 3,
     };
-    let (mut ready, mut memory, mut idle) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ready = Vec::new();
+    let mut memory = Vec::new();
+    let mut idle = Vec::new();
     for _ in 0..runs {
         let node = Node::start();
 

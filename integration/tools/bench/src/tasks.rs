@@ -78,10 +78,12 @@ fn start_and_remove(bench: &Bench, rounds: usize, count: usize) -> Outcome {
     ctr.import(Path::new(&bench.node.archive(testbed::Format::DockerArchive)))?;
 
     let _ = bench.node.swarm(&["network", "create", "--driver", "overlay", "back"]).ok();
-    let (mut floor, mut host, mut own) =
-        (Timings::default(), Timings::default(), Timings::default());
+    let mut floor = Timings::default();
+    let mut host = Timings::default();
+    let mut own = Timings::default();
     let mut overlay = Timings::default();
-    let (mut floor_rm, mut host_rm) = (Timings::default(), Timings::default());
+    let mut floor_rm = Timings::default();
+    let mut host_rm = Timings::default();
     let mut without_ctr = Vec::new();
     for _ in 0..rounds {
         let before = bench.cgroup.used_by("ctr")?;
@@ -101,8 +103,9 @@ fn start_and_remove(bench: &Bench, rounds: usize, count: usize) -> Outcome {
 
     note(format_args!("tasks: n = {rounds} rounds of {count} tasks, taking turns with ctr"));
     let per_task = |took: &Timings| took.cpu.iter().map(|all| all * 1e3 / count as f64).collect();
-    let (mut a, mut b, mut c): (Vec<f64>, Vec<f64>, Vec<f64>) =
-        (per_task(&floor), per_task(&host), per_task(&own));
+    let mut a: Vec<f64> = per_task(&floor);
+    let mut b: Vec<f64> = per_task(&host);
+    let mut c: Vec<f64> = per_task(&own);
     let mut d: Vec<f64> = per_task(&overlay);
     spread("task_start_cpu_floor", &mut a, "ms");
     let mut without: Vec<f64> = without_ctr.iter().map(|all| all * 1e3 / count as f64).collect();
@@ -187,7 +190,8 @@ impl Bench {
         took: &mut Timings,
         work: impl FnOnce() -> Result<(), E>,
     ) -> Outcome {
-        let (cpu, start) = (self.cgroup.used()?, Instant::now());
+        let cpu = self.cgroup.used()?;
+        let start = Instant::now();
         work().map_err(Into::into)?;
         took.wall.push(start.elapsed().as_secs_f64());
         took.cpu.push((self.cgroup.used()? - cpu).as_secs_f64());

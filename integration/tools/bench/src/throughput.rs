@@ -16,7 +16,10 @@ pub(crate) fn run(effort: Effort) -> Outcome {
         Effort::Full => (5, Duration::from_secs(4)),
         Effort::Smoke => (3, Duration::from_secs(2)),
     };
-    let (mut one, mut many, mut cost, mut ratio) = (vec![], vec![], vec![], vec![]);
+    let mut one = vec![];
+    let mut many = vec![];
+    let mut cost = vec![];
+    let mut ratio = vec![];
     for _ in 0..runs {
         // A fresh store each time: what was created before must not matter, so it does not.
         let node = Node::founded();
@@ -54,7 +57,8 @@ fn storm(node: &Node, clients: usize, time: Duration) -> Result<Pace, Box<dyn st
             control.round_trip().await?;
             connected.push(control);
         }
-        let (before, start) = (cpu(node.pid())?, Instant::now());
+        let before = cpu(node.pid())?;
+        let start = Instant::now();
         let writers: Vec<_> = connected
             .into_iter()
             .map(|mut control| {
@@ -72,7 +76,8 @@ fn storm(node: &Node, clients: usize, time: Duration) -> Result<Pace, Box<dyn st
         for writer in writers {
             created += writer.await??;
         }
-        let (elapsed, spent) = (start.elapsed(), cpu(node.pid())? - before);
+        let elapsed = start.elapsed();
+        let spent = cpu(node.pid())? - before;
         let created = f64::from(created);
         Ok(Pace {
             rate: created / elapsed.as_secs_f64(),

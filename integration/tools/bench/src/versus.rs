@@ -75,7 +75,9 @@ fn selected(names: &str) -> Result<Vec<&'static Row>, String> {
 fn compare(row: &Row, rounds: usize, swarm: &Engine<'_>, docker: &Engine<'_>) {
     (row.prepare)(swarm);
     (row.prepare)(docker);
-    let (mut ours, mut theirs, mut floors) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
+    let mut floors = Vec::new();
     for round in 0..rounds {
         let mut turns = [(swarm, &mut ours), (docker, &mut theirs)];
         // Neither daemon always follows the other.

@@ -84,7 +84,8 @@ impl Rig {
         time: Duration,
     ) -> Result<Figures, Failure> {
         let pids = self.pids()?;
-        let (mut ours, mut theirs) = (self.controls(clients).await?, self.keys(clients).await?);
+        let mut ours = self.controls(clients).await?;
+        let mut theirs = self.keys(clients).await?;
         let mut figures = Figures::default();
         for round in 0..rounds {
             // Take turns, since the second one may find the disk busy with writes of the first.
@@ -189,7 +190,8 @@ async fn storm<W: Write>(
     pids: &[u32],
 ) -> Result<Pace, Failure> {
     let used = || pids.iter().map(|pid| cpu(*pid)).sum::<std::io::Result<Duration>>();
-    let (before, start) = (used()?, Instant::now());
+    let before = used()?;
+    let start = Instant::now();
     let mut writers = JoinSet::new();
     for mut client in clients.drain(..) {
         writers.spawn(async move {
@@ -207,7 +209,8 @@ async fn storm<W: Write>(
         clients.push(client);
         all += written;
     }
-    let (elapsed, spent) = (start.elapsed(), used()? - before);
+    let elapsed = start.elapsed();
+    let spent = used()? - before;
     let all = f64::from(all);
     Ok(Pace {
         writes: all,

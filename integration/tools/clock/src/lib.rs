@@ -51,7 +51,8 @@ fn mapped() -> Option<&'static AtomicI64> {
     }
     // SAFETY: as above.
     let file = unsafe { libc::open(path, libc::O_RDONLY | libc::O_CLOEXEC) };
-    let (read, shared) = (libc::PROT_READ, libc::MAP_SHARED);
+    let read = libc::PROT_READ;
+    let shared = libc::MAP_SHARED;
     // SAFETY: a new mapping that overlaps nothing; a bad file is refused.
     let page = unsafe { libc::mmap(ptr::null_mut(), size_of::<i64>(), read, shared, file, 0) };
     if page == libc::MAP_FAILED {

@@ -256,7 +256,8 @@ mod tests {
     #[test]
     fn the_same_input_gives_the_same_archive() {
         for format in [Format::DockerArchive, Format::Oci] {
-            let (mut first, mut second) = (Vec::new(), Vec::new());
+            let mut first = Vec::new();
+            let mut second = Vec::new();
             image().write(format, &mut first).unwrap();
             image().write(format, &mut second).unwrap();
             assert_eq!(first, second);

@@ -77,7 +77,8 @@ fn text(dir: &Path, port: u16, front: &Front) -> String {
         dir.join("images").display()
     );
     if let Some((certificate, key)) = &front.tls {
-        let (certificate, key) = (certificate.display(), key.display());
+        let certificate = certificate.display();
+        let key = key.display();
         text += &format!("  tls:\n    certificate: {certificate}\n    key: {key}\n");
     }
     if let Some((user, password)) = &front.login {

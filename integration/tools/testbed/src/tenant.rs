@@ -125,7 +125,8 @@ impl Memory {
         let prefix = format!("tb{}-", std::process::id());
         let dir = tempfile::Builder::new().prefix(&prefix).tempdir();
         let dir = dir.unwrap_or_else(|why| panic!("make a directory: {why}"));
-        let (kind, flags) = (Some("tmpfs"), MsFlags::empty());
+        let kind = Some("tmpfs");
+        let flags = MsFlags::empty();
         let mounted = mount(kind, dir.path(), kind, flags, Some("mode=755"));
         mounted.unwrap_or_else(|why| panic!("mount a file system in memory: {why}"));
         Self(dir)

@@ -206,7 +206,8 @@ fn every_option_of_a_task_reaches_its_container() {
     assert_eq!((config.resources.oom_score_adj, config.resources.swap_bytes), (-5, Some(-1)));
     assert_eq!(config.resources.swappiness, None);
     let resources = &mut std::sync::Arc::make_mut(&mut task.template).spec.resources;
-    (resources.limits.memory_bytes, resources.swap_bytes) = (64 << 20, Some(16 << 20));
+    resources.limits.memory_bytes = 64 << 20;
+    resources.swap_bytes = Some(16 << 20);
     assert_eq!(translated(&task).resources.swap_bytes, Some(80 << 20));
     assert_eq!((config.privileges, config.seccomp), (Privileges::NoNew, Seccomp::Unconfined));
     assert_eq!(config.apparmor_profile, "mine");

@@ -23,7 +23,8 @@ const PATIENT: &str = "trap 'exit 7' TERM; while :; do sleep 0.02; done";
 #[test]
 fn denied_pull_names_registry_auth_flag() {
     let denied = || {
-        let (host, what) = ("https://r.example".to_owned(), "manifest 1".to_owned());
+        let host = "https://r.example".to_owned();
+        let what = "manifest 1".to_owned();
         Error::Registry(RegistryError::Denied { host, what, why: "401".to_owned() })
     };
     let message = |has_login| unpulled("r.example/web:1", has_login, denied()).in_full();
@@ -66,7 +67,8 @@ impl World {
 
     fn executor(&self) -> Containerd {
         let files = self.dir.path().join("tasks");
-        let (runtime, node) = (self.runtime.clone(), NodeFacts::default());
+        let runtime = self.runtime.clone();
+        let node = NodeFacts::default();
         let payloads = Payloads::new(self.dir.path());
         Containerd {
             runtime,
@@ -88,7 +90,8 @@ impl World {
 
     /// The same with the store of that name.
     fn worker_with(&self, store: &str) -> (Worker<Containerd>, Reporter) {
-        let (executor, reporter) = (self.executor(), Reporter::default());
+        let executor = self.executor();
+        let reporter = Reporter::default();
         let (store, stored) = Store::in_test(&self.dir.path().join(store));
         (
             Worker::adopt(Arc::new(executor), reporter.clone(), store, stored, Default::default()),
@@ -130,7 +133,8 @@ fn of_image(slot: u64, image: &str, script: &str) -> Task {
 
 async fn assign(worker: &mut Worker<Containerd>, tasks: &[&Task]) {
     let tasks = tasks.iter().map(|task| (*task).clone()).collect();
-    let (unreadable, removed) = (Vec::new(), Vec::new());
+    let unreadable = Vec::new();
+    let removed = Vec::new();
     let assignment = Assignment {
         extent: Extent::Everything,
         tasks,
@@ -148,7 +152,9 @@ fn code(status: &TaskStatus) -> Option<i32> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_outlives_agent_and_containerd_and_ends_on_order() {
-    let (mut world, web, orphan) = (World::new().await, shell(1, PATIENT), shell(2, PATIENT));
+    let mut world = World::new().await;
+    let web = shell(1, PATIENT);
+    let orphan = shell(2, PATIENT);
     let (mut worker, reporter) = world.worker();
     assign(&mut worker, &[&web, &orphan]).await;
     let running = reporter.reached(web.id, TaskState::Running).await;
@@ -174,7 +180,9 @@ async fn a_task_outlives_agent_and_containerd_and_ends_on_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn exits_are_reported_with_reasons() {
     let world = World::new().await;
-    let (fails, done, odd) = (shell(1, "exit 3"), shell(2, "exit 0"), shell(3, ""));
+    let fails = shell(1, "exit 3");
+    let done = shell(2, "exit 0");
+    let odd = shell(3, "");
     let nowhere = task(4, |task| {
         if let TaskRuntime::Container(container) = &mut task.runtime {
             container.image = "localhost:1/web:1".to_owned();
@@ -208,7 +216,9 @@ async fn exits_are_reported_with_reasons() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ended_task_keeps_its_exit_code_and_no_process() {
-    let (world, runs, fails) = (World::new().await, shell(1, PATIENT), shell(2, "exit 3"));
+    let world = World::new().await;
+    let runs = shell(1, PATIENT);
+    let fails = shell(2, "exit 3");
     let (mut worker, reporter) = world.worker();
     assign(&mut worker, &[&runs, &fails]).await;
     reporter.reached(runs.id, TaskState::Running).await;
@@ -229,7 +239,8 @@ async fn an_ended_task_keeps_its_exit_code_and_no_process() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_lost_in_a_reboot_is_interrupted() {
-    let (mut world, web) = (World::new().await, shell(1, PATIENT));
+    let mut world = World::new().await;
+    let web = shell(1, PATIENT);
     let (mut worker, reporter) = world.worker();
     assign(&mut worker, &[&web]).await;
     reporter.reached(web.id, TaskState::Running).await;
@@ -255,7 +266,8 @@ async fn an_image_that_goes_after_it_was_found_is_fetched_again() {
     let pushed = busybox("web:1", &Config::default(), Layers::Gzip);
     pushed.push(&registry.host(), "web", "1").unwrap();
     let image = format!("{}/web:1", registry.host());
-    let (executor, task) = (world.executor(), of_image(1, &image, "exit 0"));
+    let executor = world.executor();
+    let task = of_image(1, &image, "exit 0");
     let spec = task.spec().container().unwrap();
     let config = config::container(&task, &executor.node).unwrap();
     executor.fetch(spec).await.unwrap();
@@ -272,7 +284,8 @@ async fn task_gets_the_present_build_of_a_pulled_tag_and_keeps_a_local_image() {
     let dir = world.dir.path().join("registry");
     std::fs::create_dir(&dir).unwrap();
     let registry = Registry::start(&dir, &Front::default());
-    let (host, executor) = (registry.host(), world.executor());
+    let host = registry.host();
+    let executor = world.executor();
     let push = |name: &str, build: u8| {
         let config = Config { env: vec![format!("BUILD={build}")], ..Config::default() };
         busybox("web:1", &config, Layers::Gzip).push(&host, name, "1").unwrap();

@@ -44,7 +44,8 @@ fn a_container_keeps_its_address_until_it_leaves() {
     let networks = LocalNetworks::open(dir.path(), &ClusterNetworks::new()).unwrap();
     let back = networks.create(spec("back", "10.9.0.0/29"), &[]).unwrap().id;
     let mut ids = IdSource::seeded(1);
-    let (a, b): (TaskId, TaskId) = (ids.draw(), ids.draw());
+    let a: TaskId = ids.draw();
+    let b: TaskId = ids.draw();
     let join = |networks: &LocalNetworks, container, address: &str| {
         let address = address.to_owned();
         let wanted = v1::ContainerNetwork { address, ..v1::ContainerNetwork::default() };
@@ -75,7 +76,8 @@ fn containers_get_free_or_fixed_ipv6_addresses() {
     let six = |name, subnet| NetworkSpec { ipv6: true, ..spec(name, subnet) };
     let back = networks.create(six("back", "fd00:1::/64"), &[]).unwrap().id;
     let mut ids = IdSource::seeded(1);
-    let (a, b): (TaskId, TaskId) = (ids.draw(), ids.draw());
+    let a: TaskId = ids.draw();
+    let b: TaskId = ids.draw();
     let reserved = ["fd00:1::2".parse().unwrap()];
 
     for (container, wanted, expected) in [

@@ -108,7 +108,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requests_fail_at_once_after_a_long_gap_and_before_the_first_task() {
-        let (gaps, began) = (after(&[true, false]), Instant::now());
+        let gaps = after(&[true, false]);
+        let began = Instant::now();
 
         assert!(!gaps.await_task("web").await);
         gaps.update([("web".to_owned(), false)]);

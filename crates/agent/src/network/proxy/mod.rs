@@ -118,7 +118,8 @@ impl Proxy {
             payloads::mount_ramfs(&self.ramfs)?;
             fs::create_dir(&watched)?;
         }
-        let (draft, file) = (self.ramfs.join(FILE), watched.join(FILE));
+        let draft = self.ramfs.join(FILE);
+        let file = watched.join(FILE);
         if fs::read(&file).is_ok_and(|present| present == content) {
             return Ok(());
         }

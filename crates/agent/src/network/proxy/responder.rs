@@ -39,7 +39,8 @@ pub(super) struct Responder {
 
 impl Responder {
     pub(super) fn new(run_dir: &Path) -> Self {
-        let (thumbprint, listeners) = (watch::Sender::default(), BTreeMap::new());
+        let thumbprint = watch::Sender::default();
+        let listeners = BTreeMap::new();
         Self { run_dir: run_dir.to_owned(), thumbprint, gaps: Arc::new(Gaps::new()), listeners }
     }
 
@@ -76,7 +77,8 @@ impl Responder {
 
 async fn serve(listener: TcpListener, thumbprint: watch::Receiver<String>, gaps: Arc<Gaps>) {
     let answer = move |request: Request<_>| {
-        let (uri, gaps) = (request.uri().clone(), Arc::clone(&gaps));
+        let uri = request.uri().clone();
+        let gaps = Arc::clone(&gaps);
         let answer = key_authorization(uri.path(), &thumbprint.borrow());
         async move {
             let response = match uri.path().strip_prefix(gaps::PATH) {

@@ -134,7 +134,8 @@ async fn scrape(netns: &Path) -> io::Result<Counters> {
     let mut stream =
         BufReader::new(netns::tcp_socket(netns)?.connect(METRICS_ADDRESS.into()).await?);
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
-    let (mut counters, mut line) = (Counters::default(), String::new());
+    let mut counters = Counters::default();
+    let mut line = String::new();
     (&mut stream).take(MAX_LINE).read_line(&mut line).await?;
     if !line.starts_with("HTTP/1.0 200") {
         return Err(io::Error::other(format!("the answer is {line:?}")));

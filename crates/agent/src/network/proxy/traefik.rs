@@ -268,7 +268,8 @@ impl Http {
     }
 
     fn add_own_routers(&mut self, health_path: &str) {
-        let (entry_point, priority) = ("http", TOP_PRIORITY);
+        let entry_point = "http";
+        let priority = TOP_PRIORITY;
         let rule = format!("PathPrefix({})", quoted(CHALLENGE_PATH));
         let challenge = Router { entry_point, rule, priority, service: "challenge" };
         self.add_router("challenge".to_owned(), challenge, Vec::new());

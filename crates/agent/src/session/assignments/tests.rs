@@ -25,7 +25,8 @@ fn with_tasks(tasks: &[Task]) -> v1::AssignmentsMessage {
 
 #[test]
 fn messages_are_obeyed_in_a_row() {
-    let (mut assignments, mut applied) = (AssignmentStream::default(), AppliedIndex::default());
+    let mut assignments = AssignmentStream::default();
+    let mut applied = AppliedIndex::default();
 
     assignments.read(message(Kind::Complete, 5, "", "1"), &mut applied).unwrap();
     assignments.read(message(Kind::Incremental, 6, "1", "2"), &mut applied).unwrap();
@@ -57,7 +58,8 @@ fn assignments_older_than_applied_are_rejected() {
 
 #[test]
 fn tasks_share_their_templates() {
-    let (one, other) = (task(1, |_| {}), task(2, |_| {}));
+    let one = task(1, |_| {});
+    let other = task(2, |_| {});
     let mut same = other.clone();
     same.template = std::sync::Arc::clone(&one.template);
 

@@ -18,7 +18,9 @@ impl<E: Executor> Runner<E> {
     /// Stops the container when the lease expires. It does not use the store, so that fencing still
     /// works while a full disk blocks the runner's writes.
     pub(super) fn fence(&self, grace: Duration) -> impl Future<Output = Infallible> + use<E> {
-        let (executor, lease, task) = (Arc::clone(&self.executor), self.lease.clone(), self.task);
+        let executor = Arc::clone(&self.executor);
+        let lease = self.lease.clone();
+        let task = self.task;
         let limit = self.life.lease;
         async move {
             if let Some(limit) = limit {

@@ -54,7 +54,8 @@ impl<E: Executor> Runner<E> {
         let started = self.executor.restart(task, grace(task)).await.inspect_err(|error| {
             warn!(task = %self.task, error = error.in_full(), "cannot restart a task in place");
         });
-        let (pid, restarts) = (started.ok()?, self.status.restarts.saturating_add(1));
+        let pid = started.ok()?;
+        let restarts = self.status.restarts.saturating_add(1);
         Some(Done::Entered(Box::new(TaskStatus {
             at: Timestamp::now(),
             message: format!("restart {restarts} while no manager answered: {cause}"),

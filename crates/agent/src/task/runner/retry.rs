@@ -45,7 +45,8 @@ impl<E: Executor> Runner<E> {
                     | TaskAction::Step(Step::Call(Call::Prepare | Call::Start | Call::Stop))
             )
         );
-        let (retry, err) = (&mut self.life.retry, error.in_full());
+        let retry = &mut self.life.retry;
+        let err = error.in_full();
         let is_due = retry.first_failure.get_or_insert_with(Instant::now).elapsed() >= REPORT_DELAY;
         if !is_shown || !is_due || retry.reports >= MAX_REPORTS || err == self.status.err {
             return Ok(());

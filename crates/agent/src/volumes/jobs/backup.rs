@@ -24,7 +24,8 @@ const MAX_OUTPUT: usize = 300;
 const CACHE: &str = ".cache";
 
 pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
-    let (repositories, sources) = (repositories(job)?, job.sources().await?);
+    let repositories = repositories(job)?;
+    let sources = job.sources().await?;
     let policies: Vec<VolumePolicy> = job.spec.volumes.iter().map(policy).collect();
     for (volume, policy) in job.spec.volumes.iter().zip(&policies) {
         run_command(job, volume, policy).await?;
@@ -38,15 +39,18 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         policy.path.is_none().then(|| copies.next()).flatten().unwrap_or(source.mountpoint)
     });
     let folders: Vec<_> = folders.collect();
-    let (usages, cache) = (job.measure(&folders).await?, staging.empty_folder(CACHE).await?);
+    let usages = job.measure(&folders).await?;
+    let cache = staging.empty_folder(CACHE).await?;
     // A restarted job saves a different point in time, so it cannot reuse the operation's id.
     let backup: OperationId = IdSource::system().draw();
     let mut result = PhaseResult { pause: snapshot.pause, ..done(OperationPhase::Copying) };
-    let (series, mut saved) = (series(job, &policies), Vec::new());
+    let series = series(job, &policies);
+    let mut saved = Vec::new();
     for ((repository, volume), (folder, usage)) in
         repositories.iter().zip(&job.spec.volumes).zip(folders.iter().zip(usages))
     {
-        let (policy, images) = (volume.policy(), images(job, volume));
+        let policy = volume.policy();
+        let images = images(job, volume);
         let copy = job.runtime().reported_volume(volume.name()).await?.unwrap_or_default();
         let tags = Tags {
             stack: &volume.stack,
@@ -57,7 +61,9 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
             images: &images,
             records: &copy.images,
         };
-        let (id, path, rate_limit) = (backup.as_str(), policy.path.as_deref(), policy.rate_limit);
+        let id = backup.as_str();
+        let path = policy.path.as_deref();
+        let rate_limit = policy.rate_limit;
         let options =
             BackupOptions { id, path, bytes: usage.bytes, rate_limit, cache: &cache, tags };
         let counted = AtomicU64::new(0);
@@ -135,7 +141,8 @@ async fn remove_expired(
 
 /// Removes the snapshot that an admin has named, or all snapshots of the named origin.
 pub(super) async fn expire(job: &Job) -> Result<PhaseResult, CopyFailure> {
-    let (wanted, staging) = (job.operation.snapshot.as_str(), job.staging_dir().await?);
+    let wanted = job.operation.snapshot.as_str();
+    let staging = job.staging_dir().await?;
     let mut result = done(OperationPhase::Copying);
     for (repository, volume) in repositories(job)?.iter().zip(&job.spec.volumes) {
         let all = repository.snapshots().await?;

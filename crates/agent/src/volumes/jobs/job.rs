@@ -116,14 +116,17 @@ impl Job {
             true => SCHEDULED_PROGRESS_INTERVAL,
             false => PROGRESS_INTERVAL,
         };
-        let (mut last, mut last_bytes, mut last_at) =
-            (OperationProgress::default(), 0, Instant::now());
+        let mut last = OperationProgress::default();
+        let mut last_bytes = 0;
+        let mut last_at = Instant::now();
         loop {
             sleep(interval).await;
-            let (bytes, estimate) = (self.copied.bytes(), *self.estimate());
+            let bytes = self.copied.bytes();
+            let estimate = *self.estimate();
             let millis = u64::try_from(last_at.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
             let rate = bytes.saturating_sub(last_bytes).saturating_mul(1000) / millis;
-            (last_bytes, last_at) = (bytes, Instant::now());
+            last_bytes = bytes;
+            last_at = Instant::now();
             let progress =
                 OperationProgress { bytes: bytes.min(estimate.total_bytes), rate, ..estimate };
             if progress != last && self.send(Report::Progress((&progress).into())).await.is_ok() {
@@ -147,7 +150,8 @@ impl Job {
             self.node.report().await?;
         }
         let SessionClient { mut client, id: session_id, epoch } = self.node.session()?;
-        let (operation, report) = (field::put_id(self.spec.id), Some(report));
+        let operation = field::put_id(self.spec.id);
+        let report = Some(report);
         let request = v1::ReportVolumeJobRequest { session_id, epoch, operation, report };
         answer(client.report_volume_job(request)).await.map(drop)
     }

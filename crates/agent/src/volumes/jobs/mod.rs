@@ -167,7 +167,8 @@ impl NodeVolumes {
     }
 
     async fn follow_list(&self) -> Infallible {
-        let (mut list, mut tasks) = (self.jobs.list.subscribe(), JoinSet::new());
+        let mut list = self.jobs.list.subscribe();
+        let mut tasks = JoinSet::new();
         let mut started = BTreeMap::<OperationId, (AbortHandle, bool)>::new();
         loop {
             let (jobs, is_partial) = list

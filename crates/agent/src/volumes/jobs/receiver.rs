@@ -170,8 +170,8 @@ impl NodeVolumes {
         };
         let folder = staging.stage(NewVolume { name, labels, ..NewVolume::default() }).await?;
         let present = swarm_transfer::usage(&folder).await?;
-        let (bytes, files) =
-            (bytes.saturating_sub(present.bytes), files.saturating_sub(present.files));
+        let bytes = bytes.saturating_sub(present.bytes);
+        let files = files.saturating_sub(present.files);
         swarm_transfer::check_space(&folder, Usage { bytes, files })?;
         let base = base.map(|mark| field::put_id(mark.id));
         // The folder itself counts as one file.
@@ -231,10 +231,12 @@ mod tests {
 
     #[test]
     fn transfer_is_granted_only_to_the_listed_node_key_operation_and_direction() {
-        let (id, peer) = (OperationId::MIN, Peer { node: NodeId::MIN, key: [1; 32] });
+        let id = OperationId::MIN;
+        let peer = Peer { node: NodeId::MIN, key: [1; 32] };
         let list = |is_receiver| {
             let (volumes, peer_addr, images, repositories, repository_error) = Default::default();
-            let (peer, peer_keys) = (Some(peer.node), vec![peer.key.into()]);
+            let peer_keys = vec![peer.key.into()];
+            let peer = Some(peer.node);
             let job = VolumeJob {
                 id,
                 volumes,

@@ -12,7 +12,8 @@ use super::job::{Job, done, new_mark, pull_images};
 use crate::volumes::CopyFailure;
 
 pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
-    let (runtime, repositories) = (job.runtime(), repositories(job)?);
+    let runtime = job.runtime();
+    let repositories = repositories(job)?;
     let mut listings = Vec::new();
     for (name, repository) in job.names().into_iter().zip(&repositories) {
         listings.push((name, repository.snapshots().await?));

@@ -18,7 +18,9 @@ use crate::volumes::{CopyFailure, NodeVolumes};
 pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
     let Some(operation) = spec.volumes.first().and_then(Volume::operation).cloned() else { return };
     let job = Job::new(node, spec, operation);
-    let (id, kind, volumes) = (job.spec.id, job.operation.kind.as_str(), job.names().join(", "));
+    let id = job.spec.id;
+    let kind = job.operation.kind.as_str();
+    let volumes = job.names().join(", ");
     let jobs = &job.node.jobs;
     let stack = job.spec.volumes.first().map_or("", |volume| &volume.stack);
     let permit = match job.operation.is_scheduled {

@@ -67,8 +67,8 @@ async fn try_move(job: &Job, link: &Link) -> Result<(), CopyFailure> {
     if job.phase() == Some(OperationPhase::Copying) {
         let mut previous = Duration::MAX;
         for round in 0..MAX_ROUNDS {
-            let (writers, mut elapsed) =
-                (job.node.task_mounters(job.names()).await?.writers(), Duration::ZERO);
+            let writers = job.node.task_mounters(job.names()).await?.writers();
+            let mut elapsed = Duration::ZERO;
             for mirror in &mut mirrors {
                 elapsed += mirror.precopy(&writers).await?;
             }
@@ -103,7 +103,9 @@ async fn try_move(job: &Job, link: &Link) -> Result<(), CopyFailure> {
 }
 
 pub(super) async fn update_standby(job: &Job) -> Result<PhaseResult, CopyFailure> {
-    let (link, staging, max_pause) = (Link::open(job)?, job.staging_dir().await?, job.max_pause());
+    let link = Link::open(job)?;
+    let staging = job.staging_dir().await?;
+    let max_pause = job.max_pause();
     let sources = job.sources().await?.into_iter().map(|it| (it.name, it.mountpoint));
     let sources: Vec<(String, PathBuf)> = sources.collect();
     let has_reflinks = swarm_transfer::has_reflinks(&staging.empty_folder(".probe").await?).await?;
@@ -151,17 +153,20 @@ async fn prepare(
     folders: &[PathBuf],
     checkpoints: &Checkpoints,
 ) -> Result<(Vec<Mirror>, Vec<Target>), CopyFailure> {
-    let (usages, sources) = (job.measure(folders).await?, job.sources().await?);
+    let usages = job.measure(folders).await?;
+    let sources = job.sources().await?;
     let mut bytes: u64 = usages.iter().map(|usage| usage.bytes).sum();
     let mut files: u64 = usages.iter().map(|usage| usage.files).sum();
-    let (mut mirrors, mut targets) = (Vec::new(), Vec::new());
+    let mut mirrors = Vec::new();
+    let mut targets = Vec::new();
     for ((volume, source), (folder, usage)) in
         job.spec.volumes.iter().zip(sources).zip(folders.iter().zip(usages))
     {
         let target = Target { link: link.clone(), volume: volume.id };
         let end =
             target.call(Step::Prepare(Prepare { bytes, files, labels: source.labels })).await?;
-        (bytes, files) = (bytes - usage.bytes, files - usage.files);
+        bytes -= usage.bytes;
+        files -= usage.files;
         if end.is_complete {
             continue;
         }
@@ -171,7 +176,8 @@ async fn prepare(
             None if end.has_files => Baseline::Unknown,
             None => Baseline::Empty,
         };
-        let (destination, rate_limit) = (Box::new(target.clone()), policy(volume).rate_limit);
+        let destination = Box::new(target.clone());
+        let rate_limit = policy(volume).rate_limit;
         mirrors.push(Mirror::new(
             folder.clone(),
             destination,
@@ -196,19 +202,22 @@ struct Link {
 
 impl Link {
     fn open(job: &Job) -> Result<Self, CopyFailure> {
-        let (spec, credentials) = (&job.spec, &job.node.jobs.credentials);
+        let spec = &job.spec;
+        let credentials = &job.node.jobs.credentials;
         let channel = spec.peer.and_then(|peer| {
             tls::channel_to_node(&spec.peer_addr, credentials, peer, spec.peer_keys.clone()).ok()
         });
         let unknown = || {
             CopyFailure("the other node has no port for peers: `swarm doctor` shows why".to_owned())
         };
-        let (addr, is_broken) = (spec.peer_addr.clone(), Arc::default());
+        let addr = spec.peer_addr.clone();
+        let is_broken = Arc::default();
         Ok(Self { channel: channel.ok_or_else(unknown)?, addr, operation: spec.id, is_broken })
     }
 
     fn error(&self, status: &Status) -> Error {
-        let (addr, cause) = (&self.addr, causes(status).last());
+        let addr = &self.addr;
+        let cause = causes(status).last();
         if cause.is_some() || status.code() == Code::Unavailable {
             self.is_broken.store(true, Ordering::Relaxed);
         }
@@ -241,7 +250,8 @@ impl Target {
     /// Connects `stream` to a step on the receiver. Keep-alive pings detect a dead receiver.
     async fn exchange(&self, step: Step, stream: DuplexStream) -> Result<End, Error> {
         let message = |part| v1::TransferRequest { part: Some(part) };
-        let (operation, volume) = (field::put_id(self.link.operation), field::put_id(self.volume));
+        let operation = field::put_id(self.link.operation);
+        let volume = field::put_id(self.volume);
         let (requests, queue) = mpsc::channel(IN_FLIGHT);
         let open = transfer_request::Part::Open(Open { operation, volume, step: Some(step) });
         // The channel is empty, so there is room.

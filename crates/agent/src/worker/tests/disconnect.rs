@@ -20,7 +20,8 @@ fn leased(slot: u64) -> Task {
 #[tokio::test(start_paused = true)]
 async fn task_is_killed_within_the_limit_also_during_a_long_grace_period() {
     for extent in [None, Some(TaskState::Shutdown), Some(TaskState::Remove)] {
-        let (task, other) = (leased(1), plain(2));
+        let task = leased(1);
+        let other = plain(2);
         let mut bench = Bench::new(World { stubborn: [task.id].into(), ..World::default() });
         bench.assign(&[&task, &other]).await;
         bench.reached(&task, TaskState::Running).await;
@@ -65,7 +66,8 @@ fn with_volume_lease(task: &Task, index: u64) -> Task {
 #[tokio::test(start_paused = true)]
 async fn running_task_gets_and_loses_the_lease_of_its_volume() {
     for is_removed in [false, true] {
-        let (task, mut bench) = (plain(1), Bench::new(World::default()));
+        let task = plain(1);
+        let mut bench = Bench::new(World::default());
         bench.assign(&[&task]).await;
         bench.reached(&task, TaskState::Running).await;
         bench.worker.lease.renew(Instant::now());
@@ -85,7 +87,8 @@ async fn running_task_gets_and_loses_the_lease_of_its_volume() {
 
 #[tokio::test(start_paused = true)]
 async fn task_never_starts_after_the_end_of_its_lease() {
-    let (task, mut bench) = (with_volume_lease(&plain(1), 0), Bench::new(World::default()));
+    let task = with_volume_lease(&plain(1), 0);
+    let mut bench = Bench::new(World::default());
     sleep(LIMIT).await;
 
     bench.assign(&[&task]).await;

@@ -15,7 +15,8 @@ fn passed() -> Probed {
 async fn a_task_with_a_health_check_runs_when_it_is_healthy() {
     let unwell = failed("not yet");
     let world = World { probe: Some(unwell), ..World::default() };
-    let (mut bench, task) = (Bench::new(world), plain(1));
+    let mut bench = Bench::new(world);
+    let task = plain(1);
 
     bench.assign(&[&task]).await;
     bench.fake.until(|world| world.count("probe", task.id) >= 5).await;
@@ -29,7 +30,8 @@ async fn a_task_with_a_health_check_runs_when_it_is_healthy() {
 #[tokio::test(start_paused = true)]
 async fn an_unhealthy_task_is_ended_and_has_failed() {
     let world = World { probe: Some(passed()), ..World::default() };
-    let (mut bench, task) = (Bench::new(world), plain(1));
+    let mut bench = Bench::new(world);
+    let task = plain(1);
     bench.assign(&[&task]).await;
     bench.reached(&task, TaskState::Running).await;
 
@@ -47,7 +49,8 @@ async fn an_unhealthy_task_is_ended_and_has_failed() {
 #[tokio::test(start_paused = true)]
 async fn restarts_and_absences_are_no_failed_probes() {
     let world = World { probe: Some(passed()), ..World::default() };
-    let (mut bench, task) = (Bench::new(world), plain(1));
+    let mut bench = Bench::new(world);
+    let task = plain(1);
     bench.assign(&[&task]).await;
     bench.reached(&task, TaskState::Running).await;
     let count = |bench: &Bench| bench.fake.count("probe", &task);
@@ -70,7 +73,9 @@ async fn restarts_and_absences_are_no_failed_probes() {
 async fn a_container_that_ends_before_it_is_healthy_has_ended() {
     let unwell = failed("not yet");
     let world = World { probe: Some(unwell), ..World::default() };
-    let (mut bench, fails, done) = (Bench::new(world), plain(1), plain(2));
+    let mut bench = Bench::new(world);
+    let fails = plain(1);
+    let done = plain(2);
     bench.assign(&[&fails, &done]).await;
     let both = [&fails, &done];
     bench.fake.until(|world| both.iter().all(|task| world.count("probe", task.id) > 0)).await;
@@ -85,7 +90,8 @@ async fn a_container_that_ends_before_it_is_healthy_has_ended() {
 #[tokio::test(start_paused = true)]
 async fn users_of_the_node_see_the_last_probes() {
     let world = World { probe: Some(failed("not yet")), ..World::default() };
-    let (mut bench, task) = (Bench::new(world), plain(1));
+    let mut bench = Bench::new(world);
+    let task = plain(1);
     let tasks = bench.worker.store.tasks.subscribe();
     let seen = || tasks.borrow()[&task.id].clone();
 
@@ -134,7 +140,8 @@ async fn probe_until(
 #[tokio::test(start_paused = true)]
 async fn kept_task_survives_a_slow_start_failed_checks_and_agent_restarts() {
     let world = World { probe: Some(failed("not yet")), ..World::default() };
-    let (mut bench, task) = (Bench::new(world), kept());
+    let mut bench = Bench::new(world);
+    let task = kept();
     bench.assign(&[&task]).await;
 
     let slow = probe_until(&bench, &task, failed("not yet"), (TaskState::Starting, true)).await;

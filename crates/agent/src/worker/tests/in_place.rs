@@ -22,7 +22,8 @@ fn container(spec: &mut TaskSpec) -> &mut ContainerSpec {
 
 fn mounting(kind: MountKind, source: &str, edit: fn(&mut TaskSpec)) -> Task {
     task(1, |spec| {
-        let (source, target) = (source.to_owned(), "/data".to_owned());
+        let source = source.to_owned();
+        let target = "/data".to_owned();
         container(spec).mounts = vec![Mount { kind, source, target, ..Mount::default() }];
         edit(spec);
     })
@@ -85,7 +86,8 @@ async fn task_ends_if_the_managers_answer_or_stop_it_during_the_delay() {
 
 #[tokio::test(start_paused = true)]
 async fn unhealthy_process_is_restarted_and_gets_its_start_period_again() {
-    let (task, probe) = (plain(1), Some(Probed::Passed { output: String::new() }));
+    let task = plain(1);
+    let probe = Some(Probed::Passed { output: String::new() });
     let mut bench = Bench::new(World { restartable: true, probe, ..World::default() });
     bench.assign(&[&task]).await;
     bench.reached(&task, TaskState::Running).await;

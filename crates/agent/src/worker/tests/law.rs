@@ -81,7 +81,8 @@ proptest! {
             .build()
             .unwrap();
         runtime.block_on(async {
-            let (mut bench, mut desired) = (Bench::new(World::default()), BTreeMap::new());
+            let mut bench = Bench::new(World::default());
+            let mut desired = BTreeMap::new();
             for turn in turns {
                 take(turn, &mut bench, &mut desired).await;
             }

@@ -27,7 +27,8 @@ async fn listen(bench: &Bench, task: &Task, addresses: &[&str]) -> TaskStatus {
 
 #[tokio::test(start_paused = true)]
 async fn routed_task_names_its_ports_and_runs_when_its_port_opens_also_after_a_restart() {
-    let (mut bench, task) = (Bench::new(World::default()), routed());
+    let mut bench = Bench::new(World::default());
+    let task = routed();
     bench.assign(&[&task]).await;
 
     let silent = listen(&bench, &task, &[]).await;
@@ -48,7 +49,8 @@ async fn routed_task_names_its_ports_and_runs_when_its_port_opens_also_after_a_r
 
 #[tokio::test(start_paused = true)]
 async fn task_whose_ports_keep_changing_stops_reporting_them() {
-    let (mut bench, task) = (Bench::new(World::default()), routed());
+    let mut bench = Bench::new(World::default());
+    let task = routed();
     bench.assign(&[&task]).await;
 
     let mut revisions = Vec::new();
@@ -61,7 +63,8 @@ async fn task_whose_ports_keep_changing_stops_reporting_them() {
 
 #[tokio::test(start_paused = true)]
 async fn routed_task_that_exits_with_a_closed_port_has_failed() {
-    let (mut bench, task) = (Bench::new(World::default()), routed());
+    let mut bench = Bench::new(World::default());
+    let task = routed();
     bench.assign(&[&task]).await;
     listen(&bench, &task, &[]).await;
 
@@ -73,7 +76,8 @@ async fn routed_task_that_exits_with_a_closed_port_has_failed() {
 #[tokio::test(start_paused = true)]
 async fn health_check_replaces_the_port_probe() {
     let probe = Some(Probed::Passed { output: String::new() });
-    let (mut bench, task) = (Bench::new(World { probe, ..World::default() }), routed());
+    let mut bench = Bench::new(World { probe, ..World::default() });
+    let task = routed();
 
     bench.assign(&[&task]).await;
 

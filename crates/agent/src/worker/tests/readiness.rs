@@ -28,7 +28,8 @@ async fn after(bench: &Bench, task: &Task, passes: Option<bool>) -> (bool, u64) 
 
 #[tokio::test(start_paused = true)]
 async fn readiness_follows_the_check_and_survives_a_restart_of_the_agent() {
-    let (mut bench, task) = (Bench::new(World::default()), checked());
+    let mut bench = Bench::new(World::default());
+    let task = checked();
     bench.assign(&[&task]).await;
 
     assert_eq!(after(&bench, &task, Some(false)).await, (false, 0));
@@ -43,7 +44,8 @@ async fn readiness_follows_the_check_and_survives_a_restart_of_the_agent() {
 
 #[tokio::test(start_paused = true)]
 async fn task_becomes_ready_again_after_the_managers_revoked_its_readiness() {
-    let (mut bench, mut task) = (Bench::new(World::default()), checked());
+    let mut bench = Bench::new(World::default());
+    let mut task = checked();
     bench.assign(&[&task]).await;
     after(&bench, &task, Some(true)).await;
 
@@ -57,10 +59,12 @@ async fn task_becomes_ready_again_after_the_managers_revoked_its_readiness() {
 #[tokio::test(start_paused = true)]
 async fn flapping_check_is_limited_and_does_not_interrupt_the_health_check() {
     let world = World { probe: Some(probed(true)), ..World::default() };
-    let (mut bench, task) = (Bench::new(world), checked());
+    let mut bench = Bench::new(world);
+    let task = checked();
     bench.assign(&[&task]).await;
     after(&bench, &task, Some(false)).await;
-    let (begun, waits) = (Instant::now(), bench.fake.count("wait", &task));
+    let begun = Instant::now();
+    let waits = bench.fake.count("wait", &task);
 
     let mut last = (false, 0);
     while begun.elapsed() < Duration::from_secs(65) {

@@ -4,7 +4,9 @@ use super::*;
 
 #[tokio::test]
 async fn a_fresh_agent_goes_on_before_any_manager_answers() {
-    let (mut bench, runs, ends) = (Bench::new(World::default()), plain(1), plain(2));
+    let mut bench = Bench::new(World::default());
+    let runs = plain(1);
+    let ends = plain(2);
     bench.assign(&[&runs, &ends]).await;
     bench.reached(&runs, TaskState::Running).await;
     bench.reached(&ends, TaskState::Running).await;
@@ -22,7 +24,8 @@ async fn a_fresh_agent_goes_on_before_any_manager_answers() {
 
 #[tokio::test]
 async fn exit_is_reported_once_across_restarts() {
-    let (mut bench, task) = (Bench::new(World::default()), plain(1));
+    let mut bench = Bench::new(World::default());
+    let task = plain(1);
     bench.assign(&[&task]).await;
     bench.reached(&task, TaskState::Running).await;
     bench.fake.set(&task, Container::Ended(3));
@@ -38,7 +41,9 @@ async fn exit_is_reported_once_across_restarts() {
 
 #[tokio::test(start_paused = true)]
 async fn start_and_removal_resume_after_restart() {
-    let (mut bench, web, gone) = (Bench::new(World::default()), plain(1), plain(2));
+    let mut bench = Bench::new(World::default());
+    let web = plain(1);
+    let gone = plain(2);
     bench.assign(&[&gone]).await;
     bench.reached(&gone, TaskState::Running).await;
     bench.fake.change(|world| world.away = true);
@@ -55,7 +60,8 @@ async fn start_and_removal_resume_after_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_ordered_again_while_it_is_removed_runs_again() {
-    let (mut bench, task) = (Bench::new(World::default()), plain(1));
+    let mut bench = Bench::new(World::default());
+    let task = plain(1);
     bench.assign(&[&task]).await;
     bench.reached(&task, TaskState::Running).await;
 
@@ -72,8 +78,8 @@ async fn a_task_ordered_again_while_it_is_removed_runs_again() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_start_is_reported_when_no_process_runs() {
-    let (mut bench, task) =
-        (Bench::new(World { no_start: true, no_stop: true, ..World::default() }), plain(1));
+    let mut bench = Bench::new(World { no_start: true, no_stop: true, ..World::default() });
+    let task = plain(1);
 
     bench.assign(&[&task]).await;
     bench.fake.until(|world| world.count("stop", task.id) >= 3).await;
@@ -88,8 +94,10 @@ async fn failed_start_is_reported_when_no_process_runs() {
 
 #[tokio::test(start_paused = true)]
 async fn an_agent_knows_when_it_watches_all_of_its_tasks_again() {
-    let (mut bench, runs, waits, done) =
-        (Bench::new(World::default()), plain(1), plain(2), plain(3));
+    let mut bench = Bench::new(World::default());
+    let runs = plain(1);
+    let waits = plain(2);
+    let done = plain(3);
     bench.assign(&[&runs, &wanted(&waits, TaskState::Ready), &done]).await;
     bench.reached(&runs, TaskState::Running).await;
     bench.reached(&waits, TaskState::Ready).await;
@@ -109,7 +117,9 @@ async fn an_agent_knows_when_it_watches_all_of_its_tasks_again() {
 
 #[tokio::test(start_paused = true)]
 async fn task_unknown_to_forced_new_cluster_is_stopped_and_retained_for_a_day() {
-    let (mut bench, known, lost) = (Bench::new(World::default()), plain(1), plain(2));
+    let mut bench = Bench::new(World::default());
+    let known = plain(1);
+    let lost = plain(2);
     bench.assign(&[&known, &lost]).await;
     bench.reached(&known, TaskState::Running).await;
     bench.reached(&lost, TaskState::Running).await;
@@ -141,7 +151,8 @@ async fn task_unknown_to_forced_new_cluster_is_stopped_and_retained_for_a_day() 
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_leaves_keeps_nothing_for_a_cluster_founded_anew() {
-    let (mut bench, lost) = (Bench::new(World::default()), plain(1));
+    let mut bench = Bench::new(World::default());
+    let lost = plain(1);
     bench.assign(&[&lost]).await;
     bench.reached(&lost, TaskState::Running).await;
     bench.apply(Extent::Anew, &[], &[]).await;
@@ -158,7 +169,8 @@ async fn a_node_that_leaves_keeps_nothing_for_a_cluster_founded_anew() {
 
 #[tokio::test]
 async fn reassigned_ended_task_reports_its_exit() {
-    let (mut bench, task) = (Bench::new(World::default()), plain(1));
+    let mut bench = Bench::new(World::default());
+    let task = plain(1);
     bench.assign(&[&task]).await;
     bench.reached(&task, TaskState::Running).await;
     bench.fake.set(&task, Container::Ended(3));

@@ -39,7 +39,8 @@ fn an_empty_folder_holds_nothing() {
 #[test]
 fn saved_files_load_and_key_is_owner_only() {
     let (folder, files) = folder();
-    let (ca, node) = (root(), node());
+    let ca = root();
+    let node = node();
 
     files.save_root(ca.cert_pem()).unwrap();
     files.save(&node).unwrap();
@@ -56,7 +57,8 @@ fn saved_files_load_and_key_is_owner_only() {
 
 #[test]
 fn a_crash_at_any_step_leaves_a_matching_pair() {
-    let (before, after) = (node(), node());
+    let before = node();
+    let after = node();
     let write = |folder: &TempDir, name: &str, bytes: &[u8]| {
         fs::write(at(folder, name), bytes).unwrap();
     };
@@ -96,7 +98,8 @@ fn the_first_pair_survives_a_crash_too() {
 #[test]
 fn a_half_written_next_certificate_does_no_harm() {
     let (folder, files) = folder();
-    let (before, after) = (node(), node());
+    let before = node();
+    let after = node();
     files.save(&before).unwrap();
     fs::write(at(&folder, NEXT), &after.chain[..40]).unwrap();
 

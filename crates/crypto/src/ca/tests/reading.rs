@@ -18,8 +18,9 @@ fn with_subject(subject: &[(DnType, &str)]) -> Vec<u8> {
 fn only_a_node_a_role_and_a_cluster_make_an_identity() {
     use InvalidCertificate::{Subject, UnknownRole};
     let who = identity(1, 2, MANAGER);
-    let (cn, ou, o) =
-        (DnType::CommonName, DnType::OrganizationalUnitName, DnType::OrganizationName);
+    let cn = DnType::CommonName;
+    let ou = DnType::OrganizationalUnitName;
+    let o = DnType::OrganizationName;
     let node = (cn.clone(), who.node.as_str());
     let role = (ou.clone(), "swarm-manager");
     let cluster = (o, who.cluster.as_str());
@@ -103,7 +104,9 @@ fn a_mutated_certificate_never_panics() {
 /// the result.
 #[test]
 fn a_mutated_request_is_refused_or_gets_the_same_certificate() {
-    let (ca, who, key) = (root(), identity(1, 2, WORKER), NodeKey::generate().unwrap());
+    let ca = root();
+    let who = identity(1, 2, WORKER);
+    let key = NodeKey::generate().unwrap();
     let csr = key.csr().unwrap();
     let issue = |csr: &[u8]| ca.issue(csr, &who, DAY, Timestamp::now());
 

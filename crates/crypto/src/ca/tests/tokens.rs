@@ -36,8 +36,8 @@ fn a_token_has_the_form_everyone_knows() {
 #[test]
 fn a_token_survives_its_text_form_and_differs_from_the_next() {
     let digest = root().digest();
-    let (token, other) =
-        (JoinToken::generate(&digest).unwrap(), JoinToken::generate(&digest).unwrap());
+    let token = JoinToken::generate(&digest).unwrap();
+    let other = JoinToken::generate(&digest).unwrap();
 
     let again = JoinToken::parse(&text(&token)).unwrap();
 
@@ -47,7 +47,8 @@ fn a_token_survives_its_text_form_and_differs_from_the_next() {
 
 #[test]
 fn a_token_names_its_root_only() {
-    let (ca, other) = (root(), root());
+    let ca = root();
+    let other = root();
     let token = JoinToken::generate(&ca.digest()).unwrap();
 
     assert!(token.names_root(ca.cert_pem()).unwrap());

@@ -54,7 +54,8 @@ async fn peer_channel_refuses_other_node_and_other_key() {
         let server = start_peers(&node(&ca, 1, role)).await;
         let refused = ask_node(&server, &node(&ca, 2, WORKER), id(3)).await.unwrap_err();
         assert!(refused.contains(&format!("instead of node {}", id(3))), "{refused}");
-        let (addr, keys) = (server.addr.to_string(), vec![vec![0; 32]]);
+        let addr = server.addr.to_string();
+        let keys = vec![vec![0; 32]];
         let forged =
             ask(&channel_to_node(&addr, &node(&ca, 2, WORKER), id(1), keys).unwrap()).await;
         assert!(forged.unwrap_err().contains("unknown key"));
@@ -64,7 +65,8 @@ async fn peer_channel_refuses_other_node_and_other_key() {
 
 #[tokio::test]
 async fn peer_channel_refuses_foreign_or_expired_certificate_with_right_id() {
-    let (ca, other) = (root(), root());
+    let ca = root();
+    let other = root();
     let long_ago = Timestamp(Timestamp::now().0 - 3 * 86_400_000_000_000);
     let old_ca = RootCa::generate(long_ago).unwrap();
     let cases = [
@@ -95,7 +97,8 @@ async fn peer_channel_accepts_manager_with_own_key() {
 
 #[tokio::test]
 async fn peer_server_uses_replaced_root_for_next_connection() {
-    let (old, new) = (root(), root());
+    let old = root();
+    let new = root();
     let worker = node(&old, 1, WORKER);
     let server = start_peers(&worker).await;
 
@@ -136,13 +139,15 @@ async fn peer_server_refuses_clients_of_managers_like_closed_port() {
 async fn shutdown_closes_peer_connections_and_frees_port() {
     let ca = root();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (addr, shutdown) = (listener.local_addr().unwrap(), CancellationToken::new());
+    let addr = listener.local_addr().unwrap();
+    let shutdown = CancellationToken::new();
     let mut incoming = Box::pin(serve_peers(listener, node(&ca, 1, WORKER), shutdown.clone()));
     let client = TlsConnector::from(node(&ca, 2, MANAGER).client());
     let stream = TcpStream::connect(addr).await.unwrap();
     let connected = client.connect(ServerName::try_from(PEER_NAME).unwrap(), stream);
     let both = timeout(TIMEOUT, async { tokio::join!(connected, incoming.next()) }).await.unwrap();
-    let (_client, mut accepted) = (both.0.unwrap(), both.1.unwrap());
+    let _client = both.0.unwrap();
+    let mut accepted = both.1.unwrap();
     assert!(accepted.is_peer());
 
     shutdown.cancel();

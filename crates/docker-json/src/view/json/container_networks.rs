@@ -94,8 +94,8 @@ impl Instance<'_> {
             let endpoint = endpoints.entry(name).or_insert_with(of_task);
             endpoint.network_id = attachment.network.to_string();
             if let Some(address) = attachment.addresses.first() {
-                (endpoint.ip_address, endpoint.ip_prefix_len) =
-                    (address.ip().to_string(), address.prefix());
+                endpoint.ip_address = address.ip().to_string();
+                endpoint.ip_prefix_len = address.prefix();
             }
             set_ipv6(endpoint, attachment.addresses.iter().copied().find(IpNetwork::is_ipv6));
         }
@@ -124,7 +124,8 @@ impl Instance<'_> {
 
     /// An endpoint without the addresses that it has while the container runs.
     fn wanted_endpoint(&self, wanted: &ContainerNetwork, names: &NetworkNames) -> EndpointSettings {
-        let (ipv4_address, ipv6_address) = (wanted.address.clone(), wanted.ipv6_address.clone());
+        let ipv4_address = wanted.address.clone();
+        let ipv6_address = wanted.ipv6_address.clone();
         let fixed = EndpointIpam { ipv4_address, ipv6_address, ..EndpointIpam::default() };
         let mut endpoint = EndpointSettings {
             ipam_config: Some(fixed).filter(|it| *it != EndpointIpam::default()),

@@ -64,7 +64,8 @@ impl Instance<'_> {
 
     /// Namespaces, privileges and limits.
     fn isolation(&self) -> HostConfig {
-        let (spec, options) = (self.spec.clone(), &self.options);
+        let spec = self.spec.clone();
+        let options = &self.options;
         let paths = |own: &Option<Paths>, default: &[&str]| match own {
             Some(own) => Some(own.paths.clone()),
             None => (!spec.privileged).then(|| default.iter().map(ToString::to_string).collect()),

@@ -13,7 +13,8 @@ use crate::schema::{Config, Container, Empty, GraphDriver, Health, Probe, State,
 const STORAGE_DRIVER: &str = "overlayfs";
 
 pub fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
-    let (task, own) = (&it.local.task, it.local.container.as_deref());
+    let task = &it.local.task;
+    let own = it.local.container.as_deref();
     let mut program = it.program().into_iter();
     let dir = own.map(|own| own.files_dir.as_str()).filter(|dir| !dir.is_empty());
     let file = |name| dir.map(|dir| format!("{dir}/{name}")).unwrap_or_default();
@@ -46,7 +47,8 @@ pub fn container(it: &Instance<'_>, around: &Surroundings) -> Container {
 impl Instance<'_> {
     /// A container in the host's network has `host_name` by default.
     pub fn config(&self, host_name: &str) -> Config {
-        let (spec, notation) = (self.spec.clone(), &self.notation);
+        let spec = self.spec.clone();
+        let notation = &self.notation;
         let seconds = i64::try_from(spec.stop_grace_period.as_secs()).ok();
         let seconds = seconds.filter(|_| spec.stop_grace_period < NO_STOP_TIMEOUT).unwrap_or(-1);
         Config {
@@ -82,7 +84,8 @@ impl Instance<'_> {
 }
 
 fn state(local: &LocalTask) -> State {
-    let (task, status) = (&local.task, container_state(local));
+    let task = &local.task;
+    let status = container_state(local);
     let process = task.status.container.clone().unwrap_or_default();
     let (started_at, finished_at) = match &local.container {
         Some(own) => (Timestamp(own.started_at_ns), Timestamp(own.finished_at_ns)),
@@ -100,7 +103,8 @@ fn state(local: &LocalTask) -> State {
         output: it.output,
     };
     let known = local.health.clone().unwrap_or_default();
-    let (failing_streak, log) = (known.failing_streak, known.log.into_iter().map(probe).collect());
+    let failing_streak = known.failing_streak;
+    let log = known.log.into_iter().map(probe).collect();
     State {
         status,
         running: matches!(status, "running" | "paused" | "restarting"),

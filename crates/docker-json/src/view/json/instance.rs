@@ -72,7 +72,8 @@ impl<'a> Instance<'a> {
 
 /// An item of `GET /containers/json`.
 pub fn container_summary(it: &Instance<'_>, around: &Surroundings) -> Summary {
-    let (task, id) = (&it.local.task, it.image_id(around));
+    let task = &it.local.task;
+    let id = it.image_id(around);
     let is_id = id.trim_start_matches("sha256:").starts_with(&it.spec.image);
     let named = image_id(&it.spec.image, &around.images);
     // A caller may see a task, but none of the node's images.

@@ -36,7 +36,8 @@ pub(crate) async fn build(
 
 /// Clients find the image by `aux`, or by the words of Docker's last lines.
 async fn report(mut running: RunningBuild, query: Query, sender: Sender) {
-    let (is_quiet, mut held) = (query.flag("q"), std::collections::VecDeque::new());
+    let is_quiet = query.flag("q");
+    let mut held = std::collections::VecDeque::new();
     let id = loop {
         let Ok(step) = tokio::time::timeout(PROBE_INTERVAL, running.step()).await else {
             probe(&sender, &query).await;

@@ -30,7 +30,8 @@ pub(crate) async fn stat(
     Path(name): Path<String>,
     query: Query,
 ) -> Outcome {
-    let (task, path) = (here(&api, &name).await?.task, path(&query)?);
+    let task = here(&api, &name).await?.task;
+    let path = path(&query)?;
     let stat = api.client.file_stat(task.id, path).await.map_err(in_container(&name))?;
     with_stat(reply::done()?, &stat)
 }
@@ -41,7 +42,8 @@ pub(crate) async fn read(
     Path(name): Path<String>,
     query: Query,
 ) -> Outcome {
-    let (task, path) = (here(&api, &name).await?.task, path(&query)?);
+    let task = here(&api, &name).await?.task;
+    let path = path(&query)?;
     let (stat, tar) =
         api.client.read_files(task.id, Some(path)).await.map_err(in_container(&name))?;
     with_stat(stream::tar(tar), &stat)
@@ -54,7 +56,8 @@ pub(crate) async fn write(
     query: Query,
     body: Body,
 ) -> Outcome {
-    let (task, path) = (here(&api, &name).await?.task, path(&query)?);
+    let task = here(&api, &name).await?.task;
+    let path = path(&query)?;
     let to = Header {
         container: field::put_id(task.id),
         path: path.to_owned(),

@@ -33,7 +33,8 @@ pub(crate) async fn commit(Extension(api): Shared, query: Query, body: Json) -> 
         author: query.text("author").to_owned(),
         comment: query.text("comment").to_owned(),
     };
-    let (client, task) = (api.client.clone(), local.task);
+    let client = api.client.clone();
+    let task = local.task;
     // A container of a service is not paused: its health check would fail.
     let pauses = query.flag_or("pause", true) && local.container.is_some();
     // Runs to completion even if the caller disconnects, because a paused container must be resumed.

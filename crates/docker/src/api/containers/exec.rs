@@ -238,7 +238,8 @@ async fn converse(api: &Arc<Api>, command: Command, connection: Connection) {
 /// Passes input on until it ends. Returns true if the user has detached from the command.
 async fn listen(reader: &mut Reader, command: &Command, input: &ExecSender) -> bool {
     let keys = in_effect(&command.detach_keys, command.command.tty);
-    let (mut chunk, mut typed) = (vec![0; CHUNK], Typed::new(keys));
+    let mut chunk = vec![0; CHUNK];
+    let mut typed = Typed::new(keys);
     while let Ok(read @ 1..) = reader.read(&mut chunk).await {
         let (data, detaches) = typed.take(&chunk[..read]);
         if !input.send(ExecInput::Data(data)).await {

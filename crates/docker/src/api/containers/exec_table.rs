@@ -115,7 +115,8 @@ impl Execs {
 
     pub(super) fn ended(&self, id: &str, code: u32) {
         if let Some(entry) = lock(&self.0).iter_mut().find(|it| it.command.id == id) {
-            (entry.command.stage, entry.command.input) = (Stage::Exited(code), None);
+            entry.command.stage = Stage::Exited(code);
+            entry.command.input = None;
             entry.since = Instant::now();
         }
     }
@@ -188,7 +189,8 @@ mod tests {
     fn full_table_forgets_only_idle_commands_of_its_principal() {
         let tables = ExecTables::default();
         let user = Principal::User(IdSource::seeded(1).draw());
-        let (own, other) = (tables.of(&user), tables.of(&Principal::LocalAdmin));
+        let own = tables.of(&user);
+        let other = tables.of(&Principal::LocalAdmin);
         other.add(command("other", Stage::Created, Vec::new())).unwrap();
         own.add(command("running", Stage::Running, Vec::new())).unwrap();
 

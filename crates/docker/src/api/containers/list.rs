@@ -66,8 +66,8 @@ pub(crate) async fn summaries(api: &Api, query: &Query) -> Result<Vec<Summary>, 
     // A limit or a state filter also selects ended containers.
     let all = query.flag("all") || limit.is_some() || filters.values("status").next().is_some();
     let mut tasks = super::own(&api.client).await?;
-    let (since, before) =
-        (created(&tasks, &filters, "since")?, created(&tasks, &filters, "before")?);
+    let since = created(&tasks, &filters, "since")?;
+    let before = created(&tasks, &filters, "before")?;
     let is_between = |task: &Task| {
         since.is_none_or(|since| task.meta.created_at > since)
             && before.is_none_or(|before| task.meta.created_at < before)
@@ -146,7 +146,8 @@ fn has_port(ports: impl Iterator<Item = (u16, Protocol)>, wanted: &str) -> bool 
 }
 
 fn matches(it: &Instance<'_>, filters: &Filters, around: &Surroundings) -> bool {
-    let (local, task) = (it.local, &it.local.task);
+    let local = it.local;
+    let task = &it.local.task;
     let exit = task.status.container.as_ref().and_then(|it| it.exit_code);
     filters.any("id", |start| task.id.to_hex().starts_with(start))
         && filters.any("status", |state| state == json::container_state(local))

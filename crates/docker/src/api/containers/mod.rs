@@ -229,7 +229,8 @@ pub(crate) async fn wait(
 pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until(Timestamp::now())?;
-    let (mut removed, mut freed) = (Vec::new(), 0);
+    let mut removed = Vec::new();
+    let mut freed = 0;
     for local in api.client.containers().await? {
         let is_over = matches!(json::container_state(&local), "created" | "exited");
         let labels = json::container_labels(&local.task);

@@ -38,7 +38,8 @@ pub(crate) async fn stats(
     version: Version,
 ) -> Outcome {
     let task = super::find(&api, &name).await?;
-    let (follows, is_one_shot) = (query.flag_or("stream", true), query.flag("one-shot"));
+    let follows = query.flag_or("stream", true);
+    let is_one_shot = query.flag("one-shot");
     if follows && is_one_shot {
         return Err(ApiError::invalid("cannot have stream=true and one-shot=true"));
     }
@@ -143,8 +144,8 @@ fn block(counters: &TaskCounters) -> BlkioStats {
 }
 
 fn network(interface: &InterfaceCounters) -> NetworkStats {
-    let (received, sent) =
-        (interface.received.unwrap_or_default(), interface.sent.unwrap_or_default());
+    let received = interface.received.unwrap_or_default();
+    let sent = interface.sent.unwrap_or_default();
     NetworkStats {
         rx_bytes: received.bytes,
         rx_packets: received.packets,
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn each_version_of_cgroups_has_its_own_shape() {
-        let (legacy, unified) = (sample(true), sample(false));
+        let legacy = sample(true);
+        let unified = sample(false);
 
         assert_eq!((legacy.memory_stats.stats.len(), unified.memory_stats.stats.len()), (32, 31));
         assert_eq!(unified.memory_stats.stats["inactive_file"], 7);

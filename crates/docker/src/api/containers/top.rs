@@ -65,7 +65,8 @@ async fn pids(api: &Api, task: &Task) -> Result<BTreeSet<String>, ApiError> {
 /// controller `pids`.
 fn members(line: &str, root: &FilePath) -> Option<BTreeSet<String>> {
     let mut parts = line.splitn(3, ':').skip(1);
-    let (controllers, path) = (parts.next()?, parts.next()?);
+    let controllers = parts.next()?;
+    let path = parts.next()?;
     let root = match controllers {
         "" => root.to_owned(),
         "pids" => root.join("pids"),

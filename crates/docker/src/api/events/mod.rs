@@ -144,7 +144,9 @@ impl From<ObjectEvent> for Event {
         if !event.name.is_empty() {
             attributes.insert("name".to_owned(), event.name);
         }
-        let (kind, action, id) = (event.kind.to_owned(), event.action.to_owned(), event.id);
+        let kind = event.kind.to_owned();
+        let action = event.action.to_owned();
+        let id = event.id;
         Self { kind, action, id, attributes, scope: "swarm", at: event.at }
     }
 }
@@ -212,8 +214,9 @@ mod tests {
         let events = Events::default();
         for second in 0..300 {
             let at = Timestamp(second * 1_000_000_000);
-            let (kind, action, id) =
-                ("service".to_owned(), "update".to_owned(), second.to_string());
+            let kind = "service".to_owned();
+            let action = "update".to_owned();
+            let id = second.to_string();
             events.publish(Event {
                 kind,
                 action,

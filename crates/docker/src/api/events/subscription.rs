@@ -45,7 +45,8 @@ pub(crate) async fn events(Extension(api): Shared, query: Query, version: Versio
     };
     let until = query.moment("until")?;
     if since.zip(until).is_some_and(|(since, until)| since > until) {
-        let (since, until) = (query.text("since"), query.text("until"));
+        let since = query.text("since");
+        let until = query.text("until");
         let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
         return Err(ApiError::invalid(text));
     }

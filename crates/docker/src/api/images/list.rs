@@ -22,14 +22,16 @@ const KEYS: &[&str] = &["before", "dangling", "label", "reference", "since", "un
 
 pub(crate) async fn list(Extension(api): Shared, query: Query, version: Version) -> Outcome {
     let filters = query.filters(KEYS)?;
-    let (dangling, references) = (filters.flag("dangling")?, filters.globs("reference")?);
+    let dangling = filters.flag("dangling")?;
+    let references = filters.globs("reference")?;
     let has_reference = filters.values("reference").next().is_some();
     let images = api.client.images_with_containers().await?;
     let created = |key| -> Result<Vec<i64>, ApiError> {
         let one = |name| Ok(find(&images, name)?.created_at_ns.unwrap_or_default());
         filters.values(key).map(one).collect()
     };
-    let (since, mut before) = (created("since")?, created("before")?);
+    let since = created("since")?;
+    let mut before = created("before")?;
     before.extend(filters.until(Timestamp::now())?.map(|until| until.0));
     let is_wanted = |image: &&Image| {
         let at = image.created_at_ns.unwrap_or_default();
@@ -93,7 +95,8 @@ pub(crate) struct SharedLayers<'a>(BTreeMap<&'a str, u64>);
 
 impl<'a> SharedLayers<'a> {
     pub(crate) fn of(images: &'a [Image]) -> Self {
-        let (mut owners, mut shared) = (BTreeMap::new(), BTreeMap::new());
+        let mut owners = BTreeMap::new();
+        let mut shared = BTreeMap::new();
         for image in images {
             for layer in &image.layers {
                 if *owners.entry(&layer.digest).or_insert(&image.digest) != &image.digest {

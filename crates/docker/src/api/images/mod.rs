@@ -172,7 +172,8 @@ pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
     let until = filters.until(Timestamp::now())?;
     // Without the filter only untagged images are pruned.
     let all = filters.flag("dangling")? == Some(false);
-    let (mut removed, mut freed) = (Vec::new(), 0);
+    let mut removed = Vec::new();
+    let mut freed = 0;
     let images = api.client.images_with_containers().await?;
     for image in images.iter().filter(|it| it.containers == 0 && (all || it.is_untagged(&images))) {
         let is_meant = filters.prunes(&image.labels)

@@ -45,8 +45,10 @@ pub(crate) async fn create(
         return import(&api, &query, body).await;
     }
     check_platform(query.text("platform"))?;
-    let (image, tag) = (query.text("fromImage"), query.text("tag"));
-    let (wanted, auth) = (reference(image, tag)?, login(&headers));
+    let image = query.text("fromImage");
+    let tag = query.text("tag");
+    let wanted = reference(image, tag)?;
+    let auth = login(&headers);
     let mut shown = wanted.to_string();
     let mut names = vec![wanted];
     if is_repository(image, tag) {
@@ -111,7 +113,8 @@ struct Pull {
 impl Source {
     /// Clients see a failure only by the status, so this waits for the first download.
     async fn begin(&self, name: ImageRef) -> Result<Pull, ApiError> {
-        let (source, text) = (self.clone(), name.to_string());
+        let source = self.clone();
+        let text = name.to_string();
         let images = self.client.images().await?;
         let before = find(&images, &text).ok().map(|image| image.digest.clone());
         let (steps, progress) = mpsc::channel(STEPS);

@@ -25,7 +25,8 @@ pub(crate) async fn push(
     query: Query,
     headers: HeaderMap,
 ) -> Outcome {
-    let (wanted, auth) = (reference(&name, query.text("tag"))?, login(&headers));
+    let wanted = reference(&name, query.text("tag"))?;
+    let auth = login(&headers);
     if !api.is_admin() {
         // The node refuses it, and the refusal has to precede the stream.
         api.client.push_image(&wanted.to_string(), &auth, drop).await?;
@@ -76,8 +77,8 @@ async fn push_one(
     let name = image.name.parse::<ImageRef>().ok();
     let tag = name.as_ref().and_then(ImageRef::tag).unwrap_or_default().to_owned();
     sender.send_json(&Message::status(format!("{tag}: digest: {digest} size: {size}"))).await;
-    let (progress_detail, aux) =
-        (Some(Progress::default()), Some(PushResult { tag, digest, size }));
+    let progress_detail = Some(Progress::default());
+    let aux = Some(PushResult { tag, digest, size });
     sender.send_json(&Message { progress_detail, aux, ..Message::default() }).await;
     Ok(())
 }

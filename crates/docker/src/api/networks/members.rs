@@ -31,7 +31,8 @@ pub(super) async fn with_members(api: &Api, mut network: Network) -> Result<Netw
 
 /// The entry of a container or task; `None` unless it runs on the network.
 fn member(local: &LocalTask, network: &Network) -> Option<Member> {
-    let (task, id) = (&local.task, network.id.as_str());
+    let task = &local.task;
+    let id = network.id.as_str();
     if let Some(container) = &local.container {
         let own = container.endpoints.iter().find(|it| match it.network_id.is_empty() {
             true => network.scope == "local" && network.name == it.network,

@@ -70,7 +70,8 @@ impl Issuers {
             let is_due = !it.is_fetching && it.tried_at.is_none_or(|at| at.elapsed() >= MIN_AGE);
             let begins = is_due && it.find(id).is_none();
             if begins {
-                (it.tried_at, it.is_fetching) = (Some(Instant::now()), true);
+                it.tried_at = Some(Instant::now());
+                it.is_fetching = true;
             }
             begins
         });
@@ -188,7 +189,8 @@ mod tests {
 
     #[tokio::test]
     async fn fetch_ends_with_its_owner() {
-        let (issuers, issuer) = (Issuers::default(), "http://127.0.0.1:1");
+        let issuers = Issuers::default();
+        let issuer = "http://127.0.0.1:1";
         assert!(issuers.key(issuer, None).now_or_never().is_none());
         let mut cache = issuers.caches.lock().unwrap()[issuer].subscribe();
 

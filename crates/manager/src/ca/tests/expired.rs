@@ -90,7 +90,8 @@ async fn renewal_with_foreign_or_stale_certificate_is_refused() {
     let csr = good.key.csr().unwrap();
     let foreign = foreign.issue(&csr, &good.certificate.identity, DAY, ago(2 * DAY)).unwrap();
     let seat = many.leader().await;
-    let (mut ca, before) = (stranger(&many, seat), seat.snapshot());
+    let mut ca = stranger(&many, seat);
+    let before = seat.snapshot();
 
     for (chain, key, says) in [
         (&too_old.chain, &too_old.key, "30 days ago"),
@@ -122,7 +123,8 @@ async fn a_request_without_a_word_of_its_connection_is_refused() {
     let mut many = Many::of(1).await;
     let node = worker(&mut many, ago(DAY)).await;
     let seat = many.leader().await;
-    let (mut one, mut other) = (stranger(&many, seat), stranger(&many, seat));
+    let mut one = stranger(&many, seat);
+    let mut other = stranger(&many, seat);
     let seen = node.key.csr_with(&word(&mut one).await).unwrap();
     let invented = node.key.csr_with(&"0".repeat(48)).unwrap();
     let mut ask = async |csr: Vec<u8>| {

@@ -31,7 +31,8 @@ impl Port {
         let (credentials, root) = {
             let snapshot = world.core.raft.snapshot();
             let root = snapshot.cluster().unwrap().root_ca.cert.clone();
-            let (joiner, node) = (Joiner::with(key()), snapshot.node(&world.node).unwrap().clone());
+            let joiner = Joiner::with(key());
+            let node = snapshot.node(&world.node).unwrap().clone();
             (Self::credentials(&world, joiner, &node, &root), root)
         };
         let raft = world.core.raft.clone();
@@ -63,10 +64,12 @@ impl Port {
 
     /// A worker that joined through the port, and a certificate request with its key.
     async fn worker(&self) -> (NodeId, Channel, Vec<u8>) {
-        let ([token, _], joiner) = (tokens(&self.world).await, Joiner::new());
+        let [token, _] = tokens(&self.world).await;
+        let joiner = Joiner::new();
         let mut ca = CaClient::new(self.stranger());
         let answer = ca.issue_node_certificate(joiner.request(&token)).await.unwrap().into_inner();
-        let (node, csr) = (id(&answer), joiner.csr.clone());
+        let node = id(&answer);
+        let csr = joiner.csr.clone();
         let certificate = NodeCertificate::new(answer.chain, joiner.key).unwrap();
         let credentials = Credentials::node(&certificate, &answer.root).unwrap();
         (node, self.to(&credentials), csr)
@@ -137,7 +140,8 @@ async fn a_worker_renews_its_own_key_and_calls_nothing_of_the_managers() {
 #[tokio::test]
 async fn a_worker_that_asks_in_the_name_of_the_manager_gets_its_own() {
     let port = Port::open().await;
-    let (manager, cluster) = (port.world.node, port.world.cluster);
+    let manager = port.world.node;
+    let cluster = port.world.cluster;
     let pair = KeyPair::generate().unwrap();
     let mut requested =
         CertificateParams::new(["swarm-manager", "swarm-ca"].map(str::to_owned)).unwrap();
@@ -147,7 +151,8 @@ async fn a_worker_that_asks_in_the_name_of_the_manager_gets_its_own() {
     requested.distinguished_name.push(DnType::OrganizationName, cluster.as_str());
     let csr = requested.serialize_request(&pair).unwrap().der().to_vec();
     let key = || NodeKey::from_pem(&Sensitive::new(pair.serialize_pem().into_bytes())).unwrap();
-    let ([token, _], joiner) = (tokens(&port.world).await, Joiner { key: key(), csr });
+    let [token, _] = tokens(&port.world).await;
+    let joiner = Joiner { key: key(), csr };
 
     let mut ca = CaClient::new(port.stranger());
     let joined = ca.issue_node_certificate(joiner.request(&token)).await.unwrap().into_inner();

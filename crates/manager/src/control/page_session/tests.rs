@@ -21,7 +21,8 @@ fn ann(id: UserId) -> User {
 }
 
 fn caller(user: &User) -> Caller {
-    let (name, rights) = (user.name().to_owned(), user.rights.clone());
+    let name = user.name().to_owned();
+    let rights = user.rights.clone();
     Caller { principal: Principal::User(user.id), name, rights }
 }
 
@@ -65,7 +66,8 @@ async fn links_and_sessions_expire() {
     let before = Timestamp::now();
     let link = token_hash(link(&sessions, &caller(&user)).await.unwrap().expose());
     let session = log_in(&sessions, &caller(&user)).await;
-    let (snapshot, after) = (world.core.raft.snapshot(), Timestamp::now());
+    let snapshot = world.core.raft.snapshot();
+    let after = Timestamp::now();
 
     for (hash, life) in [(link, PageSession::LINK_LIFE), (session, PageSession::LIFE)] {
         assert!(find(&snapshot, &hash, before.after(life)).is_some());

@@ -46,7 +46,8 @@ async fn secret_is_stored_and_never_returned() {
 async fn a_name_passes_to_the_version_with_the_data() {
     let mut world = World::new().await;
     let control = Control::new(world.core.clone(), Access::Local);
-    let [one, two] = [world.request(), world.request()];
+    let one = world.request();
+    let two = world.request();
     control.create_payload::<Secret>(one, Some(spec("key", b"one"))).await.unwrap();
     let first: SecretId = one.created();
     let rotate = async |request, data: &[u8]| {
@@ -82,7 +83,8 @@ async fn repeated_rotation_keeps_the_version_for_the_rollback() {
     for state in [Updating, Paused, RollbackStarted, RollbackPaused, RollbackCompleted] {
         let mut world = World::new().await;
         let control = Control::new(world.core.clone(), Access::Local);
-        let [create, rotate] = [world.request(), world.request()];
+        let create = world.request();
+        let rotate = world.request();
         let good: SecretId = create.created();
         let bad: SecretId = rotate.created();
         control.create_payload::<Secret>(create, Some(spec("key", b"good"))).await.unwrap();
@@ -147,7 +149,8 @@ fn spec_version(world: &World, id: SecretId) -> u64 {
 async fn retried_update_of_removed_secret_reports_already_applied() {
     let mut world = World::new().await;
     let control = Control::new(world.core.clone(), Access::Local);
-    let (request, change) = (world.request(), world.request());
+    let request = world.request();
+    let change = world.request();
     control.create_payload::<Secret>(request, Some(spec("key", b"canary"))).await.unwrap();
     let id: SecretId = request.created();
     let version = spec_version(&world, id);

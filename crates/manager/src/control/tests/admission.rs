@@ -11,7 +11,9 @@ use super::*;
 #[tokio::test]
 async fn retry_gets_the_warnings_about_its_spec() {
     let mut world = World::new().await;
-    let (control, id, mut web) = (control(&world), world.request(), spec("web", 1));
+    let control = control(&world);
+    let id = world.request();
+    let mut web = spec("web", 1);
     web.annotations.as_mut().unwrap().labels.insert("swarm.shedule".to_owned(), "x".to_owned());
 
     let first = control.create(id, testing::create(web.clone())).await.unwrap();
@@ -49,7 +51,9 @@ async fn deploy_is_admitted_before_its_backup_secret_is_tried() {
 #[tokio::test]
 async fn removal_of_a_used_network_is_refused_without_a_proposal() {
     let mut world = World::new().await;
-    let (control, creation, removal) = (control(&world), world.request(), world.request());
+    let control = control(&world);
+    let creation = world.request();
+    let removal = world.request();
     let mut back = NetworkSpec::default();
     "back".clone_into(&mut back.annotations.name);
     control.create_network(creation, Some((&back).into())).await.unwrap();

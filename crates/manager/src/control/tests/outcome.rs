@@ -30,7 +30,9 @@ fn deploy(id: RequestId) -> v1::DeployStackRequest {
 #[tokio::test]
 async fn late_attempt_has_no_effect_after_its_retry_was_refused() {
     let mut world = World::new().await;
-    let (control, request, other) = (control(&world), world.request(), world.request());
+    let control = control(&world);
+    let request = world.request();
+    let other = world.request();
     let web = create(&control, other, "web").await.unwrap();
     let late = Service::new(request.created(), web.spec.unwrap().try_into().unwrap());
 
@@ -48,7 +50,9 @@ async fn late_attempt_has_no_effect_after_its_retry_was_refused() {
 #[tokio::test]
 async fn refusal_becomes_success_if_another_attempt_commits_first() {
     let mut world = World::new().await;
-    let (control, request, is_first) = (control(&world), world.request(), AtomicBool::new(true));
+    let control = control(&world);
+    let request = world.request();
+    let is_first = AtomicBool::new(true);
     let call = || async {
         let web = create(&control, request, "web").await;
         if is_first.swap(false, Ordering::Relaxed) {
@@ -70,7 +74,8 @@ async fn refusal_becomes_success_if_another_attempt_commits_first() {
 #[tokio::test]
 async fn only_a_final_error_ends_the_request() {
     let mut world = World::new().await;
-    let (control, request) = (control(&world), world.request());
+    let control = control(&world);
+    let request = world.request();
     let fail = async |error: Status| {
         let call = || std::future::ready(Err::<(), _>(error.clone()));
         control.with_one_outcome(request, call).await.unwrap_err().message().len()
@@ -97,7 +102,8 @@ async fn refusal_is_not_given_unless_it_is_stored() {
 #[tokio::test]
 async fn refused_deploy_stays_refused_and_a_dry_run_stores_nothing() {
     let mut world = World::new().await;
-    let (control, request) = (control(&world), world.request());
+    let control = control(&world);
+    let request = world.request();
     let call = |deploy| Api::deploy_stack(&control, Request::new(deploy));
     let stale = v1::DeployStackRequest { stack_version: Some(7), ..deploy(request) };
 
@@ -113,7 +119,9 @@ async fn refused_deploy_stays_refused_and_a_dry_run_stores_nothing() {
 #[tokio::test]
 async fn late_removal_spares_a_stack_that_was_deployed_after_its_retry() {
     let mut world = World::new().await;
-    let (control, removal, request) = (control(&world), world.request(), world.request());
+    let control = control(&world);
+    let removal = world.request();
+    let request = world.request();
     control.remove_services_of(removal, "shop".to_owned()).await.unwrap();
     control.deploy(request, deploy(request)).await.unwrap();
     let services = || world.core.raft.snapshot().services().cloned().collect::<Vec<_>>();
@@ -128,7 +136,8 @@ async fn late_removal_spares_a_stack_that_was_deployed_after_its_retry() {
 async fn used_request_id_reveals_no_service_of_another_stack() {
     use swarm_types::{Rights, Role, Stacks};
     let mut world = World::new().await;
-    let (login, used) = (world.ids.draw(), world.request());
+    let login = world.ids.draw();
+    let used = world.request();
     for (id, name) in [(login, "login"), (world.ids.draw(), "wiki")] {
         let mut spec = ServiceSpec::try_from(spec(name, 0)).unwrap();
         spec.task.networks.clear();

@@ -35,7 +35,8 @@ impl Shop {
     }
 
     async fn update(&mut self, edit: impl FnOnce(&mut ServiceSpec)) {
-        let (snapshot, stored) = (self.world.core.raft.snapshot(), self.stored());
+        let snapshot = self.world.core.raft.snapshot();
+        let stored = self.stored();
         let mut spec = stored.spec.clone();
         edit(&mut spec);
         self.world.change_all(update_service(&snapshot, &stored, spec)).await;

@@ -54,7 +54,9 @@ fn update(
 ) -> Option<(Timestamp, v1::ObjectEvent)> {
     let (kind, id, name) = identity(object)?;
     let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    let (action, kind, stack) = (Action::Update.into(), kind.into(), object.stack().to_owned());
+    let action = Action::Update.into();
+    let kind = kind.into();
+    let stack = object.stack().to_owned();
     Some((at, v1::ObjectEvent { action, kind, id, name, attributes, stack }))
 }
 

@@ -170,7 +170,8 @@ async fn a_change_of_leader_is_an_update_of_both_nodes() {
     let received = timeout(SOON, watcher.next()).await.unwrap().unwrap().unwrap();
 
     let of = |node, leads: bool| {
-        let (old, new) = ((!leads).to_string(), leads.to_string());
+        let old = (!leads).to_string();
+        let new = leads.to_string();
         let attributes = attributes([("leader.old", &old), ("leader.new", &new)]);
         (Action::Update, Kind::Node, field::put_id(node), attributes)
     };

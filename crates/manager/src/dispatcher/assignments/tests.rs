@@ -53,7 +53,8 @@ fn of(task: TaskId) -> ChangeSet {
 
 /// Kind, tasks and removed tasks of a message.
 fn summarize(message: v1::AssignmentsMessage) -> (Kind, Vec<TaskId>, Vec<TaskId>) {
-    let (mut tasks, mut gone) = (Vec::new(), Vec::new());
+    let mut tasks = Vec::new();
+    let mut gone = Vec::new();
     for update in &message.updates {
         match update.update.as_ref().unwrap() {
             Update::Task(task) => tasks.push(field::id(&task.id, "id").unwrap()),
@@ -68,12 +69,11 @@ fn summarize(message: v1::AssignmentsMessage) -> (Kind, Vec<TaskId>, Vec<TaskId>
 async fn node_gets_complete_set_then_incremental_changes() {
     let mut world = World::new().await;
     let (web, spec_version) = service(&mut world).await;
-    let (first, second) = (
-        task(&mut world, web, spec_version, 1).await,
-        task(&mut world, web, spec_version, 2).await,
-    );
+    let first = task(&mut world, web, spec_version, 1).await;
+    let second = task(&mut world, web, spec_version, 2).await;
     assign(&mut world, first).await;
-    let (mut sent, node) = (Sent::default(), world.node);
+    let mut sent = Sent::default();
+    let node = world.node;
     let mut next = |world: &World, changes: &ChangeSet| {
         sent.next(&world.core.raft.snapshot(), node, changes, NetworkChanges::default())
             .map(summarize)
@@ -94,13 +94,12 @@ async fn node_gets_complete_set_then_incremental_changes() {
 async fn own_status_is_not_echoed_and_removal_is_sent_once() {
     let mut world = World::new().await;
     let (web, spec_version) = service(&mut world).await;
-    let (first, second) = (
-        task(&mut world, web, spec_version, 1).await,
-        task(&mut world, web, spec_version, 2).await,
-    );
+    let first = task(&mut world, web, spec_version, 1).await;
+    let second = task(&mut world, web, spec_version, 2).await;
     assign(&mut world, first).await;
     assign(&mut world, second).await;
-    let (session, node) = (world.ids.draw(), world.node);
+    let session = world.ids.draw();
+    let node = world.node;
     let open = OpenSession {
         node,
         session,
@@ -119,7 +118,8 @@ async fn own_status_is_not_echoed_and_removal_is_sent_once() {
 
     let closed = tokio_util::sync::CancellationToken::new();
     let live = world.core.sessions.carry(node, session, closed, || Some(session)).unwrap();
-    let (queue, (_, mut watch)) = (live.begin_stream(), world.core.raft.watch());
+    let queue = live.begin_stream();
+    let (_, mut watch) = world.core.raft.watch();
     assert_eq!(queue.take(), ChangeSet::all());
 
     for (state, queued) in
@@ -168,7 +168,8 @@ async fn unread_stream_ends_with_its_session() {
     let mut world = World::new().await;
     let (web, spec_version) = service(&mut world).await;
     let closed = tokio_util::sync::CancellationToken::new();
-    let (node, id) = (world.node, world.ids.draw());
+    let node = world.node;
+    let id = world.ids.draw();
     let live = world.core.sessions.carry(node, id, closed.clone(), || Some(id)).unwrap();
     let held = stream(world.core.clone(), live.clone(), SentNetworks::default());
     for slot in 1..=3 {

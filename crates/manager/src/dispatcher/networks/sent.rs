@@ -93,11 +93,13 @@ impl SentNetworks {
         node: NodeId,
         id: NetworkId,
     ) -> Option<v1::NetworkUpdate> {
-        let (held, table) = (self.needed.get_mut(&id)?, tables.tables.get_mut(&id)?);
+        let held = self.needed.get_mut(&id)?;
+        let table = tables.tables.get_mut(&id)?;
         table.readers.insert(node);
         let own = view.node(&node).and_then(|it| it.attachments.iter().find(|it| it.network == id));
         let own_address = own.map(|it| it.address.ip().to_string()).unwrap_or_default();
-        let (version, digest) = (table.version(), table.digest());
+        let version = table.version();
+        let digest = table.digest();
         // With an equal digest the node has the content of `version`, so the next update can start there.
         let known = match held.replace(Held { version, digest, own_address: own_address.clone() }) {
             Some(old) if old.digest == digest && old.own_address == own_address => return None,

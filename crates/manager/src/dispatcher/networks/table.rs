@@ -56,7 +56,8 @@ impl Table {
         };
         let head = hash(&field::put_message(&self.head));
         self.digest = self.entries.values().fold(head, |sum, it| sum.wrapping_add(hash(it)));
-        (self.version, self.floor) = (version, version);
+        self.version = version;
+        self.floor = version;
         self.changes.clear();
         self.changed_at.clear();
     }
@@ -71,7 +72,8 @@ impl Table {
             Some(new) => self.entries.insert(key, new.clone()),
             None => self.entries.remove(&key),
         };
-        let (added, removed) = (new.as_deref().map_or(0, hash), old.as_deref().map_or(0, hash));
+        let added = new.as_deref().map_or(0, hash);
+        let removed = old.as_deref().map_or(0, hash);
         self.digest = self.digest.wrapping_add(added).wrapping_sub(removed);
         self.version = version;
         if version > self.floor {
@@ -117,7 +119,8 @@ impl Table {
         mut update: v1::NetworkUpdate,
         entries: impl Iterator<Item = (Key, Option<&'t Bytes>)>,
     ) -> v1::NetworkUpdate {
-        (update.version, update.digest) = (self.version, self.digest().to_vec());
+        update.version = self.version;
+        update.digest = self.digest().to_vec();
         for entry in entries {
             match entry {
                 (Key::Endpoint(_), Some(entry)) => update.endpoints.push(entry.clone()),
@@ -185,7 +188,8 @@ mod tests {
 
     #[test]
     fn digest_depends_on_the_content_and_not_on_its_history() {
-        let (mut one, mut other) = (Table::default(), Table::default());
+        let mut one = Table::default();
+        let mut other = Table::default();
         one.set(key(1), entry(1), 1);
         other.set(key(2), entry(2), 4);
         other.set(key(1), entry(9), 5);

@@ -31,7 +31,9 @@ async fn cluster() -> Cluster {
 
 async fn cluster_with(readiness: Option<ReadinessCheck>) -> Cluster {
     let mut world = World::new().await;
-    let (network, service, session) = (world.ids.draw(), world.ids.draw(), world.ids.draw());
+    let network = world.ids.draw();
+    let service = world.ids.draw();
+    let session = world.ids.draw();
     world.change(Change::CreateNetwork(Box::new(back(network)))).await;
     let mut spec = ServiceSpec::try_from(spec("web", 3)).unwrap();
     spec.task.networks = vec![NetworkAttachmentConfig {
@@ -106,7 +108,8 @@ impl Cluster {
     }
 
     async fn observe(&mut self, task: TaskId, status: TaskStatus) {
-        let (node, session) = (self.world.node, self.session);
+        let node = self.world.node;
+        let session = self.session;
         let observe = ObserveTask { task, node, session, status };
         self.world.change(Change::ObserveTask(Box::new(observe))).await;
     }
@@ -171,7 +174,8 @@ async fn a_stopped_daemon_serves_on_until_its_node_is_down() {
     cluster.report(task, TaskState::Running).await;
     let (snapshot, mut watch) = cluster.world.core.raft.watch();
     let mut tables = NetworkTables::of(&snapshot);
-    let (node, session) = (cluster.world.node, cluster.session);
+    let node = cluster.world.node;
+    let session = cluster.session;
     let stop = |notice| Change::StopNode { node, session, notice };
     let down = Change::NodeDown { node, session: Some(session), message: String::new() };
 
@@ -246,7 +250,8 @@ async fn the_last_task_serves_until_another_one_does() {
     let (snapshot, mut watch) = cluster.world.core.raft.watch();
     let mut tables = NetworkTables::of(&snapshot);
 
-    let (desired, reason) = (TaskState::Shutdown, Reason::Updated);
+    let desired = TaskState::Shutdown;
+    let reason = Reason::Updated;
     cluster.world.change(Change::SetDesired { task, desired, reason }).await;
     let view = cluster.world.core.raft.snapshot();
     follow(&mut tables, &mut watch, &view).await;
@@ -286,19 +291,22 @@ async fn stream_sends_only_networks_that_its_node_needs() {
 #[tokio::test]
 async fn changed_task_wakes_only_readers_of_its_network_and_each_of_them_once() {
     let mut cluster = cluster().await;
-    let (node, other): (NodeId, NodeId) = (cluster.world.node, cluster.world.ids.draw());
+    let node: NodeId = cluster.world.node;
+    let other: NodeId = cluster.world.ids.draw();
     let mut tasks = Vec::new();
     for slot in 1..=20 {
         tasks.push(cluster.task(slot, &format!("10.0.1.{}/24", slot + 1)).await);
     }
     let (view, mut watch) = cluster.world.core.raft.watch();
-    let (mut tables, mut sent) = (NetworkTables::of(&view), SentNetworks::default());
+    let mut tables = NetworkTables::of(&view);
+    let mut sent = SentNetworks::default();
     assert_eq!(sent.compare_all(&mut tables, &view, node).updates[0].endpoints.len(), 20);
     assert!(SentNetworks::default().compare_all(&mut tables, &view, other).is_empty());
 
     cluster.report(tasks[0], TaskState::Running).await;
     cluster.report(tasks[1], TaskState::Running).await;
-    let (view, mut woken) = (cluster.world.core.raft.snapshot(), Vec::new());
+    let view = cluster.world.core.raft.snapshot();
+    let mut woken = Vec::new();
     loop {
         let batch = watch.next().await.unwrap();
         woken.extend(tables.note(&batch, &view).into_values().flatten());
@@ -316,7 +324,8 @@ async fn changed_task_wakes_only_readers_of_its_network_and_each_of_them_once() 
 async fn new_stream_gets_a_network_again_only_if_it_has_changed() {
     let mut cluster = cluster().await;
     let (view, mut watch) = cluster.world.core.raft.watch();
-    let (node, mut followed) = (cluster.world.node, NetworkTables::of(&view));
+    let node = cluster.world.node;
+    let mut followed = NetworkTables::of(&view);
     let task = cluster.task(1, "10.0.1.2/24").await;
     let view = cluster.world.core.raft.snapshot();
     follow(&mut followed, &mut watch, &view).await;
@@ -336,11 +345,13 @@ async fn new_stream_gets_a_network_again_only_if_it_has_changed() {
 #[tokio::test]
 async fn only_nodes_on_an_encrypted_network_get_its_keys() {
     let mut cluster = cluster().await;
-    let (id, key) = (cluster.world.ids.draw(), Sensitive::new(vec![1; 32]));
+    let id = cluster.world.ids.draw();
+    let key = Sensitive::new(vec![1; 32]);
     let mut secure = back(id);
     "secure".clone_into(&mut secure.spec.annotations.name);
     secure.spec.driver.options.insert("encrypted".to_owned(), String::new());
-    (secure.ipam[0].subnet, secure.vnis) = ("10.0.2.0/24".parse().unwrap(), vec![70_001]);
+    secure.ipam[0].subnet = "10.0.2.0/24".parse().unwrap();
+    secure.vnis = vec![70_001];
     secure.ipam[0].gateway = Some(IpAddr::from([10, 0, 2, 1]));
     cluster.world.change(Change::CreateNetwork(Box::new(secure))).await;
     let mut state = cluster.world.core.raft.snapshot().cluster().unwrap().as_ref().clone();
@@ -348,7 +359,8 @@ async fn only_nodes_on_an_encrypted_network_get_its_keys() {
     cluster.world.change(Change::SetCluster(Box::new(state))).await;
     let mut sent = SentNetworks::default();
     let mut sends = |cluster: &Cluster| {
-        let (view, node) = (cluster.world.core.raft.snapshot(), cluster.world.node);
+        let view = cluster.world.core.raft.snapshot();
+        let node = cluster.world.node;
         let changes = sent.compare_all(&mut NetworkTables::of(&view), &view, node);
         changes.keys.map(|it| it.keys.len())
     };

@@ -29,8 +29,11 @@ fn some(tasks: impl IntoIterator<Item = TaskId>) -> ChangeSet {
 
 #[test]
 fn a_session_that_was_superseded_before_it_is_carried_is_not_carried() {
-    let (sessions, mut ids) = (SessionRegistry::new(), IdSource::seeded(1));
-    let (node, late, newer) = (ids.draw(), ids.draw(), ids.draw());
+    let sessions = SessionRegistry::new();
+    let mut ids = IdSource::seeded(1);
+    let node = ids.draw();
+    let late = ids.draw();
+    let newer = ids.draw();
     let live = carried(&sessions, node, newer);
 
     let carried = sessions.carry(node, late, CancellationToken::new(), || Some(newer));
@@ -42,7 +45,8 @@ fn a_session_that_was_superseded_before_it_is_carried_is_not_carried() {
 
 #[test]
 fn a_newer_session_closes_the_one_before_it_and_outlives_its_end() {
-    let (sessions, mut ids) = (SessionRegistry::new(), IdSource::seeded(1));
+    let sessions = SessionRegistry::new();
+    let mut ids = IdSource::seeded(1);
     let node = ids.draw();
     let before = carried(&sessions, node, ids.draw());
 
@@ -55,7 +59,8 @@ fn a_newer_session_closes_the_one_before_it_and_outlives_its_end() {
 
 #[test]
 fn a_stream_begins_with_everything_and_then_takes_each_mark_once() {
-    let (sessions, mut source) = (SessionRegistry::new(), IdSource::seeded(1));
+    let sessions = SessionRegistry::new();
+    let mut source = IdSource::seeded(1);
     let live = carried(&sessions, source.draw(), source.draw());
     let [first, second] = ids();
 
@@ -71,7 +76,8 @@ fn a_stream_begins_with_everything_and_then_takes_each_mark_once() {
 
 #[test]
 fn marks_go_to_the_newest_stream_even_while_an_older_one_waits() {
-    let (sessions, mut source) = (SessionRegistry::new(), IdSource::seeded(1));
+    let sessions = SessionRegistry::new();
+    let mut source = IdSource::seeded(1);
     let live = carried(&sessions, source.draw(), source.draw());
     let [task] = ids();
     let older = live.begin_stream();
@@ -90,7 +96,8 @@ fn marks_go_to_the_newest_stream_even_while_an_older_one_waits() {
 
 #[test]
 fn a_slow_stream_costs_a_bounded_number_of_marks_and_loses_none() {
-    let (sessions, mut source) = (SessionRegistry::new(), IdSource::seeded(1));
+    let sessions = SessionRegistry::new();
+    let mut source = IdSource::seeded(1);
     let live = carried(&sessions, source.draw(), source.draw());
     let queue = live.begin_stream();
     next(&queue).now_or_never();
@@ -119,7 +126,8 @@ fn node(id: NodeId, session: SessionId, state: NodeState) -> Node {
 #[test]
 fn the_session_of_a_node_that_is_down_is_closed() {
     let mut ids = IdSource::seeded(1);
-    let (id, session) = (ids.draw(), ids.draw());
+    let id = ids.draw();
+    let session = ids.draw();
     let node = |state| node(id, session, state);
     let sessions = SessionRegistry::new();
     let live = carried(&sessions, id, session);
@@ -134,7 +142,8 @@ fn the_session_of_a_node_that_is_down_is_closed() {
 #[tokio::test]
 async fn nodes_that_were_removed_unseen_are_forgotten() {
     let mut world = World::new().await;
-    let (sessions, mut ids) = (SessionRegistry::new(), IdSource::seeded(2));
+    let sessions = SessionRegistry::new();
+    let mut ids = IdSource::seeded(2);
     let [stays, here, elsewhere]: [NodeId; 3] = std::array::from_fn(|_| ids.draw());
     let session = ids.draw();
     let present = node(stays, session, NodeState::Ready);

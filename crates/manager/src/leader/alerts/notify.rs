@@ -55,8 +55,8 @@ impl Sightings {
     pub(super) fn observe(&mut self, problems: Vec<Problem>, now: Duration, wall: Timestamp) {
         for problem in problems {
             let age = problem.since.map_or(Duration::ZERO, |since| wall.since(since));
-            let (known, is_fault) =
-                (self.by_key.get(&problem.key), problem.severity == Severity::Fault);
+            let known = self.by_key.get(&problem.key);
+            let is_fault = problem.severity == Severity::Fault;
             let last_fault = known.and_then(|it| it.fault_at);
             let due_at = match known {
                 None => now + MIN_AGE.saturating_sub(age).max(MIN_OBSERVATION),
@@ -203,7 +203,9 @@ mod tests {
         election: u64,
         outage: &Range<u64>,
     ) -> Vec<String> {
-        let (mut sightings, mut sent, mut all) = (Sightings::default(), Vec::new(), Vec::new());
+        let mut sightings = Sightings::default();
+        let mut sent = Vec::new();
+        let mut all = Vec::new();
         for second in (0..600).step_by(5) {
             if second == election {
                 sightings = Sightings::default();
@@ -301,7 +303,8 @@ mod tests {
     #[test]
     fn minute_counts_from_the_start_that_the_state_shows() {
         for (age, due_at) in [(0, 60), (20, 40), (3600, 10)] {
-            let (since, mut sightings) = (Some(Timestamp(0)), Sightings::default());
+            let since = Some(Timestamp(0));
+            let mut sightings = Sightings::default();
 
             let sent_at = (0..100).find(|second| {
                 let wall = Timestamp(0).after(Duration::from_secs(age + second));

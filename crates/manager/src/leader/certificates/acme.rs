@@ -112,7 +112,8 @@ impl Client {
 
 /// The first attempt waits for a proxy that starts, so that a normal deploy shows no error.
 async fn check_name(certificate: &Certificate, port: u16, thumbprint: &str) -> Result<(), String> {
-    let (started, required) = (Instant::now(), schedule::required_addresses(certificate));
+    let started = Instant::now();
+    let required = schedule::required_addresses(certificate);
     loop {
         let checked = dns_check::leads_here(certificate.host(), port, thumbprint, required).await;
         if checked.is_ok() || certificate.attempts.is_some() || started.elapsed() >= PROXY_START {

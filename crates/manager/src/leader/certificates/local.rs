@@ -72,7 +72,8 @@ fn from_secrets(
              correct files, or run `swarm secret rotate`"
         ))
     };
-    let (chain, key) = (data(&own.chain)?, data(&own.key)?);
+    let chain = data(&own.chain)?;
+    let key = data(&own.key)?;
     let issued = https::check(host, chain.expose(), key, wanted.source, wanted.source_id.clone())
         .map_err(|error| refuse(&error.to_string()))?;
     if issued.not_after < now {

@@ -126,7 +126,8 @@ fn proxy_runs(snapshot: &Snapshot) -> bool {
 }
 
 fn wanted(snapshot: &Snapshot, config: &HttpsConfig, host: &HostName) -> Wanted {
-    let (own, mut hasher) = (snapshot.own_certificate(host), DefaultHasher::new());
+    let own = snapshot.own_certificate(host);
+    let mut hasher = DefaultHasher::new();
     let (source, source_id) = match &own {
         Some(own) => {
             let ids = [&own.chain, &own.key].map(|name| {
@@ -150,7 +151,8 @@ fn step(wanted: Option<Wanted>, stored: Option<&Certificate>, now: Timestamp) ->
     if stored.unused_since.is_some() {
         return Step::SetUnused(None);
     }
-    let (issued, attempts) = (stored.issued.as_ref(), attempts_with(stored, &wanted));
+    let issued = stored.issued.as_ref();
+    let attempts = attempts_with(stored, &wanted);
     let current =
         issued.filter(|it| (it.source, &it.source_id) == (wanted.source, &wanted.source_id));
     let due_at = match (current, attempts) {
@@ -207,7 +209,8 @@ pub(super) fn with_order(certificate: Certificate, wanted: &Wanted, now: Timesta
         // The error was that of a check, and the check has now passed.
         attempts.error.clear();
     }
-    (attempts.checks, attempts.orders) = (0, attempts.orders.saturating_add(1));
+    attempts.checks = 0;
+    attempts.orders = attempts.orders.saturating_add(1);
     attempts.retry_at = Some(now.after(order_delay(attempts.orders)));
     Certificate { attempts: Some(attempts), ..certificate }
 }
@@ -329,10 +332,11 @@ mod tests {
     fn step_follows_lifetime_source_and_back_off() {
         let day = |number: u32| START.after(number * DAY);
         let wait = |at| Step::Wait(Some(at));
-        let (email, server) = (Wanted { inputs_hash: 2, ..acme() }, from(acme().source, "next", 3));
+        let email = Wanted { inputs_hash: 2, ..acme() };
+        let server = from(acme().source, "next", 3);
         let own = from(CertificateSource::Secret, "ids", 4);
-        let (rotated, internal) =
-            (from(own.source, "new", 5), from(CertificateSource::Internal, "", 6));
+        let rotated = from(own.source, "new", 5);
+        let internal = from(CertificateSource::Internal, "", 6);
         let failed = failed_order(stored(&acme()), &acme(), day(60));
         let interrupted = with_order(new_certificate("a.example"), &acme(), day(1));
         let other_failed = failed_order(stored(&acme()), &server, day(1));
@@ -381,7 +385,8 @@ mod tests {
     #[test]
     fn removed_route_keeps_only_results_of_orders() {
         let unused = Certificate { unused_since: Some(START), ..stored(&acme()) };
-        let (end, fresh) = (START.after(KEEP_UNUSED), || new_certificate("a.example"));
+        let end = START.after(KEEP_UNUSED);
+        let fresh = || new_certificate("a.example");
         let checked = with_result(fresh(), &acme(), Err(Stage::Check.failure("no DNS")), START);
 
         for (certificate, now, expected) in [
@@ -399,7 +404,8 @@ mod tests {
 
     #[test]
     fn failing_orders_stay_within_the_limits_of_lets_encrypt() {
-        let (mut certificate, mut times) = (stored(&acme()), vec![START]);
+        let mut certificate = stored(&acme());
+        let mut times = vec![START];
 
         while let Some(&now) = times.last().filter(|now| now.since(START) < 365 * DAY) {
             certificate = failed_order(certificate, &acme(), now);

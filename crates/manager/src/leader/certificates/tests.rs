@@ -34,7 +34,8 @@ async fn until<T>(core: &Core, find: impl Fn(&Snapshot) -> Option<T>) -> T {
 }
 
 async fn add_route(world: &mut World, name: &str, labels: &[(&str, &str)]) -> ServiceId {
-    let (id, mut spec) = (world.ids.draw(), ServiceSpec::default());
+    let id = world.ids.draw();
+    let mut spec = ServiceSpec::default();
     spec.annotations.name = name.to_owned();
     spec.annotations.labels = labels.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
     swarm_types::labels::derive(&mut spec);
@@ -139,7 +140,8 @@ async fn start_pebble(tasks: &mut JoinSet<()>, http_port: u16) -> HttpsConfig {
 
 /// Makes one attempt for `localhost`, the only name that resolves without a DNS server.
 async fn attempt(leader: Leader<'_>, cluster: &Cluster) -> Arc<Certificate> {
-    let (source, source_id) = (CertificateSource::Acme, cluster.spec.https.acme_server.clone());
+    let source = CertificateSource::Acme;
+    let source_id = cluster.spec.https.acme_server.clone();
     let step = Step::Obtain(Wanted { source, source_id, inputs_hash: 1, own: None });
     let raft = &leader.core.raft;
     leader.start(&raft.snapshot(), &Arc::new(cluster.clone()), "localhost", step).await;
@@ -149,7 +151,8 @@ async fn attempt(leader: Leader<'_>, cluster: &Cluster) -> Arc<Certificate> {
 #[tokio::test]
 async fn pebble_issues_after_the_check_and_a_failed_renewal_keeps_the_certificate() {
     let world = World::new().await;
-    let (mut tasks, thumbprint) = (JoinSet::new(), Arc::new(Mutex::new("other".to_owned())));
+    let mut tasks = JoinSet::new();
+    let thumbprint = Arc::new(Mutex::new("other".to_owned()));
     let http_port = serve_challenges(&mut tasks, &thumbprint).await;
     let mut cluster = Cluster::clone(world.core.raft.snapshot().cluster().unwrap());
     cluster.spec.https = start_pebble(&mut tasks, http_port).await;
@@ -190,7 +193,8 @@ fn orders_of_one_stack_leave_capacity_for_another() {
 
 #[tokio::test]
 async fn wildcard_that_serves_another_stack_is_refused_in_a_second_certificate() {
-    let (mut world, mut tasks) = (World::new().await, JoinSet::new());
+    let mut world = World::new().await;
+    let mut tasks = JoinSet::new();
     tasks.spawn(run(world.core.clone()));
     for (stack, part, is_refused) in
         [("bank", "bank", false), ("blog", "blog", true), ("all", "*", true)]
@@ -199,7 +203,8 @@ async fn wildcard_that_serves_another_stack_is_refused_in_a_second_certificate()
         let data = Sensitive::new((own.cert.pem() + &own.signing_key.serialize_pem()).into());
         let annotations = Annotations { name: stack.to_owned(), ..Annotations::default() };
         let spec = SecretSpec { annotations, data, ..SecretSpec::default() };
-        let (secret, host) = (objects::secret(world.ids.draw(), spec), format!("{part}.a.example"));
+        let secret = objects::secret(world.ids.draw(), spec);
+        let host = format!("{part}.a.example");
         world.change(Change::CreateSecret(Box::new(secret))).await;
 
         let labels = [(LABEL, &*host), (CERTIFICATE_LABEL, stack), (NAMESPACE_LABEL, stack)];

@@ -56,7 +56,8 @@ impl Transport {
         let sent = request.body(reqwest::Body::wrap(body)).send().await;
         let response = sent.map_err(|error| with_causes(&error))?;
         let (mut parts, ()) = Response::new(()).into_parts();
-        (parts.status, parts.headers) = (response.status(), response.headers().clone());
+        parts.status = response.status();
+        parts.headers = response.headers().clone();
         if !parts.status.is_success() {
             let wait = parse_retry_after(text(&parts.headers, &RETRY_AFTER), Timestamp::now());
             self.retry_after_secs.fetch_max(wait.unwrap_or(0), Ordering::Relaxed);

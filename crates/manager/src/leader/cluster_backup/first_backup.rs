@@ -121,7 +121,8 @@ mod tests {
             (6, 9, "not pruned", Listing::Listed),
         ] {
             let (snapshot, clock_ahead, content_hash, keys_hash) = Default::default();
-            let (taken_at, ended_at) = (ClusterTime(taken_at), ClusterTime(ended_at));
+            let taken_at = ClusterTime(taken_at);
+            let ended_at = ClusterTime(ended_at);
             let status = ClusterBackupStatus {
                 last: Some(SavedBackup {
                     snapshot,

@@ -38,7 +38,8 @@ pub(super) async fn write(
     let channel = tls::channel_to_node(&addr.to_string(), credentials, holder.id, keys(holder));
     let channel = channel.map_err(|error| io::Error::other(error.to_string()))?;
     let mut source = Source { client: PeersClient::new(channel), image: image.to_owned() };
-    let (top, mut bytes) = (image.rsplit('@').next().unwrap_or_default(), Vec::<u8>::new());
+    let top = image.rsplit('@').next().unwrap_or_default();
+    let mut bytes = Vec::<u8>::new();
     source.copy(top, MAX_MANIFEST_BYTES, &mut bytes).await?;
     let manifest: Value = serde_json::from_slice(&bytes)?;
     let mut blobs = manifest["layers"].as_array().cloned().unwrap_or_default();
@@ -82,7 +83,8 @@ impl Source {
         let request = v1::ReadBlobRequest { image: self.image.clone(), digest: digest.to_owned() };
         let opened = timeout(PIECE_TIMEOUT, self.client.read_blob(request)).await?;
         let mut pieces = opened.map_err(broken)?.into_inner();
-        let (mut hash, mut size) = (Context::new(&SHA256), 0);
+        let mut hash = Context::new(&SHA256);
+        let mut size = 0;
         while let Some(piece) = timeout(PIECE_TIMEOUT, pieces.message()).await?.map_err(broken)? {
             size += piece.data.len() as u64;
             if size > limit {

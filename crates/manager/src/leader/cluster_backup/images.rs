@@ -70,7 +70,8 @@ pub(super) async fn lead(core: &Arc<Core>, credentials: &Credentials, recorder: 
             let why = ellipsis(&why, MAX_ERROR);
             format!("the backup of the images failed: {why}; fix that, then run `swarm backup`")
         });
-        let (snapshot, error) = (last.snapshot.clone(), error.unwrap_or_default());
+        let snapshot = last.snapshot.clone();
+        let error = error.unwrap_or_default();
         let images = Some(ImageAttempt { snapshot, ended_at: core.raft.now(), error });
         let edit = |stored| ClusterBackupStatus { images: images.clone(), ..stored };
         recorder.record(core, cluster, edit).await;
@@ -82,7 +83,8 @@ async fn save_all(
     credentials: &Credentials,
     state: &Snapshot,
 ) -> Result<(), String> {
-    let (root, needed) = (backup_root(state)?, needed(state));
+    let root = backup_root(state)?;
+    let needed = needed(state);
     let repository = root.images();
     let saved = repository.snapshots().await.map_err(|error| error.to_string())?;
     let sources = ImageSources::new(Arc::clone(core), credentials.clone());
@@ -178,7 +180,8 @@ async fn save(
     name: &str,
     image: &Loaded,
 ) -> Result<(), String> {
-    let (cache, mut failure) = (cache()?, format!("{}: its nodes are unknown", familiar(name)));
+    let cache = cache()?;
+    let mut failure = format!("{}: its nodes are unknown", familiar(name));
     let names: Vec<String> = image.tags.iter().cloned().chain([name.to_owned()]).collect();
     for id in &image.holders {
         let Some(node) = state.node(id) else { continue };
@@ -232,9 +235,10 @@ mod tests {
 
     #[test]
     fn loaded_images_are_saved_and_only_tags_of_managers() {
-        let (manager, worker) = (NodeId::MIN, NodeId::MAX);
-        let (pinned, both) =
-            (format!("r.io/web@{}", digest("1")), format!("{TAG}@{}", digest("1")));
+        let manager = NodeId::MIN;
+        let worker = NodeId::MAX;
+        let pinned = format!("r.io/web@{}", digest("1"));
+        let both = format!("{TAG}@{}", digest("1"));
         // The digit is that of the digest behind the node's tag.
         for (spec, node, digit, is_loaded, tags, errors) in [
             (both.as_str(), manager, "1", true, Some(1), 0),

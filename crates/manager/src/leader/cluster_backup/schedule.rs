@@ -44,7 +44,8 @@ fn keys_hash(state: &Snapshot) -> u64 {
     if let Some((cluster, config)) =
         state.cluster().and_then(|it| Some((it, it.spec.backup.as_ref()?)))
     {
-        let (ca, secret) = (&cluster.root_ca, state.secret_by_name(&config.secret));
+        let ca = &cluster.root_ca;
+        let secret = state.secret_by_name(&config.secret);
         (&config.repository, secret.map(|secret| secret.id), cluster.epoch).hash(&mut hasher);
         (&ca.cert, ca.rotation.as_ref().map(|next| &next.cert)).hash(&mut hasher);
         let keys = [&ca.worker_token, &ca.manager_token, &cluster.unlock_key];
@@ -187,7 +188,8 @@ mod tests {
 
     #[test]
     fn backup_is_due_daily_soon_after_content_and_at_once_after_keys() {
-        let (content, keys) = (Hashes { content: 2, ..HASHES }, Hashes { keys: 2, ..HASHES });
+        let content = Hashes { content: 2, ..HASHES };
+        let keys = Hashes { keys: 2, ..HASHES };
 
         assert_eq!(due(&ClusterBackupStatus::default(), HASHES), AT_ONCE);
         assert_eq!(due(&saved(), HASHES), (Job::Backup, START.after(DAY)));

@@ -36,7 +36,8 @@ async fn settled(seat: &Seat, node: NodeId, role: NodeRole, members: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_is_demoted_through_a_follower_and_the_next_one_ends_it() {
     let many = Many::of(3).await;
-    let (leader, follower) = (many.leader().await.node, many.follower().await);
+    let leader = many.leader().await.node;
+    let follower = many.follower().await;
     let reached = || (follower.manager.core.reachable().len() == 3).then_some(());
     eventually("all are reached", reached).await;
 
@@ -91,7 +92,8 @@ async fn of_two_managers_that_demote_each_other_one_stays() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_that_is_needed_stays_and_the_one_that_is_down_may_go() {
     let mut many = Many::of(3).await;
-    let (leader, down) = (many.leader().await.node, many.follower().await.node);
+    let leader = many.leader().await.node;
+    let down = many.follower().await.node;
     let other = many.nodes().into_iter().find(|it| ![leader, down].contains(it)).unwrap();
     many.kill(down).await;
     let seat = many.of_node(other);

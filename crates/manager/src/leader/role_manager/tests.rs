@@ -17,7 +17,8 @@ fn ids(count: usize) -> Vec<NodeId> {
 
 fn node(id: NodeId, spec: NodeRole, role: NodeRole) -> Node {
     let mut node = manager(id);
-    (node.spec.role, node.role) = (spec, role);
+    node.spec.role = spec;
+    node.role = role;
     node
 }
 
@@ -136,7 +137,9 @@ proptest! {
         let some = |mask: u8| -> BTreeSet<NodeId> {
             ids.iter().enumerate().filter(|(at, _)| mask & (1 << at) != 0).map(|it| *it.1).collect()
         };
-        let (voters, reachable, leaving) = (some(0xff), some(up), some(leaving & 0xfe));
+        let voters = some(0xff);
+        let reachable = some(up);
+        let leaving = some(leaving & 0xfe);
 
         if may_demote(ids[0], &voters, &reachable, &leaving).is_ok() {
             let left: BTreeSet<NodeId> =

@@ -93,7 +93,8 @@ pub(crate) fn own_rules(socket: &mut Socket, family: Family, table: &str) -> io:
     }
     let question = || Message::new(GETRULE, NLM_F_DUMP, &family.generic()).text(1, table);
     for answer in dump(socket, question)? {
-        let (chain, table_of) = (text(find(tail(&answer), 2)), text(find(tail(&answer), 1)));
+        let chain = text(find(tail(&answer), 2));
+        let table_of = text(find(tail(&answer), 1));
         if let Some((_, comments)) = own.get_mut(chain).filter(|_| table_of == table) {
             comments.push(parse_rule(tail(&answer)).comment);
         }

@@ -113,7 +113,8 @@ impl Table {
     /// Changes the kernel's table from `before` to this one. It reads only the changed maps, which is
     /// cheaper than [`Table::sync`]. Falls back to that if chains or maps were added or removed.
     pub(crate) fn update(&self, socket: &mut Socket, before: &Self) -> io::Result<()> {
-        let (old, mut new) = (before.maps(), self.maps());
+        let old = before.maps();
+        let mut new = self.maps();
         if let Some(rules) = self.replacements(before).filter(|_| old.keys().eq(new.keys())) {
             new.retain(|name, map| old[name] != *map);
             let mut changes = fill(socket, &new)?;
@@ -129,7 +130,8 @@ impl Table {
     /// The named maps of the rules.
     fn maps(&self) -> Maps<'_> {
         let rules = self.chains.iter().flat_map(|chain| &chain.rules);
-        let (family, table) = (self.family, self.name);
+        let family = self.family;
+        let table = self.name;
         let maps = rules.flat_map(|rule| &rule.0).filter_map(|expr| match expr {
             Expr::Balance(name, addresses) => Some(Slots { family, table, name, addresses }),
             _ => None,
@@ -166,7 +168,8 @@ impl Table {
             let there = !found.is_empty();
             return Ok(there.then(|| self.message(DELTABLE, 0)).into_iter().collect());
         }
-        let (mut changes, maps) = (self.create(sets), self.maps());
+        let mut changes = self.create(sets);
+        let maps = self.maps();
         let misfit =
             |chain: &RuleChain| found.get(&chain.name).is_some_and(|(found, _)| !chain.is(found));
         if self.chains.iter().any(misfit) {
@@ -178,7 +181,8 @@ impl Table {
             changes.extend(self.repair(&OwnChains::new()));
             return Ok(changes);
         }
-        let (elements, mut rules) = (fill(socket, &maps)?, self.repair(found));
+        let elements = fill(socket, &maps)?;
+        let mut rules = self.repair(found);
         if !rules.is_empty() && !found.is_empty() {
             let is_surplus =
                 |name: &&String| name.starts_with(slots::PREFIX) && !maps.contains_key(&name[..]);
@@ -267,7 +271,8 @@ mod tests {
             name: "t",
             chains: (0..count).map(chain).collect(),
         };
-        let (before, mut after) = (table(1000), table(1000));
+        let before = table(1000);
+        let mut after = table(1000);
         after.chains[7].rules = vec![Rule(vec![Expr::Drop])];
 
         assert_eq!(after.replacements(&before).unwrap().len(), 2);

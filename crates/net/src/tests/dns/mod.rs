@@ -133,7 +133,8 @@ fn a_killed_resolver_answers_again_within_a_second() {
         let run_dir = start(&world).await;
         let netns = namespace(&world, "t1");
         write_task(&run_dir, "t1", &task(&netns)).await.unwrap();
-        let (program, dir) = (program(), run_dir.clone());
+        let program = program();
+        let dir = run_dir.clone();
         let supervisor = tokio::spawn(async move { keep_running(&program, &dir).await });
         let first = process(&run_dir);
 
@@ -228,12 +229,15 @@ fn no_query_fails_while_the_daemon_is_killed_and_comes_back() {
         eventually(|| process(&run_dir), |now| *now != first && runs(now)).await;
         let web = || ask(&netns, "web", Transport::Udp).map(|(_, addresses)| addresses).ok();
         eventually(web, |addresses| *addresses == Some(vec![VIP])).await;
-        let (resolver, stop) = (process(&run_dir), AtomicBool::new(false));
-        let (answers, begun) = ([AtomicU32::new(0), AtomicU32::new(0)], Instant::now());
+        let resolver = process(&run_dir);
+        let stop = AtomicBool::new(false);
+        let answers = [AtomicU32::new(0), AtomicU32::new(0)];
+        let begun = Instant::now();
 
         std::thread::scope(|scope| {
             for (transport, answers) in [Transport::Udp, Transport::Tcp].into_iter().zip(&answers) {
-                let (netns, stop) = (&netns, &stop);
+                let netns = &netns;
+                let stop = &stop;
                 let client = move || {
                     // Longer than all waits below together, in case one of them fails.
                     while !stop.load(Ordering::Relaxed) && begun.elapsed() < TIMEOUT * 5 {
@@ -287,7 +291,8 @@ fn another_program_takes_over_without_a_failed_query() {
             }
             asked
         };
-        let (stop, client) = (&stop, &client);
+        let stop = &stop;
+        let client = &client;
 
         std::thread::scope(|scope| {
             let clients = [

@@ -69,7 +69,8 @@ impl History {
     /// Adds a measurement, and drops old points. Returns true if it is the first in its step.
     pub(super) fn add(&mut self, counts: Vec<Counts>, now: Duration) -> bool {
         let before = std::mem::replace(&mut self.measured, now);
-        let (earlier, period) = (std::mem::take(&mut self.cpu), period_of(now));
+        let earlier = std::mem::take(&mut self.cpu);
+        let period = period_of(now);
         let mut sums = BTreeMap::<Key, (u128, u64)>::new();
         for Counts { key, sums: keys, cpu_ns, memory_bytes } in counts {
             self.cpu.insert(key.clone(), cpu_ns);

@@ -31,7 +31,8 @@ impl Filtered {
     /// The next message of the buffer that passes the filter.
     fn next_message(&mut self) -> Result<Option<Bytes>, Status> {
         while let Some((message, rest)) = split_message(&self.buffer, usize::MAX)? {
-            let (passed, used) = ((self.filter)(message)?, self.buffer.len() - rest.len());
+            let passed = (self.filter)(message)?;
+            let used = self.buffer.len() - rest.len();
             self.buffer.drain(..used);
             if let Some(message) = passed {
                 return Ok(Some(framed(&message).into()));
@@ -54,7 +55,8 @@ impl http_body::Body for Filtered {
                 Ok(Some(message)) => return Poll::Ready(Some(Ok(Frame::data(message)))),
                 Ok(None) => {}
                 Err(refusal) => {
-                    (self.body, self.buffer) = (Body::empty(), Vec::new());
+                    self.body = Body::empty();
+                    self.buffer = Vec::new();
                     let mut trailers = http::HeaderMap::new();
                     let added = refusal.add_header(&mut trailers);
                     return Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))));
@@ -100,7 +102,8 @@ mod tests {
                 other => Ok(Some(other.to_ascii_uppercase())),
             });
 
-            let (mut data, mut status) = (Vec::new(), None);
+            let mut data = Vec::new();
+            let mut status = None;
             while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
             {
                 match frame.unwrap().into_data() {

@@ -53,7 +53,9 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<String> {
 }
 
 fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
-    let (view, now, operation) = (builder.view, builder.now, running.operation);
+    let view = builder.view;
+    let now = builder.now;
+    let operation = running.operation;
     let is_move = operation.kind == OperationKind::Move;
     // A move completes its copies only after the tasks have ended.
     if let Some(error) = running.missing_copy(view).filter(|_| !is_move) {
@@ -124,7 +126,8 @@ fn stop(running: &Running<'_>, tasks: &[&Task]) -> VolumeDecision {
     let mut decision = VolumeDecision::default();
     decision.expect_unchanged(running.first);
     for task in tasks.iter().filter(|task| task.wanted()) {
-        let (desired, reason) = (TaskState::Shutdown, Reason::VolumeOperation);
+        let desired = TaskState::Shutdown;
+        let reason = Reason::VolumeOperation;
         decision.expect.push(decided_task(task));
         decision.changes.push(Change::SetDesired { task: task.id, desired, reason });
     }

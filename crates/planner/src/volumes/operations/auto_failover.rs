@@ -205,7 +205,8 @@ fn longest_lease(
 
 /// The time and the error of a failover since the source is down.
 fn failed_attempt<'v>(volume: &'v Volume, source: &Node) -> Option<(ClusterTime, &'v str)> {
-    let (outcome, down_at) = (volume.activity.outcome(Failover)?, source.status.down_at?);
+    let outcome = volume.activity.outcome(Failover)?;
+    let down_at = source.status.down_at?;
     let has_failed = !outcome.error.is_empty() && outcome.ended_at >= down_at;
     has_failed.then_some((outcome.ended_at, outcome.error.as_str()))
 }
@@ -220,7 +221,8 @@ fn detection_time(view: &Snapshot) -> Duration {
 
 /// Starts the failover when it is due.
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
-    let (view, now) = (builder.view, builder.now);
+    let view = builder.view;
+    let now = builder.now;
     let is_down = volume.node.is_some_and(|node| view.is_down(node));
     if volume.policy().auto_failover.is_none() || !is_down {
         return Step::Wait(None);
@@ -307,7 +309,8 @@ pub(super) fn record_loss(activity: &mut VolumeActivity, generation: u64, lost: 
 /// Records in each volume with automatic failover that the quorum has returned at `now`.
 #[must_use]
 pub fn delay_failovers(view: &Snapshot, now: ClusterTime) -> VolumeDecision {
-    let (mut decision, quorum_returned_at) = (VolumeDecision::default(), Some(now));
+    let mut decision = VolumeDecision::default();
+    let quorum_returned_at = Some(now);
     for volume in view.volumes().filter(|it| it.policy().auto_failover.is_some()) {
         decision.set(volume, VolumeActivity { quorum_returned_at, ..volume.activity.clone() });
     }

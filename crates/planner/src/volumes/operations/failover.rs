@@ -30,7 +30,8 @@ pub(super) fn as_move(
     let Some(source) = volume.node.filter(|_| request.kind == Failover && is_healthy()) else {
         return Ok(None);
     };
-    let (name, host) = (volume.name(), node_name(view, source));
+    let name = volume.name();
+    let host = node_name(view, source);
     let standby = volume.activity.standby.as_ref().ok_or_else(|| {
         format!("volume {name} has no standby copy, but {host} is ready: run `swarm volume move {name} NODE`")
     })?;

@@ -27,7 +27,8 @@ pub fn volume_jobs(view: &Snapshot, node: NodeId) -> Vec<VolumeJob> {
 }
 
 fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob> {
-    let (operation, worker) = (running.operation, running.worker()?);
+    let operation = running.operation;
+    let worker = running.worker()?;
     let is_transfer = operation.kind.is_transfer();
     let is_receiver = is_transfer && operation.node == node;
     let has_work = is_transfer || operation.phase == OperationPhase::Copying;
@@ -58,12 +59,14 @@ fn for_node(volume: &Volume) -> Volume {
     let mut volume = Volume { meta: Meta::default(), ..volume.clone() };
     volume.activity.outcomes.clear();
     volume.activity.old_copies.clear();
-    (volume.activity.operation, volume.activity.standby_round) = (None, None);
+    volume.activity.operation = None;
+    volume.activity.standby_round = None;
     volume
 }
 
 fn for_job(volume: &Volume, operation: &Operation) -> Volume {
-    let (mut volume, progress) = (for_node(volume), OperationProgress::default());
+    let mut volume = for_node(volume);
+    let progress = OperationProgress::default();
     volume.activity = volume.activity.with(Operation { progress, ..operation.clone() });
     volume
 }

@@ -66,7 +66,8 @@ pub struct VolumeDecision {
 
 impl VolumeDecision {
     pub(crate) fn expect_unchanged(&mut self, volume: &Volume) {
-        let (object, meta) = (ObjectId::Volume(volume.id), &volume.meta);
+        let object = ObjectId::Volume(volume.id);
+        let meta = &volume.meta;
         let versions =
             [Expected::Decided(meta.decided_version), Expected::SpecVersion(meta.spec_version)];
         self.expect.extend(versions.map(|what| Expect { object, what }));
@@ -152,7 +153,8 @@ impl<'v> Running<'v> {
         if let Some(error) = self.missing_copy(view) {
             return self.fail(&error, now);
         }
-        let (mut decision, mut outcome) = (VolumeDecision::default(), self.success(now));
+        let mut decision = VolumeDecision::default();
+        let mut outcome = self.success(now);
         outcome.warning = failover::late_loss(view, self, now).unwrap_or_default();
         let lost_writes = auto_failover::lost_writes(view, self, now);
         // The outage of the services began with the loss of that node, not with this operation.
@@ -161,7 +163,8 @@ impl<'v> Running<'v> {
             outcome.pause = Duration::ZERO;
         }
         for &(volume, operation) in &self.volumes {
-            let (node, name) = (operation.node, operation.copy.clone());
+            let node = operation.node;
+            let name = operation.copy.clone();
             let mut activity = ended(volume, &outcome);
             activity.leave_generation(volume.generation, outcome.kind.as_str(), now);
             if let Some(lost) = lost_writes {
@@ -214,8 +217,10 @@ pub(crate) fn plan(
     builder: &mut PlanBuilder<'_>,
     ids: &BTreeSet<VolumeId>,
 ) -> Vec<(VolumeId, ClusterTime)> {
-    let (view, now) = (builder.view, builder.now);
-    let (mut planned, mut wakes) = (BTreeSet::new(), Vec::new());
+    let view = builder.view;
+    let now = builder.now;
+    let mut planned = BTreeSet::new();
+    let mut wakes = Vec::new();
     let mut ids = ids.clone();
     ids.extend(affected_by(view, &ids));
     for volume in ids.iter().filter_map(|id| view.volume(id)) {

@@ -110,13 +110,16 @@ fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), String> {
 /// Ends an operation that leaves the current copies as they are.
 fn record(running: &Running<'_>, result: &PhaseResult, clock: ClockReading) -> VolumeDecision {
     let now = clock.now;
-    let (pause, warning) = (result.pause, result.warning.clone());
+    let pause = result.pause;
+    let warning = result.warning.clone();
     let outcome = OperationOutcome { pause, warning, ..running.success(now) };
     let started_at = running.operation.started_at;
     let taken_at = started_at.after(now.since(started_at).saturating_sub(result.age));
-    let (mut decision, mut snapshots) = (VolumeDecision::default(), result.snapshots.iter());
+    let mut decision = VolumeDecision::default();
+    let mut snapshots = result.snapshots.iter();
     for &(volume, operation) in &running.volumes {
-        let (mut activity, node) = (ended(volume, &outcome), operation.node);
+        let mut activity = ended(volume, &outcome);
+        let node = operation.node;
         match operation.kind {
             OperationKind::Backup => {
                 let snapshot = snapshots.next().cloned().unwrap_or_default();
@@ -135,7 +138,8 @@ fn record(running: &Running<'_>, result: &PhaseResult, clock: ClockReading) -> V
                     activity.leave_standby("a change of the standby node", now);
                 }
                 let previous = activity.standby.take().filter(|it| it.node == node);
-                let (name, spare) = (operation.copy.clone(), previous.map(|it| it.name));
+                let name = operation.copy.clone();
+                let spare = previous.map(|it| it.name);
                 let spare = spare.unwrap_or_default();
                 activity.standby =
                     Some(StandbyCopy { node, name, spare, taken_at, clock_ahead: clock.ahead });
@@ -155,7 +159,8 @@ fn restored_volume(
     running: &Running<'_>,
     ids: &mut IdSource,
 ) -> Result<Change, String> {
-    let (operation, name) = (running.operation, running.operation.new_volume.clone());
+    let operation = running.operation;
+    let name = running.operation.new_volume.clone();
     if view.volume_by_name(&name).is_some() {
         return Err(format!("volume {name} exists now: the restored copy is {}", operation.copy));
     }

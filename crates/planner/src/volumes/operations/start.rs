@@ -224,7 +224,8 @@ pub(super) fn check<'v>(
     use OperationKind::{
         Backup, Check, Cleanup, Expire, Failover, Import, Move, Restore, RestoreAs, Standby,
     };
-    let (name, kind) = (volume.name(), request.kind);
+    let name = volume.name();
+    let kind = request.kind;
     if volume.scope == VolumeScope::PerNode {
         return Err(format!(
             "volume {name} has a copy on each node: run `swarm volume update --scope single {name}` \
@@ -238,7 +239,8 @@ pub(super) fn check<'v>(
     if let Some(refusal) = repository_refusal(view).filter(|_| kind.writes_repository()) {
         return Err(refusal.to_owned());
     }
-    let (mut group, mut warnings) = (VolumeGroup::of(view, volume), Vec::new());
+    let mut group = VolumeGroup::of(view, volume);
+    let mut warnings = Vec::new();
     if kind == Move && request.node.is_some() {
         // A restore or an adoption on another node can split a group, and a move joins it again.
         group.volumes.retain(|it| it.id == volume.id || it.node != request.node);

@@ -48,7 +48,8 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     if builder.view.is_drill() {
         return Step::Wait(None);
     }
-    let (view, now) = (builder.view, builder.now);
+    let view = builder.view;
+    let now = builder.now;
     let is_recorded = matches!(volume.copy, CurrentCopy::Recorded { .. });
     let due = due_times(builder, volume)
         .into_iter()
@@ -73,7 +74,8 @@ fn start(
     group: &VolumeGroup<'_>,
     kind: OperationKind,
 ) -> Step {
-    let (view, now) = (builder.view, builder.now);
+    let view = builder.view;
+    let now = builder.now;
     let is_of_group = matches!(kind, OperationKind::Backup | OperationKind::Standby);
     if is_of_group && group.volumes.iter().any(|other| awaits_adoption(view, other)) {
         return Step::Wait(Some(now.after(BUSY_RETRY)));
@@ -89,7 +91,8 @@ fn start(
             decision.set(volume, activity);
             return Step::Decide(decision);
         }
-        (request.node, request.copy) = (Some(moved.node), moved.copy.to_string());
+        request.node = Some(moved.node);
+        request.copy = moved.copy.to_string();
     }
     match check(view, volume, &request, now) {
         Ok(checked) if checked.volumes.iter().any(|it| is_busy(it, kind)) => {
@@ -101,7 +104,9 @@ fn start(
             decision.set(volume, volume.activity.with(operation));
         }),
         Err(error) => {
-            let (id, warning, pause) = (request.id, String::new(), Duration::ZERO);
+            let id = request.id;
+            let warning = String::new();
+            let pause = Duration::ZERO;
             let outcome = OperationOutcome { id, kind, ended_at: now, error, warning, pause };
             decision.set(volume, ended(volume, &outcome));
         }
@@ -161,7 +166,8 @@ fn exists(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {
 /// When each operation is due next.
 fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, ClusterTime)> {
     use OperationKind::{Backup, Check, Cleanup, Standby};
-    let (activity, policy) = (&volume.activity, policy(volume));
+    let activity = &volume.activity;
+    let policy = policy(volume);
     let failed_at = |kind| failure(volume, kind).map(|it| it.ended_at);
     let backup = match (failed_at(Backup), policy.schedule.and_then(|it| it.times())) {
         (Some(at), Some(schedule)) => {
@@ -215,7 +221,8 @@ fn failed_during_start(view: &Snapshot, volume: &Volume) -> bool {
 /// The first time of the volume's schedule after its last backup, by the wall clock; `None` without a
 /// schedule.
 fn backup_due_at(volume: &Volume, clock: ClockReading) -> Option<Timestamp> {
-    let (schedule, wall) = (policy(volume).schedule?.times()?, clock.wall());
+    let schedule = policy(volume).schedule?.times()?;
+    let wall = clock.wall();
     let created_at = volume.meta.wall_created_at();
     match volume.activity.last_backup.as_ref().map(|backup| backup.taken_at) {
         // The wall clock was ahead at the last backup. Without a new one, all backups would wait for that
@@ -265,7 +272,8 @@ impl VolumeStatus {
         if !self.is_used() {
             return Vec::new();
         }
-        let (volume, name) = (&self.volume, self.volume.name());
+        let volume = &self.volume;
+        let name = self.volume.name();
         let failed = [Backup, Check, Cleanup].map(|kind| failure_text(volume, kind, clock.now));
         let warning = volume.activity.outcome(Backup).filter(|it| !it.warning.is_empty());
         let warning =
@@ -283,7 +291,8 @@ impl VolumeStatus {
     /// The same for its standby copy.
     #[must_use]
     pub fn standby_faults(&self, now: ClusterTime) -> Vec<String> {
-        let (volume, name) = (&self.volume, self.volume.name());
+        let volume = &self.volume;
+        let name = self.volume.name();
         let Some(interval) = policy(volume).standby.filter(|_| self.is_used()) else {
             return Vec::new();
         };
@@ -307,7 +316,8 @@ impl VolumeStatus {
 fn failure_text(volume: &Volume, kind: OperationKind, now: ClusterTime) -> Option<String> {
     let outcome = failure(volume, kind)?;
     let ago = human_duration(now.since(outcome.ended_at)).to_lowercase();
-    let (kind, name) = (kind.as_str(), volume.name());
+    let kind = kind.as_str();
+    let name = volume.name();
     Some(format!("the {kind} of volume {name} failed {ago} ago: {}", outcome.error))
 }
 

@@ -22,7 +22,8 @@ pub(super) fn cluster() -> Rig {
 /// Further requests come from a deployer of the stack, with the port 2222. The state has no such user.
 pub(super) fn as_deployer(mut rig: Rig) -> Rig {
     let rights = Rights::new(Role::Deployer, Stacks::Only(["s".to_owned()].into()));
-    let (principal, name) = (Principal::User(rig.ids.draw()), "dora".to_owned());
+    let principal = Principal::User(rig.ids.draw());
+    let name = "dora".to_owned();
     rig.caller = Caller { principal, name, rights: Rights { ports: [2222].into(), ..rights } };
     rig
 }
@@ -37,7 +38,8 @@ pub(super) fn create(
     rig: &mut Rig,
     edit: impl FnOnce(&mut ServiceSpec),
 ) -> Result<DeployPlan, Rejection> {
-    let (id, mut spec) = (rig.ids.draw(), service("s_new", "web:1").spec);
+    let id = rig.ids.draw();
+    let mut spec = service("s_new", "web:1").spec;
     edit(&mut spec);
     rig.admit(Submission::CreateService(id, spec))
 }
@@ -315,8 +317,10 @@ fn reservations_of_stopping_tasks_allow_no_spec_beyond_the_quota() {
 
 #[test]
 fn deployer_expires_a_revision_with_the_old_secret_of_an_admin() {
-    let (mut rig, mut agent) = (cluster(), service("s_agent", "agent:1"));
-    let (source, target) = ("/proc".to_owned(), "/host".to_owned());
+    let mut rig = cluster();
+    let mut agent = service("s_agent", "agent:1");
+    let source = "/proc".to_owned();
+    let target = "/host".to_owned();
     container(&mut agent.spec).mounts =
         vec![Mount { kind: MountKind::Bind, source, target, ..Mount::default() }];
     for data in ["1", "2", "3"] {
@@ -365,9 +369,11 @@ fn subnets_of_a_deployer_leave_room_for_other_stacks() {
         set_cluster(&mut rig, |it| {
             it.stack_quota.addresses = addresses.unwrap_or(it.stack_quota.addresses)
         });
-        let (subnet, reserved) = (subnet.parse().unwrap(), Default::default());
+        let subnet = subnet.parse().unwrap();
+        let reserved = Default::default();
         let configs = vec![IpamConfig { subnet, range: None, gateway: None, reserved }];
-        let (ipam, ipv6) = (Some(IpamSpec { configs, ..IpamSpec::default() }), subnet.is_ipv6());
+        let ipam = Some(IpamSpec { configs, ..IpamSpec::default() });
+        let ipv6 = subnet.is_ipv6();
         let spec =
             NetworkSpec { annotations: annotations("s_net"), ipam, ipv6, ..NetworkSpec::default() };
         let id = rig.ids.draw();
@@ -415,7 +421,8 @@ fn deployer_keeps_a_login_only_for_its_repository() {
 fn refusal_names_all_missing_grants_and_exceeded_limits() {
     let mut rig = as_deployer(cluster());
     set_cluster(&mut rig, |it| (it.stack_quota.services, it.stack_quota.tasks) = (1, 3));
-    let (mut web, mut agent) = (service("s_web", "web:1"), service("s_agent", "agent:1"));
+    let mut web = service("s_web", "web:1");
+    let mut agent = service("s_agent", "agent:1");
     web.spec.endpoint.ports =
         vec![PortConfig { target: 80, published: 8080, ..Default::default() }];
     label(&mut web.spec, "swarm.https", "shop.internal");
@@ -488,7 +495,8 @@ fn fixed_address_belongs_to_one_service_and_on_macvlan_to_one_task() {
     let lan = rig.world.network(|it| "macvlan".clone_into(&mut it.driver.name));
     let at = |network, replicas| {
         move |spec: &mut ServiceSpec| {
-            let (target, addresses) = (NetworkTarget::Network(network), vec!["10.0.0.9".into()]);
+            let target = NetworkTarget::Network(network);
+            let addresses = vec!["10.0.0.9".into()];
             spec.task.networks =
                 vec![NetworkAttachmentConfig { target, addresses, ..Default::default() }];
             spec.mode = ServiceMode::Replicated { replicas };
@@ -536,7 +544,8 @@ fn repeated_spec_starts_only_a_service_that_has_given_up() {
     for (image, starts_again) in [("web:1", false), ("web:crash", true)] {
         let mut rig = cluster();
         let plan = create(&mut rig, |it| {
-            (container(it).image, it.task.restart.max_attempts) = (image.to_owned(), 1);
+            container(it).image = image.to_owned();
+            it.task.restart.max_attempts = 1;
         });
         rig.propose(&plan.unwrap());
         rig.pass(120);
@@ -573,7 +582,8 @@ fn scaling_is_not_completed_by_an_earlier_update() {
 fn repeated_spec_keeps_the_rollback_target() {
     let mut rig = cluster();
     let plan = create(&mut rig, |it| {
-        (container(it).image, it.task.restart.max_attempts) = ("web:1".to_owned(), 1);
+        container(it).image = "web:1".to_owned();
+        it.task.restart.max_attempts = 1;
     });
     rig.propose(&plan.unwrap());
     rig.pass(60);

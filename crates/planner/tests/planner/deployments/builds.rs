@@ -152,7 +152,8 @@ fn sidecar_keeps_no_build_when_its_primary_gets_host_access() {
     let files = |build, privileged| {
         let mut sidecar = service("sidecar", "sidecar:1");
         container(&mut sidecar.spec).network_mode = "service:app".to_owned();
-        let (mut files, mut app) = (built(stack([sidecar]), build), service("app", "app:1"));
+        let mut files = built(stack([sidecar]), build);
+        let mut app = service("app", "app:1");
         container(&mut app.spec).privileged = privileged;
         files.services.push(app);
         files

@@ -59,7 +59,8 @@ impl Command {
 
     /// Asks a manager whose clock is that far ahead.
     fn ask(&mut self, networks_applied: bool, skew: Duration) -> ServiceProgress {
-        let (view, now) = (self.rig.world.view(), self.rig.world.now.after(skew));
+        let view = self.rig.world.view();
+        let now = self.rig.world.now.after(skew);
         service_progress(&view, &self.rig.service("web"), &mut self.cursor, networks_applied, now)
     }
 
@@ -137,7 +138,8 @@ fn new_service_ends_the_wait_by_its_mode_and_restart_policy() {
     ] {
         let mut command = Command::create(image, |spec| {
             spec.mode = mode;
-            (spec.task.restart.condition, spec.task.restart.delay) = (condition, delay * SECOND);
+            spec.task.restart.condition = condition;
+            spec.task.restart.delay = delay * SECOND;
         });
         assert_eq!(command.look().state, Pending, "{mode:?} {image}");
 
@@ -155,7 +157,8 @@ fn new_service_ends_the_wait_by_its_mode_and_restart_policy() {
 fn forced_run_of_a_job_is_awaited_also_with_a_schedule() {
     for schedule in [None, Some("0 3 1 1 *")] {
         let mut command = Command::create("ends", |spec| {
-            (spec.mode, spec.task.restart.condition) = (JOB, RestartCondition::None);
+            spec.mode = JOB;
+            spec.task.restart.condition = RestartCondition::None;
             let label = schedule.map(|it| ("swarm.schedule".to_owned(), it.to_owned()));
             spec.annotations.labels.extend(label);
             swarm_types::labels::derive(spec);
@@ -197,7 +200,8 @@ fn failed_update_fails_the_wait_also_if_its_rollback_was_never_seen() {
 #[test]
 fn later_change_supersedes_the_wait_only_if_it_replaces_the_change() {
     type Edit = fn(&mut ServiceSpec);
-    let (second, third): (Edit, Edit) = (|it| image("web:2")(it), |it| image("web:3")(it));
+    let second: Edit = |it| image("web:2")(it);
+    let third: Edit = |it| image("web:3")(it);
     let three: Edit = |it| it.mode = ServiceMode::Replicated { replicas: 3 };
     let four: Edit = |it| it.mode = ServiceMode::Replicated { replicas: 4 };
     let label: Edit = |it| _ = it.annotations.labels.insert("a".into(), "b".into());
@@ -261,7 +265,8 @@ fn warning_of_a_new_task_reaches_the_command_with_its_node() {
     command.rig.world.settle();
     let task = command.rig.world.wanted_in(command.id, 1);
     let node = command.rig.world.view().node(&task.node.unwrap()).unwrap().clone();
-    let (state, warning) = (TaskState::Running, "an old build".to_owned());
+    let state = TaskState::Running;
+    let warning = "an old build".to_owned();
     let status = swarm_types::TaskStatus { state, warning, ..Default::default() };
     let session = node.session.as_ref().unwrap().id;
     let report = swarm_types::ObserveTask { task: task.id, node: node.id, session, status };
@@ -283,7 +288,8 @@ fn update_and_ordered_rollback_converge_when_no_other_task_is_left() {
     assert_eq!(command.rig.running(), ["web:2", "web:2"]);
 
     let mut status = command.rig.service("web").update_status.clone().unwrap();
-    (status.state, status.started_at) = (UpdateState::RollbackStarted, Some(command.rig.world.now));
+    status.state = UpdateState::RollbackStarted;
+    status.started_at = Some(command.rig.world.now);
     command.rig.world.change(Change::RollbackService(command.id, Box::new(status)));
     command.cursor = WaitCursor::after_change(&command.rig.service("web"));
 
@@ -303,7 +309,8 @@ fn ordered_rollback_fails_when_no_node_suits_its_tasks() {
         command.rig.world.change(Change::UpdateService(command.id, Box::new(spec)));
     }
     let mut status = UpdateStatus::swapped();
-    (status.state, status.started_at) = (UpdateState::RollbackStarted, Some(command.rig.world.now));
+    status.state = UpdateState::RollbackStarted;
+    status.started_at = Some(command.rig.world.now);
     command.rig.world.change(Change::RollbackService(command.id, Box::new(status)));
     command.cursor = WaitCursor::after_change(&command.rig.service("web"));
 

@@ -30,7 +30,8 @@ impl Rig {
     /// Lets a second pass. Tasks with `late` in their image crash after 8 s. Returns their number.
     fn pass_crashing(&mut self) -> usize {
         self.pass(1);
-        let (view, now) = (self.world.view(), self.world.now);
+        let view = self.world.view();
+        let now = self.world.now;
         let late = view.tasks().filter(|it| image(it).contains("late") && it.status.is_healthy());
         let due: Vec<_> = late.filter(|it| now.since(it.ran_at) >= 8 * SECOND).collect();
         due.iter().for_each(|task| self.world.report(task.id, TaskState::Failed));
@@ -144,7 +145,8 @@ fn crashes_of_all_slots_count_together_and_pause_a_running_update() {
         let app = |image| {
             let mut app = replicated("app", image, 10);
             let update = app.spec.update.as_mut().expect("it has settings");
-            (update.delay, update.max_failure_millionths) = (SECOND, max_failure_millionths);
+            update.delay = SECOND;
+            update.max_failure_millionths = max_failure_millionths;
             app.spec.task.restart.delay = 60 * SECOND;
             stack([app])
         };
@@ -164,11 +166,13 @@ fn third_crash_fails_the_wait_for_an_update_of_one_service() {
     let mut rig = Rig::new(1);
     rig.deploy(&release("app:1", 3, "worker:1"));
     rig.update("app", |spec| "app:late".clone_into(&mut container(spec).image));
-    let (mut cursor, mut crashes) = (WaitCursor::after_change(&rig.service("app")), 0);
+    let mut cursor = WaitCursor::after_change(&rig.service("app"));
+    let mut crashes = 0;
 
     let verdict = (0..300).find_map(|_| {
         crashes += rig.pass_crashing();
-        let (view, app) = (rig.world.view(), rig.service("app"));
+        let view = rig.world.view();
+        let app = rig.service("app");
         let progress = service_progress(&view, &app, &mut cursor, true, rig.world.now);
         Some(progress.state).filter(|it| *it != ConvergenceState::Pending)
     });

@@ -59,7 +59,8 @@ fn unchanged_stack_writes_nothing_and_keeps_digest_scale_and_forced_restart() {
     assert_eq!(actions(&mut rig, &stack([service("a", "a:1")])), [Create]);
     rig.deploy(&stack([service("a", PINNED)]));
     rig.world.update(rig.service("a").id, |spec| {
-        (spec.mode, spec.task.force_update) = (ServiceMode::Replicated { replicas: 4 }, 3);
+        spec.mode = ServiceMode::Replicated { replicas: 4 };
+        spec.task.force_update = 3;
     });
     rig.pass(60);
     let mut same = stack([service("a", "a:1")]);
@@ -177,7 +178,8 @@ fn uploaded_data_is_unused_until_the_deployment_renames_it() {
     let mut rig = Rig::new(1);
     for data in ["one", "two"] {
         let files = with_secret(stack([service("a", "a:1")]), data);
-        let (plan, view) = (rig.plan(&files, Default::default()).unwrap(), rig.world.view());
+        let plan = rig.plan(&files, Default::default()).unwrap();
+        let view = rig.world.view();
         let upload = plan.changes.iter().find_map(|it| upload_payload(&view, it)).unwrap();
         rig.world.change(upload);
         let holder = |view: &swarm_state::Snapshot| view.secret_by_name("key").map(|it| it.id);
@@ -299,7 +301,8 @@ fn deploy_waits_for_the_removal_of_its_stack() {
     let mut rig = Rig::of(World::new(1));
     let _ = rig.submit(&stack([service("s_db", "db"), app]), DeployOptions::default());
     rig.world.run();
-    let (view, now) = (rig.world.view(), rig.world.now);
+    let view = rig.world.view();
+    let now = rig.world.now;
     rig.world.change_all(swarm_planner::remove_stack(&view, "s", &Default::default(), now));
 
     let plan = rig.plan(&stack([service("s_db", "db")]), DeployOptions::default()).unwrap();

@@ -27,19 +27,23 @@ impl Disk {
 
     /// Returns false if the task must wait before the state `next`.
     pub(super) fn step(&mut self, world: &mut World, task: &Task, next: TaskState) -> bool {
-        let (view, mut may_go_on) = (world.view(), true);
+        let view = world.view();
+        let mut may_go_on = true;
         for volume in &task.volumes {
             let (Some(guard), Some(required)) = (&volume.image_guard, &volume.copy) else {
                 continue;
             };
-            let (name, generation) = (volume.mount.name.clone(), required.generation);
+            let name = volume.mount.name.clone();
+            let generation = required.generation;
             let mut others = view.tasks_mounting(&name);
             let is_busy = others.any(|it| !it.wanted() && it.status.has_process());
             let (copy, writes) = self.copies.entry(name.clone()).or_default();
             let mark =
                 CopyMark { volume: required.volume, generation, id: CopyId::MIN, revision: 0 };
-            (copy.name, copy.mark) = (name, Some(mark));
-            let (checkpoint, has) = (*writes + 1, |word: &str| guard.image.contains(word));
+            copy.name = name;
+            copy.mark = Some(mark);
+            let checkpoint = *writes + 1;
+            let has = |word: &str| guard.image.contains(word);
             let has_changed = |since: u64| since != checkpoint;
             if next == TaskState::Failed && !self.reports_late {
                 copy.images.iter_mut().for_each(|it| it.drop_changed(has_changed));

@@ -27,7 +27,8 @@ fn release(app: &str, worker: &str, edit: Edit) -> StackSpec {
 
 /// Makes it one task that writes to a `single` volume.
 pub(super) fn database(service: &mut StackServiceSpec) {
-    let (source, target) = ("pg".to_owned(), "/data".to_owned());
+    let source = "pg".to_owned();
+    let target = "/data".to_owned();
     container(&mut service.spec).mounts = vec![Mount { source, target, ..Mount::default() }];
     service.spec.mode = ServiceMode::Replicated { replicas: 1 };
 }
@@ -261,7 +262,8 @@ fn rollback_whose_port_was_taken_meanwhile_is_refused_and_changes_nothing() {
 fn service_whose_new_image_wrote_to_a_single_volume_is_not_rolled_back() {
     use RolloutState::{Retained, RolledBack as Returned};
     fn mount(service: &mut StackServiceSpec, read_only: bool) {
-        let (source, target) = ("pg".to_owned(), "/data".to_owned());
+        let source = "pg".to_owned();
+        let target = "/data".to_owned();
         container(&mut service.spec).mounts =
             vec![Mount { source, target, read_only, ..Mount::default() }];
         service.spec.mode = ServiceMode::Replicated { replicas: 1 };
@@ -320,7 +322,8 @@ fn database_whose_node_went_down_before_it_reported_the_start_is_not_rolled_back
             world.scale(task.service().unwrap(), 1);
         }),
         ("task restart", |world, task| {
-            let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+            let desired = TaskState::Shutdown;
+            let reason = Reason::Restarted;
             world.change(Change::SetDesired { task: task.id, desired, reason });
         }),
     ];
@@ -383,7 +386,8 @@ fn rollback_after_a_first_deployment_that_was_repaired_by_hand_removes_no_servic
 #[test]
 fn last_try_of_earlier_labels_is_not_shown() {
     let shows_last_try = |rig: &Rig| rig.newest().services[0].waits_for.starts_with("last try: ");
-    let (mut rig, mut app) = (Rig::new(1), service("app", "app:crash"));
+    let mut rig = Rig::new(1);
+    let mut app = service("app", "app:crash");
     rig.submit(&stack([app.clone()]), DeployOptions::default());
     rig.pass(2);
     assert!(shows_last_try(&rig), "{:?}", rig.newest());

@@ -26,7 +26,8 @@ fn join(rig: &mut Rig, name: &str) -> NodeId {
 /// A service with one replica that writes to `/srv/pg`. `host` is empty, or such as `==n1`.
 fn db(name: &str, host: &str) -> StackServiceSpec {
     let mut it = service(name, "db:1");
-    let (source, target) = ("/srv/pg".to_owned(), "/data".to_owned());
+    let source = "/srv/pg".to_owned();
+    let target = "/data".to_owned();
     container(&mut it.spec).mounts =
         vec![Mount { kind: MountKind::Bind, source, target, ..Mount::default() }];
     it.spec.mode = ServiceMode::Replicated { replicas: 1 };
@@ -196,7 +197,9 @@ fn backup_labels_are_refused_on_volumes_that_swarm_cannot_save() {
             });
             let labels = [(key.to_owned(), value.to_owned())].into();
             let volume = Some(VolumeOptions { labels, driver, ..VolumeOptions::default() });
-            let (mut it, source, target) = (service("db", "db:1"), source.into(), "/data".into());
+            let mut it = service("db", "db:1");
+            let source = source.into();
+            let target = "/data".into();
             container(&mut it.spec).mounts =
                 vec![Mount { source, target, volume, ..Mount::default() }];
 

@@ -84,9 +84,11 @@ fn working_database_is_stopped_only_if_unchanged_and_its_last_writes_count() {
 fn restart_in_a_paused_update_keeps_the_newer_image() {
     let mut rig = deployed();
     update(&mut rig, "db:crash", FailureAction::Pause);
-    let (view, db) = (rig.world.view(), rig.service("db").id);
+    let view = rig.world.view();
+    let db = rig.service("db").id;
     let task = view.tasks_of_service(&db).find(|it| it.wanted()).unwrap().id;
-    let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+    let desired = TaskState::Shutdown;
+    let reason = Reason::Restarted;
     let tries = rig.started("db:crash").len();
 
     rig.world.change(Change::SetDesired { task, desired, reason });
@@ -140,7 +142,8 @@ fn each_order_of_a_user_returns_to_the_older_image() {
 #[test]
 fn failed_rename_does_not_create_the_pruned_service_on_changed_files() {
     for condition in [RestartCondition::None, RestartCondition::Any] {
-        let (mut rig, mut renamed) = (deployed(), files("app:1", "pg", "db:crash"));
+        let mut rig = deployed();
+        let mut renamed = files("app:1", "pg", "db:crash");
         renamed.services[1].spec.task.restart.condition = condition;
         rig.submit(&renamed, DeployOptions { prune: true, ..DeployOptions::default() });
 
@@ -154,7 +157,8 @@ fn failed_rename_does_not_create_the_pruned_service_on_changed_files() {
 
 #[test]
 fn rollback_does_not_return_a_reused_name_to_the_volume_of_its_successor() {
-    let (mut rig, mut renamed) = (deployed(), files("app:1", "pg", "db:crash"));
+    let mut rig = deployed();
+    let mut renamed = files("app:1", "pg", "db:crash");
     rig.submit(&renamed, DeployOptions { prune: true, ..DeployOptions::default() });
     assert_eq!(rig.finish(), DeploymentState::Failed);
     renamed.services.push(service("db", "other:1"));
@@ -174,7 +178,8 @@ fn refused_task_fails_the_rollback_and_starts_only_when_a_user_names_its_image()
         |rig| assert_eq!(rig.roll_back(RollbackTarget::Previous), DeploymentState::Completed),
         |rig| assert_eq!(rig.deploy(&files("app:1", "db", "db:1")), DeploymentState::Completed),
         |rig| {
-            let (view, db) = (&rig.world.view(), rig.service("db"));
+            let view = &rig.world.view();
+            let db = rig.service("db");
             let policy = &ConflictPolicy { allow_older_image: true, ..ConflictPolicy::default() };
             let cx = AdmissionContext { view, caller: &rig.caller, policy, now: rig.world.now };
             let update = Submission::UpdateService(db.id, db.meta.spec_version, db.spec.clone());

@@ -112,7 +112,8 @@ fn outdated_migration_is_not_restarted_while_its_update_is_paused() {
         let mut rig = Rig::new(1);
         let mut files = with_migration(MIGRATION_MODES[0], "m:1", "app:1");
         let restart = &mut files.services[1].spec.task.restart;
-        (restart.condition, restart.delay) = (RestartCondition::OnFailure, delay * SECOND);
+        restart.condition = RestartCondition::OnFailure;
+        restart.delay = delay * SECOND;
         rig.submit(&files, DeployOptions::default());
         rig.pass(3);
         let id = rig.service("migrate").id;

@@ -62,7 +62,8 @@ fn annotations(name: &str) -> Annotations {
 pub(crate) fn service(name: &str, image: &str) -> StackServiceSpec {
     let mode = ServiceMode::Replicated { replicas: 2 };
     let mut spec = ServiceSpec { annotations: annotations(name), mode, ..ServiceSpec::default() };
-    (spec.update, spec.rollback) = (Some(Default::default()), Some(Default::default()));
+    spec.update = Some(Default::default());
+    spec.rollback = Some(Default::default());
     let container = ContainerSpec { image: image.to_owned(), ..ContainerSpec::default() };
     spec.task.runtime = TaskRuntime::Container(Box::new(container));
     StackServiceSpec { spec, ..StackServiceSpec::default() }
@@ -77,10 +78,13 @@ const MIGRATION_MODES: [ServiceMode; 3] = [
 
 /// A stack whose service `app` waits for the migration `migrate`.
 fn with_migration(mode: ServiceMode, migration: &str, app: &str) -> StackSpec {
-    let (mut migrate, mut app) = (service("migrate", migration), service("app", app));
-    (migrate.spec.mode, migrate.spec.task.restart.condition) = (mode, RestartCondition::None);
+    let mut migrate = service("migrate", migration);
+    let mut app = service("app", app);
+    migrate.spec.mode = mode;
+    migrate.spec.task.restart.condition = RestartCondition::None;
     if mode.is_job() {
-        (migrate.spec.update, migrate.spec.rollback) = (None, None);
+        migrate.spec.update = None;
+        migrate.spec.rollback = None;
     }
     let condition = DependencyCondition::Completed;
     app.spec.depends_on = vec![Dependency { service: "migrate".to_owned(), condition }];
@@ -93,10 +97,13 @@ pub(crate) fn stack<const N: usize>(services: [StackServiceSpec; N]) -> StackSpe
 
 /// Gives all services the stack's secret `key`.
 fn with_secret(mut stack: StackSpec, data: &str) -> StackSpec {
-    let (annotations, data) = (annotations("key"), Sensitive::new(data.into()));
+    let annotations = annotations("key");
+    let data = Sensitive::new(data.into());
     stack.secrets = vec![SecretSpec { annotations, data, ..SecretSpec::default() }];
     for service in &mut stack.services {
-        let (id, name, target) = (SecretId::MIN, "key".to_owned(), file("key"));
+        let id = SecretId::MIN;
+        let name = "key".to_owned();
+        let target = file("key");
         container(&mut service.spec).secrets = vec![SecretReference { id, name, target }];
     }
     stack
@@ -133,7 +140,8 @@ impl Rig {
     }
 
     fn origin(&mut self) -> DeploymentOrigin {
-        let (id, caller) = (self.ids.draw(), "ann".to_owned());
+        let id = self.ids.draw();
+        let caller = "ann".to_owned();
         DeploymentOrigin { id, principal: self.caller.principal.clone(), caller }
     }
 
@@ -143,7 +151,9 @@ impl Rig {
     }
 
     fn admit(&mut self, submission: Submission) -> Result<DeployPlan, Rejection> {
-        let (view, caller, policy) = (&self.world.view(), &self.caller, &ConflictPolicy::default());
+        let view = &self.world.view();
+        let caller = &self.caller;
+        let policy = &ConflictPolicy::default();
         admit(
             AdmissionContext { view, caller, policy, now: self.world.now },
             submission,
@@ -153,7 +163,8 @@ impl Rig {
 
     fn propose(&mut self, plan: &DeployPlan) {
         assert_eq!(plan.blocked_by, None);
-        let (expect, mut changes) = (plan.expect.clone(), plan.changes.clone());
+        let expect = plan.expect.clone();
+        let mut changes = plan.changes.clone();
         if self.disk.is_some() {
             // Only a group with an origin orders an image.
             changes.insert(0, Change::Origin(Box::default()));
@@ -291,7 +302,8 @@ impl Rig {
 
     /// Does what `swarm secret rotate key` does.
     fn rotate(&mut self, data: &str) {
-        let (id, old) = (self.ids.draw(), self.world.view());
+        let id = self.ids.draw();
+        let old = self.world.view();
         let old = old.secret_by_name("key").expect("the secret exists");
         let mut retired = annotations(&format!("key.{}", old.id));
         retired.set_version_of(Some("key"));

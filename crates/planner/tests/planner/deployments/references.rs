@@ -15,7 +15,8 @@ use crate::volumes::{mount, plain};
 fn deployed() -> (Rig, [ObjectId; 2]) {
     let mut rig = Rig::new(1);
     rig.world.found_as(ClusterSpec::default());
-    let (network, mut web) = (rig.world.network(|_| {}), service("web", "web:1"));
+    let network = rig.world.network(|_| {});
+    let mut web = service("web", "web:1");
     let target = NetworkTarget::Network(network);
     web.spec.task.networks = vec![NetworkAttachmentConfig { target, ..Default::default() }];
     container(&mut web.spec).mounts = vec![mount("data:per-node")];
@@ -76,7 +77,8 @@ fn prune_spares_the_volume_of_a_removed_service_while_a_revision_has_it() {
 #[test]
 fn archive_goes_after_its_last_revision_and_another_secret_stays() {
     for (driver, remaining) in [(archive::DRIVER, 0), ("", 1)] {
-        let (mut rig, mut first) = (Rig::new(1), with_secret(stack([service("web", "web:a")]), ""));
+        let mut rig = Rig::new(1);
+        let mut first = with_secret(stack([service("web", "web:a")]), "");
         let folder = Entry { path: Vec::new(), mode: 0o755, uid: 0, gid: 0, content: None };
         first.secrets[0].data = archive::encode(vec![folder]).unwrap();
         first.secrets[0].templating = Some(Driver { name: driver.into(), ..Driver::default() });

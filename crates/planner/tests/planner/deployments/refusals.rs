@@ -102,7 +102,8 @@ fn write_of_a_deployer_applies_only_to_the_spec_that_was_checked() {
 fn admin_cannot_take_the_name_of_the_proxy() {
     let reserved = Rejection::Proxy(ProxyRefusal::Name);
     for (name, expected) in [(proxy::NAME, Some(reserved)), ("proxy", None)] {
-        let (mut rig, spec) = (cluster(), service(name, "web:1").spec);
+        let mut rig = cluster();
+        let spec = service(name, "web:1").spec;
         let id = rig.ids.draw();
         let change = Change::CreateService(Box::new(Service::new(id, spec.clone())));
 
@@ -163,9 +164,11 @@ fn option(spec: &mut NetworkSpec, key: &str, value: &str) {
 }
 
 fn subnets(spec: &mut NetworkSpec, ingress: bool, texts: &[&str]) {
-    (spec.ipv6, spec.ingress) = (true, ingress);
+    spec.ipv6 = true;
+    spec.ingress = ingress;
     for text in texts {
-        let (subnet, reserved) = (text.parse().expect("a subnet"), Default::default());
+        let subnet = text.parse().expect("a subnet");
+        let reserved = Default::default();
         let config = IpamConfig { subnet, range: None, gateway: None, reserved };
         spec.ipam.get_or_insert_default().configs.push(config);
     }

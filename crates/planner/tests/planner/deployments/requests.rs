@@ -84,7 +84,8 @@ fn failing_release_goes_back_each_time_and_a_good_one_stays() {
 
 #[test]
 fn slow_rollout_stops_at_its_first_failing_task() {
-    let (mut rig, mut slow) = (deployed(&stack([web("web:1")])), web("web:500"));
+    let mut rig = deployed(&stack([web("web:1")]));
+    let mut slow = web("web:500");
     slow.spec.update.as_mut().unwrap().delay = 60 * SECOND;
 
     assert_eq!(release(&mut rig, &stack([slow])).0, DeploymentState::RolledBack);
@@ -132,7 +133,8 @@ fn broken_backend_goes_back_unless_it_has_written_to_its_volume() {
 
 #[test]
 fn errors_of_old_tasks_do_not_roll_back_their_fix() {
-    let (mut rig, mut fix) = (deployed(&stack([web("web:500")])), web("web:2"));
+    let mut rig = deployed(&stack([web("web:500")]));
+    let mut fix = web("web:2");
     fix.spec.update.as_mut().unwrap().delay = 60 * SECOND;
     record(&mut rig, 4000, 400);
 
@@ -182,9 +184,10 @@ fn restarted_leader_keeps_the_baseline_and_watches_again() {
 #[test]
 fn named_failure_action_holds() {
     for action in [FailureAction::Pause, FailureAction::Continue] {
-        let (mut rig, mut bad) = (deployed(&stack([web("web:1")])), web("web:500"));
-        (bad.names_failure_action, bad.spec.update.as_mut().unwrap().failure_action) =
-            (true, action);
+        let mut rig = deployed(&stack([web("web:1")]));
+        let mut bad = web("web:500");
+        bad.names_failure_action = true;
+        bad.spec.update.as_mut().unwrap().failure_action = action;
 
         assert_eq!(release(&mut rig, &stack([bad])).0, DeploymentState::Failed);
     }
@@ -209,8 +212,8 @@ fn failure_action_of_a_changed_backend_holds() {
     for action in [FailureAction::Pause, FailureAction::Continue] {
         let mut rig = deployed(&stack([web("web:1"), service("db", "db:1")]));
         let mut bad = service("db", "db:500");
-        (bad.names_failure_action, bad.spec.update.as_mut().unwrap().failure_action) =
-            (true, action);
+        bad.names_failure_action = true;
+        bad.spec.update.as_mut().unwrap().failure_action = action;
 
         assert_eq!(release(&mut rig, &stack([web("web:1"), bad])).0, DeploymentState::Failed);
     }
@@ -222,7 +225,8 @@ fn protected_route_does_not_open_by_itself() {
         ("forward-auth", "missing", DeploymentState::Completed),
         ("allow", "192.0.2.0/24", DeploymentState::Failed),
     ] {
-        let (mut rig, mut bad) = (deployed(&stack([web("web:1")])), web("web:500"));
+        let mut rig = deployed(&stack([web("web:1")]));
+        let mut bad = web("web:500");
         bad.spec.annotations.labels.insert(format!("{LABEL}.{option}"), value.into());
 
         assert_eq!(release(&mut rig, &stack([bad])).0, expected, "{option}");

@@ -127,9 +127,11 @@ fn expanded_volume_name_has_a_lower_bound_than_a_path() {
     for (kind, prefix, expected) in
         [(MountKind::Volume, "v", "too long"), (MountKind::Bind, "/", "admitted")]
     {
-        let (mut rig, mut spec) = (Rig::new(1), service("db", "db:1").spec);
+        let mut rig = Rig::new(1);
+        let mut spec = service("db", "db:1").spec;
         spec.annotations.labels.extend(label(255));
-        let (source, target) = ([prefix, "{{.Service.Labels.k}}"].concat(), "/data".to_owned());
+        let source = [prefix, "{{.Service.Labels.k}}"].concat();
+        let target = "/data".to_owned();
         container(&mut spec).mounts = vec![Mount { kind, source, target, ..Mount::default() }];
         let id = rig.ids.draw();
 

@@ -8,7 +8,8 @@ use super::*;
 
 pub(super) fn writer(name: &str, image: &str, source: &str) -> StackServiceSpec {
     let mut it = service(name, image);
-    let (read_only, source) = (source.ends_with(":ro"), source.replace(":ro", ""));
+    let read_only = source.ends_with(":ro");
+    let source = source.replace(":ro", "");
     container(&mut it.spec).mounts =
         vec![Mount { source, target: "/data".to_owned(), read_only, ..Mount::default() }];
     it.spec.mode = ServiceMode::Replicated { replicas: 1 };
@@ -20,8 +21,10 @@ fn new_writer_is_refused_only_beside_a_left_over_writer() {
     let db = |source| writer("db", "db:1", source);
     let with_mode = |mode| {
         let mut it = writer("db", "db:ends", "pg");
-        (it.spec.update, it.spec.rollback) = (None, None);
-        (it.spec.mode, it.spec.task.restart.condition) = (mode, RestartCondition::None);
+        it.spec.update = None;
+        it.spec.rollback = None;
+        it.spec.mode = mode;
+        it.spec.task.restart.condition = RestartCondition::None;
         stack([it])
     };
     for (case, before, source, is_refused) in [
@@ -155,11 +158,13 @@ fn new_service_is_refused_as_a_second_server() {
         ("/nfs/pg", true, None, "refused"),
         ("/nfs/pg", true, Some("psql"), "silent"),
     ] {
-        let (mut rig, mut db) = (Rig::new(2), writer("db", "db:1", source));
+        let mut rig = Rig::new(2);
+        let mut db = writer("db", "db:1", source);
         if source.starts_with('/') {
             container(&mut db.spec).mounts[0].kind = MountKind::Bind;
         }
-        let (mode, task) = (MIGRATION_MODES[1], db.spec.task.clone());
+        let mode = MIGRATION_MODES[1];
+        let task = db.spec.task.clone();
         // A service of `service create` belongs to no stack.
         let name = Annotations { name: "job".to_owned(), ..Annotations::default() };
         let annotations = if attached { annotations("job") } else { name };
@@ -218,7 +223,8 @@ fn deploy_names_the_data_that_it_leaves_behind() {
     ];
     for (kind, source) in [(MountKind::Volume, "pg"), (MountKind::Bind, "/srv/pg")] {
         for (case, (name, edit, is_left)) in cases.into_iter().enumerate() {
-            let (mut rig, mut db) = (Rig::new(1), writer("db", "db:1", source));
+            let mut rig = Rig::new(1);
+            let mut db = writer("db", "db:1", source);
             container(&mut db.spec).mounts[0].kind = kind;
             rig.deploy(&stack([db.clone()]));
             db.spec.annotations = annotations(name);
@@ -246,7 +252,8 @@ fn automatic_rollback_names_the_data_that_it_leaves_behind() {
 
 #[test]
 fn advice_for_a_new_subpath_is_to_remove_it() {
-    let (mut rig, mut db) = (Rig::new(1), writer("db", "db:1", "pg"));
+    let mut rig = Rig::new(1);
+    let mut db = writer("db", "db:1", "pg");
     rig.deploy(&stack([db.clone()]));
     container(&mut db.spec).mounts[0].volume =
         Some(VolumeOptions { subpath: "new".to_owned(), ..VolumeOptions::default() });
@@ -280,7 +287,8 @@ fn deployment_declares_a_writer_only_for_the_data_in_its_files() {
         let mut rig = Rig::new(1);
         rig.deploy(&stack([writer("db", "db:1", "pg"), writer("app", "app:1", declared)]));
         rig.update("app", |spec| container(spec).mounts.clear());
-        let (stored, spec) = (rig.service("app"), writer("app", "app:2", "pg").spec);
+        let stored = rig.service("app");
+        let spec = writer("app", "app:2", "pg").spec;
 
         let plan = rig.admit(Submission::UpdateService(stored.id, stored.meta.spec_version, spec));
 

@@ -165,7 +165,9 @@ impl Rig {
         if self.mark(node, name).is_some_and(|mark| required.accepts(&mark)) {
             return true;
         }
-        let (volume, generation, id) = (required.volume, required.generation, self.ids.draw());
+        let volume = required.volume;
+        let generation = required.generation;
+        let id = self.ids.draw();
         let disk = self.disks.entry(node).or_default();
         let source = match &required.copy {
             CurrentCopy::Recorded { .. } => return false,
@@ -214,7 +216,9 @@ impl Rig {
     pub(super) fn perform(&mut self, node: NodeId, job: &VolumeJob) -> Option<JobReport> {
         use OperationKind::{Backup, Cleanup, Move, Restore, RestoreAs, Standby};
         let operation = job.volumes[0].operation().expect("it has one");
-        let (kind, phase, target) = (operation.kind, operation.phase, operation.node);
+        let kind = operation.kind;
+        let phase = operation.phase;
+        let target = operation.node;
         if job.is_receiver || phase == OperationPhase::Stopping || !self.is_ready(node) {
             return None;
         }
@@ -226,7 +230,8 @@ impl Rig {
         );
         let mut report = done(phase, job.volumes.len());
         for volume in &job.volumes {
-            let (name, copy) = (volume.name(), &volume.operation().expect("it has one").copy);
+            let name = volume.name();
+            let copy = &volume.operation().expect("it has one").copy;
             let writes = self.writes(node, name);
             match kind {
                 Move if phase == OperationPhase::Copying => {}

@@ -15,7 +15,8 @@ fn label(rig: &mut Rig, name: &str, max_loss: &str) -> String {
 }
 
 fn unlabel(rig: &mut Rig, name: &str) {
-    let (volume, keys) = (rig.status(name).volume, [AUTO_FAILOVER_LABEL.to_owned()]);
+    let volume = rig.status(name).volume;
+    let keys = [AUTO_FAILOVER_LABEL.to_owned()];
     let decision = update_labels(&rig.world.view(), &volume, &[].into(), &keys);
     rig.commit(decision.expect("it has the label"));
 }
@@ -59,7 +60,8 @@ fn started() -> (Rig, ServiceId) {
 fn each_loss_fails_over_after_the_lease_and_leaves_a_warning() {
     let (mut rig, db) = protected();
     for round in 1..=20 {
-        let (old, new) = (rig.nodes_of(db)[0], standby(&rig));
+        let old = rig.nodes_of(db)[0];
+        let new = standby(&rig);
         if round % 3 == 0 {
             rig.world.update(db, |spec| spec.task.force_update += 1);
             rig.world.settle();

@@ -326,7 +326,8 @@ fn backup_waits_until_the_node_has_adopted_all_copies_of_the_group() {
     let (mut rig, db) = scheduled();
     rig.world.scale(db, 0);
     rig.run();
-    let (volume, node) = (rig.id("wal"), rig.nodes[0]);
+    let volume = rig.id("wal");
+    let node = rig.nodes[0];
     rig.world.change(Change::AdoptVolume { volume, node, name: "wal".to_owned() });
 
     rig.wait(3 * HOUR);

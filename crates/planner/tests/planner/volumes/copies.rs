@@ -52,12 +52,14 @@ fn task_never_starts_without_the_current_copy_until_a_user_resets_it() {
 fn state_refuses_another_node_and_another_copy_while_a_task_should_run() {
     let mut rig = Rig::new(2);
     let (db, home) = rig.database();
-    let (volume, other) = (rig.id("pg"), rig.nodes[1 - home]);
+    let volume = rig.id("pg");
+    let other = rig.nodes[1 - home];
     let waiting = rig.service("second", 1, &["pg"], |spec| constrain(spec, 1 - home));
     rig.run();
     let task = rig.world.wanted_in(waiting, 1).id;
     let volumes = vec![VolumeMount { name: "pg".to_owned(), target: "/pg".to_owned() }];
-    let (generic, message) = (Vec::new(), String::new());
+    let generic = Vec::new();
+    let message = String::new();
 
     for change in [
         Change::AssignTask(Box::new(AssignTask {
@@ -136,7 +138,8 @@ fn copy_of_another_cluster_needs_an_adoption() {
     assert!(!is_listed(&rig));
     assert!(rig.reason(db).contains("`swarm volume adopt pg n1`"), "{}", rig.reason(db));
 
-    let (volume, node) = (rig.id("pg"), rig.nodes[1]);
+    let volume = rig.id("pg");
+    let node = rig.nodes[1];
     rig.world.change(Change::AdoptVolume { volume, node, name: "pg".to_owned() });
     rig.run();
 
@@ -174,7 +177,8 @@ fn restored_cluster_waits_for_the_reports_of_its_nodes_or_for_a_user() {
         ),
         (
             |rig, home| {
-                let (volume, node) = (rig.id("pg"), rig.nodes[home]);
+                let volume = rig.id("pg");
+                let node = rig.nodes[home];
                 rig.world.change(Change::AdoptVolume { volume, node, name: "pg".to_owned() });
             },
             None,
@@ -220,12 +224,14 @@ fn adoption_needs_the_tasks_on_all_other_copies_to_stop() {
         &rig.status("pg").volume,
         VolumeScope::Single,
     ));
-    let (volume, retained) = (rig.id("pg"), rig.world.wanted_in(db, 1));
+    let volume = rig.id("pg");
+    let retained = rig.world.wanted_in(db, 1);
     let node = retained.node.expect("it runs");
     let adopt = Change::AdoptVolume { volume, node, name: "pg".to_owned() };
     assert!(rig.world.try_change(adopt.clone()).is_err());
 
-    let (task, desired) = (rig.world.wanted_in(db, 2).id, TaskState::Shutdown);
+    let task = rig.world.wanted_in(db, 2).id;
+    let desired = TaskState::Shutdown;
     rig.world.change(Change::SetDesired { task, desired, reason: Reason::Updated });
     rig.world.change(adopt);
     rig.run();

@@ -16,7 +16,9 @@ fn tied_database() -> (Rig, ServiceId) {
     rig.create_on(0, "pg");
     let db = rig.service("db", 1, &["pg"], |spec| {
         compose_rules(spec);
-        let (kind, source, target) = (MountKind::Bind, "/srv/init".into(), "/init".into());
+        let kind = MountKind::Bind;
+        let source = "/srv/init".into();
+        let target = "/init".into();
         mounts_of(spec).push(Mount { kind, source, target, read_only: true, ..Mount::default() });
     });
     rig.finish();
@@ -56,7 +58,8 @@ fn restored_cluster_does_not_advise_to_start_the_lost_host() {
     let (mut rig, db) = tied_database();
     rig.world.state.forget_sessions().expect("the nodes do not conflict");
     let mut cluster = Cluster::clone(rig.world.view().cluster().expect("it is founded"));
-    let (node, written_at) = (rig.nodes[1], rig.world.now);
+    let node = rig.nodes[1];
+    let written_at = rig.world.now;
     cluster.restored = Some(RestorePoint { node, backup: String::new(), index: 1, written_at });
     rig.world.change(Change::SetCluster(Box::new(cluster)));
     rig.world.update(db, |spec| mounts_of(spec).retain(|it| it.kind == MountKind::Bind));

@@ -14,7 +14,8 @@ use super::{Rig, constrain};
 
 /// `voters` is 0 for a cluster without a quorum.
 fn without(rig: &Rig, number: usize, voters: usize, service: &str) -> ServiceForecast {
-    let (view, observed) = (rig.world.view(), Observations { voters, ..rig.world.observations() });
+    let view = rig.world.view();
+    let observed = Observations { voters, ..rig.world.observations() };
     let all = forecast(&view, &observed, view.node(&rig.nodes[number]).expect("a node"));
     all.services.into_iter().find(|it| it.name == service).expect("it is listed")
 }

@@ -23,7 +23,8 @@ fn happen(rig: &mut Rig, event: u8, number: usize) {
     let service = services.get(number % services.len().max(1)).copied();
     let tasks: Vec<_> = view.tasks().filter(|it| it.may_run() && !view.is_lost(it)).collect();
     let task = tasks.get(number % tasks.len().max(1));
-    let (node, kind) = (number % NODES, number % MOUNTS.len());
+    let node = number % NODES;
+    let kind = number % MOUNTS.len();
     match (event, service, task) {
         (0 | 1, ..) if view.service_by_name(&format!("s{kind}")).is_none() => {
             rig.service(&format!("s{kind}"), 1, MOUNTS[kind], compose_rules);
@@ -48,7 +49,8 @@ fn operate(rig: &mut Rig, event: u8, number: usize) {
     use OperationKind::{Backup, Failover, Move, Restore};
     let view = rig.world.view();
     let names: Vec<_> = view.volumes_with_prefix("").map(|it| it.name()).collect();
-    let (name, node) = (names[number % names.len()], number / 7 % NODES);
+    let name = names[number % names.len()];
+    let node = number / 7 % NODES;
     match event {
         ..19 => happen(rig, event, number),
         19..=23 => {
@@ -81,7 +83,8 @@ fn operate(rig: &mut Rig, event: u8, number: usize) {
 /// and a stop or an update that waits for a disruption budget. Its next poll must find that work.
 fn check_marks(rig: &mut Rig) {
     rig.run();
-    let (view, full) = (rig.world.view(), rig.world.plan(Scope::All).groups);
+    let view = rig.world.view();
+    let full = rig.world.plan(Scope::All).groups;
     let changes = || full.iter().flat_map(|it| &it.changes);
     let has_budget = |change: &Change| {
         let service = match change {

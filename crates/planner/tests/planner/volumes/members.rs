@@ -42,7 +42,8 @@ impl Db {
     }
 
     fn running(&self) -> Vec<TaskId> {
-        let (view, tasks) = (self.rig.world.view(), self.rig.world.wanted(self.id));
+        let view = self.rig.world.view();
+        let tasks = self.rig.world.wanted(self.id);
         let running = tasks.iter().filter(|it| it.status.has_process() && !view.is_lost(it));
         running.map(|it| it.id).collect()
     }
@@ -94,7 +95,8 @@ fn restart(task: TaskId) -> Vec<Change> {
 
 fn pace(spec: &mut ServiceSpec, parallelism: u64, order: UpdateOrder) {
     let update = spec.update.get_or_insert_default();
-    (update.parallelism, update.order) = (parallelism, order);
+    update.parallelism = parallelism;
+    update.order = order;
 }
 
 #[test]
@@ -202,7 +204,8 @@ fn moves_and_an_update_take_turns() {
 
 #[test]
 fn standby_rounds_take_turns_and_starve_no_update() {
-    let (mut db, names) = (Db::new(3, |_| {}), ["pg1", "pg2", "pg3"]);
+    let mut db = Db::new(3, |_| {});
+    let names = ["pg1", "pg2", "pg3"];
     db.rig.warm_up();
     names.iter().for_each(|it| _ = db.rig.label(it, "swarm.volume.standby", "1s").unwrap());
 
@@ -272,7 +275,8 @@ fn only_the_advised_reset_starts_a_lost_member_and_on_a_node_of_its_own() {
     let advice = db.rig.world.problems().into_iter().map(|it| it.advice).collect::<String>();
     assert_has(&advice, "`swarm volume reset --force pg1`");
     db.rig.world.change(Change::RemoveNode { node: homes[0], refuse_until: Default::default() });
-    let (view, volume) = (db.rig.world.view(), db.rig.status("pg1").volume);
+    let view = db.rig.world.view();
+    let volume = db.rig.status("pg1").volume;
     for replicas in [0, 3, 0] {
         db.rig.world.scale(db.id, replicas);
         db.watch(10);
@@ -371,7 +375,8 @@ fn update_of_a_primary_begins_with_the_slot_of_its_broken_sidecar() {
         }
     });
     db.watch(20);
-    let (before, broken) = (db.running(), db.rig.world.wanted_in(etcd, 2).id);
+    let before = db.running();
+    let broken = db.rig.world.wanted_in(etcd, 2).id;
     db.rig.world.report_health(broken, TaskState::Running, true);
 
     db.release();

@@ -50,7 +50,9 @@ impl Rig {
     fn new(count: usize) -> Self {
         let mut world = World::new(0);
         let nodes = (0..count).map(|_| world.node()).collect();
-        let (disks, ids, starts) = (BTreeMap::new(), IdSource::seeded(3), BTreeMap::new());
+        let disks = BTreeMap::new();
+        let ids = IdSource::seeded(3);
+        let starts = BTreeMap::new();
         let mut rig = Self { world, nodes, disks, ids, starts, files: Files::default() };
         (0..count).for_each(|number| rig.up(number));
         rig
@@ -58,7 +60,8 @@ impl Rig {
 
     fn up(&mut self, number: usize) {
         self.world.up_as(self.nodes[number], |it| {
-            (it.hostname, it.peer_port) = (format!("n{number}"), 2377);
+            it.hostname = format!("n{number}");
+            it.peer_port = 2377;
         });
         self.report(self.nodes[number]);
     }

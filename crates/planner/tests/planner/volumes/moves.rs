@@ -48,8 +48,8 @@ fn move_restarts_the_service_on_the_target_under_every_restart_policy() {
         let mut rig = Rig::new(3);
         rig.create_on(0, "pg");
         let db = rig.service("db", 1, &["pg"], |spec| {
-            (spec.task.restart.condition, spec.task.restart.max_attempts) =
-                (condition, max_attempts);
+            spec.task.restart.condition = condition;
+            spec.task.restart.max_attempts = max_attempts;
         });
         rig.finish();
 
@@ -71,7 +71,8 @@ fn move_takes_the_volumes_that_tasks_link_and_no_others() {
         (&[(4, &["v{{.Task.Slot}}"][..])], [1, 0, 0, 0]),
         (&[(3, &["v{{.Task.Slot}}", "v4:single"][..])], [1, 1, 1, 1]),
     ] {
-        let (mut rig, names) = (Rig::new(2), ["v1", "v2", "v3", "v4"]);
+        let mut rig = Rig::new(2);
+        let names = ["v1", "v2", "v3", "v4"];
         names.iter().for_each(|name| rig.create_on(0, name));
         for (number, (replicas, mounts)) in services.iter().enumerate() {
             let service = rig.service(&format!("s{number}"), 1.max(*replicas), mounts, |_| {});
@@ -201,8 +202,10 @@ fn move_awaits_a_running_job_for_ten_minutes_and_the_grace_period() {
 fn late_and_foreign_reports_change_nothing() {
     for phase in PHASES {
         let (mut rig, _) = moving(phase);
-        let (id, before) = (rig.operation("pg").id, rig.world.view().applied());
-        let (failed, unknown) = (JobReport::Failed("no".into()), rig.ids.draw());
+        let id = rig.operation("pg").id;
+        let before = rig.world.view().applied();
+        let failed = JobReport::Failed("no".into());
+        let unknown = rig.ids.draw();
 
         for report in [done(phase, 0), failed] {
             rig.send(rig.nodes[1], id, &report);
@@ -221,7 +224,8 @@ fn late_and_foreign_reports_change_nothing() {
 fn jobs_go_to_both_nodes_and_do_not_change_with_progress() {
     let (mut rig, _) = moving(Copying);
     let jobs = |rig: &Rig| [0, 1, 2].map(|it| volume_jobs(&rig.world.view(), rig.nodes[it]));
-    let (before, progress) = (jobs(&rig), OperationProgress { bytes: 5, ..Default::default() });
+    let before = jobs(&rig);
+    let progress = OperationProgress { bytes: 5, ..Default::default() };
 
     rig.send(rig.nodes[0], rig.operation("pg").id, &JobReport::Progress(progress));
 
@@ -310,7 +314,8 @@ fn source_of_a_move_is_removed_after_a_week_unless_it_may_be_the_last_trace() {
     let cases: [(&str, Event); 7] = [
         ("nothing", |_, _| {}),
         ("adopt", |rig, _| {
-            let (volume, node) = (rig.id("pg"), rig.nodes[1]);
+            let volume = rig.id("pg");
+            let node = rig.nodes[1];
             rig.world.change(Change::AdoptVolume { volume, node, name: "pg".to_owned() });
         }),
         ("restore", |rig, _| {

@@ -301,8 +301,8 @@ fn change_of_scope_restarts_no_task_and_keeps_the_copy_in_use() {
 #[test]
 fn volume_of_an_image_holds_its_slot_under_the_rules_of_compose() {
     let mut rig = Rig::new(2);
-    let (db, plain) =
-        (rig.service("db", 1, &[], compose_rules), rig.service("plain", 1, &[], |_| {}));
+    let db = rig.service("db", 1, &[], compose_rules);
+    let plain = rig.service("plain", 1, &[], |_| {});
     rig.world.settle();
     let declare = |rig: &mut Rig, service| {
         let task = rig.world.wanted_in(service, 1);

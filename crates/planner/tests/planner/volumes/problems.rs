@@ -61,7 +61,8 @@ fn stale_copy_is_listed_with_its_date_and_the_command_that_left_it() {
         ("standby copy until failover", |rig| _ = replace(rig, Failover, false)),
         ("replaced by reset", |rig| rig.world.change(Change::ResetVolume(rig.id("pg")))),
         ("replaced by adopt", |rig| {
-            let (volume, node) = (rig.id("pg"), rig.nodes[1]);
+            let volume = rig.id("pg");
+            let node = rig.nodes[1];
             rig.world.change(Change::AdoptVolume { volume, node, name: "archive".to_owned() });
         }),
     ];

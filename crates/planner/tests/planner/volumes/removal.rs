@@ -39,7 +39,8 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
     let adopted: Setup = |rig, db| {
         rig.world.scale(db, 0);
         rig.run();
-        let (volume, node) = (rig.id("pg"), rig.nodes[0]);
+        let volume = rig.id("pg");
+        let node = rig.nodes[0];
         rig.world.change(Change::AdoptVolume { volume, node, name: "dump".to_owned() });
     };
     let rejoined: Setup = |rig, db| {
@@ -85,7 +86,8 @@ fn prune_spares_referenced_volumes_and_stale_copies() {
         rig.run();
         setup(&mut rig, db);
         rig.run();
-        let (view, node) = (rig.world.view(), rig.nodes[node]);
+        let view = rig.world.view();
+        let node = rig.nodes[node];
         let copy = rig.disks[&node].get(name).cloned().unwrap_or_else(|| plain(name));
 
         let found = [Removal::Prune, Removal::Named].map(|removal| {

@@ -74,7 +74,8 @@ fn lineage_survives_a_move_and_a_restore_but_no_reset() {
 
 #[test]
 fn only_the_label_of_an_admin_shortens_the_retention_of_a_group() {
-    let (short, long) = (Retention { last: 1, ..Retention::ALL }, Retention::default());
+    let short = Retention { last: 1, ..Retention::ALL };
+    let long = Retention::default();
     // The leader's rollbacks have no origin.
     for (is_deployer, expected) in [(Some(false), short), (Some(true), long), (None, long)] {
         let (rig, _) = saved();

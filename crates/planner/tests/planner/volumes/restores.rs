@@ -340,7 +340,8 @@ fn node_that_returns_confirms_the_end_of_its_orphaned_task() {
 #[test]
 fn failover_stops_no_task_if_the_standby_node_refuses() {
     let (mut rig, db, _) = saved(0);
-    let (task, node) = (rig.world.wanted_in(db, 1).id, rig.nodes[1]);
+    let task = rig.world.wanted_in(db, 1).id;
+    let node = rig.nodes[1];
     rig.world.stop(rig.nodes[0], StopNotice::Daemon);
     replace(&mut rig, Failover, true).expect("it is accepted");
     rig.run();

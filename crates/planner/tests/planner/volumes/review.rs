@@ -25,7 +25,8 @@ fn rig() -> (Rig, ServiceId, ServiceSpec) {
 /// The reviews of an edit as an update of `db`, and as a new service.
 fn reviews(edit: impl Fn(&mut ServiceSpec)) -> [Result<VolumeReview, String>; 2] {
     let (rig, db, old) = rig();
-    let (view, mut new) = (rig.world.view(), old.clone());
+    let view = rig.world.view();
+    let mut new = old.clone();
     edit(&mut new);
     swarm_types::labels::derive(&mut new);
     [review_volumes(&view, db, Some(&old), &new), review_volumes(&view, ServiceId::MAX, None, &new)]

@@ -60,7 +60,8 @@ fn review(
 #[test]
 fn review_guards_the_kept_members_before_and_after_a_scale_down_and_a_removal() {
     let (mut rig, db) = members();
-    let (homes, spec) = (rig.nodes_of(db), rig.world.view().service(&db).unwrap().spec.clone());
+    let homes = rig.nodes_of(db);
+    let spec = rig.world.view().service(&db).unwrap().spec.clone();
     let warnings = |rig: &Rig| {
         assert_has(&review(rig, db, &spec, homes[2]).unwrap_err(), "the data of volume pg3");
         review(rig, db, &spec, homes[0]).unwrap().concat()
@@ -85,7 +86,8 @@ fn review_guards_the_anonymous_volume_of_a_slot_after_a_gap() {
     let mut rig = Rig::new(3);
     let db = rig.service("db", 3, &[""], compose_rules);
     rig.run();
-    let (homes, spec) = (rig.nodes_of(db), rig.world.view().service(&db).unwrap().spec.clone());
+    let homes = rig.nodes_of(db);
+    let spec = rig.world.view().service(&db).unwrap().spec.clone();
     make_unhealthy(&mut rig, db, 1);
     rig.world.scale(db, 2);
     rig.run();
@@ -101,7 +103,9 @@ fn folder_on_the_node_of_a_retired_member_is_refused() {
     let retired = rig.nodes_of(db)[0];
     let add_folder = |spec: &mut ServiceSpec| {
         compose_rules(spec);
-        let (kind, source, target) = (MountKind::Bind, "/srv/files".into(), "/files".into());
+        let kind = MountKind::Bind;
+        let source = "/srv/files".into();
+        let target = "/files".into();
         mounts_of(spec).push(Mount { kind, source, target, ..Mount::default() });
     };
     make_unhealthy(&mut rig, db, 1);
@@ -111,7 +115,8 @@ fn folder_on_the_node_of_a_retired_member_is_refused() {
         constrain(spec, retired);
     });
     rig.run();
-    let (view, policy) = (&rig.world.view(), &ConflictPolicy::default());
+    let view = &rig.world.view();
+    let policy = &ConflictPolicy::default();
     let cx = AdmissionContext { view, caller: &Caller::local_admin(), policy, now: rig.world.now };
     let stored = view.service(&db).unwrap();
     let mut spec = stored.spec.clone();

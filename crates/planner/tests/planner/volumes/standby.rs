@@ -27,7 +27,8 @@ const EVENTS: [(&str, Event, &str); 5] = [
     (
         "adopt",
         |rig| {
-            let (volume, node) = (rig.id("wal"), rig.nodes[0]);
+            let volume = rig.id("wal");
+            let node = rig.nodes[0];
             rig.world.change(Change::AdoptVolume { volume, node, name: "wal".to_owned() });
         },
         "volume wal shares services with pg",
@@ -223,7 +224,8 @@ fn standby_rounds_go_on_beside_operations_that_keep_the_current_copy() {
         let mut rig = replicated();
         rig.label("pg", STANDBY_LABEL, "1m").expect("it is valid");
         rig.start(kind, "wal", None, |it| it.new_volume = "new".into()).expect("accepted");
-        let (slow, node) = (rig.operation("wal").id, rig.nodes[0]);
+        let slow = rig.operation("wal").id;
+        let node = rig.nodes[0];
 
         for _ in 0..3 {
             rig.wait(60 * SECOND);

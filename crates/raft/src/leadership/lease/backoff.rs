@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn the_lease_halves_after_each_stable_period() {
-        let (start, mut backoff) = (Instant::now(), Backoff::default());
+        let start = Instant::now();
+        let mut backoff = Backoff::default();
         backoff.inherit(Some(8 * BASE), start);
 
         let leases = [0, 1, 2, 3].map(|periods| backoff.lease(start + periods * STABLE + SECOND));

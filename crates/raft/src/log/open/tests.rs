@@ -16,7 +16,8 @@ use crate::types::LeaderId;
 static LARGE: [u8; 60_000] = [7; 60_000];
 
 fn store(dir: &Path) -> StoreOptions {
-    let (disk, fault) = (Disk::default(), Fault::default());
+    let disk = Disk::default();
+    let fault = Fault::default();
     StoreOptions { dir: dir.join("raft"), disk, sealer: sealer(), fault }
 }
 
@@ -169,7 +170,8 @@ fn closing_waits_until_the_file_is_unlocked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_write_ahead_log_restores_unsynced_entries_of_sled() {
     let home = tempfile::tempdir().unwrap();
-    let (dir, before) = (home.path().join("now"), home.path().join("before"));
+    let dir = home.path().join("now");
+    let before = home.path().join("before");
     std::fs::create_dir(&dir).unwrap();
     let raft = found(options(&dir)).await;
     let tree = store(&dir).tree();

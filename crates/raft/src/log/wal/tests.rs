@@ -92,7 +92,8 @@ fn an_unreadable_page_loses_nothing() {
 #[test]
 fn unreadable_pages_in_both_halves_are_an_error() {
     let (_dir, path, ..) = wal(6);
-    let (first, last) = (6 * PAGE, HALF + 7 * PAGE);
+    let first = 6 * PAGE;
+    let last = HALF + 7 * PAGE;
     let all = (0..2 * HALF).step_by(PAGE).collect();
     // One of the two pages of the last record in each half; both pages in both halves; all pages.
     for pages in [vec![first, last], vec![first, first + PAGE, last - PAGE, last], all] {
@@ -113,7 +114,8 @@ fn a_cut_missing_or_doubly_damaged_file_is_refused() {
         refused.to_string()
     };
     let mut bytes = after.clone();
-    (bytes[PAGE + 50], bytes[HALF + PAGE + 50]) = (0xff, 0xff);
+    bytes[PAGE + 50] = 0xff;
+    bytes[HALF + PAGE + 50] = 0xff;
     fs::write(&path, bytes).unwrap();
     assert!(refused().contains("record 2 is damaged"));
     fs::write(&path, &after[..HALF]).unwrap();

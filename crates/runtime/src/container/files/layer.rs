@@ -38,7 +38,9 @@ impl Runtime {
         let after = self.own_files(layers.read_only()).await?;
         let blob = BlobWriter::new(&self.link, &self.options).await?;
         on_thread("write the layer of a container", move |caller| {
-            let (before, after, mut blob) = (before, after, blob);
+            let before = before;
+            let after = after;
+            let mut blob = blob;
             let tar = caller.watch(&mut blob);
             let mut packer = Packer::new(BufWriter::with_capacity(PIECE, tar));
             let top = |root: &Top| root.0.try_clone();
@@ -54,7 +56,8 @@ impl Runtime {
     /// Unpacks a tar of [`Self::pack_layer`] into a new snapshot. It is not for other layers, which may rely
     /// on the directories and files below them.
     pub(crate) async fn unpack_layer(&self, tar: File, snapshot: Layers) -> Result<(), Error> {
-        let (upper, disks) = (upper_directory(&snapshot)?, self.reserves());
+        let upper = upper_directory(&snapshot)?;
+        let disks = self.reserves();
         on_thread("unpack the layer of a container", move |caller| {
             let top = Top(File::open(upper)?.into());
             let unpacker =
@@ -101,7 +104,8 @@ impl Level {
             }
         }
         let changed = self.written.as_ref().map(names).transpose()?.unwrap_or(present);
-        (self.path, self.changed) = (path, changed.into_iter());
+        self.path = path;
+        self.changed = changed.into_iter();
         Ok(self)
     }
 
@@ -128,7 +132,8 @@ pub(super) fn pack(packer: &mut Packer<impl Write>, top: Level) -> io::Result<()
         };
         // A name of the upper directory that the container does not see is a whiteout of overlayfs.
         let Some(file) = open(&level.after, &name, OFlags::empty())? else { continue };
-        let (stat, mut path) = (fstat(&file)?, [&level.path[..], name.to_bytes()].concat());
+        let stat = fstat(&file)?;
+        let mut path = [&level.path[..], name.to_bytes()].concat();
         let kind = FileType::from_raw_mode(stat.st_mode);
         let is_blank =
             kind == FileType::Symlink || kind != FileType::Directory && stat.st_size == 0;

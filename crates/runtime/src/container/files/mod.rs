@@ -139,7 +139,8 @@ impl Runtime {
         path: &'a str,
     ) -> BoxFuture<'a, Result<FileStat, Error>> {
         Box::pin(async move {
-            let (root, copy_path) = (self.root(id).await?, CopyPath::read(path));
+            let root = self.root(id).await?;
+            let copy_path = CopyPath::read(path);
             let missing = missing(path);
             let look =
                 move |_: &Path| copy_path.look(&root.top).map(|(stat, _)| stat).map_err(missing);
@@ -158,7 +159,8 @@ impl Runtime {
         path: &'a str,
     ) -> BoxFuture<'a, Result<(FileStat, FileArchive), Error>> {
         Box::pin(async move {
-            let (root, copy_path) = (self.root(id).await?, CopyPath::read(path));
+            let root = self.root(id).await?;
+            let copy_path = CopyPath::read(path);
             let missing = missing(path);
             let look = move |_: &Path| {
                 let (stat, file) = copy_path.look(&root.top).map_err(missing)?;
@@ -188,7 +190,8 @@ impl Runtime {
         tar: impl AsyncRead + Send + Unpin + 'static,
     ) -> Result<(), Error> {
         const CALL: &str = "write files to a container";
-        let (root, copy_path) = (self.root(id).await?, CopyPath::read(path));
+        let root = self.root(id).await?;
+        let copy_path = CopyPath::read(path);
         let user = match how.for_user {
             true => list::spec(&self.container(id).await?)?.process().as_ref().map(|process| {
                 let user = process.user();
@@ -196,7 +199,8 @@ impl Runtime {
             }),
             false => None,
         };
-        let (missing, disks) = (missing(path), self.reserves());
+        let missing = missing(path);
+        let disks = self.reserves();
         stream::read_directly(tar, move |source| {
             let to = Path::new(&copy_path.path);
             root.top.open(to, OFlags::PATH | OFlags::DIRECTORY).map_err(missing)?;

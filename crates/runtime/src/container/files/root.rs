@@ -81,8 +81,10 @@ impl Top {
 
     /// The path of an opened file in the container.
     pub(super) fn path_of(&self, file: &OwnedFd) -> io::Result<String> {
-        let (file, top) = (readlink(proc(file), Vec::new())?, readlink(proc(&self.0), Vec::new())?);
-        let (file, top) = (OsStr::from_bytes(file.as_bytes()), OsStr::from_bytes(top.as_bytes()));
+        let file = readlink(proc(file), Vec::new())?;
+        let top = readlink(proc(&self.0), Vec::new())?;
+        let file = OsStr::from_bytes(file.as_bytes());
+        let top = OsStr::from_bytes(top.as_bytes());
         let inside = Path::new(file).strip_prefix(top).map_err(io::Error::other)?;
         Ok(Path::new("/").join(inside).to_string_lossy().into_owned())
     }
@@ -107,7 +109,8 @@ impl Runtime {
             return Ok(root);
         }
         let record = self.container(id).await?;
-        let (extension, spec) = (list::extension(&record), list::spec(&record)?);
+        let extension = list::extension(&record);
+        let spec = list::spec(&record)?;
         let layers = self.layers(id).await?;
         self.mount_subpaths(id, &extension).await?;
         let mounted = self.mounted(move |dir| {

@@ -207,7 +207,8 @@ fn copy_to_another_disk_ignores_the_reserve() {
     header.set_mtime(0);
     tar.append_data(&mut header, "small", io::empty()).unwrap();
     let disks = vec![FreeSpace::of(std::path::Path::new("/dev"), u64::MAX)];
-    let (top, owner) = (&world.top(), Some((0, 0)));
+    let top = &world.top();
+    let owner = Some((0, 0));
     let unpacker = Unpacker { top, to: "/".into(), owner, keep_kinds: false, disks };
 
     unpacker.unpack(tar.into_inner().unwrap().as_slice()).unwrap();
@@ -264,7 +265,8 @@ fn layer_has_only_the_changes_and_unpacks_to_whiteouts() {
 
     // `usr` differs, but is never read: the container has not written to it.
     assert_eq!(names(&tar), ["etc/", "etc/.wh.gone", "etc/new", "etc/.wh.old.sock", "new/", "was"]);
-    let (top, disks) = (&world.top(), Vec::new());
+    let top = &world.top();
+    let disks = Vec::new();
     let unpacker = Unpacker { top, to: "/new".into(), owner: None, keep_kinds: false, disks };
     unpacker.unpack_layer(tar.as_slice()).unwrap();
     let whiteout = fs::symlink_metadata(world.path("new/etc/gone")).unwrap();

@@ -64,8 +64,10 @@ impl Unpacker<'_> {
     /// `removed` returns the name of the file that a whiteout stands for.
     fn entries(&self, tar: impl Read, removed: fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
         // Files that are written into a directory change its time.
-        let (mut directories, mut room) = (Vec::new(), DIRECTORIES);
-        let (left, mut last_check) = (Cell::new(HEADERS), LastCheck::default());
+        let mut directories = Vec::new();
+        let mut room = DIRECTORIES;
+        let left = Cell::new(HEADERS);
+        let mut last_check = LastCheck::default();
         let mut tar = Archive::new(Bounded { tar, left: &left });
         for entry in tar.entries()? {
             let mut entry = entry?;
@@ -85,7 +87,8 @@ impl Unpacker<'_> {
             let path = self.to.join(path);
             if let Some(name) = path.file_name().and_then(|name| removed(name.as_bytes())) {
                 let parent = self.top.directory(path.parent().unwrap_or(&self.to))?;
-                let (name, kind) = (OsStr::from_bytes(name), FileType::CharacterDevice);
+                let name = OsStr::from_bytes(name);
+                let kind = FileType::CharacterDevice;
                 match mknodat(&parent, name, kind, Mode::empty(), 0) {
                     Ok(()) | Err(Errno::EXIST) => continue,
                     Err(why) => return Err(at(&path, &why.into())),
@@ -160,7 +163,8 @@ impl Unpacker<'_> {
 
     /// Returns the number of bytes.
     fn copy(&self, from: &mut impl Read, to: File) -> io::Result<u64> {
-        let (mut to, mut total) = (BufWriter::with_capacity(WRITE_BYTES, to), 0);
+        let mut to = BufWriter::with_capacity(WRITE_BYTES, to);
+        let mut total = 0;
         loop {
             let copied = io::copy(&mut from.by_ref().take(CHECK_INTERVAL), &mut to)?;
             total += copied;
@@ -215,7 +219,8 @@ impl Unpacker<'_> {
             Some(owner) => owner,
             None => (id(header.uid())?, id(header.gid())?),
         };
-        let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
+        let uid = Uid::from_raw(uid);
+        let gid = Gid::from_raw(gid);
         chownat(&file, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH)?;
         if header.entry_type() != EntryType::Symlink {
             chmod(proc(&file), Mode::from_raw_mode(header.mode()? & 0o7777))?;

@@ -42,7 +42,8 @@ impl Runtime {
             plan.binds.iter().map(|bind| (bind.path.clone(), bind.missing)).collect();
         let volumes: Vec<NewVolume> = plan.volumes.iter().map(|it| it.volume.clone()).collect();
         let filled = |it: &Use| {
-            let (volume, target) = (it.volume.name.clone(), it.filled_from.clone()?);
+            let volume = it.volume.name.clone();
+            let target = it.filled_from.clone()?;
             Some(Filling { volume, target })
         };
         let fillings: Vec<Filling> = plan.volumes.iter().filter_map(filled).collect();
@@ -60,8 +61,10 @@ impl Runtime {
             return Ok(None);
         }
         let held = self.hold_volumes(turns(&config.id, &plan.stored_volumes())).await?;
-        let (rootfs, reserve) = (rootfs.to_vec(), self.options.disk_reserve);
-        let (forbidden, events) = (plan.forbidden.clone(), self.events.clone());
+        let rootfs = rootfs.to_vec();
+        let reserve = self.options.disk_reserve;
+        let forbidden = plan.forbidden.clone();
+        let events = self.events.clone();
         let required = config.required_volumes.clone();
         let work = move |dir: &Path| {
             if let Some(name) = required.into_iter().find(|name| !dir.join(name).exists()) {
@@ -90,7 +93,8 @@ impl Runtime {
             return Ok(());
         }
         let held = self.hold_volumes(turns(id, &extension.volumes)).await?;
-        let (id, volumes) = (id.to_owned(), extension.volumes.clone());
+        let id = id.to_owned();
+        let volumes = extension.volumes.clone();
         let work = move |dir: &Path| {
             for (index, volume) in volumes.iter().enumerate() {
                 mount(dir, &volume.name)?;
@@ -153,7 +157,8 @@ impl Runtime {
                 idle.push((name, turn));
             }
         }
-        let (id, prefix) = (id.to_owned(), anonymous_prefix(id));
+        let prefix = anonymous_prefix(id);
+        let id = id.to_owned();
         let mut shared = HashMap::new();
         if used.iter().any(|it| it.name.starts_with(&prefix)) {
             shared = self.volume_users().await?;

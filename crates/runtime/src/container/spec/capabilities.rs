@@ -148,7 +148,8 @@ mod tests {
 
     fn bounding(add: &str, drop: &str) -> Option<Vec<&'static str>> {
         let words = |text: &str| text.split_whitespace().map(String::from).collect();
-        let (capability_add, capability_drop) = (words(add), words(drop));
+        let capability_add = words(add);
+        let capability_drop = words(drop);
         let config =
             ContainerConfig { capability_add, capability_drop, ..ContainerConfig::default() };
         let host = HostFeatures { last_capability: 40, ..HostFeatures::default() };

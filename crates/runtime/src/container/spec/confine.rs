@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn profile_follows_request_privileges_and_host() {
-        let (off, bare) = (None, Some(""));
+        let off = None;
+        let bare = Some("");
         let full = Some("swarm-default (enforce)\nmine (enforce)\n");
         for (wanted, privileged, loaded, expected) in [
             ("", false, off, Some("")),

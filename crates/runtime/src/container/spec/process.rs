@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn a_command_replaces_the_entry_point_and_arguments_the_command() {
         let run = |command: &str, arguments: &str| {
-            let (command, args) = (words(command), words(arguments));
+            let command = words(command);
+            let args = words(arguments);
             let config = ContainerConfig { command, args, ..ContainerConfig::default() };
             super::args(&config, &image()).unwrap().join(" ")
         };
@@ -111,7 +112,8 @@ mod tests {
     #[test]
     fn dropped_entry_point_leaves_the_arguments_or_the_command_of_the_image() {
         for (arguments, expected) in [("", "cmd"), ("x y", "x y")] {
-            let (command, args) = (vec![String::new()], words(arguments));
+            let command = vec![String::new()];
+            let args = words(arguments);
             let config =
                 ContainerConfig { command, args, drops_entrypoint: true, ..Default::default() };
             assert_eq!(super::args(&config, &image()).unwrap(), words(expected));
@@ -128,7 +130,8 @@ mod tests {
 
     #[test]
     fn later_variables_win_and_a_bare_key_removes() {
-        let (hostname, env) = (Some("h".into()), words("A=3 B C=4 D"));
+        let hostname = Some("h".into());
+        let env = words("A=3 B C=4 D");
         let config = ContainerConfig { hostname, env, ..ContainerConfig::default() };
         let plain = super::env(&config, &image(), "host");
         let terminal = super::env(&ContainerConfig { tty: true, ..config }, &image(), "host");

@@ -23,7 +23,8 @@ pub(super) fn with_parts<T>(
     host: &HostFeatures,
     act: impl FnOnce(&Parts<'_>) -> T,
 ) -> T {
-    let (cgroup, init) = (Path::new("/swarm/x"), Path::new("/nowhere/tini-static"));
+    let cgroup = Path::new("/swarm/x");
+    let init = Path::new("/nowhere/tini-static");
     let identity = &Identity::default();
     act(&Parts { config, image, identity, cgroup, init, mounts, host })
 }
@@ -54,7 +55,8 @@ fn only_root_holds_capabilities_and_never_all() {
         spec["process"]["capabilities"][set].as_array().map_or(0, Vec::len)
     };
 
-    let (root, user) = (built(&config, 0), built(&config, 1000));
+    let root = built(&config, 0);
+    let user = built(&config, 1000);
 
     assert_eq!(held(&root, "effective"), 14);
     assert_eq!(held(&user, "effective"), 0);

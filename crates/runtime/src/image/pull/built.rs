@@ -152,7 +152,8 @@ impl Store<'_> {
     }
 
     async fn name_built(&self, found: &Found, names: &[String], origin: &str) -> Result<(), Error> {
-        let (layers, diff_ids) = (&found.manifest.layers, &found.config.rootfs.diff_ids);
+        let layers = &found.manifest.layers;
+        let diff_ids = &found.config.rootfs.diff_ids;
         let Document { media_type, digest, bytes } = &found.document;
         let documents = async {
             let config = &found.manifest.config.digest;

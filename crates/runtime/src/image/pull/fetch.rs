@@ -108,7 +108,8 @@ impl Store<'_> {
         have: u64,
     ) -> Result<(), Error> {
         let Descriptor { digest, size, .. } = report.layer;
-        let (labels, size) = (Labels::new(), *size);
+        let labels = Labels::new();
+        let size = *size;
         let upload = Upload { digest, size, labels: &labels };
         if have > size {
             return Err(longer(digest, size).into());

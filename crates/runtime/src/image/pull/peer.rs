@@ -85,7 +85,8 @@ impl Store<'_> {
         held: &HeldImage,
         source: BlobSource<'_>,
     ) -> Result<(), Error> {
-        let (layers, diff_ids) = (&found.manifest.layers, &found.config.rootfs.diff_ids);
+        let layers = &found.manifest.layers;
+        let diff_ids = &found.config.rootfs.diff_ids;
         let mut copies = BTreeMap::new();
         for layer in layers {
             Compression::of_media_type(&layer.media_type)?;
@@ -98,8 +99,8 @@ impl Store<'_> {
             copied?;
         }
         self.unpack(layers, diff_ids).await?;
-        let (config, Document { media_type, digest, bytes }) =
-            (&found.manifest.config.digest, &found.document);
+        let config = &found.manifest.config.digest;
+        let Document { media_type, digest, bytes } = &found.document;
         self.document(config, &found.config_bytes, &self.config_labels(diff_ids)).await?;
         self.keep_origin(found, held.is_public).await?;
         let digests: Vec<&str> = layers.iter().map(|layer| layer.digest.as_str()).collect();
@@ -136,7 +137,8 @@ pub(super) async fn resolve(
     origin: &str,
     platform: &Platform,
 ) -> Result<Found, Error> {
-    let (mut digest, mut indexes) = (origin.to_owned(), Vec::new());
+    let mut digest = origin.to_owned();
+    let mut indexes = Vec::new();
     for _ in 0..DEPTH {
         let document = typed(&digest, &small(source, &digest).await?)?;
         if MANIFESTS.contains(&document.media_type.as_str()) {
@@ -167,7 +169,8 @@ fn typed(digest: &str, bytes: &[u8]) -> Result<Document, RegistryError> {
 
 /// A document, checked against its digest.
 async fn small(source: BlobSource<'_>, digest: &str) -> Result<Vec<u8>, Error> {
-    let (mut reader, mut bytes) = (open(source, digest, MAX_DOCUMENT_BYTES), Vec::new());
+    let mut reader = open(source, digest, MAX_DOCUMENT_BYTES);
+    let mut bytes = Vec::new();
     let read = tokio::time::timeout(RPC_TIMEOUT, reader.read_to_end(&mut bytes)).await;
     let late = |_| Error::TimedOut { call: "read a document of a peer", waited: RPC_TIMEOUT };
     read.map_err(late)?.map_err(Error::io("read a document of a peer"))?;
@@ -196,7 +199,8 @@ mod tests {
             r#"{{"schemaVersion":2,"manifests":[{{"digest":"{}","size":1}}]}}"#,
             digest(&manifest)
         );
-        let (origin, blobs) = (digest(&index), [index, manifest, config]);
+        let origin = digest(&index);
+        let blobs = [index, manifest, config];
         for forged in [None, Some(0), Some(1), Some(2)] {
             let source = |wanted: &str| -> BlobStream {
                 let at = blobs.iter().position(|it| digest(it) == wanted).unwrap();

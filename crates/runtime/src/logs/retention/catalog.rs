@@ -138,7 +138,8 @@ impl Catalog {
         if record.retained.is_some() {
             return Ok(());
         }
-        let (_files, dir) = (lock(&self.gaps), self.root.join(id));
+        let _files = lock(&self.gaps);
+        let dir = self.root.join(id);
         let extent = remove_files_of_writer(&dir).and_then(|()| measure(&dir));
         match extent.ok().filter(|it| it.ended_ns > i64::MIN) {
             Some(extent) => self.set_extent(id, extent),
@@ -196,7 +197,8 @@ impl Catalog {
 
     /// Cuts a retained log to `bytes`. A log that cannot be cut is deleted, and leaves a gap.
     fn shrink(&self, id: &str, bytes: u64) -> io::Result<()> {
-        let (mut gaps, dir) = (lock(&self.gaps), self.root.join(id));
+        let mut gaps = lock(&self.gaps);
+        let dir = self.root.join(id);
         let Some(Record { origin, created_ns, retained: Some(extent), .. }) = self.get(id) else {
             return Ok(());
         };
@@ -209,7 +211,8 @@ impl Catalog {
         let mut gap = LogGap { owner: origin.owner, from_ns: created_ns, to_ns: extent.ended_ns };
         if let Some(index) = gaps.iter().position(|it| it.owner == gap.owner) {
             let known = gaps.remove(index);
-            (gap.from_ns, gap.to_ns) = (gap.from_ns.min(known.from_ns), gap.to_ns.max(known.to_ns));
+            gap.from_ns = gap.from_ns.min(known.from_ns);
+            gap.to_ns = gap.to_ns.max(known.to_ns);
         }
         gaps.push(gap);
         gaps.sort_by_key(|gap| Reverse(gap.to_ns));

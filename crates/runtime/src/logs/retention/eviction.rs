@@ -48,7 +48,8 @@ pub(super) fn plan<'a>(
 ) -> BTreeMap<String, u64> {
     let floor = (limit / MAX_LOGS).max(1);
     let total = logs.clone().map(|log| log.bytes.max(floor)).fold(0, u64::saturating_add);
-    let (mut excess, mut targets) = (total.saturating_sub(limit).max(shortage), BTreeMap::new());
+    let mut excess = total.saturating_sub(limit).max(shortage);
+    let mut targets = BTreeMap::new();
     if excess == 0 {
         return targets;
     }
@@ -61,7 +62,8 @@ pub(super) fn plan<'a>(
     for log in logs {
         // A service without a stack counts as a stack of its own.
         let key = (log.stack, log.stack.is_empty().then_some(log.service));
-        let (stack, bytes) = (stacks.entry(key).or_default(), log.bytes.max(floor));
+        let stack = stacks.entry(key).or_default();
+        let bytes = log.bytes.max(floor);
         let service = stack.parts.entry(log.service).or_default();
         stack.bytes += bytes;
         service.bytes += bytes;

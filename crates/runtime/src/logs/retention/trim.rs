@@ -64,7 +64,8 @@ fn keep_from(dir: &Path, segment: u32, offset: u64) -> io::Result<()> {
     let from = first.map(|it| it.offset).filter(|it| *it > START).ok_or(io::ErrorKind::NotFound)?;
     entries.retain(|entry| entry.offset >= from);
     let path = dir::segment(dir, segment);
-    let (mut old, mut new) = (File::open(&path)?, tempfile::NamedTempFile::new_in(dir)?);
+    let mut old = File::open(&path)?;
+    let mut new = tempfile::NamedTempFile::new_in(dir)?;
     old.seek(SeekFrom::Start(from))?;
     new.write_all(&MAGIC)?;
     io::copy(&mut old, new.as_file_mut())?;

@@ -73,7 +73,8 @@ fn target(response: &Response, method: &Method) -> Option<Url> {
         301..=303 => *method == Method::GET || *method == Method::HEAD,
         _ => false,
     };
-    let (from, location) = (response.url(), response.headers().get(LOCATION)?);
+    let from = response.url();
+    let location = response.headers().get(LOCATION)?;
     let to = from.join(location.to_str().ok()?).ok()?;
     let is_safe = to.scheme() == "https" || (to.scheme(), from.scheme()) == ("http", "http");
     (keeps_method && is_safe && to.origin() != from.origin()).then_some(to)

@@ -14,7 +14,8 @@ const MAX_ERROR_CHARS: usize = 300;
 impl RegistryHost {
     pub(super) async fn refusal(&self, path: &str, response: Response) -> RegistryError {
         let status = response.status();
-        let (host, what) = (self.endpoint.url.clone(), named(path));
+        let host = self.endpoint.url.clone();
+        let what = named(path);
         let wait = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
         let wait = wait.and_then(|value| value.trim().parse().ok()).map(Duration::from_secs);
         let body = bounded(response, MAX_RESPONSE_BYTES, path).await.unwrap_or_default();

@@ -16,7 +16,8 @@ fn copied(from: &Path, to: &Path) {
 
 fn world() -> (tempfile::TempDir, std::path::PathBuf, std::path::PathBuf) {
     let dir = tempfile::tempdir().unwrap();
-    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+    let from = dir.path().join("from");
+    let to = dir.path().join("to");
     fs::create_dir(&from).unwrap();
     fs::create_dir(&to).unwrap();
     (dir, from, to)

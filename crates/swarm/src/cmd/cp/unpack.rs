@@ -71,7 +71,8 @@ impl Unpacker<'_> {
     }
 
     fn write(&mut self, path: &Path, entry: &mut Entry<'_, impl Read>) -> anyhow::Result<()> {
-        let (parts, kind) = (self.parts(path)?, entry.header().entry_type());
+        let parts = self.parts(path)?;
+        let kind = entry.header().entry_type();
         let Some((name, parent)) = parts.split_last() else {
             ensure!(kind.is_dir(), "expected a folder");
             return Ok(());

@@ -30,7 +30,8 @@ pub(super) async fn check(options: &Options, out: &mut Printer) -> anyhow::Resul
 
 /// Prints what was removed, even if a later step fails.
 pub(super) async fn purge(options: &Options, out: &mut Printer) -> anyhow::Result<()> {
-    let (mut written, mut nothing) = (Ok(()), true);
+    let mut written = Ok(());
+    let mut nothing = true;
     let purged = swarm_node::purge(options, |met| {
         nothing = false;
         if written.is_ok() {

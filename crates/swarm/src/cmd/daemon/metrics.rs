@@ -159,8 +159,8 @@ mod tests {
             for _ in 0..=MAX_CONNECTIONS {
                 silent.push(TcpStream::connect(address).await.unwrap());
             }
-            let (mut stream, mut answer) =
-                (TcpStream::connect(address).await.unwrap(), String::new());
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            let mut answer = String::new();
             stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
             stream.read_to_string(&mut answer).await.unwrap();
             (answer, silent[0].read(&mut [0]).await.unwrap())

@@ -36,7 +36,9 @@ pub(crate) async fn run(
     let Command::Load(Load { file }) = command;
     // Open the file once, so that a missing file is reported once and not for every node.
     open(&file).await?;
-    let (mut loads, mut loaded, mut failed) = (JoinSet::new(), Vec::new(), Vec::new());
+    let mut loads = JoinSet::new();
+    let mut loaded = Vec::new();
+    let mut failed = Vec::new();
     for node in cluster.status()? {
         if node.state == NodeState::Paused {
             // The process of a paused node accepts the connection but never answers.

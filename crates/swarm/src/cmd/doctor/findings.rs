@@ -48,7 +48,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let clock = common_clock(facts);
     for node in &facts.nodes {
         let mut add = |is_fault, problem: String, fix: &str| {
-            let (nodes, fix) = (vec![node.name.clone()], fix.to_owned());
+            let nodes = vec![node.name.clone()];
+            let fix = fix.to_owned();
             found.push(Finding { is_fault, nodes, problem, fix });
         };
         if let Some(check) = answer(node, facts, &mut add) {

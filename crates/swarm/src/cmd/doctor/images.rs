@@ -8,7 +8,8 @@ use crate::view::short_name;
 
 /// A fault for an image without a copy, and a warning for a single copy in a cluster of several `nodes`.
 pub(super) fn finding(copies: &ImageCopies, nodes: usize) -> Option<Finding> {
-    let (image, services) = (short_name(&copies.image), copies.services.join(", "));
+    let image = short_name(&copies.image);
+    let services = copies.services.join(", ");
     match copies.nodes.len() {
         0 => Some(Finding {
             is_fault: true,

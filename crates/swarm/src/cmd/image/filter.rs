@@ -19,7 +19,8 @@ pub(super) fn matching(
     let dangling = filters.flag("dangling")?.unwrap_or(false);
     let before = filters.values("before").map(|it| made(images, it)).collect::<Result<Vec<_>, _>>();
     let since = filters.values("since").map(|it| made(images, it)).collect::<Result<Vec<_>, _>>();
-    let (before, since) = (before?, since?);
+    let before = before?;
+    let since = since?;
     let references = filters.globs("reference")?;
     let names = Patterns::globs(name.as_slice());
     let names = names.map_err(|name| anyhow::anyhow!("syntax error in pattern {name:?}"))?;

@@ -22,7 +22,8 @@ pub(crate) struct Inspect {
 
 pub(crate) async fn run(args: Inspect, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let images = client.images().await?;
-    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
     for name in &args.images {
         match filter::named(&images, name) {
             Ok(image) => found.push(view(client, image, &images).await?),

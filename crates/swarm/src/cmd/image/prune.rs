@@ -44,7 +44,8 @@ pub(crate) async fn run(args: Prune, client: &Client, out: &mut Printer) -> anyh
             && filters.prunes(&it.labels)
             && until.is_none_or(|until| it.created_at_ns.unwrap_or(0) < until.0)
     });
-    let (mut failed, mut freed) = (Vec::new(), 0);
+    let mut failed = Vec::new();
+    let mut freed = 0;
     for image in &images {
         match client.remove_image(&image.name, ImageRemoval::Careful).await {
             Ok(removed) => {

@@ -56,7 +56,8 @@ pub(super) fn show(layers: &mut Vec<PullProgress>, step: PullProgress, out: &mut
 
 /// Formats the progress of a layer. `width` is that of the terminal, if there is one.
 fn line(layer: &PullProgress, width: Option<u16>) -> String {
-    let (done, total) = (layer.done_bytes, layer.total_bytes);
+    let done = layer.done_bytes;
+    let total = layer.total_bytes;
     let phase = match layer.phase() {
         Phase::Waiting | Phase::Unspecified => "Waiting".to_owned(),
         Phase::Downloading | Phase::Uploading => {

@@ -104,7 +104,8 @@ pub(crate) async fn run(
         let deployed = Deployed::new(&found, &answers.services, &specs);
         check::warn_of_lost_labels(&found, &target.nodes, out);
         // Stacks whose dry run is complete only when the nodes have their labels.
-        let (mut ports, mut constrained) = (Vec::new(), Vec::new());
+        let mut ports = Vec::new();
+        let mut constrained = Vec::new();
         if args.apply {
             for stack in &stacks {
                 let held = deployed.ports_of_docker(&found, &check::specs(stack), &target.nodes);

@@ -21,7 +21,8 @@ const MAX_NAMED: usize = 5;
 /// Returns when the tasks of the node have ended. Fails as soon as a replacement has failed, because the
 /// drain may then never end.
 pub(super) async fn wait(id: NodeId, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let (started, consistency) = (Instant::now(), Consistency::Linearizable);
+    let started = Instant::now();
+    let consistency = Consistency::Linearizable;
     let list = async |filter: TaskFilter| {
         let tasks = client.tasks(&filter, consistency).await;
         tasks.map(|answer| answer.value).context("cannot follow the drain, which continues")

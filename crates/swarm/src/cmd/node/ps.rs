@@ -16,7 +16,8 @@ pub(crate) struct Ps {
 }
 
 pub(crate) async fn run(args: Ps, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
     for name in &args.nodes {
         match client.node(name, args.display.read.consistency()).await {
             Ok(node) => found.push(node.value.id),

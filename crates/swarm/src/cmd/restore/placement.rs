@@ -25,10 +25,12 @@ pub(super) async fn prepare(client: &Client, out: &mut Printer) -> anyhow::Resul
     let nodes = client.nodes(Linearizable).await?.value;
     let here = nodes.iter().find(|it| info.node == Some(it.id)).context("this node was removed")?;
     let volumes = client.cluster_volumes(Linearizable).await?.value;
-    let (mut unmet, mut guards) = (Vec::new(), Vec::new());
+    let mut unmet = Vec::new();
+    let mut guards = Vec::new();
     for row in client.services(Linearizable).await?.value {
         let spec = &row.service.spec;
-        let (name, texts) = (&spec.annotations.name, &spec.task.placement.constraints);
+        let name = &spec.annotations.name;
+        let texts = &spec.task.placement.constraints;
         let parse = |text: &String| text.parse::<Constraint>().ok();
         let unsaved = unsaved_data(spec, &volumes).join(", ");
         if !unsaved.is_empty() {

@@ -61,13 +61,15 @@ pub(super) async fn wait(client: &Client, out: &mut Printer) -> anyhow::Result<(
 
 async fn settle(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> {
     let start = Instant::now();
-    let (mut last_busy, mut failing) = (start, Duration::ZERO);
+    let mut last_busy = start;
+    let mut failing = Duration::ZERO;
     loop {
         let late = late_services(client).await?;
         match late.iter().map(|(delay, _)| *delay).max() {
             None | Some(Delay::Reduced | Delay::Blocked) => {}
             Some(Delay::Failing) => {
-                (last_busy, failing) = (Instant::now(), failing + POLL_INTERVAL)
+                last_busy = Instant::now();
+                failing += POLL_INTERVAL;
             }
             Some(Delay::Starting) => last_busy = Instant::now(),
         }
@@ -89,7 +91,8 @@ async fn late_services(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> 
         nodes.iter().any(|it| connected.contains(&it.id) && it.status.state == NodeState::Ready);
     let tasks = client.tasks(&TaskFilter::default(), Linearizable).await?.value;
     let volumes = client.cluster_volumes(Linearizable).await?.value;
-    let (problems, mut late) = (client.problems().await?, Vec::new());
+    let problems = client.problems().await?;
+    let mut late = Vec::new();
     for row in client.services(Linearizable).await?.value {
         let name = &row.service.spec.annotations.name;
         let find = |kind| problems.iter().find(|it| it.kind == kind && it.object == *name);

@@ -54,7 +54,8 @@ pub(super) async fn restore(
 ) -> anyhow::Result<()> {
     let volumes = client.cluster_volumes(Linearizable).await?.value;
     let written_at = system_time(point.written_at.wall(client.cluster().await?.clock_ahead));
-    let (mut saved, mut failed) = (Vec::new(), Vec::new());
+    let mut saved = Vec::new();
+    let mut failed = Vec::new();
     let catalog = root.cluster().catalog(&newest.id).await.map(|it| it.volumes);
     let catalog = catalog.unwrap_or_else(|error| {
         failed.push(format!("the list of newer volumes: {error}; {RETRY}"));
@@ -186,8 +187,10 @@ async fn restore_one(
     check_origin(volume, snapshot, recorded)?.iter().for_each(|warning| out.warn(warning));
     out.note(format_args!("Restoring volume {name} from {}.", describe(snapshot)));
     let mut operation = VolumeOperation::new(OperationKind::Restore, name);
-    (operation.node, operation.force) = (Some(point.node), true);
-    (operation.snapshot, operation.stack) = (snapshot.id.clone(), snapshot.stack.clone());
+    operation.node = Some(point.node);
+    operation.force = true;
+    operation.snapshot = snapshot.id.clone();
+    operation.stack = snapshot.stack.clone();
     match run(&operation, client, out).await {
         Err(error) if !error.is::<Exit>() => anyhow::bail!("{error:#}; {RETRY}"),
         ended => ended?,
@@ -210,7 +213,8 @@ fn check_origin(
     recorded: Option<(&str, u64)>,
 ) -> anyhow::Result<Option<String>> {
     let differs = recorded.is_some_and(|it| it != (chosen.volume.as_str(), chosen.lineage));
-    let (origin, cause) = (chosen.origin(), "was reset, replaced or created again");
+    let origin = chosen.origin();
+    let cause = "was reset, replaced or created again";
     let advice = format!(
         "choose one of `swarm volume snapshots {name}`, and run `swarm volume restore --force \
          --node self --snapshot ID {name}`"
@@ -316,7 +320,8 @@ fn surviving_copy(
     nodes: &[Node],
     holder: Option<NodeId>,
 ) -> Option<String> {
-    let (name, connected) = (listed.volume.name(), || nodes.iter().filter(|it| has_reported(it)));
+    let name = listed.volume.name();
+    let connected = || nodes.iter().filter(|it| has_reported(it));
     let holders = || connected().filter(|it| it.volume(name).is_some() || holder == Some(it.id));
     if let Some(node) = holders().find(|it| listed.volume.node == Some(it.id)) {
         return Some(format!("its node {} is back", node.description.hostname));

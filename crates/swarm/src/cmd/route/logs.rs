@@ -33,14 +33,16 @@ pub(crate) struct Logs {
 }
 
 pub(super) async fn run(args: Logs, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let (stack, now) = (args.stack.unwrap_or_default(), Timestamp::now());
+    let stack = args.stack.unwrap_or_default();
+    let now = Timestamp::now();
     let past = AccessLogRequest {
         stack: stack.clone(),
         follow: false,
         since_ns: args.since.map(|it| it.at(now).0),
         until_ns: args.until.map(|it| it.at(now).0).or(args.follow.then_some(now.0)),
     };
-    let (mut last, mut count) = (BTreeMap::new(), 0);
+    let mut last = BTreeMap::new();
+    let mut count = 0;
     let is_complete = read(past, client, out, |node, entry, _| {
         last.insert((entry.at_ns, count), (node.to_owned(), entry));
         count += 1;
@@ -76,7 +78,8 @@ async fn read(
     out: &mut Printer,
     mut each: impl FnMut(&str, AccessLogEntry, &mut Printer) -> anyhow::Result<()>,
 ) -> anyhow::Result<bool> {
-    let (mut log, mut is_complete) = (client.access_log(request).await?, true);
+    let mut log = client.access_log(request).await?;
+    let mut is_complete = true;
     while let Some(part) = log.try_next().await? {
         if !part.failure.is_empty() {
             let place = if part.node.is_empty() { "" } else { " to node " };

@@ -85,7 +85,8 @@ async fn ready(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<TaskId> {
-    let (since, mut last_status) = (Instant::now(), String::new());
+    let since = Instant::now();
+    let mut last_status = String::new();
     let filter = TaskFilter { services: vec![job], ..TaskFilter::default() };
     loop {
         let tasks = client.tasks(&filter, Consistency::Stale).await;

@@ -45,7 +45,8 @@ fn job(
     process: &ProcessOptions,
     streams: &Streams,
 ) -> anyhow::Result<ServiceSpec> {
-    let (name, labels) = (&service.annotations.name, &service.annotations.labels);
+    let name = &service.annotations.name;
+    let labels = &service.annotations.labels;
     // A task finds the names of its own stack first. Other labels could bring it traffic of the service.
     // Without the label of its rights, a mounted socket would be an admin's.
     let is_kept = |key: &String| [container_api::LABEL, ENV_TEMPLATES].contains(&key.as_str());
@@ -72,7 +73,8 @@ fn job(
     it.healthcheck =
         Some(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() });
     it.shutdown_delay = Duration::ZERO;
-    (it.tty, it.open_stdin) = (streams.tty, streams.interactive);
+    it.tty = streams.tty;
+    it.open_stdin = streams.interactive;
     it.env.extend(process.environment()?);
     if let Some(program) = &process.entrypoint {
         it.command = vec![program.clone()];
@@ -99,8 +101,8 @@ mod tests {
         let streams = Streams { interactive: false, tty: false, detach_keys: Default::default() };
         let label = || [(container_api::LABEL.to_owned(), "read".to_owned())].into();
         let [mut on_service, mut on_container]: [ServiceSpec; 2] = Default::default();
-        (on_service.annotations.labels, container(&mut on_container).unwrap().labels) =
-            (label(), label());
+        on_service.annotations.labels = label();
+        container(&mut on_container).unwrap().labels = label();
         for service in [on_service, on_container] {
             let mut job =
                 job(&service, "id", Vec::new(), &ProcessOptions::default(), &streams).unwrap();

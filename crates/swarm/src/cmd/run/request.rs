@@ -85,7 +85,8 @@ impl ContainerOptions {
         let seconds =
             |seconds| Duration::from_secs(u32::try_from(seconds).unwrap_or(u32::MAX).into());
         let none = || HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() };
-        let (mut devices, mut device_requests) = (Vec::new(), self.gpus.clone());
+        let mut devices = Vec::new();
+        let mut device_requests = self.gpus.clone();
         for flag in self.device.iter().cloned() {
             match flag {
                 DeviceFlag::Path(device) => devices.push(device),
@@ -180,7 +181,8 @@ impl ContainerOptions {
             BRIDGE | "default" => Vec::new(),
             mode if mode.starts_with("container:") => Vec::new(),
             name => {
-                let (network, aliases) = (name.to_owned(), self.network_alias.clone());
+                let network = name.to_owned();
+                let aliases = self.network_alias.clone();
                 return Ok((
                     Vec::new(),
                     vec![ContainerNetwork { network, aliases, ..ContainerNetwork::default() }],

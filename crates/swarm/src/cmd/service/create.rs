@@ -70,7 +70,8 @@ pub(crate) async fn run(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (wait, resolve) = (args.wait, args.resolve);
+    let wait = args.wait;
+    let resolve = args.resolve;
     wait.check()?;
     let client = &args.port_conflict.apply(client);
     look_up_networks("--network", &mut args.lists.network, client).await?;
@@ -108,7 +109,8 @@ fn spec(args: Create) -> anyhow::Result<ServiceSpec> {
     args.schedule.apply(&mut spec)?;
     let it = container(&mut spec)?;
     let mut words = args.words.into_iter();
-    (it.image, it.args) = (words.next().unwrap_or_default(), words.collect());
+    it.image = words.next().unwrap_or_default();
+    it.args = words.collect();
     Ok(spec)
 }
 

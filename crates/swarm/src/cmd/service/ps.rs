@@ -16,6 +16,7 @@ pub(crate) struct Ps {
 }
 
 pub(crate) async fn run(args: Ps, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let (display, keys) = (&args.display, TaskFilters::OF_SERVICES);
+    let display = &args.display;
+    let keys = TaskFilters::OF_SERVICES;
     ps::of_services(display, keys, &args.services, |_| true, client, out).await
 }

@@ -22,7 +22,8 @@ pub(crate) struct Scale {
 
 pub(crate) async fn run(args: Scale, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
-    let (mut scaled, mut failed) = (Vec::new(), Vec::new());
+    let mut scaled = Vec::new();
+    let mut failed = Vec::new();
     for (name, replicas) in &args.targets {
         match scale(name, replicas, client).await {
             Ok(changed) => {

@@ -72,14 +72,18 @@ pub(crate) async fn run(
         alone(&args)?;
         return rollback::back(&args.service, args.wait, client, out).await;
     }
-    let (name, wait, resolve) = (args.service.clone(), args.wait, args.resolve);
+    let name = args.service.clone();
+    let wait = args.wait;
+    let resolve = args.resolve;
     wait.check()?;
     binds::check(client, binds::sources(&args.edits.mount_add), &[])?;
-    let (is_new_image, is_forced) = (args.image.is_some(), args.force);
+    let is_new_image = args.image.is_some();
+    let is_forced = args.force;
     let client = &client.allowing_older_image(is_new_image);
     look_up_networks("--network-add", &mut args.edits.network_add, client).await?;
     look_up_networks("--network-rm", &mut args.edits.network_rm, client).await?;
-    let (mut warnings, mut is_repeated) = (Vec::new(), false);
+    let mut warnings = Vec::new();
+    let mut is_repeated = false;
     let edit = async |service: &Service| {
         warnings = args.edits.missing(&service.spec);
         warnings.extend(args.payloads.missing(&service.spec));

@@ -79,7 +79,8 @@ pub(crate) async fn until_done(
         return Ok(());
     }
     let service = &changed.service;
-    let (name, mut last) = (&service.spec.annotations.name, None);
+    let name = &service.spec.annotations.name;
+    let mut last = None;
     let show = |progress: &ServiceProgress| {
         let width = out.terminal().map(|size| usize::from(size.columns));
         out.progress(lines(progress, width));
@@ -109,10 +110,8 @@ pub(crate) async fn until_done(
         out.warn(format_args!("an earlier update has stalled: {}", update.message));
     }
     // A route that was not served before does not fail an unrelated change.
-    let (old, new) = (
-        service.previous.as_ref().map(|it| &it.spec.annotations.fields),
-        &service.spec.annotations.fields,
-    );
+    let old = service.previous.as_ref().map(|it| &it.spec.annotations.fields);
+    let new = &service.spec.annotations.fields;
     if old.is_none_or(|old| old.routes != new.routes || old.route_options != new.route_options) {
         let specs = std::slice::from_ref(&service.spec);
         for route in route::served(specs, wait.timeout, client, out).await? {
@@ -130,7 +129,8 @@ fn lines(progress: &ServiceProgress, width: Option<usize>) -> Vec<String> {
     }
     let prefix = if progress.rolling_back.is_some() { "rolling back update: " } else { "" };
     if let Some(concurrent) = progress.concurrent {
-        let (completed, wanted) = (progress.running, progress.wanted);
+        let completed = progress.running;
+        let wanted = progress.wanted;
         let active = progress.slots.iter().filter(|it| !it.state.is_terminal()).count();
         let most = concurrent.min(wanted.saturating_sub(completed));
         lines.push(format!("job progress: {completed} out of {wanted} complete"));
@@ -138,7 +138,8 @@ fn lines(progress: &ServiceProgress, width: Option<usize>) -> Vec<String> {
     } else if progress.wanted == 0 && progress.is_global {
         lines.push("overall progress: waiting for new tasks".to_owned());
     } else {
-        let (running, wanted) = (progress.running, progress.wanted);
+        let running = progress.running;
+        let wanted = progress.wanted;
         lines.push(format!("{prefix}overall progress: {running} out of {wanted} tasks"));
     }
     lines.extend(progress.unplaced.clone());

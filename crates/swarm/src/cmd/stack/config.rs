@@ -97,7 +97,8 @@ secrets: {key: {file: ./missing}}
 volumes: {data: , root: {driver_opts: {type: none, device: /root, o: bind}}}
 ";
         let sources = vec![Source { name: "a.yaml".to_owned(), text: text.into() }];
-        let (dir, host) = (Path::new("/"), Environment::default());
+        let dir = Path::new("/");
+        let host = Environment::default();
         let project = swarm_compose::load(sources, dir, &host, Dialect::Stack, true).unwrap();
 
         let lines = host_access(&project);

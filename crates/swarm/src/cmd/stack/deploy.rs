@@ -132,7 +132,8 @@ async fn write(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<Option<DeployOutcome>> {
-    let (started, deadline) = (Instant::now(), options.progress_deadline);
+    let started = Instant::now();
+    let deadline = options.progress_deadline;
     let limit = format_duration(deadline);
     let mut is_blocked = confirmed.outcome.blocked_by.is_some();
     loop {

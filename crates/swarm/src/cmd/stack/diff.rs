@@ -66,7 +66,8 @@ pub(crate) async fn preview(
     let is_written =
         |it: &&PlannedObject| !matches!(it.action, DeployAction::Keep | DeployAction::Await);
     for object in &outcome.objects {
-        let (kind, name) = (&object.kind, &object.name);
+        let kind = &object.kind;
+        let name = &object.name;
         let Some(spec) = &object.spec else {
             let verb = match object.action {
                 DeployAction::Create => "created",

@@ -24,7 +24,8 @@ pub(super) async fn follow(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (stack, revision) = (&deployment.stack, deployment.revision);
+    let stack = &deployment.stack;
+    let revision = deployment.revision;
     let goes_on = format!(
         "revision {revision} of stack {stack} continues: follow it with `swarm stack status --wait \
          {stack}`"

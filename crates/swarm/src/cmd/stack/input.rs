@@ -69,7 +69,8 @@ impl Files {
 
 /// Reads a stack as `swarm stack deploy -c FILE STACK` does.
 pub(crate) fn load(file: &Path, stack: &str, out: &mut Printer) -> anyhow::Result<Stack> {
-    let (files, stack) = (vec![file.display().to_string()], stack.to_owned());
+    let files = vec![file.display().to_string()];
+    let stack = stack.to_owned();
     Files { files, prune: false, ignore_unsupported: false, stack }.load(out)
 }
 

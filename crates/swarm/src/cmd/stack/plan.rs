@@ -282,13 +282,15 @@ mod tests {
         let mut spec =
             ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..db.spec.clone() };
         let TaskRuntime::Container(container) = &mut spec.task.runtime else { panic!() };
-        (container.image, container.env) = ("db:2".to_owned(), vec!["KEY=hunter2".to_owned()]);
+        container.image = "db:2".to_owned();
+        container.env = vec!["KEY=hunter2".to_owned()];
         let updated = PlannedObject {
             spec: Some(spec),
             replaced_tasks: vec![fixture::task(&db, 1, 1).id],
             ..PlannedObject::new("service", "db", DeployAction::Update)
         };
-        let (service, data) = ("db".to_owned(), "volume pg".to_owned());
+        let service = "db".to_owned();
+        let data = "volume pg".to_owned();
         let outcome = DeployOutcome {
             deployment: None,
             objects: vec![PlannedObject::new("network", "back", DeployAction::Create), updated],

@@ -35,7 +35,8 @@ pub(crate) struct Rollback {
 pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
     let client = &args.port_conflict.apply(client);
-    let (stack, deadline) = (&args.stack, args.deadline.progress_deadline);
+    let stack = &args.stack;
+    let deadline = args.deadline.progress_deadline;
     let outcome =
         client.rollback_stack(stack, args.to_revision, deadline, WriteMode::Write).await?;
     // If this call fails, the output only lacks the name of the target.

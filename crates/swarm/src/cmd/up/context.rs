@@ -37,7 +37,8 @@ impl Ignore {
     fn parse(text: &str) -> Self {
         let lines = text.trim_start_matches('\u{feff}').lines().filter(|it| !it.starts_with('#'));
         let pattern = |line: &str| {
-            let (exception, mut parts) = (line.trim().strip_prefix('!'), Vec::new());
+            let exception = line.trim().strip_prefix('!');
+            let mut parts = Vec::new();
             for part in exception.unwrap_or(line).trim().split('/') {
                 match part {
                     "" | "." => {}
@@ -130,7 +131,8 @@ pub(super) fn pack(folder: &Path, ignore: &Ignore) -> anyhow::Result<File> {
         let failed = |path: &Path| format!("read {}", folder.join(path).display());
         for entry in fs::read_dir(folder.join(&parent)).with_context(|| failed(&parent))? {
             let entry = entry.with_context(|| failed(&parent))?;
-            let (path, kind) = (parent.join(entry.file_name()), entry.file_type()?);
+            let path = parent.join(entry.file_name());
+            let kind = entry.file_type()?;
             let is_excluded = ignore.excludes(&path);
             if !is_excluded && (kind.is_dir() || kind.is_file() || kind.is_symlink()) {
                 tar.append_path_with_name(entry.path(), &path).with_context(|| failed(&path))?;

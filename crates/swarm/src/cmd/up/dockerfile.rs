@@ -16,7 +16,8 @@ pub(super) fn images(
     platform: &str,
 ) -> BTreeSet<String> {
     let text = text.trim_start_matches('\u{feff}');
-    let (mut stages, mut globals) = (Vec::<(String, Vec<String>)>::new(), predefined(platform));
+    let mut stages = Vec::<(String, Vec<String>)>::new();
+    let mut globals = predefined(platform);
     for line in instructions(text) {
         let words = Vec::from_iter(line.split_whitespace());
         let Some((keyword, words)) = words.split_first() else { continue };
@@ -107,7 +108,8 @@ fn variable(text: &str, variables: &Variables) -> Option<(usize, String)> {
     };
     let (inner, _) = inner.split_once('}')?;
     let (name, rest) = inner.split_at(name_length(inner));
-    let (value, rest) = (variables.get(name), rest.strip_prefix(':').ok_or(rest));
+    let value = variables.get(name);
+    let rest = rest.strip_prefix(':').ok_or(rest);
     let (value, rest) = match rest {
         Ok(rest) => (value.filter(|it| !it.is_empty()), rest),
         Err(rest) => (value, rest),
@@ -125,7 +127,8 @@ fn variable(text: &str, variables: &Variables) -> Option<(usize, String)> {
 fn instructions(text: &str) -> Vec<String> {
     let escape = directive(text, "escape").unwrap_or("\\");
     let mut lines = text.lines().filter(|it| !it.trim().is_empty() && !it.trim().starts_with('#'));
-    let (mut all, mut instruction) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut instruction = String::new();
     while let Some(line) = lines.next() {
         let continued = line.trim_end().strip_suffix(escape);
         instruction.push_str(continued.unwrap_or(line));

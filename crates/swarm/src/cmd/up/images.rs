@@ -63,7 +63,8 @@ pub(super) async fn choose(
         return Ok(builds);
     }
     let (rows, images) = tokio::try_join!(client.stack_services(&stack.name), client.images())?;
-    let (mut missing, mut kept) = (Vec::new(), Vec::<Build>::new());
+    let mut missing = Vec::new();
+    let mut kept = Vec::<Build>::new();
     for build in builds {
         let mut users =
             Vec::from_iter(stack.services.iter_mut().filter(|it| it.spec.image() == build.image));

@@ -28,7 +28,8 @@ pub(super) async fn build(
     for target in targets {
         requests.push(options(stack, target, inputs).await.with_context(|| failed(target))?);
     }
-    let (mut built, mut digests) = (Vec::<(&Target, String)>::new(), Digests::new());
+    let mut built = Vec::<(&Target, String)>::new();
+    let mut digests = Digests::new();
     for (target, mut options) in targets.iter().zip(requests) {
         for base in target.bases.values() {
             let earlier = built.iter().find(|it| it.0.yields(base));

@@ -142,7 +142,8 @@ fn check_mounts(
     for service in chosen {
         let added = &written(&service.spec) - &written_now(service);
         if let Some(data) = added.intersection(&given_up).next() {
-            let (new, old) = (name(service), name(other));
+            let new = name(service);
+            let old = name(other);
             bail!(
                 "{data} would have two writers: the files give it to service {new}, and service {old} \
                  still mounts it; name {old} too"
@@ -179,7 +180,8 @@ configs: {page: {content: a}, jobs: {content: b}}
     }
 
     fn narrow(text: &str, service: &str, no_deps: bool, present: &[&str]) -> anyhow::Result<Stack> {
-        let (mut stack, deployed) = (load(text), load(FILE));
+        let mut stack = load(text);
+        let deployed = load(FILE);
         let deployed = deployed.services.iter().filter(|it| present.contains(&name(it)));
         let selection = Selection { no_deps, services: vec![service.to_owned()] };
         selection.narrow(&mut stack, &Vec::from_iter(deployed.map(|it| &it.spec)))?;

@@ -40,7 +40,9 @@ pub(super) fn resolve(
     platform: &str,
     inputs: &Inputs<'_>,
 ) -> anyhow::Result<Vec<Target>> {
-    let (mut queue, mut targets, mut next) = (Vec::from_iter(chosen), Vec::<Target>::new(), 0);
+    let mut queue = Vec::from_iter(chosen);
+    let mut targets = Vec::<Target>::new();
+    let mut next = 0;
     while let Some(build @ Build { service, image, .. }) = queue.get(next).copied() {
         next += 1;
         let new = Target::read(build, platform, inputs)
@@ -86,12 +88,14 @@ impl Target {
         let mut definition: Definition = serde_json::from_value(build.definition.clone())?;
         definition.no_cache |= inputs.no_cache;
         definition.pull |= inputs.pull;
-        let (service, images) = (build.service.clone(), [build.image.clone()].into());
+        let service = build.service.clone();
+        let images = [build.image.clone()].into();
         let is_local = definition.context.is_empty() || build.local_context().is_some();
         let folder = is_local.then(|| inputs.host.folder.join(&definition.context));
         let mut target = Self { service, images, definition, folder, ..Self::default() };
         target.read_dockerfile()?;
-        let (stage, args) = (&target.definition.target, target.definition.arguments(inputs.host));
+        let stage = &target.definition.target;
+        let args = target.definition.arguments(inputs.host);
         let names = dockerfile::images(&target.text(), stage, &args, platform);
         target.bases =
             names.iter().filter_map(|it| Some((context_name(it), it.parse().ok()?))).collect();

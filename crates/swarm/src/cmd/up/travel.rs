@@ -111,7 +111,8 @@ impl Packer {
 
     /// Returns the sources of the bind mounts that remain.
     fn replace_binds(&mut self, stack: &mut Stack) -> Vec<(String, Reason)> {
-        let (mut remaining, mut secrets) = (Vec::new(), BTreeMap::new());
+        let mut remaining = Vec::new();
+        let mut secrets = BTreeMap::new();
         for service in &mut stack.services {
             let owner = &service.spec.annotations;
             let TaskRuntime::Container(container) = &mut service.spec.task.runtime else {
@@ -157,7 +158,8 @@ impl Packer {
         let secret = secret(service, &path, data.clone());
         self.archives.insert(path, data);
         // Docker's defaults, which its clients leave as they are. Nodes take the values from the archive.
-        let (uid, gid) = ("0".to_owned(), "0".to_owned());
+        let uid = "0".to_owned();
+        let gid = "0".to_owned();
         Ok((secret, FileTarget { name: target, uid, gid, mode: 0o444 }))
     }
 
@@ -198,7 +200,8 @@ fn resolve(path: &Path) -> PathBuf {
 /// Each service has its own secret, because a deployer may not use the secret of a service with host access.
 /// The name omits the content's digest, which would let viewers test guesses.
 fn secret(service: &Annotations, path: &Path, data: Sensitive) -> SecretSpec {
-    let (stack, path) = (service.stack(), path.to_string_lossy());
+    let stack = service.stack();
+    let path = path.to_string_lossy();
     let letters = path.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '-' });
     let letters: String = letters.take(MAX_NAME_PART).collect();
     let digest = Sha256::digest(format!("{}/{path}", service.name));

@@ -56,7 +56,8 @@ pub(super) async fn run(args: Create, client: &Client, out: &mut Printer) -> any
         true if args.all_stacks || args.role == Role::Admin => Stacks::All,
         true => anyhow::bail!("the user has no stacks: give --stack STACK or --all-stacks"),
     };
-    let (networks, ports) = (args.network.into_iter().collect(), args.port.into_iter().collect());
+    let networks = args.network.into_iter().collect();
+    let ports = args.port.into_iter().collect();
     let hostnames = args.hostname.into_iter().collect();
     let rights = Rights {
         networks,

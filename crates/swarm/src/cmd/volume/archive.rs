@@ -96,7 +96,8 @@ pub(super) async fn export(
 }
 
 async fn open(args: &Export, client: &Client) -> anyhow::Result<Tar> {
-    let (cluster, name) = (ClusterVolumes::read(client).await?, args.volume.as_str());
+    let cluster = ClusterVolumes::read(client).await?;
+    let name = args.volume.as_str();
     let (node, copy) = match (&cluster, args.node.as_deref()) {
         (None, None) | (_, Some("self")) => (None, name),
         (None, Some(_)) => bail!(super::NEEDS_MANAGER),
@@ -140,7 +141,8 @@ async fn save(name: &str, mut tar: Tar, path: &Path, out: &mut Printer) -> anyho
     let folder = folder.unwrap_or(Path::new("."));
     let mut file = NamedTempFile::with_prefix_in(".swarm-export-", folder)
         .with_context(|| format!("create a file in {}", folder.display()))?;
-    let (mut meter, mut total) = (Meter::default(), 0);
+    let mut meter = Meter::default();
+    let mut total = 0;
     let line = |total| format!("export of volume {name}: {}", decimal_size(total));
     let write = || format!("write {}", path.display());
     while let Some(bytes) = tar.try_next().await? {
@@ -160,7 +162,8 @@ pub(super) async fn import(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (tar, name) = (input(args.input.as_deref()).await?, &args.volume);
+    let tar = input(args.input.as_deref()).await?;
+    let name = &args.volume;
     let cluster = target::cluster("import", client).await?;
     check_import(&cluster, name)?;
     let node = target::node(&cluster, name, args.node.as_deref(), IfDown::Refuse, client).await?;
@@ -178,7 +181,8 @@ pub(super) async fn import(
         Err(error) => error,
     };
     // After any other error the operation may have started, and needs the copy.
-    let (copy, is_refused) = (&wanted.copy, error.is_in_the_way());
+    let copy = &wanted.copy;
+    let is_refused = error.is_in_the_way();
     if !is_refused || client.remove_volume_of(node, copy, Missing::Ignore).await.is_err() {
         let host = cluster.host(node);
         out.warn(format_args!(
@@ -231,7 +235,8 @@ async fn upload(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<String> {
-    let ((sender, mut sent), mut meter) = (watch::channel(0), Meter::default());
+    let (sender, mut sent) = watch::channel(0);
+    let mut meter = Meter::default();
     let line = |sent| format!("import of volume {name}: {}", decimal_size(sent));
     let mut call = client.import_volume(node, name, tar, sender);
     let copy = loop {

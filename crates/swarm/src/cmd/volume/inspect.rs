@@ -26,7 +26,8 @@ pub(crate) struct Inspect {
 
 pub(super) async fn run(args: &Inspect, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let (volumes, cluster) = tokio::try_join!(client.volumes(), ClusterVolumes::read(client))?;
-    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
     for name in &args.volumes {
         let local = volumes.iter().find(|volume| volume.name == *name);
         match (cluster.as_ref().and_then(|it| Some((it, it.volume(name)?))), local) {
@@ -45,7 +46,8 @@ fn with_status(
     tracked: &ClusterVolume,
     local: Option<&LocalVolume>,
 ) -> Value {
-    let (volume, name) = (&tracked.volume, tracked.volume.name());
+    let volume = &tracked.volume;
+    let name = tracked.volume.name();
     let elsewhere = LocalVolume {
         name: name.to_owned(),
         driver: "local".to_owned(),

@@ -83,7 +83,8 @@ type Listings = BTreeMap<NodeId, Vec<LocalVolume>>;
 
 pub(super) async fn run(args: &Ls, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let filters = args.filter.of(&["dangling", "driver", "label", "name"])?;
-    let (dangling, names) = (filters.flag("dangling")?, filters.expressions("name")?);
+    let dangling = filters.flag("dangling")?;
+    let names = filters.expressions("name")?;
     let sizes = if out.quiet() { Sizes::Skip } else { Sizes::Measure };
     let (kind, mut entries) = match (ClusterVolumes::read(client).await?, args.node.as_deref()) {
         (None, None | Some("self")) => {
@@ -137,7 +138,8 @@ fn of_cluster(cluster: &ClusterVolumes, listings: &Listings) -> Vec<Entry> {
 }
 
 fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listings) -> Entry {
-    let (name, holders) = (tracked.volume.name(), holders(tracked));
+    let name = tracked.volume.name();
+    let holders = holders(tracked);
     let on = |node: &NodeId| listings.get(node)?.iter().find(|volume| volume.name == name);
     let copies = || holders.iter().filter_map(on);
     let size = holders.iter().try_fold(0, |sum, node| Some(on(node)?.size?.saturating_add(sum)));
@@ -271,8 +273,10 @@ mod tests {
     #[test]
     fn recorded_standby_copy_is_not_stale() {
         let mut cluster = cluster();
-        let (node, mark) = (cluster.nodes[2].id, cluster.nodes[2].volumes[0].mark);
-        let (name, spare) = ("pg.standby-b".to_owned(), "pg.standby-a".to_owned());
+        let node = cluster.nodes[2].id;
+        let mark = cluster.nodes[2].volumes[0].mark;
+        let name = "pg.standby-b".to_owned();
+        let spare = "pg.standby-a".to_owned();
         let standby = StandbyCopy {
             node,
             name,

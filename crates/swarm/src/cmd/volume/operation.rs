@@ -160,7 +160,8 @@ impl Wait {
     ) -> anyhow::Result<()> {
         started.warnings.iter().for_each(|warning| out.warn(warning));
         if self.detach {
-            let (what, name) = (report::subject(wanted), &wanted.volume);
+            let what = report::subject(wanted);
+            let name = &wanted.volume;
             let line = format!("{what} started: `swarm volume inspect {name}` shows its progress");
             return Ok(out.line(line)?);
         }
@@ -203,12 +204,14 @@ pub(crate) async fn follow(
     started: &StartedOperation,
     out: &mut Printer,
 ) -> anyhow::Result<EndedOperation> {
-    let (what, name) = (report::subject(wanted), &wanted.volume);
+    let what = report::subject(wanted);
+    let name = &wanted.volume;
     let goes_on = format!(
         "the {what} continues: `swarm volume inspect {name}` shows its progress, and `swarm volume \
          cancel {name}` ends it"
     );
-    let (mut meter, mut phase) = (Meter::default(), None);
+    let mut meter = Meter::default();
+    let mut phase = None;
     let show = |operation: &Operation| {
         if phase.replace(operation.phase) != Some(operation.phase) {
             meter = Meter::default();

@@ -159,7 +159,8 @@ mod tests {
 
     #[test]
     fn progress_with_unknown_numbers_leaves_them_out() {
-        let (bytes, expected_pause) = (1_500_000, Duration::from_millis(1500));
+        let bytes = 1_500_000;
+        let expected_pause = Duration::from_millis(1500);
         let all = OperationProgress { bytes, total_bytes: 3_000_000, rate: 2_000, expected_pause };
 
         assert_eq!(copied(OperationProgress::default()), "copying");

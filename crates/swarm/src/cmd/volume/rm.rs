@@ -68,7 +68,8 @@ fn removal(
     tracked: &ClusterVolume,
     force: bool,
 ) -> anyhow::Result<Removal> {
-    let (volume, name) = (&tracked.volume, tracked.volume.name());
+    let volume = &tracked.volume;
+    let name = tracked.volume.name();
     let is_here = tracked.copies.contains(&cluster.here);
     let (holders, copy) = match (volume.scope, &volume.copy) {
         (VolumeScope::PerNode, _) if is_here => return Ok(Removal::Here),
@@ -81,7 +82,8 @@ fn removal(
     };
     let nodes = holders.iter().filter_map(|id| cluster.node(*id));
     let nodes: Vec<_> = nodes.filter(|node| node.volume(copy).is_some()).collect();
-    let (hosts, is_current) = (cluster.hosts(holders), holders == tracked.node.as_slice());
+    let hosts = cluster.hosts(holders);
+    let is_current = holders == tracked.node.as_slice();
     match nodes.iter().find(|node| node.status.state == NodeState::Ready) {
         None if force || nodes.is_empty() => Ok(Removal::Forget(volume.id)),
         None => bail!(
@@ -108,7 +110,8 @@ mod tests {
     fn removal_deletes_only_the_copy_that_the_user_must_mean() {
         type Change = fn(&mut ClusterVolumes);
         fn per_node(it: &mut ClusterVolumes) {
-            (it.volumes[0].volume.scope, it.volumes[0].node) = (VolumeScope::PerNode, None);
+            it.volumes[0].volume.scope = VolumeScope::PerNode;
+            it.volumes[0].node = None;
         }
         let on_w1 = Removal::On(cluster().nodes[1].id, "pg".to_owned());
         let forget = Removal::Forget(VolumeId::MIN);

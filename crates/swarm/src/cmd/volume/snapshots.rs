@@ -105,7 +105,8 @@ pub(super) async fn run(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (cluster, name) = (target::cluster("snapshots", client).await?, &args.volume);
+    let cluster = target::cluster("snapshots", client).await?;
+    let name = &args.volume;
     let node =
         target::node(&cluster, name, args.node.as_deref(), IfDown::UseThisNode, client).await?;
     let snapshots = client.volume_snapshots(node, name, None).await;
@@ -148,7 +149,8 @@ pub(super) async fn restore(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (cluster, name) = (target::cluster("restore", client).await?, &args.volume);
+    let cluster = target::cluster("restore", client).await?;
+    let name = &args.volume;
     let (kind, if_down) = match args.new_volume {
         Some(_) => (OperationKind::RestoreAs, IfDown::UseThisNode),
         None => (OperationKind::Restore, IfDown::Refuse),
@@ -164,7 +166,8 @@ pub(super) async fn restore(
          volume with --as NAME, or choose another one with --snapshot",
         snapshot.path
     );
-    let (time, age) = (time(snapshot.time), ago(snapshot.time, Timestamp::now()));
+    let time = time(snapshot.time);
+    let age = ago(snapshot.time, Timestamp::now());
     out.note(format_args!("restoring snapshot {id} of {time} ({age}) on {}", cluster.host(node)));
     let wanted = VolumeOperation {
         node: Some(node),
@@ -182,7 +185,8 @@ pub(super) async fn expire(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (cluster, name) = (target::cluster("expire", client).await?, &args.volume);
+    let cluster = target::cluster("expire", client).await?;
+    let name = &args.volume;
     let node =
         target::node(&cluster, name, args.node.as_deref(), IfDown::UseThisNode, client).await?;
     let mut snapshot = args.snapshots.clone();
@@ -204,7 +208,8 @@ mod tests {
 
     #[test]
     fn snapshot_row_has_short_id_and_whole_seconds() {
-        let (id, time) = ("0123456789abcdef".to_owned(), Timestamp(1_500_000_000));
+        let id = "0123456789abcdef".to_owned();
+        let time = Timestamp(1_500_000_000);
         let snapshot = VolumeSnapshot { id, time, bytes: 2000, ..VolumeSnapshot::default() };
 
         let list = list(vec![snapshot], Timestamp(11_500_000_000));

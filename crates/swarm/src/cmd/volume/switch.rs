@@ -137,7 +137,9 @@ async fn wait_until_running(
     service: &Service,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let (name, all_run, mut last) = (&service.spec.annotations.name, Notify::new(), None);
+    let name = &service.spec.annotations.name;
+    let all_run = Notify::new();
+    let mut last = None;
     let show = |progress: &ServiceProgress| {
         let ServiceProgress { running, wanted, .. } = progress;
         out.progress(vec![format!("service {name}: {running} out of {wanted} tasks run")]);

@@ -195,7 +195,8 @@ fn log_driver(lines: &mut Lines, driver: &Driver) {
 }
 
 fn resources(lines: &mut Lines, it: &Resources) {
-    let (reserved, limits) = (&it.reservations, &it.limits);
+    let reserved = &it.reservations;
+    let limits = &it.limits;
     let amounts = |lines: &mut Lines, cpus: i64, memory: i64| {
         if cpus > 0 {
             #[expect(clippy::cast_precision_loss, reason = "shown with few digits")]

@@ -18,7 +18,8 @@ pub struct NamedFile {
 
 /// Reads one file.
 pub fn file(text: &str) -> Result<NamedFile, InvalidValue> {
-    let (mut name, mut mode) = (String::new(), MODE);
+    let mut name = String::new();
+    let mut mode = MODE;
     let zero = || "0".to_owned();
     let mut target = FileTarget { uid: zero(), gid: zero(), ..FileTarget::default() };
     let fields = fields(text)?;
@@ -86,7 +87,9 @@ mod tests {
     fn the_long_form_names_owner_and_mode() {
         let read = file("source=site,target=/etc/site.conf,uid=7,gid=8,mode=0440").unwrap();
 
-        let (name, uid, gid) = ("/etc/site.conf".into(), "7".into(), "8".into());
+        let name = "/etc/site.conf".into();
+        let uid = "7".into();
+        let gid = "8".into();
         assert_eq!(read.target, FileTarget { name, uid, gid, mode: 0o440 });
         assert_eq!(file("src=site,mode=288").unwrap().target.mode, 0o440);
     }

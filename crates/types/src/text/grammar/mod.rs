@@ -139,7 +139,8 @@ pub fn ulimit(text: &str) -> Result<Ulimit, InvalidValue> {
     let number = |word: &str| {
         word.parse::<i64>().map_err(|_| format!("{word:?} is not a limit: expected a whole number"))
     };
-    let (soft, hard) = (number(soft)?, number(hard)?);
+    let soft = number(soft)?;
+    let hard = number(hard)?;
     if name != "as" && !crate::spec::container::ULIMITS.contains(&name) {
         return Err(format!("{name:?} is not a ulimit name, such as nofile").into());
     }
@@ -227,7 +228,9 @@ pub fn word<T: Copy>(text: &str, words: &[(&str, T)]) -> Result<T, InvalidValue>
 
 /// The fields of one line of comma-separated values; a field in quotes may hold commas.
 pub fn fields(text: &str) -> Result<Vec<String>, InvalidValue> {
-    let (mut fields, mut field, mut quoted) = (Vec::new(), String::new(), false);
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut quoted = false;
     let mut letters = text.chars().peekable();
     while let Some(letter) = letters.next() {
         match letter {

@@ -116,7 +116,8 @@ fn with_protocol(text: &str) -> Result<(&str, Protocol), InvalidValue> {
 
 fn range(what: &str, text: &str) -> Result<RangeInclusive<u16>, InvalidValue> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (number(what, first)?, number(what, last)?);
+    let first = number(what, first)?;
+    let last = number(what, last)?;
     if first > last {
         return Err(format!("{text:?} is not a range of ports").into());
     }

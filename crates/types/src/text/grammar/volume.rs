@@ -51,7 +51,8 @@ impl<'a> ShortVolume<'a> {
             return Err(format!("invalid mode: {}", self.options).into());
         }
         let propagation = options.iter().find_map(|it| word(it, &PROPAGATIONS).ok());
-        let (no_copy, is_bind) = (options.contains(&"nocopy"), self.is_bind());
+        let no_copy = options.contains(&"nocopy");
+        let is_bind = self.is_bind();
         if !self.target.starts_with('/') {
             let target = self.target;
             return Err(self

@@ -47,6 +47,7 @@ pub(super) const RULES: &[Rule<ServiceSpec>] = &[
 
 fn set_modes(spec: &mut ServiceSpec, network: &str, pid: &str) {
     if let TaskRuntime::Container(it) = &mut spec.task.runtime {
-        (it.network_mode, it.pid) = (network.to_owned(), pid.to_owned());
+        it.network_mode = network.to_owned();
+        it.pid = pid.to_owned();
     }
 }

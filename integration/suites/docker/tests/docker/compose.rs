@@ -81,7 +81,8 @@ mod long {
 
     #[test]
     fn task_of_up_keeps_its_name_and_is_not_stopped_in_vain() {
-        let (node, dir) = (Node::ready(), tempfile::tempdir().unwrap());
+        let node = Node::ready();
+        let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("compose.yaml");
         let text = "services: {db: {image: 'busybox:test', command: sleep 1000000, restart: always, \
                     container_name: db, stop_grace_period: 0s}}";

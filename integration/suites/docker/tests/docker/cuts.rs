@@ -83,7 +83,8 @@ fn a_cut_loses_and_doubles_no_container() {
         expect(Call::Create, index, 201);
     }
     expect(Call::Start, ON_NETWORK, 204);
-    let (mut random, mut lives) = (Random(seed), [Life::Created; CONTAINERS.len()]);
+    let mut random = Random(seed);
+    let mut lives = [Life::Created; CONTAINERS.len()];
     lives[ON_NETWORK] = Life::Running;
     // A container that outlived an interrupted stop counts as stopped by its user.
     let mut is_stopped = [false; CONTAINERS.len()];

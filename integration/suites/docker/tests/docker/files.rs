@@ -161,7 +161,8 @@ fn a_registry_gets_it(node: &Node, docker: &Docker) {
 fn a_login_changes_only_its_own_entry(node: &Node, images: &Path) {
     let front = Front { tls: None, login: Some(("ann".to_owned(), "secret".to_owned())) };
     let registry = node.netns().run(|| Registry::start(images, &front));
-    let (host, file) = (registry.host(), node.dir().join("docker/config.json"));
+    let host = registry.host();
+    let file = node.dir().join("docker/config.json");
     let before = json!({ "auths": { "r.example": { "auth": "eDp5" } }, "detachKeys": "ctrl-x" });
     fs::create_dir_all(node.dir().join("docker")).unwrap();
     fs::write(&file, before.to_string()).unwrap();

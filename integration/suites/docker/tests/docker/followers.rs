@@ -30,7 +30,8 @@ fn two_hundred_followers_get_every_line() {
         .collect();
 
     for mut follower in followers {
-        let (mut received, mut piece) = (String::new(), [0; 4096]);
+        let mut received = String::new();
+        let mut piece = [0; 4096];
         while received.matches("line\n").count() < 2 {
             let read = follower.read(&mut piece).unwrap();
             assert!(read > 0, "the answer ended: {received}");

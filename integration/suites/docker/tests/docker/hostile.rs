@@ -13,7 +13,8 @@ use node_test::{Node, until};
 fn hostile_containers_do_not_reach_their_node() {
     let node = Node::start();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));
-    let (victim, links) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let victim = tempfile::tempdir().unwrap();
+    let links = tempfile::tempdir().unwrap();
     fs::write(victim.path().join("ptmx"), "of the host").unwrap();
     symlink(victim.path(), links.path().join("dev")).unwrap();
     symlink("/dev", links.path().join("to-dev")).unwrap();

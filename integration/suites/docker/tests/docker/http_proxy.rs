@@ -19,7 +19,9 @@ mod long {
         }
         let server = TcpStream::connect(registry)?;
         client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
-        let (mut answers, mut requests, mut back) = (&server, &server, client);
+        let mut answers = &server;
+        let mut requests = &server;
+        let mut back = client;
         thread::scope(|scope| {
             scope.spawn(move || io::copy(&mut answers, &mut back));
             let _ = io::copy(&mut client, &mut requests);
@@ -29,14 +31,16 @@ mod long {
 
     #[test]
     fn pull_and_push_pass_through_a_proxy_with_a_login() {
-        let (node, dir) = (Node::start(), tempfile::tempdir().unwrap());
+        let node = Node::start();
+        let dir = tempfile::tempdir().unwrap();
         let request = "req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=registry \
                        -addext subjectAltName=DNS:registry.example -addext basicConstraints=critical,CA:FALSE";
         let mut openssl = Command::new("openssl");
         let made =
             openssl.args(request.split_whitespace()).current_dir(dir.path()).output().unwrap();
         assert!(made.status.success(), "{made:?}");
-        let (cert, key) = (dir.path().join("cert"), dir.path().join("key"));
+        let cert = dir.path().join("cert");
+        let key = dir.path().join("key");
         let front = Front { tls: Some((cert.clone(), key)), login: None };
         let (registry, listener) = node.netns().run(|| {
             let open = Registry::start(dir.path(), &Front::default());

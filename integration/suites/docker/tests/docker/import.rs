@@ -39,7 +39,8 @@ fn directory(inspected: &Ran) -> PathBuf {
 
 #[test]
 fn import_migrates_stack_with_its_data() {
-    let (old, new) = (Node::ready(), Node::ready_with(&["--listen-addr", "127.0.0.2:2377"]));
+    let old = Node::ready();
+    let new = Node::ready_with(&["--listen-addr", "127.0.0.2:2377"]);
     let [there, here] = [&old, &new].map(|it| Docker::at(&it.dir().join("run/docker.sock")));
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
@@ -135,7 +136,8 @@ pub(crate) fn a_stack_comes_back(cluster: &Cluster, docker: &Docker, key: &str) 
     let folder = other.dir().join("import");
     let from = docker.host();
     let heir = other.swarm(&["node", "inspect", "self", "--format", "{{.Description.Hostname}}"]);
-    let (heir, folder_name) = (format!("m1={}", heir.ok()), folder.to_str().unwrap());
+    let heir = format!("m1={}", heir.ok());
+    let folder_name = folder.to_str().unwrap();
     let import = ["import", "--from", &from, "--secrets", "--image", "busybox:test", "--volumes"];
 
     let imported = other.swarm(&[&import[..], &["--force", "--node", &heir, folder_name]].concat());

@@ -27,7 +27,8 @@ const CREATE: &str = "network create -d macvlan --subnet 198.51.100.0/24 --gatew
 
 #[test]
 fn hosts_on_the_parent_link_reach_containers_and_services() {
-    let (node, lan) = (Node::start(), Netns::new());
+    let node = Node::start();
+    let lan = Netns::new();
     node.load(&testbed::busybox("base:1", &Config::default(), Layers::Plain));
     node.netns().ip(&format!("link add lan0 up type veth peer name eth0 netns {}", lan.path()));
     node.netns().ip("address add 198.51.100.2/24 dev lan0");
@@ -37,7 +38,8 @@ fn hosts_on_the_parent_link_reach_containers_and_services() {
     let docker = |line: &str| socket.run(&line.split(' ').collect::<Vec<_>>());
     let answers = |last: u8, expected: &str| {
         until("the other host gets an answer", || {
-            let (address, mut text) = (SocketAddr::from(([198, 51, 100, last], 80)), String::new());
+            let address = SocketAddr::from(([198, 51, 100, last], 80));
+            let mut text = String::new();
             let stream = lan.run(|| TcpStream::connect_timeout(&address, Duration::from_secs(1)));
             let read = stream.and_then(|mut stream| stream.read_to_string(&mut text));
             if text.trim() == expected {

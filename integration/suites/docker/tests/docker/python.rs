@@ -12,7 +12,8 @@ const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker");
 /// Programs of a Python that has these packages, made once below the target folder.
 pub(crate) fn programs(packages: &[&str]) -> PathBuf {
     let venv = Path::new(env!("CARGO_TARGET_TMPDIR")).join(packages.join("-"));
-    let (programs, made) = (venv.join("bin"), venv.join("made"));
+    let programs = venv.join("bin");
+    let made = venv.join("made");
     if !made.exists() {
         // A pip of its own would take longer to install than the packages.
         let mut install = Command::new("python3");

@@ -87,7 +87,8 @@ fn container_gets_a_socket_of_its_own_with_the_rights_of_its_spec() {
 
 /// Also shows that a container without a service gets its socket again at each start.
 fn attacks_on_the_file_stay_in_the_container(node: &Node, host: &Docker, other: &Tool) {
-    let (run, grpc) = (node.dir().join("run"), node.socket().display().to_string());
+    let run = node.dir().join("run");
+    let grpc = node.socket().display().to_string();
     let [docker, grpc] = [("/var/run/docker.sock", "/d"), (&grpc, "/s")].map(|(from, to)| {
         format!("--mount=type=bind,src={from},dst={to},bind-propagation=rshared")
     });

@@ -37,7 +37,8 @@ pub(crate) struct Response {
 
 impl Request {
     pub(crate) fn new(method: &str, target: &str) -> Self {
-        let (method, target) = (method.to_owned(), target.to_owned());
+        let method = method.to_owned();
+        let target = target.to_owned();
         Self { method, target, headers: Vec::new(), body: Vec::new(), input: None }
     }
 
@@ -82,7 +83,8 @@ impl Request {
 }
 
 fn read_head(stream: &mut UnixStream) -> io::Result<(u16, BTreeMap<String, String>)> {
-    let (mut head, mut byte) = (Vec::new(), [0]);
+    let mut head = Vec::new();
+    let mut byte = [0];
     while !head.ends_with(b"\r\n\r\n") {
         stream.read_exact(&mut byte)?;
         head.extend(byte);
@@ -95,7 +97,9 @@ fn read_head(stream: &mut UnixStream) -> io::Result<(u16, BTreeMap<String, Strin
 }
 
 fn read_body(mut stream: impl Read) -> io::Result<Vec<u8>> {
-    let (mut body, mut buffer, started) = (Vec::new(), [0; 8192], Instant::now());
+    let mut body = Vec::new();
+    let mut buffer = [0; 8192];
+    let started = Instant::now();
     while started.elapsed() < TIMEOUT {
         match stream.read(&mut buffer) {
             Ok(0) => return Ok(body),

@@ -33,7 +33,8 @@ fn draw(lines: &[&str], seed: u64) -> Vec<String> {
 
 /// Removes ever smaller runs of lines as long as the sequence still fails.
 fn shrink(mut lines: Vec<String>, mut fails: impl FnMut(&[String]) -> bool) -> Vec<String> {
-    let (mut size, mut runs) = (lines.len().div_ceil(2), 0);
+    let mut size = lines.len().div_ceil(2);
+    let mut runs = 0;
     while size > 0 {
         let mut end = lines.len();
         while end > 0 && runs < MAX_SHRINK_RUNS {
@@ -61,7 +62,8 @@ fn first_unlisted(pair: &Pair, on_purpose: &OnPurpose, lines: &[String]) -> Opti
 fn random_sequences_get_the_answers_of_docker() {
     let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
     let first = number("SWARM_PARITY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
-    let (text, on_purpose) = (crate::read("random.txt"), OnPurpose::read());
+    let text = crate::read("random.txt");
+    let on_purpose = OnPurpose::read();
     let lines: Vec<&str> = case::lines(&text).collect();
     let pair = Pair::start(Release::Stable);
 

@@ -151,7 +151,8 @@ impl<'a> Session<'a> {
                 "registry" => self.daemon.registry.host(),
                 "clients" => crate::file("clients").display().to_string(),
                 "builds" => {
-                    let (plugins, script) = (docker_test::plugins(), crate::file("builds"));
+                    let plugins = docker_test::plugins();
+                    let script = crate::file("builds");
                     format!("PLUGINS='{}' '{}'", plugins.display(), script.display())
                 }
                 "mark" => self.mark.clone(),
@@ -249,7 +250,8 @@ impl<'a> Session<'a> {
         let has_text = || self.http(&format!("GET {target}")).body.to_string().contains(text);
         let found =
             Wait::at_most(TIMEOUT).every(Duration::from_millis(50)).try_until(text, has_text);
-        let (call, status) = (format!("until {text}"), i32::from(found.is_err()));
+        let call = format!("until {text}");
+        let status = i32::from(found.is_err());
         Answer { call, status, headers: Value::Null, body: Value::Null }
     }
 

@@ -168,7 +168,8 @@ fn saved_rows(store: &str, restore: Instant, events: &[Event]) -> Rows {
 }
 
 fn check_image(witness: &Witness, found: &Found, events: &[Event]) -> Verdict {
-    let (store, image) = (&witness.release.store, witness.release.image);
+    let store = &witness.release.store;
+    let image = witness.release.image;
     if found.image <= image || events.iter().any(|it| it.shares(store)) {
         return Ok(());
     }

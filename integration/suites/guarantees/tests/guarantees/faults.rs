@@ -65,7 +65,8 @@ pub(crate) fn rejoin(hosts: &mut Hosts, node: &str) -> Verdict {
     succeeded("G6/node-not-removed", &hosts.admin(&format!("node demote {node}")))?;
     succeeded("G6/node-not-removed", &hosts.cluster.swarm(node, &["leave"]))?;
     succeeded("G6/node-not-removed", &hosts.admin(&format!("node rm {node}")))?;
-    let (host, removed) = (hosts.addresses[node], Instant::now());
+    let host = hosts.addresses[node];
+    let removed = Instant::now();
     let advice = hosts.admin(&format!("join-token {role}"));
     let join = advice.ok().lines().map(str::trim).find(|it| it.starts_with("swarm join ")).unwrap();
     let joined = hosts.dev(&format!("exec {node} -- {join} --advertise-addr eth0"));
@@ -81,7 +82,8 @@ pub(crate) fn rejoin(hosts: &mut Hosts, node: &str) -> Verdict {
 
 /// Saves the state of the managers in a file.
 pub(crate) fn save_state(hosts: &Hosts) {
-    let (key, file) = (hosts.file("passphrase"), hosts.file("state"));
+    let key = hosts.file("passphrase");
+    let file = hosts.file("state");
     fs::write(&key, "the judge's passphrase").unwrap();
     let _ = fs::remove_file(&file);
     let ran = hosts.admin(&format!("backup --key-file {key} {file}"));
@@ -91,7 +93,8 @@ pub(crate) fn save_state(hosts: &Hosts) {
 /// The only manager loses its state and gets the saved one, as `docs/guides/backup.md` describes.
 pub(crate) fn restore_state(hosts: &mut Hosts) -> Verdict {
     assert_eq!(hosts.shape.managers, 1, "restore-state needs a cluster with one manager");
-    let (key, file) = (hosts.file("passphrase"), hosts.file("state"));
+    let key = hosts.file("passphrase");
+    let file = hosts.file("state");
     if !Path::new(&file).exists() {
         // The script was shrunk.
         return Ok(());
@@ -109,7 +112,9 @@ pub(crate) fn restore_state(hosts: &mut Hosts) -> Verdict {
 /// judge, and no backup may succeed.
 pub(crate) fn drill(hosts: &mut Hosts, saved: &[&str], is_isolated: bool) -> Verdict {
     heal(hosts)?;
-    let (spare, key, start) = (Cluster::of(1, 0), hosts.file("backup.key"), Instant::now());
+    let spare = Cluster::of(1, 0);
+    let key = hosts.file("backup.key");
+    let start = Instant::now();
     let on_spare =
         |line: &str| spare.dev(&format!("exec m1 -- {line}").split(' ').collect::<Vec<_>>());
     let _ = fs::remove_file(&key);

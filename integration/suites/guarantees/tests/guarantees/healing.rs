@@ -33,8 +33,8 @@ fn check_stack(hosts: &Hosts, checkout: &mut Checkout, name: &str) -> Verdict {
     while let Err((violation, subjects)) =
         within(HEALING_TIMEOUT, || check_services(hosts, name, start))
     {
-        let (doctor, tasks) =
-            (hosts.admin("doctor"), hosts.admin(&format!("stack ps --no-trunc {name}")));
+        let doctor = hosts.admin("doctor");
+        let tasks = hosts.admin(&format!("stack ps --no-trunc {name}"));
         let violation =
             Violation { evidence: format!("{}\n{doctor}{tasks}", violation.evidence), ..violation };
         // A fix is on an indented line below its fault.
@@ -83,8 +83,9 @@ fn check_services(hosts: &Hosts, stack: &str, since: Instant) -> Result<(), Unhe
         return Ok(());
     }
     for service in services.iter().filter(|it| it.mode().is_healthy()) {
-        let (name, wanted, store) =
-            (service.name(), service.replicas(), service.variable("STORE="));
+        let name = service.name();
+        let wanted = service.replicas();
+        let store = service.variable("STORE=");
         let own: Vec<_> = serving.iter().filter(|it| it.release.service == name).collect();
         let outdated =
             own.iter().find(|it| !service.specifies(&it.release) && !service.is_paused());

@@ -62,7 +62,9 @@ impl Hosts {
     pub(crate) fn start(script: &Script, deadline: Option<Instant>) -> Self {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         assert!(process::Command::new("sh").args(["-c", ISOLATE]).status().unwrap().success());
-        let (shape, cluster, dir) = (script.shape, Cluster::named(), tempfile::tempdir().unwrap());
+        let shape = script.shape;
+        let cluster = Cluster::named();
+        let dir = tempfile::tempdir().unwrap();
         write_programs(&dir, shape.mtu);
         let size =
             [format!("--managers={}", shape.managers), format!("--workers={}", shape.workers)];
@@ -108,7 +110,8 @@ impl Hosts {
         let commands = script.steps.iter().filter_map(|it| it.stack().zip(it.command()));
         let users = commands.filter(|it| it.1.is_deployer).map(|(stack, it)| (stack, &it.manager));
         for (stack, manager) in users.collect::<BTreeSet<_>>() {
-            let (user, address) = (format!("{stack}-{manager}"), self.addresses[manager]);
+            let user = format!("{stack}-{manager}");
+            let address = self.addresses[manager];
             let own = script.steps.iter().filter(|it| it.stack() == Some(stack));
             let builds = own.clone().any(|it| it.line.contains(" build="));
             let ports = own.flat_map(|it| it.line.split(' ')).filter(|it| it.starts_with("port="));
@@ -143,7 +146,8 @@ impl Hosts {
     pub(crate) fn run(&self, stack: &str, command: &Command) -> Ran {
         let variables = exports(stack);
         let stack = folder_of(stack);
-        let (manager, words) = (&command.manager, command.words.join(" "));
+        let manager = &command.manager;
+        let words = command.words.join(" ");
         let limit = command.interrupt.unwrap_or(COMMAND_TIMEOUT);
         let left = self.deadline.map_or(limit, |it| it - Instant::now() + Duration::from_secs(1));
         let seconds = limit.min(left).as_secs_f32();
@@ -174,7 +178,8 @@ impl Hosts {
         let manager =
             self.addresses.keys().find(|it| it.starts_with('m') && !self.faulty.contains(*it));
         let seconds = COMMAND_TIMEOUT.as_secs();
-        let (manager, program) = (manager.map_or("m1", String::as_str), self.file("bin/swarm"));
+        let manager = manager.map_or("m1", String::as_str);
+        let program = self.file("bin/swarm");
         self.dev(&format!("exec {manager} -- timeout {seconds} {program} {line}"))
     }
 

@@ -72,8 +72,9 @@ fn each(stacks: &mut [Checkout], work: impl Fn(&mut Checkout) + Sync) {
 
 impl Run<'_> {
     fn all_steps(&self, stacks: &mut [Checkout]) {
-        let (mut hosts, last, mut first) =
-            (Hosts::start(self.script, self.deadline), Step::parse("heal"), 0);
+        let mut hosts = Hosts::start(self.script, self.deadline);
+        let last = Step::parse("heal");
+        let mut first = 0;
         for (position, step) in self.script.steps.iter().chain([&last]).enumerate() {
             let Action::Cluster(action) = &step.action else { continue };
             each(stacks, |stack| self.stack_steps(&hosts, stack, first, position));

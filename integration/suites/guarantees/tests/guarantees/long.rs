@@ -22,15 +22,19 @@ fn long_scripts_keep_the_guarantees() {
 fn random_operator_breaks_no_guarantee() {
     let first = setting("SWARM_JUDGE_SEED").unwrap_or_else(|| rand::random_range(0..1_000_000_000));
     let end = Instant::now() + Duration::from_secs(setting("SWARM_JUDGE_SECONDS").unwrap_or(60));
-    let (mut steps, mut commands, mut unsuccessful) = (0, 0, 0);
-    let (mut summary, mut earliest) = (String::new(), None);
+    let mut steps = 0;
+    let mut commands = 0;
+    let mut unsuccessful = 0;
+    let mut summary = String::new();
+    let mut earliest = None;
 
     for seed in (first..).take_while(|it| *it == first || Instant::now() < end) {
         println!("seed {seed}");
         let script = operator::draw(seed);
         let outcome = judge::run(&script, None);
         for finding in outcome.findings {
-            let (step, name) = (steps + finding.steps, finding.violation.to_string());
+            let step = steps + finding.steps;
+            let name = finding.violation.to_string();
             let line = format!("seed {seed}, step {step}: {}\n", name.lines().next().unwrap());
             print!("{line}");
             summary += &line;

@@ -51,7 +51,8 @@ fn scripts(folder: &str) -> BTreeSet<PathBuf> {
 fn replay(paths: impl IntoIterator<Item = PathBuf>) {
     let mut errors = Vec::new();
     for path in paths {
-        let (text, name) = (fs::read_to_string(&path).unwrap(), path.display());
+        let text = fs::read_to_string(&path).unwrap();
+        let name = path.display();
         println!("script {name}");
         let findings = judge::run(&Script::parse(&text), None).findings;
         errors.extend(findings.iter().map(|it| format!("{name}: {}", it.violation)));

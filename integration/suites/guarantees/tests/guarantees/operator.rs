@@ -174,7 +174,8 @@ impl Operator {
         template: &str,
         mut variable: impl FnMut(&mut Self, &str) -> Option<String>,
     ) -> Option<String> {
-        let (mut text, mut rest) = (String::new(), template);
+        let mut text = String::new();
+        let mut rest = template;
         while let Some((before, after)) = rest.split_once('{') {
             let (inside, after) = after.split_once('}').unwrap();
             text += before;
@@ -188,7 +189,8 @@ impl Operator {
     }
 
     fn variable(&mut self, user: &User, name: &str) -> Option<String> {
-        let (services, serial) = (&user.project.services, self.script.steps.len());
+        let services = &user.project.services;
+        let serial = self.script.steps.len();
         let has_volume = |it: &Service| !it["mount"].is_empty() && !is_folder(&it["mount"]);
         let has_build = services.values().any(|it| !it["build"].is_empty());
         let mut service = |is_wanted: &dyn Fn(&Service) -> bool| {

@@ -169,7 +169,8 @@ impl Claim<'_> {
     }
 
     fn check_ways_back(&self, calm: &[Event]) -> Verdict {
-        let (event, secret) = (self.event, format!("{}_external", self.stack));
+        let event = self.event;
+        let secret = format!("{}_external", self.stack);
         let goes_back = event.name.ends_with("rollback") || event.output.contains("rollback");
         let is_missing = |line: &str| {
             ["not found", "no such"].iter().any(|it| line.contains(it))
@@ -201,8 +202,8 @@ impl Claim<'_> {
     }
 
     fn check_service(&self, name: &str) -> Verdict {
-        let (service, wanted) =
-            (&self.event.project.services[name], self.event.project.release(name));
+        let service = &self.event.project.services[name];
+        let wanted = self.event.project.release(name);
         if name == MIGRATION {
             return self.check_migration(&wanted);
         }
@@ -273,7 +274,8 @@ impl Claim<'_> {
 
     /// The deploy had nothing to change in the spec of the service.
     fn is_unchanged(&self, name: &str) -> bool {
-        let (project, output) = (&self.event.project, self.event.output.replace('\n', " "));
+        let project = &self.event.project;
+        let output = self.event.output.replace('\n', " ");
         let has_spec = |it: &Service| {
             it.specifies(&project.release(name))
                 && project.services[name]["replicas"] == it.replicas().to_string()
@@ -311,7 +313,8 @@ impl Claim<'_> {
     /// Without `--build`, a service with a build keeps the code that ran before, or gets that of the stack
     /// in `--images-from`.
     fn with_kept_build(&self, wanted: &Release, running: &Release) -> Release {
-        let (event, name) = (self.event, &wanted.service);
+        let event = self.event;
+        let name = &wanted.service;
         let is_first_build = event.release_before(name).is_none_or(|it| it.source.is_empty())
             && event.output.contains(&format!("Building {name}\n"));
         if event.command.has("--build") || is_first_build || wanted.source.is_empty() {
@@ -406,7 +409,8 @@ impl Claim<'_> {
     /// The services of an earlier deploy run again, except those that the output names as kept.
     fn check_return(&self, previous: &Project, undone: &Event) -> Verdict {
         for (name, service) in previous.services.iter().filter(|it| it.0 != MIGRATION) {
-            let (wanted, full_name) = (previous.release(name), format!("{}_{name} ", self.stack));
+            let wanted = previous.release(name);
+            let full_name = format!("{}_{name} ", self.stack);
             if self
                 .event
                 .output

@@ -176,7 +176,8 @@ fn parse_shape(line: &str) -> Option<Shape> {
     let ["hosts", managers, workers, mtu] = line.split(' ').collect::<Vec<_>>()[..] else {
         return None;
     };
-    let (managers, workers) = (setting(managers, "managers=")?, setting(workers, "workers=")?);
+    let managers = setting(managers, "managers=")?;
+    let workers = setting(workers, "workers=")?;
     Some(Shape { managers, workers, mtu: setting(mtu, "mtu=")? })
 }
 

@@ -44,8 +44,10 @@ pub(crate) struct Event {
 impl Event {
     pub(crate) fn begin(command: &Command, project: &Project, before: Vec<Witness>) -> Self {
         let name = if command.has("--dry-run") { DRY_RUN.into() } else { command.name() };
-        let (command, mut project) = (command.clone(), project.clone());
-        let (start, output) = (Instant::now(), String::new());
+        let command = command.clone();
+        let mut project = project.clone();
+        let start = Instant::now();
+        let output = String::new();
         // `swarm up SERVICE` claims nothing about the other services of the files.
         if name == "up" && project.services.contains_key(command.object()) {
             project.services.retain(|it, _| it == command.object());
@@ -245,7 +247,9 @@ impl Stack {
         let earlier_changes = hosts.faulty.is_empty().then(changes);
         let mut event = Event::begin(command, &self.project, hosts.serving(name));
         let ran = hosts.run(name, command);
-        (event.end, event.code, event.output) = (Instant::now(), ran.code, ran.stdout);
+        event.end = Instant::now();
+        event.code = ran.code;
+        event.output = ran.stdout;
         let has_started = hosts
             .history(name)
             .iter()
@@ -269,7 +273,8 @@ impl Stack {
         if event.created_in_silence().next().is_some() && !is_first {
             event.doctor = hosts.admin("doctor").stdout;
         }
-        let (line, seconds) = (command.words.join(" "), (event.end - event.start).as_secs_f32());
+        let line = command.words.join(" ");
+        let seconds = (event.end - event.start).as_secs_f32();
         let output: String =
             event.output.lines().flat_map(|it| ["\n", name, "|     ", it]).collect();
         println!("{name}| {line}: {} after {seconds:.1} s{output}", result(&event));

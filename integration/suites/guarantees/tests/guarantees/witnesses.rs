@@ -94,7 +94,8 @@ impl Witnesses {
         } else {
             (vec![testbed::busybox_tree(), Tree::skeleton(), libraries(program)], Config::default())
         };
-        let (mut common, mut own) = (Tree::default(), Tree::default());
+        let mut common = Tree::default();
+        let mut own = Tree::default();
         common.add_file("witness", 0o755, fs::read(program).unwrap());
         common.add_file("judge", 0o644, self.address.to_string().into());
         own.add_file("image", 0o644, tag.into());
@@ -134,7 +135,8 @@ fn receive(mut stream: TcpStream, all: &Mutex<Vec<Witness>>) -> io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(60)))?;
     let mut line = String::new();
     BufReader::new(&stream).read_line(&mut line)?;
-    let (report, host) = (serde_json::from_str(&line)?, stream.peer_addr()?.ip());
+    let report = serde_json::from_str(&line)?;
+    let host = stream.peer_addr()?.ip();
     let reply = record(&mut all.lock().unwrap(), report, host);
     stream.write_all(&serde_json::to_vec(&reply)?)
 }
@@ -153,7 +155,8 @@ fn record(all: &mut Vec<Witness>, report: Report, host: IpAddr) -> Reply {
             if all[id].samples.last().is_none_or(|(at, _)| at.elapsed().as_secs() > 0) {
                 all[id].samples.push((Instant::now(), rows));
             }
-            (all[id].acknowledged, all[id].last_served) = (rows, Some(Instant::now()));
+            all[id].acknowledged = rows;
+            all[id].last_served = Some(Instant::now());
             id
         }
         Report::LostRows(id) => {

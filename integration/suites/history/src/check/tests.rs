@@ -87,7 +87,9 @@ fn calls_at_the_same_time_come_in_any_order() {
 /// Calls as a store in one place would answer them, and what is there in the end: each happens at
 /// one moment, drawn with how long it takes before and after, and whether its answer is heard.
 fn valid(steps: &[(u8, u64, u64, bool)]) -> (Vec<Op>, State) {
-    let (mut now, mut state, mut fresh): (u64, State, u32) = (1_000, None, 0);
+    let mut now: u64 = 1_000;
+    let mut state: State = None;
+    let mut fresh: u32 = 0;
     let mut ops = Vec::new();
     for &(kind, before, after, answered) in steps {
         now += 10;

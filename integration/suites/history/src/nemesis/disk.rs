@@ -57,7 +57,9 @@ impl Drop for Slowed {
 /// Moves the state of a node, whose daemon does not run, to a disk of its own.
 pub(super) fn make(cluster: &Cluster, node: &str) {
     let dir = cluster.dir().join(node);
-    let (image, state, before) = (dir.join("disk.img"), dir.join("state"), dir.join("state.1"));
+    let image = dir.join("disk.img");
+    let state = dir.join("state");
+    let before = dir.join("state.1");
     let made = File::create(&image).and_then(|file| file.set_len(SIZE));
     made.unwrap_or_else(|why| panic!("make a disk for {node}: {why}"));
     run(&["mkfs.ext4", "-q", "-m", "0", text(&image)]);
@@ -69,7 +71,8 @@ pub(super) fn make(cluster: &Cluster, node: &str) {
 
 /// Mounts the disk of a node, unless it is or there is none: a power cut undoes it.
 pub(super) fn mount(cluster: &Cluster, node: &str) {
-    let (image, state) = (cluster.dir().join(node).join("disk.img"), state(cluster, node));
+    let image = cluster.dir().join(node).join("disk.img");
+    let state = state(cluster, node);
     if image.exists() && !is_mounted(&state) {
         run(&["mount", "-o", "loop", text(&image), text(&state)]);
     }
@@ -109,7 +112,8 @@ fn freeze_at(state: PathBuf) -> Frozen {
 
 /// Throttles the disk, so that each log entry waits two or three times.
 pub(super) fn slow(cluster: &Cluster, node: &str) -> Slowed {
-    let (state, done) = (state(cluster, node), Arc::new(AtomicBool::new(false)));
+    let state = state(cluster, node);
+    let done = Arc::new(AtomicBool::new(false));
     let until = Arc::clone(&done);
     let turns = thread::spawn(move || {
         while !until.load(Ordering::Relaxed) {

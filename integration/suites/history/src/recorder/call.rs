@@ -85,7 +85,8 @@ impl Client<'_> {
     }
 
     async fn list(&mut self, object: &Object) {
-        let (start, at) = (self.shared.now(), self.manager());
+        let start = self.shared.now();
+        let at = self.manager();
         let Answer::Yes(all) = self.managers[at].list(2 * ANSWER).await else { return };
         let read = all.into_iter().find(|read| read.name == object.name);
         let state = read.as_ref().map(|read| self.shared.state(read));
@@ -94,7 +95,8 @@ impl Client<'_> {
     }
 
     async fn get(&mut self, object: &Object, id: ServiceId) {
-        let (start, at) = (self.shared.now(), self.manager());
+        let start = self.shared.now();
+        let at = self.manager();
         let Answer::Yes(read) = self.managers[at].get(2 * ANSWER, id).await else { return };
         let outcome = match &read {
             Some(read) => seen(Some(self.shared.state(read))),
@@ -107,7 +109,8 @@ impl Client<'_> {
     }
 
     async fn create(&mut self, object: &Object) {
-        let (request, mark) = (self.ids.draw::<RequestId>(), self.shared.mark());
+        let request = self.ids.draw::<RequestId>();
+        let mark = self.shared.mark();
         let life = self.shared.begin_life(request.created());
         let written = self
             .insist(async |it: &Manager| it.create(ANSWER, request, &object.name, mark).await)
@@ -128,7 +131,8 @@ impl Client<'_> {
     }
 
     async fn update(&mut self, object: &Object, known: &Read) {
-        let (request, mark) = (self.ids.draw::<RequestId>(), self.shared.mark());
+        let request = self.ids.draw::<RequestId>();
+        let mark = self.shared.mark();
         let written =
             self.insist(async |it: &Manager| it.update(ANSWER, request, known, mark).await).await;
         let life = self.shared.life(known.id);
@@ -192,7 +196,8 @@ impl Client<'_> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut lost = None;
         loop {
-            let (now, at) = (self.shared.now(), self.manager());
+            let now = self.shared.now();
+            let at = self.manager();
             let answer = ask(&self.managers[at]).await;
             let start = lost.unwrap_or(now);
             match answer {

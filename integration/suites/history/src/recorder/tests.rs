@@ -50,7 +50,8 @@ struct Store {
 
 impl Store {
     fn new(lie: Lie) -> Self {
-        let (now, before) = (Services::new(), Services::new());
+        let now = Services::new();
+        let before = Services::new();
         Self { lie, lies: 0, writes: 0, now, before, outcomes: HashMap::new() }
     }
 
@@ -241,7 +242,8 @@ fn history(lie: Lie) -> History {
     }
     let recorder = Recorder::start(7, sockets, 4);
     until("there is enough of it", || {
-        let (writes, lies) = (recorder.acknowledged(), lock(&store).lies);
+        let writes = recorder.acknowledged();
+        let lies = lock(&store).lies;
         let enough = writes >= 100 && (lie == Lie::No || lies >= 10);
         if enough { Ok(()) } else { Err(format!("{writes} writes, {lies} lies")) }
     });

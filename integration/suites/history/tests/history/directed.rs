@@ -188,7 +188,8 @@ fn a_repeated_write_is_done_once_by_whichever_manager() {
 fn daemons_read_the_clock_that_jumps_and_the_log_never_goes_back() {
     let world = World::new();
     let nemesis = Nemesis::new(&world.cluster, 3, 4);
-    let (begun, jump) = (Timestamp::now(), Duration::from_secs(JUMP.unsigned_abs()));
+    let begun = Timestamp::now();
+    let jump = Duration::from_secs(JUMP.unsigned_abs());
     assert!(world.stamp("now").since(begun) < jump);
 
     NODES.iter().for_each(|node| nemesis.set_clock(node, JUMP));

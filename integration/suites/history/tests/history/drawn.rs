@@ -30,12 +30,14 @@ fn history_is_linearizable_under_manager_faults() {
     let began = Instant::now();
     while began.elapsed() < length {
         let fault = nemesis.draw();
-        let (writes, gap) = (recorder.acknowledged(), recorder.longest_gap().as_millis());
+        let writes = recorder.acknowledged();
+        let gap = recorder.longest_gap().as_millis();
         println!("{:>7} ms, {writes} writes, gap {gap}: {fault}", began.elapsed().as_millis());
         nemesis.strike(&fault);
     }
     nemesis.await_whole();
-    let (acknowledged, gap) = (recorder.acknowledged(), recorder.longest_gap());
+    let acknowledged = recorder.acknowledged();
+    let gap = recorder.longest_gap();
     let history = recorder.end().unwrap();
 
     println!("{history}; longest time without an acknowledged write: {} ms", gap.as_millis());

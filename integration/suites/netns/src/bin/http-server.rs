@@ -71,7 +71,8 @@ fn serve(mut stream: &TcpStream, page: &str) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut reader = BufReader::new(stream);
     loop {
-        let (mut is_last, mut line) = (false, String::new());
+        let mut is_last = false;
+        let mut line = String::new();
         while line != "\r\n" {
             line.clear();
             if reader.read_line(&mut line)? == 0 {

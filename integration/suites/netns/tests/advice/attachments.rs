@@ -14,7 +14,8 @@ const NETWORK: &str = "network create --driver overlay --attachable back";
 
 #[test]
 fn advice_to_create_a_cluster_lets_a_container_attach() {
-    let (rig, container) = (Rig(Cluster::up(1)), Netns::new());
+    let rig = Rig(Cluster::up(1));
+    let container = Netns::new();
     let init = leave_for_advice(&rig, &container, "init");
 
     let _ = rig.on("w1", &init).ok();
@@ -25,7 +26,8 @@ fn advice_to_create_a_cluster_lets_a_container_attach() {
 
 #[test]
 fn advice_to_join_a_cluster_lets_a_container_attach() {
-    let (rig, container) = (Rig(Cluster::up(1)), Netns::new());
+    let rig = Rig(Cluster::up(1));
+    let container = Netns::new();
     rig.run(NETWORK);
     let token = rig.on("m1", "join-token -q worker");
     let join = leave_for_advice(&rig, &container, "join");

@@ -23,7 +23,8 @@ fn advice_brings_back_a_node_whose_certificate_expired_long_ago() {
     worker.set_clock(40 * DAY);
     worker.start_daemon();
     let log = || {
-        let (status, stderr) = (ExitStatus::default(), worker.log().into_bytes());
+        let status = ExitStatus::default();
+        let stderr = worker.log().into_bytes();
         Ran::new("the log of the worker".to_owned(), &Output { status, stdout: Vec::new(), stderr })
     };
     let refused = repeat(log, |ran| ran.stderr.contains("expired more than 30 days ago"));

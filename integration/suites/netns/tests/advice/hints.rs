@@ -109,7 +109,8 @@ fn at_worker(rig: &Rig, line: &str) -> Ran {
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-ec", AS_DEFAULT, "sh"]).arg(program());
     command.args(line.split_whitespace()).stdin(Stdio::null()).env_remove("SWARM_SOCKET");
-    let (bin, programs) = (rig.path("bin"), program().with_file_name(""));
+    let bin = rig.path("bin");
+    let programs = program().with_file_name("");
     command.env("PATH", format!("{bin}:{}:/usr/bin:/bin", programs.display()));
     output(command.env("SWARM_CONFIG", rig.path("config")).env("TARGET", rig.socket("w1")))
 }

@@ -22,7 +22,8 @@ fn advice_about_logins_starts_the_task() {
         }
         (Registry::start(&dir, &login), open)
     });
-    let (host, password) = (strict.host(), rig.write("password", "pw"));
+    let host = strict.host();
+    let password = rig.write("password", "pw");
     // The login is ann:old.
     let outdated = format!(r#"{{"auths":{{"{host}":{{"auth":"YW5uOm9sZA=="}}}}}}"#);
 

@@ -60,7 +60,8 @@ fn upload(rig: &Rig) -> Option<String> {
 /// Imports the volume `data` to w1, through a relay to m1. `after_upload` runs before m1 gets the
 /// request that starts the operation. If it breaks, the command cannot reach m1 any more.
 fn import(rig: &Rig, after_upload: impl FnOnce() -> ControlFlow<()>) -> Ran {
-    let (tar, socket) = (rig.path("data.tar"), rig.path("relay.sock"));
+    let tar = rig.path("data.tar");
+    let socket = rig.path("relay.sock");
     rig.write("row", "imported");
     let _ = output(Command::new("tar").args(["-cf", &tar, "row"]).current_dir(rig.0.dir())).ok();
     let daemon = UnixStream::connect(rig.socket("m1")).unwrap();
@@ -82,9 +83,12 @@ fn relay(
     mut daemon: UnixStream,
     after_upload: impl FnOnce() -> ControlFlow<()>,
 ) {
-    let (mut from, mut to) = (daemon.try_clone().unwrap(), client.try_clone().unwrap());
+    let mut from = daemon.try_clone().unwrap();
+    let mut to = client.try_clone().unwrap();
     thread::spawn(move || io::copy(&mut from, &mut to));
-    let (mut after_upload, mut sent, mut buffer) = (Some(after_upload), Vec::new(), [0; 4096]);
+    let mut after_upload = Some(after_upload);
+    let mut sent = Vec::new();
+    let mut buffer = [0; 4096];
     while let Ok(length @ 1..) = client.read(&mut buffer) {
         sent.extend_from_slice(&buffer[..length]);
         let is_uploaded = String::from_utf8_lossy(&sent).contains(UPLOAD);

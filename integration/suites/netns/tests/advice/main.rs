@@ -133,8 +133,8 @@ impl Rig {
     /// Loads a second image, `busybox:next`, into every node.
     fn load_next_image(&self) {
         let config = Config { env: vec!["NEXT=1".to_owned()], ..Config::default() };
-        let (image, path) =
-            (busybox("busybox:next", &config, Layers::Plain), self.path("next.tar"));
+        let image = busybox("busybox:next", &config, Layers::Plain);
+        let path = self.path("next.tar");
         image.write(Format::DockerArchive, fs::File::create(&path).unwrap()).unwrap();
         let _ = self.0.dev(&["image", "load", &path]).ok();
     }

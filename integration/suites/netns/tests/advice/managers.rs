@@ -78,7 +78,9 @@ fn diverge(rig: &Rig) -> Ran {
         let _ = rig.0.dev(&[verb, node]).ok();
     };
     let logs = |text: &str| repeat(|| rig.0.dev(&["logs", "w1"]), |ran| ran.stdout.contains(text));
-    let (state, saved, file) = (rig.path("m1/state"), rig.path("saved"), rig.write("config", "x"));
+    let state = rig.path("m1/state");
+    let saved = rig.path("saved");
+    let file = rig.write("config", "x");
     filter(rig, LOSE_CALLS);
     rig.run("node promote w1");
     logs("not a manager");

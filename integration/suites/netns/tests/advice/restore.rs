@@ -140,7 +140,8 @@ fn lose_and_restore(rig: &Rig) -> Ran {
         fs::write(dumps.join("row"), name).unwrap();
     }
     rig.run(&format!("volume export -o {} exported", rig.path("exported.tar")));
-    let (repository, key) = (rig.path("repository"), rig.path("backup.key"));
+    let repository = rig.path("repository");
+    let key = rig.path("backup.key");
     fs::create_dir(&repository).unwrap();
     let env = rig.write("env", "RESTIC_PASSWORD=correct-horse\n");
     rig.run(&format!("secret create env {env}"));

@@ -208,7 +208,8 @@ fn repeated_rotation(rig: &Rig) {
     assert_eq!(rig.on("m1", "exec twice cat /run/secrets/twice").ok(), "sleep 2000000");
 
     let rotate = format!("secret rotate twice {}", script("exit 3"));
-    let (first, repeated) = (rig.on("m1", &rotate), rig.on("m1", &rotate));
+    let first = rig.on("m1", &rotate);
+    let repeated = rig.on("m1", &rotate);
     assert!(first.refusal().contains("update paused"), "{first}");
     assert!(repeated.refusal().contains("update paused"), "{repeated}");
 

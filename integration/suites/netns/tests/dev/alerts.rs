@@ -19,7 +19,8 @@ mod long {
             ));
         }
         // The network of a paused node still works. The receiver `hangs` never answers.
-        let (w1, address) = (cluster.netns("w1"), cluster.address("w1"));
+        let w1 = cluster.netns("w1");
+        let address = cluster.address("w1");
         let [_hangs, ops, pulse] = [("hangs", "json"), ("ops", "text"), ("pulse", "heartbeat")]
             .map(|(name, kind)| {
                 let listener = w1.run(|| TcpListener::bind((address, 0))).unwrap();
@@ -33,7 +34,8 @@ mod long {
         assert!(receive_request(&pulse, "200 OK").0.starts_with("GET / "));
 
         let _ = cluster.dev(&["pause", "w1"]).ok();
-        let (refused, down) = (next("500 Internal Server Error"), next("200 OK"));
+        let refused = next("500 Internal Server Error");
+        let down = next("200 OK");
         assert_eq!(refused, down);
         assert!(down.starts_with("[ops] FAULT: node w1 is down"), "{down}");
         assert!(

@@ -24,8 +24,8 @@ impl Terminal {
         let mut command = Command::new("script");
         command.args(["-q", "-e", "-c", line, "/dev/null"]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (mut output, captured) =
-            (child.stdout.take().unwrap(), Arc::new(Mutex::new(Vec::new())));
+        let mut output = child.stdout.take().unwrap();
+        let captured = Arc::new(Mutex::new(Vec::new()));
         let sink = captured.clone();
         // Ends with the terminal.
         thread::spawn(move || {
@@ -179,7 +179,8 @@ fn much(cluster: &Cluster) {
     let sent: Vec<u8> = (0..MUCH / 10).flat_map(|at| at.to_le_bytes()).collect();
     let mut copied = exec(cluster, &["-i", "web.1", "cat"]);
     let mut copied = copied.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let (mut copy, bytes) = (copied.stdin.take().unwrap(), sent.clone());
+    let mut copy = copied.stdin.take().unwrap();
+    let bytes = sent.clone();
     let copier = thread::spawn(move || copy.write_all(&bytes));
     let copied = copied.wait_with_output().unwrap();
     copier.join().unwrap().unwrap();

@@ -15,7 +15,8 @@ fn drill_answers_clients_and_reaches_no_other_host() {
     let on = |node: &str, line: &str| cluster.swarm(node, &Vec::from_iter(line.split(' ')));
     let run = |node: &str, line: &str| on(node, line).ok().to_owned();
     let succeeded = |ran: Ran| if ran.code == Some(0) { Ok(()) } else { Err(ran.to_string()) };
-    let (dir, original) = (cluster.dir().display().to_string(), cluster.address("m1"));
+    let dir = cluster.dir().display().to_string();
+    let original = cluster.address("m1");
     let fetch = format!("timeout 5 busybox wget -qO- http://{original}:8080/hostname");
     let from_container = |node: &str| on(node, &format!("run --rm busybox:test {fetch}"));
     let key = format!("--key-file {dir}/key");

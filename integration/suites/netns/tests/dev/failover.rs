@@ -47,8 +47,8 @@ fn awaits(cluster: &Cluster, via: &str, node: &str, wanted: &str) {
     let format = "{{.Hostname}} {{.Status}} {{.ManagerStatus}}";
     until(&format!("{node} is {wanted}"), || {
         let listed = cluster.swarm(via, &["node", "ls", "--format", format]);
-        let (row, plain) =
-            (format!("{node} {wanted}"), listed.stdout.replace("Leader", "Reachable"));
+        let row = format!("{node} {wanted}");
+        let plain = listed.stdout.replace("Leader", "Reachable");
         if plain.lines().any(|line| line.trim_end() == row) {
             Ok(())
         } else {

@@ -20,7 +20,8 @@ fn image(name: &str) -> testbed::Image {
 
 /// Loads an image on one node, and returns its `REPOSITORY@DIGEST`.
 fn load(cluster: &Cluster, node: &str, repository: &str) -> String {
-    let (path, image) = (cluster.dir().join("image.tar"), image(&format!("{repository}:1")));
+    let path = cluster.dir().join("image.tar");
+    let image = image(&format!("{repository}:1"));
     image.write(Format::Oci, fs::File::create(&path).unwrap()).unwrap();
     let _ = swarm(cluster, node, &format!("image load -i {}", path.display())).ok();
     format!("{repository}@{}", image.digest())
@@ -66,8 +67,8 @@ fn worker_without_a_registry_gets_only_the_images_that_it_may_have() {
 
     let _ = load(&cluster, "w1", "built");
     run("built", "m1", "built:1");
-    let (public, private) =
-        (format!("{}/public:1", open.host()), format!("{}/private", strict.host()));
+    let public = format!("{}/public:1", open.host());
+    let private = format!("{}/private", strict.host());
     run("first", "m1", &public);
     run("second", "w1", &public);
     run("owner", "m1", &format!("{private}:1"));
@@ -127,7 +128,8 @@ mod long {
 
     #[test]
     fn node_pulls_by_itself_when_the_puller_dies() {
-        let (cluster, dir) = (Cluster::up(1), tempfile::tempdir().unwrap());
+        let cluster = Cluster::up(1);
+        let dir = tempfile::tempdir().unwrap();
         let registry = cluster.netns("m1").run(|| {
             let registry = Registry::start(dir.path(), &Front::default());
             image("app:1").push(&registry.host(), "app", "1").unwrap();

@@ -252,7 +252,8 @@ fn logs_are_followed_from_one_manager_to_another() {
     let first = carrier(&cluster);
     let _ = cluster.dev(&["kill", first]).ok();
     let mut left = followers.into_iter().filter(|(name, _, _)| *name != first);
-    let [mut one, mut other] = [left.next().unwrap(), left.next().unwrap()];
+    let mut one = left.next().unwrap();
+    let mut other = left.next().unwrap();
     for (_, lines, last) in [&mut one, &mut other] {
         read_on(lines, last, 5000);
     }

@@ -41,7 +41,9 @@ fn leader(cluster: &Cluster) -> String {
 #[test]
 fn nodes_change_their_roles() {
     let cluster = Cluster::of(3, 1);
-    let [m1, m2, m3] = ["m1 Ready Reachable", "m2 Ready Reachable", "m3 Ready Reachable"];
+    let m1 = "m1 Ready Reachable";
+    let m2 = "m2 Ready Reachable";
+    let m3 = "m3 Ready Reachable";
     are(&cluster, "m3", &[m1, m2, m3, "w1 Ready"]);
 
     // The leader too: another leads, and completes it.

@@ -43,9 +43,11 @@ fn a_new_root_reaches_all_nodes_touches_no_task_and_voids_older_certificates() {
     let line = ["service", "create", "--name", "all", "--mode", "global", "busybox:test"];
     let _ = cluster.swarm("m1", &[&line[..], &["sleep", "1000000"]].concat()).ok();
     let tasks = || NODES.map(|node| cluster.tasks(node));
-    let (before, first, former) = (tasks(), root(&cluster), token(&cluster));
-    let (saved, stolen) =
-        (cluster.dir().join("w1/state/certificates"), cluster.dir().join("stolen"));
+    let before = tasks();
+    let first = root(&cluster);
+    let former = token(&cluster);
+    let saved = cluster.dir().join("w1/state/certificates");
+    let stolen = cluster.dir().join("stolen");
     copy(&saved, &stolen);
 
     let rotated = cluster.swarm("m1", &["ca", "--rotate"]);

@@ -148,7 +148,8 @@ fn invalid_arguments_are_rejected_and_create_nothing() {
 
 #[test]
 fn two_clusters_live_side_by_side() {
-    let (one, other) = (Cluster::up(0), Cluster::up(0));
+    let one = Cluster::up(0);
+    let other = Cluster::up(0);
     assert_ne!(one.status("m1")["Address"], other.status("m1")["Address"]);
     let traces = Traces::of(&one);
 

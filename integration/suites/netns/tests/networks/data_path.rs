@@ -14,7 +14,8 @@ fn containers_use_the_interface_and_port_that_init_and_join_name() {
     let cluster = Cluster::of(1, 1);
     let _ = cluster.swarm("w1", &["leave"]).ok();
     let _ = cluster.swarm("m1", &["leave", "--force"]).ok();
-    let (one, two) = (cluster.netns("m1"), cluster.netns("w1"));
+    let one = cluster.netns("m1");
+    let two = cluster.netns("w1");
     one.ip(&format!("link add eth1 type veth peer name eth1 netns {}", two.path()));
     for (node, netns, address) in [("m1", &one, "192.168.77.1/24"), ("w1", &two, "192.168.77.2/24")]
     {

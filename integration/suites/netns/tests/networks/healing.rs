@@ -84,7 +84,8 @@ impl World {
 fn by_name(service: &str) -> Result<(), String> {
     let resolve =
         |name: &str| resolve(name, RESPONSE_TIMEOUT).map_err(|error| format!("{name}: {error}"));
-    let (tasks, address) = (resolve(&format!("tasks.{service}"))?, resolve(service)?);
+    let tasks = resolve(&format!("tasks.{service}"))?;
+    let address = resolve(service)?;
     if tasks.len() != TASKS || address.len() != 1 {
         return Err(format!("{service} has the tasks {tasks:?} and the address {address:?}"));
     }
@@ -127,7 +128,8 @@ fn names_and_ports_are_right_soon_after_a_cut() {
         let manager = if node == "m1" { "m2" } else { "m1" };
         let cut = Instant::now();
         let _ = world.cluster.dev(&["partition", node]).ok();
-        let (old, new) = (format!("web{number}"), format!("web{}", number + 1));
+        let old = format!("web{number}");
+        let new = format!("web{}", number + 1);
         world.replace(manager, &old, &new, node);
         thread::sleep(Duration::from_secs(seconds).saturating_sub(cut.elapsed()));
         let _ = world.cluster.dev(&["heal"]).ok();

@@ -44,7 +44,8 @@ fn a_port_that_a_node_listens_on_is_not_published() {
 #[test]
 fn networks_avoid_the_subnets_of_hosts() {
     let cluster = Cluster::of(1, 1);
-    let (one, two) = (cluster.netns("m1"), cluster.netns("w1"));
+    let one = cluster.netns("m1");
+    let two = cluster.netns("w1");
     two.ip(&format!("link add lan0 type veth peer name lan0 netns {}", one.path()));
     two.ip("address add 10.0.1.7/24 dev lan0");
     two.ip("link set lan0 up");

@@ -36,7 +36,8 @@ fn change_target(cluster: &Cluster, before: u16, target: u16) {
     let health = format!("wget -q -O /dev/null http://127.0.0.1:{target}/");
     let server = http_server(target);
     let image = server.iter().position(|word| word == "busybox:test").unwrap();
-    let (before, published) = (before.to_string(), format!("published=8080,target={target}"));
+    let before = before.to_string();
+    let published = format!("published=8080,target={target}");
     let ports = ["--publish-rm", &before, "--publish-add", &published];
     let task = ["--health-cmd", &health, "--args", &server[image + 1..].join(" "), "web"];
     persist(cluster, "m1", &[&["service", "update"], &ports[..], &task].concat());
@@ -102,10 +103,11 @@ fn a_shutdown_delay_gives_proxies_time_to_notice() {
         let goes_on = Arc::downgrade(&lasts);
         let requests = scope.spawn(move || {
             proxy.enter().unwrap();
-            let (mut requests, mut served) = (0, BTreeSet::new());
+            let mut requests = 0;
+            let mut served = BTreeSet::new();
             while goes_on.strong_count() > 0 {
-                let (tasks, learnt) =
-                    (resolve("tasks.web", RESPONSE_TIMEOUT).unwrap(), Instant::now());
+                let tasks = resolve("tasks.web", RESPONSE_TIMEOUT).unwrap();
+                let learnt = Instant::now();
                 // Forget addresses that are no longer in DNS, because a new task may reuse them.
                 served.retain(|task| tasks.contains(task));
                 while learnt.elapsed() < Duration::from_secs(1) {

@@ -33,8 +33,8 @@ fn only_the_proxy_reaches_routed_tasks_and_has_their_routes() {
     let _ = cluster.swarm("m1", &[&["update"], &settings[..]].concat()).ok();
 
     for (name, node) in [("a", "m1"), ("b", "m1"), ("c", "w1")] {
-        let (route, node) =
-            (format!("swarm.https={name}.internal"), format!("node.hostname=={node}"));
+        let route = format!("swarm.https={name}.internal");
+        let node = format!("node.hostname=={node}");
         let flags = ["--label", &route, "--label", "swarm.https.port=8080", "--constraint", &node];
         create(&cluster, name, &flags);
     }

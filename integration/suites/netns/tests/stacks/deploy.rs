@@ -261,7 +261,8 @@ fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
     let mut seconds = 1;
     let (error, late) = until("the wait ends after a task has failed", || {
         seconds *= 2;
-        let (name, limit) = (format!("loop{seconds}"), format!("{seconds}s"));
+        let name = format!("loop{seconds}");
+        let limit = format!("{seconds}s");
         let create = ["service", "create", "--name", &name, "--timeout", &limit];
         let once = ["--restart-delay", "1h", "--update-monitor", "1h"];
         let what = ["busybox:test", "sh", "-c", "echo no database; exit 5"];

@@ -48,7 +48,8 @@ fn traffic_follows_health_and_no_task_is_killed() {
             same(inside(from, &script).lines().map(str::to_owned).collect(), expected)
         });
     };
-    let (host, port) = (cluster.netns("m1"), SocketAddr::from((cluster.address("m1"), 8080)));
+    let host = cluster.netns("m1");
+    let port = SocketAddr::from((cluster.address("m1"), 8080));
     let published = || -> BTreeSet<String> {
         let ask = |_| host.run(move || get(port, Duration::from_secs(1)).ok());
         (0..REQUESTS).filter_map(ask).map(|page| page.trim().to_owned()).collect()

@@ -16,7 +16,8 @@ struct Server(Child);
 impl Server {
     fn start(host: &Node) -> Self {
         host.netns().ip("address add 192.0.2.1/32 dev lo");
-        let (folder, mut weed) = (host.dir().join("s3"), Command::new("weed"));
+        let folder = host.dir().join("s3");
+        let mut weed = Command::new("weed");
         fs::create_dir(&folder).unwrap();
         weed.args(["server", "-dir=.", "-ip=192.0.2.1", "-s3", "-s3.port.iceberg=0"]);
         weed.args(["-master.volumeSizeLimitMB=16", "-volume.max=50"]);

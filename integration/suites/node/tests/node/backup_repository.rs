@@ -96,7 +96,8 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
 fn deleted_backups_and_a_used_address_are_faults_that_the_advice_ends() {
     let dir = tempfile::tempdir().unwrap();
     let set_up = format!("update --backup-repository {} --backup-secret env", dir.path().display());
-    let [node, fresh] = [Node::ready(), Node::ready()];
+    let node = Node::ready();
+    let fresh = Node::ready();
     for node in [&node, &fresh] {
         create(node, &["secret", "create", "env", "-"], ENV);
     }

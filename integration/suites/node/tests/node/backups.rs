@@ -85,11 +85,13 @@ fn backup_into(node: &Node, key: &str, out: File) -> Ran {
 #[test]
 fn backup_restores_swarm_on_new_hosts() {
     let dir = tempfile::tempdir().unwrap();
-    let (backup, key) = (path(dir.path(), "swarm.backup"), path(dir.path(), "key"));
+    let backup = path(dir.path(), "swarm.backup");
+    let key = path(dir.path(), "key");
     fs::write(&key, format!("{PASSPHRASE}\n")).unwrap();
     let before = lost(&backup, &key);
     let listening = ["--listen-addr", "0.0.0.0:2377"];
-    let (node, other) = (Node::start_with(&listening), Node::start_with(&listening));
+    let node = Node::start_with(&listening);
+    let other = Node::start_with(&listening);
     wire((node.netns(), "10.88.0.1/24"), (other.netns(), "10.88.0.2/24"));
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::Oci)]).ok();
 
@@ -129,12 +131,14 @@ fn backup_restores_swarm_on_new_hosts() {
 #[test]
 fn surviving_workers_keep_tasks_after_restore() {
     let (manager, worker, id) = joined();
-    let (backup, key) = (path(manager.dir(), "backup"), path(manager.dir(), "key"));
+    let backup = path(manager.dir(), "backup");
+    let key = path(manager.dir(), "key");
     fs::write(&key, PASSPHRASE).unwrap();
     let line = ["service", "create", "--name", "web", "--replicas", "2", "--network", "host"];
     let place = ["--constraint", "node.role==worker", "busybox:test", "sleep", "100000"];
     let _ = manager.swarm(&[&line[..], &place].concat()).ok();
-    let (tasks, processes) = (manager.running("web", 2), worker.processes());
+    let tasks = manager.running("web", 2);
+    let processes = worker.processes();
     let _ = manager.swarm(&["backup", "--key-file", &key, &backup]).ok();
     manager.kill_daemon();
     let _ = daemon(&manager, &["--purge"]).ok();
@@ -183,7 +187,8 @@ fn a_backup_of_an_earlier_build_is_restored() {
 fn refuses_what_is_no_backup(node: &Node, backup: &str, key: &str, dir: &Path) {
     let bytes = fs::read(backup).unwrap();
     assert!(!bytes.windows(SECRET.len()).any(|it| it == SECRET.as_bytes()));
-    let (damaged, wrong_key) = (dir.join("damaged"), dir.join("wrong"));
+    let damaged = dir.join("damaged");
+    let wrong_key = dir.join("wrong");
     let [damaged_path, wrong_key] = [&damaged, &wrong_key].map(|path| path.to_str().unwrap());
     fs::write(wrong_key, "another passphrase").unwrap();
     let wrong = node.swarm(&["restore", "--key-file", wrong_key, backup]);
@@ -208,7 +213,8 @@ fn refuses_what_is_no_backup(node: &Node, backup: &str, key: &str, dir: &Path) {
 #[test]
 fn a_restore_that_is_killed_can_be_repeated_and_a_full_disk_is_named() {
     let dir = tempfile::tempdir().unwrap();
-    let (backup, key) = (dir.path().join("backup"), dir.path().join("key"));
+    let backup = dir.path().join("backup");
+    let key = dir.path().join("key");
     let key = key.to_str().unwrap();
     fs::write(key, PASSPHRASE).unwrap();
     let node = Node::founded();

@@ -55,7 +55,8 @@ fn containers_outlive_a_killed_daemon_and_are_adopted() {
 fn an_end_while_the_daemon_was_down_is_reported() {
     let node = Node::ready();
     let before = serve(&node, "2");
-    let (dead, alive) = (node.process(&before[0].id), node.process(&before[1].id));
+    let dead = node.process(&before[0].id);
+    let alive = node.process(&before[1].id);
 
     node.kill_daemon();
     dead.kill();

@@ -22,7 +22,8 @@ fn filled() -> Node {
 
 /// The files below the state directory with something in them.
 fn files(node: &Node) -> Vec<PathBuf> {
-    let (mut found, mut folders) = (Vec::new(), vec![node.dir().join("state")]);
+    let mut found = Vec::new();
+    let mut folders = vec![node.dir().join("state")];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).unwrap() {
             let path = entry.unwrap().path();
@@ -73,7 +74,8 @@ fn wrong(file: &Path, ran: &Ran) -> Reaction {
 
 /// Damages every file in turn; returns those that the daemon refused.
 fn damage_each(node: &Node, files: &[PathBuf], damage: impl Fn(&Path)) -> Vec<PathBuf> {
-    let (mut refused, mut failures) = (Vec::new(), Vec::new());
+    let mut refused = Vec::new();
+    let mut failures = Vec::new();
     for file in files {
         damage(file);
         match judge(node, file) {

@@ -11,7 +11,8 @@ fn samples(node: &Node) -> BTreeMap<String, f64> {
     let page = node.page(9300, "/metrics").unwrap();
     let (head, body) = page.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.0 200") && head.contains("version=0.0.4"), "{head}");
-    let (mut helped, mut typed) = (BTreeSet::new(), BTreeMap::new());
+    let mut helped = BTreeSet::new();
+    let mut typed = BTreeMap::new();
     let mut samples = BTreeMap::new();
     for line in body.lines() {
         if let Some(help) = line.strip_prefix("# HELP ") {
@@ -63,7 +64,8 @@ fn manager_exports_prometheus_metrics() {
     let _ = node.swarm(&["service", "run", "job"]).ok();
     // The metrics of backups need a volume and a repository.
     let folder = tempfile::tempdir().unwrap();
-    let (repository, env_file) = (folder.path().to_str().unwrap(), folder.path().join("env"));
+    let repository = folder.path().to_str().unwrap();
+    let env_file = folder.path().join("env");
     // The state of a deployment needs a stack.
     let compose = folder.path().join("compose.yaml");
     let text = "services: {idle: {image: 'busybox:test', deploy: {replicas: 0}}}";

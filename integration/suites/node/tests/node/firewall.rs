@@ -28,7 +28,8 @@ fn advised_rules(node: &Node, count: usize) -> Vec<String> {
 
 #[test]
 fn ports_open_only_as_asked_and_the_advice_of_doctor_closes_them() {
-    let (node, client) = (Node::ready(), Netns::new());
+    let node = Node::ready();
+    let client = Netns::new();
     wire((node.netns(), "192.0.2.1/24"), (&client, "192.0.2.2/24"));
     node.netns().ip("address add 2001:db8::1/64 dev eth0 nodad");
     client.ip("address add 2001:db8::2/64 dev eth0 nodad");

@@ -156,7 +156,9 @@ fn floods_do_not_exhaust_manager_memory_or_time() {
     let (most, writes) = std::thread::scope(|scope| {
         // Dropped at the end, also when a write fails.
         let (_end, ended) = oneshot::channel::<()>();
-        let (node, credentials, token) = (&node, &credentials, &token);
+        let node = &node;
+        let credentials = &credentials;
+        let token = &token;
         scope.spawn(move || {
             node.netns().run(|| {
                 let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -171,7 +173,8 @@ fn floods_do_not_exhaust_manager_memory_or_time() {
                 });
             });
         });
-        let (mut most, mut writes) = (0, 0);
+        let mut most = 0;
+        let mut writes = 0;
         while begun.elapsed() < time && most <= MAX_KIB {
             let label = format!("write={writes}");
             assert_eq!(node.swarm(&["node", "update", "--label-add", &label, "self"]).ok(), "self");

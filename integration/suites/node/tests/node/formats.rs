@@ -90,7 +90,8 @@ fn missing_kinds(node: &Node) -> Vec<String> {
     let passphrase = Sensitive::new(fs::read(node.dir().join("passphrase")).unwrap());
     let backup = LockedBackup::read(fs::File::open(node.dir().join("backup")).unwrap()).unwrap();
     let mut backup = backup.unlock(&passphrase).unwrap();
-    let (mut found, mut header) = (BTreeSet::new(), None);
+    let mut found = BTreeSet::new();
+    let mut header = None;
     while let Some(chunk) = backup.chunk().unwrap() {
         let mut rest = chunk.expose();
         while !rest.is_empty() {

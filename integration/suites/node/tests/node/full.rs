@@ -23,7 +23,8 @@ impl Small {
         // The image goes into containerd, which has a large disk.
         let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
         assert!(node.stop_daemon().success(), "{}", node.log());
-        let (state, kind) = (node.dir().join("state"), Some("tmpfs"));
+        let state = node.dir().join("state");
+        let kind = Some("tmpfs");
         mount(kind, &state, kind, MsFlags::empty(), Some("size=160m")).unwrap();
         node.start_daemon();
         let _ = node.swarm(&["init"]).ok();
@@ -119,7 +120,8 @@ impl ImageDisk {
     fn founded() -> Self {
         let node = Node::start();
         assert!(node.stop_daemon().success(), "{}", node.log());
-        let (root, kind) = (node.dir().join("c/root"), Some("tmpfs"));
+        let root = node.dir().join("c/root");
+        let kind = Some("tmpfs");
         // Pulls need more than the reserve. The end of containerd unmounts it.
         mount(kind, &root, kind, MsFlags::empty(), Some("size=1g")).unwrap();
         node.restart_containerd();
@@ -137,7 +139,8 @@ impl ImageDisk {
         let found = statvfs(&self.root).unwrap();
         let used = (found.blocks() - found.blocks_free()) * found.fragment_size();
         let size = format!("size={}", used * 10 / 9);
-        let (none, remount) = (None::<&str>, MsFlags::MS_REMOUNT);
+        let none = None::<&str>;
+        let remount = MsFlags::MS_REMOUNT;
         mount(none, &self.root, none, remount, Some(size.as_str())).unwrap();
         let log = self.node.log();
         self.node.start_daemon();
@@ -187,7 +190,9 @@ fn above_80_percent_the_oldest_pulled_image_that_nothing_needs_is_removed() {
         registry
     });
     let full = |name: &str| format!("{}/{name}", registry.host());
-    let (old, late, webs) = (full("old:1"), full("late:1"), [full("web:1"), full("web:2")]);
+    let old = full("old:1");
+    let late = full("late:1");
+    let webs = [full("web:1"), full("web:2")];
     node.load(&large("built:1"));
     for image in [&old, &late] {
         let _ = node.swarm(&["image", "pull", image]).ok();
@@ -211,7 +216,8 @@ fn above_80_percent_the_oldest_pulled_image_that_nothing_needs_is_removed() {
         ran => Err(ran.to_string()),
     });
     // Specs name the digest that the tag had, so the node has these images under no tag.
-    let (present, previous) = (full("web:<none>"), full("web:<none>"));
+    let present = full("web:<none>");
+    let previous = full("web:<none>");
     assert_eq!(disk.images(), [present, previous, "built:1".to_owned()]);
 
     let remove = |words: &[&str]| node.swarm(&[words, &["docker.io/library/built:1"]].concat());

@@ -62,7 +62,8 @@ fn daemon_does_not_start_without_a_working_log_writer() {
         node.run_daemon(command)
     };
 
-    let (missing, checked) = (run(&[]), run(&["--check"]));
+    let missing = run(&[]);
+    let checked = run(&["--check"]);
     fs::copy("/bin/true", &writer).unwrap();
     let wrong = run(&[]);
 

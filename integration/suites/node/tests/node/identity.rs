@@ -159,7 +159,8 @@ fn a_join_that_is_killed_anywhere_leaves_no_second_node() {
 #[test]
 fn a_join_that_fails_after_the_answer_is_the_same_node_unless_that_was_removed() {
     let (manager, node) = founded();
-    let (token, place) = (token(&manager), node.dir().join("state/certificates"));
+    let token = token(&manager);
+    let place = node.dir().join("state/certificates");
     let line = ["join", "--token", &token, "10.77.0.1:2377"];
     std::fs::write(&place, "in the way").unwrap();
     let known = || {

@@ -20,7 +20,8 @@ fn refused(node: &Node, line: &[&str], word: &str) {
 #[test]
 fn a_node_joins_only_with_the_present_token_of_the_cluster_it_asks() {
     let (manager, stranger) = founded();
-    let (alone, old) = (Node::founded(), token(&manager));
+    let alone = Node::founded();
+    let old = token(&manager);
     let join = |token: &str, address: &str, word: &str| {
         refused(&stranger, &["join", "--token", token, address], word);
     };
@@ -46,7 +47,8 @@ fn a_node_joins_only_with_the_present_token_of_the_cluster_it_asks() {
     join(&token(&manager), MANAGER, "already part of a swarm");
 
     // The managers' token is another one.
-    let (old, workers) = (manager_token(&manager), token(&manager));
+    let old = manager_token(&manager);
+    let workers = token(&manager);
     let rotated = manager.swarm(&["join-token", "--rotate", "-q", "manager"]);
     assert_eq!(rotated.ok(), manager_token(&manager));
     assert!(rotated.ok() != old && token(&manager) == workers, "{rotated}");
@@ -83,8 +85,8 @@ fn join_is_logged_after_caller_disconnects() {
     let silent = node.netns().run(|| TcpListener::bind("127.0.0.1:9301")).unwrap();
     silent.set_nonblocking(true).unwrap();
     let token = format!("SWMTKN-1-{}-{}", "0".repeat(50), "0".repeat(25));
-    let (mut join, notes) =
-        (node.command(&["join", "--token", &token, "127.0.0.1:9301"]), node.dir().join("notes"));
+    let mut join = node.command(&["join", "--token", &token, "127.0.0.1:9301"]);
+    let notes = node.dir().join("notes");
     join.stderr(File::create(&notes).unwrap());
     let join = Stream::start(join);
     let connection = until("it is asked", || silent.accept().map_err(|why| why.to_string()));

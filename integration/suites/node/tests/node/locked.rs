@@ -207,7 +207,8 @@ fn forced_under_the_key_before(first: &Node, second: &Node) {
 /// Asks a manager for the unlock key, with the certificate and key that lie on the node's disk.
 fn ask_with_stolen_key(node: &Node) -> Result<(), Code> {
     let files = CertificateFiles::open(&node.dir().join("state/certificates")).unwrap();
-    let (stolen, root) = (files.load().unwrap().unwrap(), files.root().unwrap().unwrap());
+    let stolen = files.load().unwrap().unwrap();
+    let root = files.root().unwrap().unwrap();
     let credentials = Credentials::node(&stolen, &root).unwrap();
     node.netns().run(|| {
         let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -16,7 +16,8 @@ fn run(node: &Node, line: &str) -> Ran {
 
 /// Starts a service of the stack `shop`, with a volume of the same name.
 fn start(node: &Node, name: &str) {
-    let (mount, stack) = (format!("source={name},target=/data"), "com.docker.stack.namespace=shop");
+    let mount = format!("source={name},target=/data");
+    let stack = "com.docker.stack.namespace=shop";
     let ssd = "--constraint=node.labels.disk == ssd";
     node.serve(
         name,
@@ -66,7 +67,8 @@ fn save_and_lose(dir: &str) -> String {
 
 #[test]
 fn drill_has_the_image_of_the_last_snapshot_and_starts_unsaved_volumes_empty() {
-    let (folder, node) = (tempfile::tempdir().unwrap(), Node::ready());
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::ready();
     let dir = folder.path().to_str().unwrap();
     fs::write(format!("{dir}/env"), ENV).unwrap();
     create(&node, &["secret", "create", "env", "-"], ENV);

@@ -247,7 +247,8 @@ pub(crate) fn move_host(node: &Node, before: u8, now: u8) {
 fn interrupted_demotion_resumes_at_next_start() {
     let (first, second) = pair();
     let id = second.swarm(&["info", "--format", "{{.Swarm.NodeID}}"]).ok().to_owned();
-    let (place, saved) = (second.dir().join("state/worker"), second.dir().join("kept"));
+    let place = second.dir().join("state/worker");
+    let saved = second.dir().join("kept");
     fs::rename(&place, &saved).unwrap();
     fs::write(&place, "in the way").unwrap();
 

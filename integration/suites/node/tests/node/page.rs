@@ -28,7 +28,8 @@ impl<'a> Browser<'a> {
         let post = || stranger.run(stranger.command("POST /login").args(["--header", &token]));
         let _ = stranger.gets("GET /login", 200);
 
-        let (first, second) = (post(), post());
+        let first = post();
+        let second = post();
 
         assert!(second.ok().starts_with("HTTP/2 401"), "{second}");
         let (head, csrf) = first.ok().split_once("\r\n\r\n").unwrap();
@@ -80,8 +81,8 @@ fn swarm(node: &Node, line: &str) -> String {
 
 /// Creates the admin ann, and returns the link that `swarm ui` prints on her laptop.
 fn link_of_new_user(node: &Node) -> String {
-    let (token, home) =
-        (swarm(node, "user create -q ann --role admin"), tempfile::tempdir().unwrap());
+    let token = swarm(node, "user create -q ann --role admin");
+    let home = tempfile::tempdir().unwrap();
     let laptop = |line: &str| {
         let mut command = Command::new(program());
         command.args(line.split(' ')).env_clear().env("HOME", home.path());
@@ -112,7 +113,8 @@ fn browser_has_the_rights_of_its_user_until_the_session_ends() {
         let address = question.split("data-run=\"").nth(1).unwrap().split('"').next().unwrap();
         format!("POST {}", address.replace("&amp;", "&"))
     };
-    let (scale, outdated) = (confirmed(&ann, 1), confirmed(&ann, 2));
+    let scale = confirmed(&ann, 1);
+    let outdated = confirmed(&ann, 2);
     for forged in [
         Browser { origin: "https://127.0.0.1:8443", ..ann.clone() },
         Browser { origin: "", ..ann.clone() },

@@ -44,7 +44,8 @@ impl Terminal {
 
     /// The output up to the next question.
     fn question(&mut self) -> String {
-        let (mut text, mut byte) = (Vec::new(), [0]);
+        let mut text = Vec::new();
+        let mut byte = [0];
         while !text.ends_with(b"[y/N] ") {
             let read = self.0.stdout.as_mut().unwrap().read(&mut byte).unwrap();
             assert_eq!(read, 1, "no question: {}", String::from_utf8_lossy(&text));

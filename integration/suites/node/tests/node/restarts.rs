@@ -35,7 +35,8 @@ fn a_killed_container_is_replaced_in_its_slot() {
     let after = node.history_when("slot 1 runs again", "web", |rows| {
         rows.iter().filter(|row| row.runs()).count() == 2 && rows.len() == 3
     });
-    let (new, old) = (&after[0], &after[1]);
+    let new = &after[0];
+    let old = &after[1];
     assert_eq!((new.name.as_str(), old.name.as_str()), ("web.1", "web.1"));
     assert_eq!(old.id, before[0].id);
     assert_eq!((old.current.as_str(), old.desired.as_str()), ("Failed", "Shutdown"));

@@ -108,7 +108,8 @@ fn logs_end_after_a_week_and_with_the_cluster() {
 #[test]
 fn filling_disk_takes_old_logs_before_new_lines() {
     let node = Node::ready();
-    let (logs, kind) = (node.dir().join("state/logs"), Some("tmpfs"));
+    let logs = node.dir().join("state/logs");
+    let kind = Some("tmpfs");
     fs::create_dir_all(&logs).unwrap();
     mount(kind, &logs, kind, MsFlags::empty(), Some("size=770m")).unwrap();
     let _mounted = Mounted(&logs);
@@ -133,9 +134,11 @@ impl Drop for Mounted<'_> {
 
 #[test]
 fn usage_of_a_service_survives_its_tasks_and_the_daemon() {
-    let (node, runtime) = (Node::ready(), tokio::runtime::Runtime::new().unwrap());
+    let node = Node::ready();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let memory = |week| {
-        let (stack, service) = (Some(String::new()), "web".to_owned());
+        let stack = Some(String::new());
+        let service = "web".to_owned();
         let request = v1::UsageRequest { stack, service, week, ..Default::default() };
         let answer = runtime.block_on(async { client(&node).usage(request).await });
         answer.unwrap().into_inner().usage.remove(0).memory_kib

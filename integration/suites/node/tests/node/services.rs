@@ -209,7 +209,8 @@ fn a_drained_node_gives_up_its_tasks_and_gets_them_back() {
     let node = Node::ready();
     node.serve("web", &["--replicas", "2"], &POLITE);
     node.serve("agent", &["--mode", "global"], &POLITE);
-    let (web, agent) = (node.running("web", 2), node.running("agent", 1));
+    let web = node.running("web", 2);
+    let agent = node.running("agent", 1);
     let availability = |word: &str| {
         assert_eq!(
             node.swarm(&["node", "update", "-d", "--availability", word, "self"]).ok(),
@@ -237,7 +238,8 @@ fn a_drained_node_gives_up_its_tasks_and_gets_them_back() {
     });
 
     availability("active");
-    let (again, agents) = (node.running("web", 3), node.running("agent", 1));
+    let again = node.running("web", 3);
+    let agents = node.running("agent", 1);
     assert!(again.iter().all(|row| web.iter().all(|old| old.id != row.id)));
     assert_ne!(agents[0].id, agent[0].id);
 }

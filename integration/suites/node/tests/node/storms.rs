@@ -35,12 +35,15 @@ fn acknowledged_writes_survive_kill() {
 
 /// Writes from all sides until `enough` is acknowledged, then kills the daemon under the writers.
 fn storm(node: &Node, round: usize, enough: usize) -> BTreeMap<String, String> {
-    let (count, over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let count = AtomicUsize::new(0);
+    let over = AtomicBool::new(false);
     let socket = node.socket();
     std::thread::scope(|scope| {
         let writers: Vec<_> = (0..WRITERS)
             .map(|writer| {
-                let (socket, count, over) = (socket.clone(), &count, &over);
+                let socket = socket.clone();
+                let count = &count;
+                let over = &over;
                 scope.spawn(move || write(socket, &format!("r{round}-w{writer}"), count, over))
             })
             .collect();

@@ -10,7 +10,8 @@ const BYTES: usize = 4_000_000;
 
 #[test]
 fn containers_download_megabytes_over_a_small_link() {
-    let (node, outside) = (Node::start(), Netns::new());
+    let node = Node::start();
+    let outside = Netns::new();
     wire((node.netns(), "192.0.2.1/24"), (&outside, "192.0.2.2/24"));
     node.netns().ip("address add 2001:db8::1/64 dev eth0 nodad");
     node.netns().ip("link set eth0 mtu 1400");

@@ -78,7 +78,8 @@ impl<'a> Laptop<'a> {
 
     /// Starts a command that listens on this machine. Also returns the file with its errors.
     fn server(&self, line: &str) -> (Stream, NamedTempFile) {
-        let (mut command, errors) = (self.command(&program(), line), NamedTempFile::new().unwrap());
+        let mut command = self.command(&program(), line);
+        let errors = NamedTempFile::new().unwrap();
         command.stderr(errors.reopen().unwrap());
         let server = self.netns.run(|| Stream::start(command));
         let _ = server.until(&["127.0.0.1:"]);
@@ -123,7 +124,8 @@ fn users_work_from_other_machines() {
 
 fn commands_reach_other_nodes(ann: &Laptop<'_>, node: &Node) {
     let load = format!("image load -i {}", node.archive(Format::Oci));
-    let (first, second) = (ann.swarm(&load), ann.swarm(&load));
+    let first = ann.swarm(&load);
+    let second = ann.swarm(&load);
     assert!(first.ok() == second.ok() && second.stderr.contains("Skipped"), "{first} {second}");
     let id = node.swarm(&["info", "--format", "{{.Swarm.NodeID}}"]).ok().to_owned();
     let compose = format!(
@@ -159,10 +161,12 @@ fn port_is_forwarded(ann: &Laptop<'_>) {
     let mut stream = ann.netns.run(|| TcpStream::connect("127.0.0.1:7007")).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     // More than the windows on the way hold.
-    let (sent, mut echoed) = ("0123456789".repeat(30_000), String::new());
+    let sent = "0123456789".repeat(30_000);
+    let mut echoed = String::new();
 
     std::thread::scope(|scope| {
-        let (mut writer, sent) = (stream.try_clone().unwrap(), &sent);
+        let mut writer = stream.try_clone().unwrap();
+        let sent = &sent;
         scope.spawn(move || {
             writer.write_all(sent.as_bytes()).unwrap();
             writer.shutdown(Shutdown::Write).unwrap();
@@ -243,8 +247,8 @@ fn old_keys_are_locked_out(manager: &Node, netns: &Netns) {
     assert!(!logs.ended().success());
     old.is_refused("node ls", "the key was replaced");
     old.is_refused("context export prod", "the key was replaced");
-    let (new, create) =
-        (Laptop::new(netns), format!("context create prod --token {token} {FIRST}"));
+    let new = Laptop::new(netns);
+    let create = format!("context create prod --token {token} {FIRST}");
     let _ = new.swarm(&create).ok();
     runner.is_refused(&create, "the token is unknown, used or expired");
     let logs = new.stream("--context prod logs -f shop_echo");

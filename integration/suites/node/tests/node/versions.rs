@@ -113,7 +113,8 @@ struct NewerRequest {
 
 #[test]
 fn newer_client_is_refused_only_if_it_sets_an_unknown_field() {
-    let (node, runtime) = (Node::founded(), tokio::runtime::Runtime::new().unwrap());
+    let node = Node::founded();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut spec = ConfigSpec { data: b"text".to_vec(), ..ConfigSpec::default() };
     spec.annotations.name = "site".to_owned();
     let create = async |added| {

@@ -12,7 +12,8 @@ const MANAGER: &str = "10.77.0.1";
 /// Two nodes that reach each other, of no cluster.
 pub(crate) fn strangers() -> (Node, Node) {
     let listening = ["--listen-addr", "0.0.0.0:2377"];
-    let (one, other) = (Node::start_with(&listening), Node::start_with(&listening));
+    let one = Node::start_with(&listening);
+    let other = Node::start_with(&listening);
     wire((one.netns(), "10.77.0.1/24"), (other.netns(), "10.77.0.2/24"));
     (one, other)
 }
@@ -71,7 +72,8 @@ fn join_finds_the_moved_manager_and_keeps_node_and_tasks() {
     let (manager, worker, id) = joined();
     let _ = manager.swarm(&["node", "update", "--availability", "pause", "self"]).ok();
     serve(&manager, "1");
-    let (before, foreign) = (worker.processes(), token(&Node::founded()));
+    let before = worker.processes();
+    let foreign = token(&Node::founded());
     let advising = |node: &Node, advice: &str| {
         until(advice, || {
             let doctor = node.swarm(&["doctor"]);

@@ -33,7 +33,8 @@ fn deploy(node: &Node, services: &str, line: &str) -> Ran {
 fn renamed_service_needs_prune_and_never_overlaps_its_predecessor() {
     let node = node();
     for (stack, mount) in [("a", "data:/data"), ("b", "./folder:/data")] {
-        let (up, renamed) = (format!("up -p {stack}"), server("pg", mount));
+        let up = format!("up -p {stack}");
+        let renamed = server("pg", mount);
         let _ = deploy(&node, &server("db", mount), &up).ok();
 
         for line in [&up, &format!("stack deploy -c compose.yaml {stack}")] {

@@ -64,7 +64,8 @@ impl Container {
 
     fn reach(&mut self, state: TaskState) {
         if self.state < state && !self.state.is_terminal() {
-            (self.state, self.is_reported) = (state, false);
+            self.state = state;
+            self.is_reported = false;
         }
     }
 
@@ -124,7 +125,9 @@ impl Agent {
 
     /// The machine loses power: nothing runs any more, what was obeyed is kept.
     pub(crate) fn power_off(&mut self) {
-        (self.up, self.session, self.jobs) = (false, None, Jobs::default());
+        self.up = false;
+        self.session = None;
+        self.jobs = Jobs::default();
         let running = self.containers.values_mut().filter(|it| it.runs());
         for container in running {
             container.interruption = Some(Interruption::Lost);
@@ -170,7 +173,8 @@ impl Agent {
             self.containers.get_mut(&id).into_iter().for_each(|it| it.removed = true);
         }
         for task in tasks {
-            let (id, state) = (task.id, task.status.state);
+            let id = task.id;
+            let state = task.status.state;
             let wanted = task.wanted();
             assert!(!wanted || !self.ended.contains(&id), "an old order is obeyed: {task:?}");
             if !wanted {
@@ -186,7 +190,8 @@ impl Agent {
                 interruption: None,
             };
             let container = self.containers.entry(id).or_insert_with(fresh);
-            (container.task, container.removed) = (task, false);
+            container.task = task;
+            container.removed = false;
         }
         let removed = self.containers.values().filter(|it| it.removed).map(|it| it.task.id);
         self.ended.extend(removed);

@@ -28,7 +28,8 @@ impl Fleet {
     /// When it is another number of them.
     pub fn part(&mut self) {
         self.agents.iter_mut().skip(1).for_each(|agent| agent.cut = true);
-        let (falls, mut down) = (self.dice.roll(MINUTE), 0);
+        let falls = self.dice.roll(MINUTE);
+        let mut down = 0;
         for step in 0..MINUTE {
             if step == falls {
                 self.unseat();
@@ -101,7 +102,8 @@ impl Fleet {
                 self.service_with_volumes()
             }
             0..=2 if services.len() < SERVICES => {
-                let (kind, replicas) = (self.dice.roll(KINDS), self.dice.roll(6));
+                let kind = self.dice.roll(KINDS);
+                let replicas = self.dice.roll(6);
                 Some(self.cluster.service(kind, replicas))
             }
             3 => service.filter(|_| self.dice.roll(4) == 0).map(Change::RemoveService),

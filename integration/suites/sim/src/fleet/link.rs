@@ -46,7 +46,8 @@ impl Fleet {
         }
         self.close(agent);
         let at = usize::try_from(self.dice.roll(self.managers.len() as u64)).unwrap();
-        let (node, obeyed) = (self.agents[agent].node, self.agents[agent].obeyed);
+        let node = self.agents[agent].node;
+        let obeyed = self.agents[agent].obeyed;
         let manager = &self.managers[at];
         if manager.up && manager.removed.contains(&node) {
             return self.agents[agent].clear();
@@ -85,7 +86,9 @@ impl Fleet {
         let Some((at, session)) = self.session(agent) else { return };
         let node = self.agents[agent].node;
         self.managers[at].send();
-        let (lost, doubled, late) = (self.is_lost(40), self.is_lost(40), self.is_lost(3));
+        let lost = self.is_lost(40);
+        let doubled = self.is_lost(40);
+        let late = self.is_lost(3);
         let Some(carried) = self.managers[at].session(node, session).filter(|_| !late) else {
             return;
         };

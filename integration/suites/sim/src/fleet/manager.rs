@@ -120,7 +120,8 @@ impl Manager {
         if !is_valid(view.node(&node).map(AsRef::as_ref), id) {
             return false;
         }
-        let (marks, sent) = (ChangeSet::all(), Sent::default());
+        let marks = ChangeSet::all();
+        let sent = Sent::default();
         let line = VecDeque::new();
         self.carried.insert(node, Carried { id, last_heartbeat: now, marks, sent, line });
         self.liveness.hear(node, id, now);
@@ -146,7 +147,8 @@ impl Manager {
     /// Begins the stream of assignments anew; the session stays.
     pub(crate) fn reopen(&mut self, node: NodeId, id: SessionId) {
         if let Some(carried) = self.session(node, id) {
-            (carried.marks, carried.sent) = (ChangeSet::all(), Sent::default());
+            carried.marks = ChangeSet::all();
+            carried.sent = Sent::default();
             carried.line.clear();
         }
     }

@@ -125,7 +125,8 @@ impl Fleet {
     /// Half a second passes.
     pub fn step(&mut self) {
         self.ticks += 1;
-        (self.boot, self.wall) = (self.boot + TICK, self.wall.after(TICK));
+        self.boot += TICK;
+        self.wall = self.wall.after(TICK);
         if self.faults {
             self.fault();
         }
@@ -193,13 +194,15 @@ impl Fleet {
     }
 
     fn rest(&mut self) {
-        let (mut length, mut since) = (0, self.ticks);
+        let mut length = 0;
+        let mut since = self.ticks;
         let deadline = self.ticks + MAX_SETTLE_STEPS;
         while self.ticks < since + REST {
             assert!(self.ticks < deadline, "not at rest after {MAX_SETTLE_STEPS} steps");
             self.step();
             if self.cluster.log.len() != length {
-                (length, since) = (self.cluster.log.len(), self.ticks);
+                length = self.cluster.log.len();
+                since = self.ticks;
             }
         }
         end::check(&self.cluster);
@@ -210,10 +213,13 @@ impl Fleet {
     fn heal_faults(&mut self) {
         self.faults = false;
         for manager in &mut self.managers {
-            (manager.up, manager.cut, manager.ahead) = (true, false, Duration::ZERO);
+            manager.up = true;
+            manager.cut = false;
+            manager.ahead = Duration::ZERO;
         }
         for agent in &mut self.agents {
-            (agent.up, agent.cut) = (true, false);
+            agent.up = true;
+            agent.cut = false;
         }
         let view = self.cluster.view();
         view.nodes().for_each(|node| self.turn(node.id, Availability::Active));
@@ -272,8 +278,8 @@ impl Fleet {
         leader.catch_up(&self.cluster.log, u64::MAX);
         leader.liveness.begin(self.boot);
         leader.quorum_at = self.boot;
-        let (driver, mut limiter) =
-            (Driver::new(IdSource::seeded(seed)), EvictionLimiter::default());
+        let driver = Driver::new(IdSource::seeded(seed));
+        let mut limiter = EvictionLimiter::default();
         limiter.begin(&lost(&self.cluster.view()), self.boot);
         self.seat = Some(Seat { manager, driver, limiter, since: self.boot });
     }
@@ -313,7 +319,8 @@ impl Fleet {
         }
         let after = self.cluster.view();
         // Cluster time, which follows the clocks of changing leaders.
-        let (batch, now) = (&applied.events, after.at());
+        let batch = &applied.events;
+        let now = after.at();
         let step = Step { before: &before, after: &after, batch, now, clock: at };
         if self.has_operator {
             rules::check_placement(&step);
@@ -378,9 +385,11 @@ impl Fleet {
     /// Rounds of the driver, until it has nothing to do or does not know how it stands.
     fn decide(&mut self) {
         for _ in 0..if self.faults { 2 } else { 20 } {
-            let (view, now) = (self.cluster.view(), self.cluster.now);
+            let view = self.cluster.view();
+            let now = self.cluster.now;
             let Some(seat) = &mut self.seat else { return };
-            let (manager, since) = (seat.manager, seat.since);
+            let manager = seat.manager;
+            let since = seat.since;
             if self.ticks.is_multiple_of(FULL_PASS) {
                 seat.driver.look_at_everything();
             }
@@ -407,7 +416,8 @@ impl Fleet {
     /// The leader judges by what it hears itself, and by the heartbeats that others report.
     fn judge(&mut self) {
         let Some(at) = self.seat.as_ref().map(|seat| seat.manager) else { return };
-        let (boot, view) = (self.boot, self.cluster.view());
+        let boot = self.boot;
+        let view = self.cluster.view();
         let vouched: Vec<_> = (0..self.managers.len())
             .filter(|it| self.reaches_all(*it))
             .flat_map(|it| {
@@ -418,14 +428,15 @@ impl Fleet {
             self.managers[at].liveness.hear(node, session, last_heartbeat);
             self.truth.vouched(node, session, last_heartbeat);
         }
-        let (nodes, period) =
-            (view.nodes().map(AsRef::as_ref), TICK * u32::try_from(BEAT).unwrap());
+        let nodes = view.nodes().map(AsRef::as_ref);
+        let period = TICK * u32::try_from(BEAT).unwrap();
         let look = self.managers[at].liveness.judge(nodes, period * MISSED_HEARTBEATS, TICK, boot);
         let Some(seat) = &mut self.seat else { return };
         let since = seat.since;
         for silent in seat.limiter.admit(look, period * MISSED_HEARTBEATS, boot).down {
             self.truth.is_silent(&silent, boot, since);
-            let (node, session) = (silent.node, silent.session);
+            let node = silent.node;
+            let session = silent.session;
             let message = "heartbeat failure".to_owned();
             // Given again with the next look when it is not agreed on.
             let _ = self.change(at, Change::NodeDown { node, session, message });

@@ -103,7 +103,9 @@ impl Gate {
         let answer = self.ca.issue_node_certificate(request).await?.into_inner();
         let certificate = NodeCertificate::new(answer.chain, key)?;
         let credentials = Credentials::node(&certificate, &answer.root)?;
-        let (work, to_report, to_beat) = (Mutex::default(), Notify::new(), Notify::new());
+        let work = Mutex::default();
+        let to_report = Notify::new();
+        let to_beat = Notify::new();
         Ok(Simulated { number, credentials, tally, work, to_report, to_beat })
     }
 }
@@ -139,7 +141,8 @@ impl Work {
     fn create_volume(&mut self, volume: v1::TaskVolume) {
         let (Some(mount), Some(copy)) = (volume.mount, volume.copy) else { return };
         // A volume has only one copy here, so its id can also name the copy.
-        let (id, generation) = (copy.volume.clone(), copy.generation);
+        let id = copy.volume.clone();
+        let generation = copy.generation;
         let mark = Some(v1::CopyMark { volume: copy.volume, generation, id, revision: 1 });
         let reported = v1::ReportedVolume { name: mount.name.clone(), mark, ..Default::default() };
         self.are_volumes_reported &= self.volumes.insert(mount.name, reported).is_some();
@@ -178,11 +181,13 @@ impl Simulated {
         let (first, news) = timeout(OPEN_DEADLINE, self.open(&mut client)).await??;
         let network_digests = {
             let mut work = self.work();
-            (work.unsent, work.are_volumes_reported) = (work.tasks.clone(), false);
+            work.unsent = work.tasks.clone();
+            work.are_volumes_reported = false;
             work.digests.values().cloned().collect()
         };
         self.to_report.notify_one();
-        let (session_id, epoch) = (first.session_id.clone(), first.epoch);
+        let session_id = first.session_id.clone();
+        let epoch = first.epoch;
         let tunnel = keep_tunnel(relay, session_id.clone(), epoch, calls.clone());
         let request = v1::AssignmentsRequest { session_id, epoch, network_digests };
         tokio::select! {
@@ -229,7 +234,8 @@ impl Simulated {
             if timeout(pause, self.to_beat.notified()).await.is_ok() {
                 sleep(APPLIED_EVERY).await;
             }
-            let (session_id, epoch) = (session.session_id.clone(), session.epoch);
+            let session_id = session.session_id.clone();
+            let epoch = session.epoch;
             let networks_applied = self.work().networks_applied;
             let beat = v1::HeartbeatRequest { session_id, epoch, networks_applied };
             let answer = timeout(period, client.heartbeat(beat)).await;
@@ -258,7 +264,8 @@ impl Simulated {
         loop {
             self.to_report.notified().await;
             if let Some(volumes) = self.take_volumes() {
-                let (session_id, epoch) = (session.session_id.clone(), session.epoch);
+                let session_id = session.session_id.clone();
+                let epoch = session.epoch;
                 let report = v1::ReportVolumesRequest { session_id, epoch, volumes };
                 while !self.succeeds(client.report_volumes(report.clone())).await {}
             }
@@ -266,7 +273,8 @@ impl Simulated {
             if updates.is_empty() {
                 continue;
             }
-            let (session_id, epoch) = (session.session_id.clone(), session.epoch);
+            let session_id = session.session_id.clone();
+            let epoch = session.epoch;
             let report = v1::UpdateTaskStatusRequest { session_id, epoch, updates };
             let start = Instant::now();
             while !self.succeeds(client.update_task_status(report.clone())).await {}
@@ -294,7 +302,8 @@ impl Simulated {
 
     fn take_unsent(&self) -> Vec<Vec<u8>> {
         let mut work = self.work();
-        let (revision, at) = (work.revision, Timestamp::now());
+        let revision = work.revision;
+        let at = Timestamp::now();
         let update = |(task, state): (Vec<u8>, TaskState)| {
             let status = TaskStatus { state, at, revision, ..TaskStatus::default() };
             field::put_message(&v1::TaskUpdate { task, status: Some((&status).into()) })
@@ -316,7 +325,8 @@ impl Simulated {
     }
 
     fn apply(&self, message: v1::AssignmentsMessage) -> Result<(), Failure> {
-        let (mut work, index) = (self.work(), message.applied_index);
+        let mut work = self.work();
+        let index = message.applied_index;
         if !std::mem::replace(&mut work.is_connected, true) {
             self.tally.connected.fetch_add(1, Relaxed);
         }

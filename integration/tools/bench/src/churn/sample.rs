@@ -29,12 +29,14 @@ pub(super) fn take(cluster: &Cluster) -> Result<Vec<Gauge>> {
 }
 
 fn of_node(cluster: &Cluster, node: &str) -> Result<Vec<Gauge>> {
-    let (status, dir) = (cluster.status(node), cluster.dir().join(node));
+    let status = cluster.status(node);
+    let dir = cluster.dir().join(node);
     let pid = |key: &str| {
         let pid = status[key].as_u64().and_then(|pid| u32::try_from(pid).ok());
         pid.ok_or_else(|| format!("{node} has no {key}"))
     };
-    let (daemon, containerd) = (pid("Pid")?, pid("ContainerdPid")?);
+    let daemon = pid("Pid")?;
+    let containerd = pid("ContainerdPid")?;
     let entries =
         |pid: u32, of: &str| fs::read_dir(format!("/proc/{pid}/{of}")).map(Iterator::count);
     let mounts = fs::read_to_string(format!("/proc/{daemon}/mountinfo"))?;

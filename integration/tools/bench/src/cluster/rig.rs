@@ -105,7 +105,8 @@ impl Rig {
     /// The leader is gone; until a write that began after is acknowledged.
     pub(crate) fn lose_leader(&self, stop: Stop) -> Result<Duration> {
         let managers = self.managers()?;
-        let (leader, other) = (&managers[0], &managers[1]);
+        let leader = &managers[0];
+        let other = &managers[1];
         let client = self.client(other);
         let pid = self.pid(leader)?;
         self.write(&client)?;

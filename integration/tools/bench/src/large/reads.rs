@@ -51,7 +51,8 @@ pub(super) fn running_tasks() -> Result<u64, Failure> {
 }
 
 fn time(name: &str, command: &mut Command) -> Result<(), Failure> {
-    let (mut runs, mut size) = (Vec::new(), 0);
+    let mut runs = Vec::new();
+    let mut size = 0;
     for _ in 0..RUNS {
         let start = Instant::now();
         size = output(command).map_err(|error| format!("{name}: {error}"))?.len();

@@ -121,7 +121,8 @@ fn service_spec(mut spec: ServiceSpec, nodes: u32, number: u32, network: Network
     if let TaskRuntime::Container(container) = &mut spec.task.runtime {
         container.image = format!("registry.example.com/team/s{number}:1@sha256:{number:064}");
         if number == 1 {
-            let (source, target) = ("data-{{.Task.Slot}}".to_owned(), "/data".to_owned());
+            let source = "data-{{.Task.Slot}}".to_owned();
+            let target = "/data".to_owned();
             container.mounts = vec![Mount { source, target, ..Mount::default() }];
         }
     }
@@ -133,7 +134,8 @@ fn network_spec(name: &str, subnet: Option<&str>) -> Result<NetworkSpec, Failure
     name.clone_into(&mut spec.annotations.name);
     "overlay".clone_into(&mut spec.driver.name);
     if let Some(subnet) = subnet {
-        let (subnet, reserved) = (subnet.parse()?, Default::default());
+        let subnet = subnet.parse()?;
+        let reserved = Default::default();
         let configs = vec![IpamConfig { subnet, range: None, gateway: None, reserved }];
         spec.ipam = Some(IpamSpec { configs, ..IpamSpec::default() });
     }

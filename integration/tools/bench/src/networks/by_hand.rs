@@ -21,8 +21,10 @@ pub(super) struct Tunnel {
 impl Tunnel {
     pub(super) fn new(cluster: &Cluster, one: &str, other: &str) -> Self {
         let end = |node: &str, peer: &str, last: u8| {
-            let (bridge, inside) = (Netns::new(), Netns::new());
-            let (local, remote) = (cluster.address(node), cluster.address(peer));
+            let bridge = Netns::new();
+            let inside = Netns::new();
+            let local = cluster.address(node);
+            let remote = cluster.address(peer);
             cluster.netns(node).ip(&format!(
                 "link add vx0 netns {} type vxlan id 77 dstport 4788 local {local} remote {remote}",
                 bridge.path()
@@ -56,7 +58,8 @@ impl Published {
     const PUBLIC: u16 = 8999;
 
     pub(super) fn new(cluster: &Cluster, node: &str) -> Self {
-        let (host, server) = (cluster.netns(node), Netns::new());
+        let host = cluster.netns(node);
+        let server = Netns::new();
         host.ip(&format!("link add byhand type veth peer name eth0 netns {}", server.path()));
         host.ip(&format!("address add {}/30 dev byhand", spare(9)));
         host.ip("link set byhand up");

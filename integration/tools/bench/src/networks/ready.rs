@@ -46,7 +46,8 @@ pub(super) fn run(cluster: &Cluster, services: usize) -> Outcome {
     let nodes: Vec<_> =
         NODES.iter().map(|node| (cluster.netns(node), cluster.address(node))).collect();
 
-    let (mut names, mut ports) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut ports = Vec::new();
     for number in 0..services {
         let name = format!("new{number}");
         let server = http_server(8080);

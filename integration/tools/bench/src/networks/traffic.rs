@@ -41,7 +41,9 @@ pub(super) fn throughput(client: &Netns, server: &Netns, to: SocketAddr) -> Resu
     thread::scope(|scope| {
         let receiver = scope.spawn(move || {
             let (mut stream, _) = listener.accept()?;
-            let (start, mut bytes, mut buffer) = (Instant::now(), 0, vec![0; 256 << 10]);
+            let start = Instant::now();
+            let mut bytes = 0;
+            let mut buffer = vec![0; 256 << 10];
             loop {
                 match stream.read(&mut buffer)? {
                     0 => {
@@ -54,7 +56,8 @@ pub(super) fn throughput(client: &Netns, server: &Netns, to: SocketAddr) -> Resu
             }
         });
         let mut stream = client.run(|| TcpStream::connect_timeout(&to, CONNECT_TIMEOUT))?;
-        let (start, buffer) = (Instant::now(), vec![7; 256 << 10]);
+        let start = Instant::now();
+        let buffer = vec![7; 256 << 10];
         while start.elapsed() < SENDING {
             stream.write_all(&buffer)?;
         }

@@ -48,7 +48,9 @@ pub(super) fn run(rig: &Rig, effort: Effort) -> Outcome {
     rig.run(&format!("volume backup {VOLUME}"));
 
     let small = measure(rig, content(10, 100_000))?;
-    let (mut moves, mut backups, mut peak) = (Vec::new(), Vec::new(), 0);
+    let mut moves = Vec::new();
+    let mut backups = Vec::new();
+    let mut peak = 0;
     for _ in 0..rounds {
         let ours = measure(rig, large)?;
         moves.push((ours.move_seconds, plain.send(rig)?));
@@ -91,7 +93,8 @@ fn measure(rig: &Rig, content: Content) -> Measured<Run> {
     let pids = pids.ok_or("the daemon of a worker has ended")?;
     pids.iter().try_for_each(|pid| reset_peak(*pid))?;
 
-    let (source, target) = (rig.home(VOLUME), rig.other_worker(VOLUME));
+    let source = rig.home(VOLUME);
+    let target = rig.other_worker(VOLUME);
     let move_seconds = rig.run(&format!("volume move {VOLUME} {target}"));
     rig.remove_copy(VOLUME, &source);
     let backup_seconds = rig.run(&format!("volume backup {VOLUME}"));
@@ -109,7 +112,8 @@ fn data(rig: &Rig) -> PathBuf {
 }
 
 fn fill(data: &Path, content: Content) -> Outcome {
-    let (top, random) = (data.join("content"), File::open("/dev/urandom")?);
+    let top = data.join("content");
+    let random = File::open("/dev/urandom")?;
     if top.exists() {
         fs::remove_dir_all(&top)?;
     }
@@ -143,12 +147,15 @@ impl Plain {
 
     /// Seconds of `rsync` from the volume's node to the other worker, without encryption.
     fn send(&self, rig: &Rig) -> Measured<f64> {
-        let (source, target, data) = (rig.home(VOLUME), rig.other_worker(VOLUME), data(rig));
+        let source = rig.home(VOLUME);
+        let target = rig.other_worker(VOLUME);
+        let data = data(rig);
         fs::create_dir(&self.copy)?;
         let mut server = rig.cluster.command(&["exec", target, "--", "rsync", "--daemon"]);
         let _server =
             Server(server.args(["--no-detach", "--config"]).arg(&self.rsync_config).spawn()?);
-        let (address, netns) = (rig.cluster.address(target), rig.cluster.netns(&source));
+        let address = rig.cluster.address(target);
+        let netns = rig.cluster.netns(&source);
         until("rsync listens", || {
             netns.run(|| TcpStream::connect((address, RSYNC_PORT))).map_err(|why| why.to_string())
         });

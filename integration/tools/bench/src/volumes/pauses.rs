@@ -36,7 +36,8 @@ pub(super) fn run(rig: &Rig, effort: Effort) -> Outcome {
     let mut first_over_limit = None;
     for scale in scales {
         database.fill(*scale);
-        let (megabytes, mut pauses) = (scale * MEGABYTES_PER_SCALE, standby_pauses(rig, rounds)?);
+        let megabytes = scale * MEGABYTES_PER_SCALE;
+        let mut pauses = standby_pauses(rig, rounds)?;
         spread(&format!("volume_standby_pause_{megabytes}mb"), &mut pauses, "s");
         if median(&mut pauses) > DEFAULT_MAX_PAUSE {
             first_over_limit.get_or_insert(megabytes);
@@ -48,9 +49,11 @@ pub(super) fn run(rig: &Rig, effort: Effort) -> Outcome {
     }
 
     database.fill(moved_scale);
-    let (mut pauses, mut gaps) = (Vec::new(), Vec::new());
+    let mut pauses = Vec::new();
+    let mut gaps = Vec::new();
     for _ in 0..rounds {
-        let (source, target) = (rig.home(VOLUME), rig.other_worker(VOLUME));
+        let source = rig.home(VOLUME);
+        let target = rig.other_worker(VOLUME);
         gaps.push(longest_gap(&database, || rig.run(&format!("volume move {VOLUME} {target}"))));
         pauses.push(pause(&rig.outcome(VOLUME, "move"))?);
         rig.remove_copy(VOLUME, &source);
@@ -71,7 +74,8 @@ pub(super) fn run(rig: &Rig, effort: Effort) -> Outcome {
 
 /// The pauses of consecutive standby rounds.
 fn standby_pauses(rig: &Rig, rounds: usize) -> Measured<Vec<f64>> {
-    let (mut last, mut pauses) = (rig.outcome(VOLUME, "standby copy"), Vec::new());
+    let mut last = rig.outcome(VOLUME, "standby copy");
+    let mut pauses = Vec::new();
     rig.run(&format!("volume update --label-add swarm.volume.standby=5s {VOLUME}"));
     for _ in 0..rounds {
         last = until("a standby round ends", || match rig.outcome(VOLUME, "standby copy") {
@@ -99,18 +103,21 @@ fn pause(outcome: &Value) -> Measured<f64> {
 fn longest_gap(database: &Database<'_>, work: impl FnOnce() -> f64 + Send) -> f64 {
     thread::scope(|scope| {
         let worker = scope.spawn(work);
-        let (mut seen, mut seen_at) = (database.progress(VOLUME), Instant::now());
+        let mut seen = database.progress(VOLUME);
+        let mut seen_at = Instant::now();
         let mut longest = Duration::ZERO;
         loop {
             thread::sleep(RESOLUTION);
-            let (has_ended, progress) = (worker.is_finished(), database.progress(VOLUME));
+            let has_ended = worker.is_finished();
+            let progress = database.progress(VOLUME);
             longest = longest.max(seen_at.elapsed());
             assert!(longest < node_test::DEADLINE, "PostgreSQL acknowledges no insert");
             if progress > seen {
                 if has_ended {
                     return longest.as_secs_f64();
                 }
-                (seen, seen_at) = (progress, Instant::now());
+                seen = progress;
+                seen_at = Instant::now();
             }
         }
     })

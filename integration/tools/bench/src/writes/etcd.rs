@@ -87,7 +87,8 @@ fn start(
     data: &Path,
     peers: &str,
 ) -> std::io::Result<Child> {
-    let (client, own) = (format!("http://{address}:2379"), format!("http://{address}:2380"));
+    let client = format!("http://{address}:2379");
+    let own = format!("http://{address}:2380");
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={netns}")).arg("etcd").arg("--data-dir").arg(data);
     command.args(["--name", &format!("e{at}"), "--log-level", "error"]);

@@ -55,7 +55,8 @@ impl Ruleset {
             let mut bases = chains(socket, family)?;
             bases.retain(|chain| chain.kind == "filter" && is_wanted(&chain.table));
             for bases in bases.chunk_by(|a, b| a.table == b.table) {
-                let (name, mut rules) = (bases[0].table.clone(), BTreeMap::<_, Vec<_>>::new());
+                let name = bases[0].table.clone();
+                let mut rules = BTreeMap::<_, Vec<_>>::new();
                 let request =
                     || Message::new(GETRULE, NLM_F_DUMP, &family.generic()).text(1, &name);
                 for rule in dump(socket, request)?.iter().map(tail) {
@@ -180,7 +181,8 @@ impl Trace<'_> {
                 state.store(attribute(2), &result)
             }
             "cmp" => {
-                let (left, right) = (&*state.at(attribute(1), value(3).len())?, value(3));
+                let left = &*state.at(attribute(1), value(3).len())?;
+                let right = value(3);
                 let by_operator = [
                     left == right,
                     left != right,

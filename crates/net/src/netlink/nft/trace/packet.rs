@@ -51,7 +51,8 @@ impl Packet<'_> {
 
     /// A header with its protocol, addresses, ports and flags. Other fields are 0.
     pub(super) fn header(&self, base: i32) -> Option<Vec<u8>> {
-        let (address, port) = (octets(self.destination.ip()), self.destination.port());
+        let address = octets(self.destination.ip());
+        let port = self.destination.port();
         Some(match base {
             libc::NFT_PAYLOAD_NETWORK_HEADER if self.destination.is_ipv6() => {
                 [&[0; 6][..], &[self.protocol, 0], &CLIENT_IPV6.octets(), &address].concat()

@@ -57,7 +57,8 @@ fn conntrack(options: &[u8], packet: &Packet<'_>) -> Option<Matched> {
     const STATE_ALIAS: u16 = 1 << 13;
     const NEW: u16 = 1 << 3;
     const TRANSLATED: u16 = 1 << 7;
-    let (tested, inverted) = (word(options, 146)?, word(options, 148)?);
+    let tested = word(options, 146)?;
+    let inverted = word(options, 148)?;
     let state = if packet.hook == Hook::Forward { NEW | TRANSLATED } else { NEW };
     let results = [
         (STATE, word(options, 150)? & state != 0),

@@ -165,7 +165,8 @@ fn clones() -> Result<[Rule; 2], OciSpecError> {
     let flags = usize::from(processor() == "s390x");
     let args = vec![argument(flags, ScmpCmpMaskedEq, NEW_NAMESPACES, 0)?];
     let clone = Rule { args, never: never(), ..allow("clone") };
-    let (action, errno) = (LinuxSeccompAction::ScmpActErrno, Some(ENOSYS));
+    let action = LinuxSeccompAction::ScmpActErrno;
+    let errno = Some(ENOSYS);
     Ok([clone, Rule { action, errno, never: never(), ..allow("clone3") }])
 }
 

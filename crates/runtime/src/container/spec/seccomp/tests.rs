@@ -26,7 +26,8 @@ fn refused(text: &str) -> String {
 
 #[test]
 fn capabilities_open_their_calls() {
-    let (none, admin) = (held(&[]), held(&["SYS_ADMIN"]));
+    let none = held(&[]);
+    let admin = held(&["SYS_ADMIN"]);
     for name in ["mount", "unshare", "setns", "bpf", "keyctl", "add_key", "io_uring_setup"] {
         assert_eq!(rules(&Seccomp::Default, &none, name).len(), 0, "{name}");
     }

@@ -63,7 +63,8 @@ fn each_fault_has_one_finding_with_fix() {
         ),
         (
             |it| {
-                let (what, fix) = ("runc 0.9: too old".to_owned(), "install runc 1.0".to_owned());
+                let what = "runc 0.9: too old".to_owned();
+                let fix = "install runc 1.0".to_owned();
                 check(it, 2).found.findings = vec![HostFinding { what, fix }];
             },
             "fault n3",
@@ -141,7 +142,8 @@ fn node(facts: &mut Facts, index: usize) -> &mut Node {
 fn checks_do_not_repeat_what_the_managers_list() {
     let mut facts = healthy();
     node(&mut facts, 0).description.warnings = vec!["a firewall drops packets; open it".to_owned()];
-    let (what, fix) = ("a firewall drops packets".to_owned(), String::new());
+    let what = "a firewall drops packets".to_owned();
+    let fix = String::new();
     check(&mut facts, 0).found.findings = vec![HostFinding { what, fix }];
     set_way(&mut facts, [1, 2], false, false);
     facts.nodes[1].check = Err("it is down".into());
@@ -169,7 +171,8 @@ fn last_resort_is_advised_only_if_most_managers_accept_no_connection() {
     for (silent_count, is_advised) in [(0, false), (1, false), (2, true)] {
         let mut facts = healthy();
         for index in 0..3 {
-            let (id, addr) = (node(&mut facts, index).id, format!("192.0.2.{}:2377", index + 1));
+            let id = node(&mut facts, index).id;
+            let addr = format!("192.0.2.{}:2377", index + 1);
             if index >= 3 - silent_count {
                 check(&mut facts, 0).found.silent_managers.push(silent(&addr));
             }

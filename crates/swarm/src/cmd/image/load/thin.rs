@@ -27,7 +27,9 @@ pub(super) fn without(
     if known.is_empty() {
         return Ok(None);
     }
-    let (mut rest, mut omitted, mut position) = (tempfile::tempfile()?, Vec::new(), 0);
+    let mut rest = tempfile::tempfile()?;
+    let mut omitted = Vec::new();
+    let mut position = 0;
     archive.rewind()?;
     for (bytes, member) in known {
         io::copy(&mut archive.take(bytes.start - position), &mut rest)?;
@@ -41,10 +43,13 @@ pub(super) fn without(
 
 /// The members in the order of the archive, each with the bytes of its header, content and padding.
 fn known_members(archive: &File, layers: &Layers) -> io::Result<Vec<(Range<u64>, OmittedMember)>> {
-    let (mut archive, mut known, mut is_extended) = (tar::Archive::new(archive), Vec::new(), false);
+    let mut archive = tar::Archive::new(archive);
+    let mut known = Vec::new();
+    let mut is_extended = false;
     for entry in archive.entries_with_seek()?.raw(true) {
         let mut entry = entry?;
-        let (kind, size_bytes) = (entry.header().entry_type(), entry.size());
+        let kind = entry.header().entry_type();
+        let size_bytes = entry.size();
         let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         // Without its member, an extension header would apply to the next one.
         let is_plain = kind.is_file() && !is_extended && path.len() <= MAX_PATH;
@@ -66,7 +71,8 @@ fn known_members(archive: &File, layers: &Layers) -> io::Result<Vec<(Range<u64>,
 
 /// The digest of some content, and the proof of having it.
 fn hashes(content: &mut impl Read) -> io::Result<(String, Vec<u8>)> {
-    let (mut digest, mut proof) = (Sha256::new(), Sha256::new_with_prefix(PROOF_PREFIX));
+    let mut digest = Sha256::new();
+    let mut proof = Sha256::new_with_prefix(PROOF_PREFIX);
     let mut buffer = vec![0; 256 << 10];
     loop {
         let read = content.read(&mut buffer)?;

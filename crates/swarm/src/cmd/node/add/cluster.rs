@@ -66,7 +66,8 @@ pub(super) async fn join<'h>(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<Vec<Member<'h>>> {
-    let (manager, token) = (client.info().await?, client.join_token(NodeRole::Worker).await?);
+    let manager = client.info().await?;
+    let token = client.join_token(NodeRole::Worker).await?;
     let mut new = Vec::new();
     for host in hosts {
         if settled(&host.client).await?.node.is_none() {
@@ -166,7 +167,8 @@ pub(super) async fn promote(
 
 /// A promotion restarts the node's agent, so the node answers calls only some time after it.
 async fn is_serving_manager(member: &Member<'_>, client: &Client) -> anyhow::Result<bool> {
-    let (own, managers) = (member.host.client.info().await?, client.managers().await?);
+    let own = member.host.client.info().await?;
+    let managers = client.managers().await?;
     Ok(own.leader.is_some()
         && managers.reachable.contains(&member.node)
         && own.managers as usize >= managers.addrs.len()
@@ -189,7 +191,8 @@ pub(super) async fn activate(
             host.session.run(&format!("rm -f {PAUSE_MARK}")).await?;
         }
         let node = client.node(node.as_str(), Consistency::Linearizable).await?.value;
-        let (name, role) = (&node.description.hostname, node.spec.role.as_str());
+        let name = &node.description.hostname;
+        let role = node.spec.role.as_str();
         match out.quiet() {
             true => out.line(node.id)?,
             false => out.line(format_args!("Node {name} is a {role} at {}.", node.status.addr))?,

@@ -144,7 +144,8 @@ async fn open_address(manager: &Host, port: u16) -> Option<String> {
 
 /// The first of `base`, `base-2` and so on that is not taken.
 fn free_name(base: &str, taken: &[String]) -> String {
-    let (mut name, mut number) = (base.to_owned(), 1);
+    let mut name = base.to_owned();
+    let mut number = 1;
     while taken.contains(&name) {
         number += 1;
         name = format!("{base}-{number}");

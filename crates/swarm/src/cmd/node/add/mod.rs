@@ -136,7 +136,8 @@ async fn confirm(
         None => Vec::new(),
     };
     let node_of = |host: &Host| nodes.iter().find(|node| Some(node.id) == host.node());
-    let (mut refusals, mut hostnames) = (Vec::new(), BTreeSet::new());
+    let mut refusals = Vec::new();
+    let mut hostnames = BTreeSet::new();
     for host in hosts {
         if host.node().is_some() && node_of(host).is_none() {
             refusals.push(format!(

@@ -14,7 +14,8 @@ pub(super) async fn each_host<'h>(
     out: &mut Printer,
     work: impl AsyncFn(&'h Host) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (hosts, work) = (Vec::from_iter(hosts), &work);
+    let hosts = Vec::from_iter(hosts);
+    let work = &work;
     let mut lines: Vec<String> = hosts.iter().map(|host| format!("{host}: {step}")).collect();
     let numbered = hosts.iter().copied().enumerate();
     let mut running: FuturesUnordered<_> =

@@ -58,8 +58,8 @@ impl Session {
             TempDir::with_prefix_in("swarm-ssh-", "/tmp").context("create a folder in /tmp")?;
         let mut master = ssh(url, &control, ["ControlMaster=yes", "ControlPersist=no"]);
         let mut master = master.arg(HOLD).kill_on_drop(true).spawn().context("run ssh")?;
-        let (stdout, mut line) =
-            (master.stdout.as_mut().context("ssh has no pipes")?, String::new());
+        let stdout = master.stdout.as_mut().context("ssh has no pipes")?;
+        let mut line = String::new();
         let mut stdout = BufReader::new(stdout.take(MAX_OUTPUT));
         timeout(DEADLINE, stdout.read_line(&mut line)).await.context("cannot log in by ssh")??;
         ensure!(!line.is_empty(), "cannot log in by ssh: check that `ssh {url}` works");
@@ -190,7 +190,8 @@ async fn output(
     let Ok((sent, stdout, stderr, status)) = timeout(deadline, all).await else {
         bail!("the host did not finish within {} s: repeat this command", deadline.as_secs())
     };
-    let (status, stderr) = (status?, stderr?);
+    let status = status?;
+    let stderr = stderr?;
     match stderr.trim() {
         _ if status.success() => Ok(sent.and(stdout)?),
         "" => bail!("ssh failed with {status}: repeat this command"),

@@ -287,7 +287,8 @@ fn removal_of_missing_entry_warns() {
         ("constraint", "node.id==x", "node.id==x"),
         ("placement-pref", "spread=node.labels.b", "spread=node.labels.b"),
     ] {
-        let (add, rm) = (format!("--{list}-add"), format!("--{list}-rm"));
+        let add = format!("--{list}-add");
+        let rm = format!("--{list}-rm");
         let with = after(&[&[&add, there]]);
         let without = fixture::service("web", 1).spec;
 

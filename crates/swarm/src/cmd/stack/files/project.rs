@@ -209,7 +209,8 @@ impl Located {
 
     /// Interprets the compose files.
     pub(crate) fn load(&self) -> anyhow::Result<Project> {
-        let (sources, host) = (self.sources.clone(), &self.environment);
+        let sources = self.sources.clone();
+        let host = &self.environment;
         Ok(swarm_compose::load(sources, &host.folder, host, Dialect::Compose, true)?)
     }
 }

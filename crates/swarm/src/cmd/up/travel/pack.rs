@@ -13,7 +13,8 @@ use swarm_types::archive::{self, ArchiveError, Entry, MAX_CONTENT_BYTES, MAX_ENT
 use super::Reason;
 
 pub(super) fn pack(top: &Path) -> Result<Sensitive, Reason> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     let mut pending = vec![(top.to_owned(), PathBuf::new())];
     while let Some((path, relative)) = pending.pop() {
         let unreadable = |error: io::Error| Reason::Unreadable(path.clone(), error);
@@ -36,7 +37,9 @@ pub(super) fn pack(top: &Path) -> Result<Sensitive, Reason> {
         if entries.len() + pending.len() > MAX_ENTRIES {
             return Err(Reason::Limit(ArchiveError::TooManyEntries));
         }
-        let (mode, uid, gid) = (found.mode() & 0o7777, found.uid(), found.gid());
+        let mode = found.mode() & 0o7777;
+        let uid = found.uid();
+        let gid = found.gid();
         entries.push(Entry { path: relative.into_os_string().into_vec(), mode, uid, gid, content });
     }
     if entries.len() == 1 && bytes == 0 {

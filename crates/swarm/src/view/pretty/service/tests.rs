@@ -36,7 +36,8 @@ fn full() -> Service {
         it.capability_drop = vec!["CAP_Y".into(), "CAP_Z".into()];
         it.sysctls = [("k".to_owned(), "v".to_owned())].into();
         it.ulimits = vec![Ulimit { name: "nofile".into(), soft: 1, hard: 2 }];
-        let (source, target) = ("/s".to_owned(), "/t".to_owned());
+        let source = "/s".to_owned();
+        let target = "/t".to_owned();
         let kind = MountKind::Bind;
         it.mounts = vec![Mount { kind, source, target, read_only: true, ..Mount::default() }];
         it.healthcheck = Some(HealthConfig {

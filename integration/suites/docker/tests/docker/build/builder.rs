@@ -208,7 +208,8 @@ fn archive_of_a_context_writes_nothing_outside_it() {
         link.set_size(0);
         archive.append_link(&mut link, "link", outside).unwrap();
         for path in ["Dockerfile", name] {
-            let (mut header, text) = (tar::Header::new_gnu(), "FROM busybox:test\n");
+            let mut header = tar::Header::new_gnu();
+            let text = "FROM busybox:test\n";
             // `set_path` refuses `..`.
             header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
             header.set_mode(0o644);

@@ -61,7 +61,8 @@ impl<'a> Deployer<'a> {
 
     /// Her Docker Engine is at `~/docker.sock`, if she has one.
     fn shell(&self, script: &str) -> Ran {
-        let (home, path) = (self.home.path(), std::env::var("PATH").unwrap());
+        let home = self.home.path();
+        let path = std::env::var("PATH").unwrap();
         let script = format!("mount -t tmpfs none {}; {script}", self.node.dir().display());
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-ec", &script]).current_dir(self.path("")).env_clear();
@@ -280,7 +281,8 @@ fn builder_and_cache_go_only_with_their_stack() {
     let _ = shop.shell("swarm down").ok();
 
     until("only the builder and the cache of blog are left", || {
-        let (builders, files) = (processes(&rig.node, "buildkitd"), rig.find("of-shop"));
+        let builders = processes(&rig.node, "buildkitd");
+        let files = rig.find("of-shop");
         let is_gone = builders.len() == 1 && files.is_empty();
         if is_gone { Ok(()) } else { Err(format!("{builders:?} {files}")) }
     });

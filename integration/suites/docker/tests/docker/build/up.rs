@@ -108,7 +108,8 @@ fn bad_dockerfile_is_shown_with_its_line_and_deploys_nothing() {
 #[test]
 fn build_pulls_a_private_base_with_the_login_of_its_client() {
     let rig = Rig::start(&[]);
-    let (netns, dir) = (rig.node.netns(), rig.node.dir());
+    let netns = rig.node.netns();
+    let dir = rig.node.dir();
     let login = Front { login: Some(("ann".into(), "hunter2".into())), ..Front::default() };
     let registry = netns.run(|| {
         let open = Registry::start(dir, &Front::default());

@@ -60,8 +60,8 @@ pub(super) fn containers_follow_the_name_servers_of_the_host(host: &Host) {
     let text = "nameserver 127.0.0.77\nnameserver 192.0.2.2\nsearch new.example";
     set_resolv(&format!("{text}\n"));
 
-    let (task, resolver) =
-        (host.task("task"), "nameserver 127.0.0.11\nsearch new.example\noptions ndots:0");
+    let task = host.task("task");
+    let resolver = "nameserver 127.0.0.11\nsearch new.example\noptions ndots:0";
     for (container, expected) in [
         ("one", "nameserver 192.0.2.2\nsearch new.example"),
         ("own", "nameserver 192.0.2.9\nsearch new.example"),

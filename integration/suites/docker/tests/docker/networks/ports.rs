@@ -9,7 +9,8 @@ use super::Host;
 
 pub(super) fn a_port_has_one_owner(host: &Host) {
     for (port, protocol) in [(8091, "tcp"), (8092, "udp")] {
-        let (publish, name) = (format!("-p {port}:80/{protocol}"), format!("first-{protocol}"));
+        let publish = format!("-p {port}:80/{protocol}");
+        let name = format!("first-{protocol}");
         host.serve("first", &publish);
         let text = format!("port {port}/{protocol} is used by a process or container of node");
         host.refuses(&Host::service_line("second", &publish), &text);

@@ -78,7 +78,8 @@ fn run(id: usize, release: &Release, is_stopped: impl Fn() -> bool) -> io::Resul
         return append().map(|_| 1);
     }
     listen(release)?;
-    let (start, mut acknowledged) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut acknowledged = 0;
     while !is_stopped() {
         let rows = append()?;
         if rows < std::mem::replace(&mut acknowledged, rows) {

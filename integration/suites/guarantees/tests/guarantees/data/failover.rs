@@ -30,7 +30,8 @@ pub(super) fn check(
     required: &Rows,
     max_loss: Duration,
 ) -> Verdict {
-    let (store, id) = (&witness.release.store, witness.id);
+    let store = &witness.release.store;
+    let id = witness.id;
     let writers = all.iter().filter(|it| required.contains_key(&it.id));
     let last_write =
         writers.clone().filter_map(|it| it.last_served).max().unwrap_or(witness.started);

@@ -7,12 +7,14 @@ use crate::script::Step;
 /// Judges a history of volume `s_v`. A step is a command with its exit code, or the start of a
 /// witness with what it finds. Each witness acknowledges 5 rows, and one more after each command.
 fn verdict(history: &[&str]) -> &'static str {
-    let (mut witnesses, mut events) = (Vec::<Witness>::new(), Vec::new());
+    let mut witnesses = Vec::<Witness>::new();
+    let mut events = Vec::new();
     for step in history {
         if let Some((line, result)) = step.split_once(" -> ") {
             let command = Step::parse(line).command().unwrap().clone();
             let mut event = Event::begin(&command, &Project::new("s"), witnesses.clone());
-            (event.code, event.is_refused) = (result[..1].parse().ok(), result.starts_with('1'));
+            event.code = result[..1].parse().ok();
+            event.is_refused = result.starts_with('1');
             event.output = result.into();
             events.push(event);
             witnesses.last_mut().unwrap().acknowledged += 1;
@@ -37,7 +39,8 @@ fn verdict(history: &[&str]) -> &'static str {
 
 #[test]
 fn only_an_order_or_a_warning_excuses_a_finding() {
-    let (backup, restore) = ("swarm volume backup s_v -> 0", "swarm volume restore s_v -> 0");
+    let backup = "swarm volume backup s_v -> 0";
+    let restore = "swarm volume restore s_v -> 0";
     let upgrade = "swarm service update --image witness:2 s_db -> 0";
     let cases: [(&[&str], &str); 11] = [
         (&["finds 5"], "holds"),
@@ -60,7 +63,8 @@ fn only_an_order_or_a_warning_excuses_a_finding() {
 
 #[test]
 fn automatic_failover_excuses_only_the_last_rows_of_an_ended_writer() {
-    let (add, remove) = ("add swarm.volume.auto-failover=60s", "rm swarm.volume.auto-failover");
+    let add = "add swarm.volume.auto-failover=60s";
+    let remove = "rm swarm.volume.auto-failover";
     // The first witness has 3 rows at 10 s, and 9 at 100 s.
     for (label, host, start, rows, expected) in [
         (add, 2, 110, 3, "holds"),
@@ -77,10 +81,13 @@ fn automatic_failover_excuses_only_the_last_rows_of_an_ended_writer() {
         let found = |rows| Some(Found { rows, ..Found::default() });
         let release = Release { store: "s_v".into(), ..Release::default() };
         let mut old = Witness::new(release.clone(), [1_u8; 4].into(), &[]);
-        (old.found, old.acknowledged) = (found(Rows::new()), 9);
-        (old.samples, old.last_served) = (vec![(at(10), 3), (at(100), 9)], Some(at(100)));
+        old.found = found(Rows::new());
+        old.acknowledged = 9;
+        old.samples = vec![(at(10), 3), (at(100), 9)];
+        old.last_served = Some(at(100));
         let mut new = Witness::new(release, [1_u8, 1, 1, host].into(), std::slice::from_ref(&old));
-        (new.started, new.found) = (at(start), found([(0, rows)].into()));
+        new.started = at(start);
+        new.found = found([(0, rows)].into());
 
         let verdict = check(&[old, new], &events, &[]).err().map_or("holds", |it| it.check);
 

@@ -39,7 +39,8 @@ fn databases_and_their_copies_survive_random_cuts() {
         durations.insert(operation, ended.duration);
     }
 
-    let (mut pairs, mut failed) = (Vec::new(), 0);
+    let mut pairs = Vec::new();
+    let mut failed = 0;
     for round in 1..=rounds {
         // Every fault hits every operation before a pair repeats.
         if pairs.is_empty() {

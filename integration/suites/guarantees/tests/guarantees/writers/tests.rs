@@ -127,7 +127,8 @@ fn doctor_replaces_only_the_warning_that_docker_drops() {
     ] {
         let step = Step::parse(&format!("s: {client} stack deploy -c compose.yaml s"));
         let mut event = Event::begin(step.command().unwrap(), &Project::new("s"), Vec::new());
-        (event.output, event.doctor) = (output.into(), doctor.into());
+        event.output = output.into();
+        event.doctor = doctor.into();
 
         assert_eq!(is_listed(&event, "s_v"), expected, "{client}: {output}");
     }

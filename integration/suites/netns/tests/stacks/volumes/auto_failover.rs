@@ -72,7 +72,8 @@ impl Rig {
             let nodes = self.swarm("m1", "node ls").stdout;
             let is_whole =
                 (nodes.matches("Ready").count(), nodes.matches("Reachable").count()) == (3, 2);
-            let (status, doctor) = (self.cluster.volume_status("pg"), self.doctor("m1"));
+            let status = self.cluster.volume_status("pg");
+            let doctor = self.doctor("m1");
             let home = MANAGERS.into_iter().find(|it| status["Node"] == *it);
             home.filter(|_| is_whole && !doctor.contains("may not fail over"))
                 .ok_or(nodes + &doctor)
@@ -81,7 +82,8 @@ impl Rig {
 
     /// Waits until another node writes, on a copy with the rows of the first writer.
     fn fails_over(&self, old: &str) {
-        let (lost_at, known) = (Instant::now(), self.writers().len());
+        let lost_at = Instant::now();
+        let known = self.writers().len();
         let other = MANAGERS.into_iter().find(|it| *it != old).unwrap();
         let writer = until(&format!("the volume leaves {old}"), || {
             let new = self.writers().into_iter().skip(known).find(|it| !it.starts_with(old));
@@ -125,7 +127,8 @@ fn until_empty(cgroup: &Path) {
 #[test]
 fn lease_holds_while_the_daemon_is_dead_or_hangs() {
     let rig = Rig::new();
-    let (home, task) = (rig.protected(), rig.task_cgroup());
+    let home = rig.protected();
+    let task = rig.task_cgroup();
     let watchdog = rig.cgroup(home, "lease-watchdog");
     let first = processes(&watchdog)[0];
     kill(first, Signal::SIGKILL).unwrap();
@@ -143,7 +146,8 @@ fn lease_holds_while_the_daemon_is_dead_or_hangs() {
     rig.dev(&format!("start {home}"));
     until_empty(&watchdog);
 
-    let (home, task) = (rig.protected(), rig.task_cgroup());
+    let home = rig.protected();
+    let task = rig.task_cgroup();
     let daemon = rig.daemon(home);
     kill(daemon, Signal::SIGSTOP).unwrap();
     rig.fails_over(home);
@@ -183,7 +187,8 @@ fn volume_fails_over_after_each_loss_of_its_host() {
 #[test]
 fn task_outlives_a_restart_of_its_daemon_and_returns_with_the_quorum() {
     let rig = Rig::new();
-    let (home, task) = (rig.protected(), rig.task_cgroup());
+    let home = rig.protected();
+    let task = rig.task_cgroup();
     rig.dev(&format!("kill {home}"));
     rig.dev(&format!("start {home}"));
     rig.protected();

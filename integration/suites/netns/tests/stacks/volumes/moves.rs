@@ -19,7 +19,8 @@ fn move_takes_the_group_along_and_a_failed_move_changes_nothing() {
          --update-monitor 100ms --mount source=pg,target=/pg,readonly --mount source=files,target=/f \
          busybox:test sleep 1000000",
     );
-    let (table, content) = (rig.file(home, "files", "table"), vec![7; 300_000]);
+    let table = rig.file(home, "files", "table");
+    let content = vec![7; 300_000];
     fs::write(&table, &content).unwrap();
     chown(&table, Some(70), Some(71)).unwrap();
     fs::set_permissions(&table, fs::Permissions::from_mode(0o4640)).unwrap();

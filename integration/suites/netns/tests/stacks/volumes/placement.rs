@@ -70,15 +70,16 @@ fn task_starts_on_no_older_copy_and_nothing_deletes_its_data() {
     let rig = Rig::new();
     let _ = rig.create_database().ok();
     let home = rig.started("pg", 1);
-    let (volume, saved) = (rig.volume(home, "pg"), rig.volume(home, ".saved"));
+    let volume = rig.volume(home, "pg");
+    let saved = rig.volume(home, ".saved");
     assert!(Command::new("cp").arg("-a").args([&volume, &saved]).status().unwrap().success());
     rig.stop_database(home);
 
     let _ = rig.cluster.swarm(home, &["volume", "prune", "-af"]).ok();
     let removed = rig.cluster.swarm(home, &["volume", "rm", "--force", "pg"]);
     assert!(removed.refusal().contains("in use by service db"), "{removed}");
-    let (forgotten, left) =
-        (rig.swarm(&format!("node rm {home}")), rig.cluster.swarm(home, &["leave"]));
+    let forgotten = rig.swarm(&format!("node rm {home}"));
+    let left = rig.cluster.swarm(home, &["leave"]);
     for refused in [forgotten, left] {
         assert!(
             refused.refusal().contains("pg") && refused.stderr.contains("--force"),

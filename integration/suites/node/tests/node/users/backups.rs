@@ -22,7 +22,8 @@ fn succeeds(ran: &Ran) -> Result<(), String> {
 
 #[test]
 fn snapshots_and_copies_of_a_removed_volume_stay_with_its_stack() {
-    let (node, netns) = (Node::start(), Netns::new());
+    let node = Node::start();
+    let netns = Netns::new();
     wire((node.netns(), "10.77.0.1/24"), (&netns, "10.77.0.2/24"));
     let admin = |line: &str| node.swarm(&words(line)).ok().to_owned();
     admin("init --listen-addr 10.77.0.1:2377");

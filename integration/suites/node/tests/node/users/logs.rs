@@ -46,7 +46,8 @@ fn rights_follow_the_stack_that_is_stored_with_the_log() {
 /// Whether a request that claims this stack for the log gets lines.
 fn has_lines(manager: &Node, task: &str, node: &str, stack: &str) -> bool {
     let address = v1::LogAddress { task: task.into(), node: node.into(), stack: stack.into() };
-    let (tasks, addresses) = (vec![task.into()], vec![address]);
+    let tasks = vec![task.into()];
+    let addresses = vec![address];
     let request = v1::LogsRequest { tasks, addresses, stdout: true, ..Default::default() };
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut logs = crate::tasks::client(manager).logs(request).await.unwrap().into_inner();

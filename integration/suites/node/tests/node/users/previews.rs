@@ -17,7 +17,8 @@ const BUILT: &str = "services:
 
 #[test]
 fn pattern_grants_preview_stacks_with_one_quota() {
-    let (node, netns) = (Node::start(), Netns::new());
+    let node = Node::start();
+    let netns = Netns::new();
     wire((node.netns(), "10.77.0.1/24"), (&netns, "10.77.0.2/24"));
     let _ = node.swarm(&words("init --listen-addr 10.77.0.1:2377")).ok();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();

@@ -75,7 +75,8 @@ pub(super) fn limit_deployers_and_viewers(manager: &Node, netns: &Netns) {
         let id = docker(&deployer)(&format!("ps -q --filter name=blog_{service}"));
         id.ok().to_owned()
     };
-    let (web, agent) = (id("web"), id("agent"));
+    let web = id("web");
+    let agent = id("agent");
     assert_eq!(docker(&deployer)(&format!("exec {web} cat /page")).ok(), "page1");
     for laptop in [&deployer, &viewer] {
         attacks_fail(laptop, &agent);

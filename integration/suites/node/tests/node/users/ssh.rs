@@ -32,7 +32,8 @@ pub(super) fn reaches_the_sockets(node: &Node) {
 
 /// Starts sshd, and puts an `ssh` with the test's key into `home/bin`.
 fn start_sshd(node: &Node, home: &Path) -> Stream {
-    let (dir, socket) = (home.display(), node.socket());
+    let dir = home.display();
+    let socket = node.socket();
     for key in ["host", "user"] {
         let mut keygen = Command::new("ssh-keygen");
         keygen.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(home.join(key));

@@ -81,7 +81,8 @@ impl Guarantees {
             }
         }
         for new in after.services() {
-            let (old, name) = (before.service(&new.id), &new.spec.annotations.name);
+            let old = before.service(&new.id);
+            let name = &new.spec.annotations.name;
             if old.is_none_or(|old| old.spec.image() != new.spec.image()) {
                 self.data.ordered.insert((new.id, new.spec.image().to_owned()), after.applied());
             }

@@ -21,13 +21,17 @@ impl Fleet {
     pub(crate) fn await_healing(&mut self) {
         // After a leader with a fast clock, deadlines count from the time that it has written.
         self.wall = self.wall.max(self.cluster.view().at());
-        let (mut passes, mut last) = (0, None);
+        let mut passes = 0;
+        let mut last = None;
         for _ in 0..MAX_CHECKS {
             (0..INTERVAL).for_each(|_| self.step());
             match self.obstacle() {
                 None if passes + 1 == MIN_PASSES => return self.check_attempts(),
                 None => passes += 1,
-                found => (passes, last) = (0, found),
+                found => {
+                    passes = 0;
+                    last = found;
+                }
             }
         }
         let (name, details) = last.unwrap();
@@ -43,7 +47,8 @@ impl Fleet {
         if let Some(it) = view.volumes().find_map(|it| it.operation()) {
             return Some(("endless-operation", format!("{it:?}")));
         }
-        let (now, voters) = (self.cluster.now.max(view.at()), self.managers.len());
+        let now = self.cluster.now.max(view.at());
+        let voters = self.managers.len();
         let problems = problems(&view, &Observations { now, voters, ..Observations::default() });
         view.services().filter(|it| served_slots(&view, it) < replicas(it)).find_map(|service| {
             let has_reason = |task: &Task| match task.wanted() {

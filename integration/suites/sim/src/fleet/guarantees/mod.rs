@@ -125,11 +125,15 @@ fn replicas(service: &Service) -> usize {
 /// A service with its tasks, for messages.
 fn describe(view: &Snapshot, service: &Service) -> impl Debug + use<> {
     let tasks = view.tasks_of_service(&service.id).map(|it| {
-        let (slot, image, status) = (it.slot, image(it.spec()), &it.status);
-        let (desired, reason) = (it.desired, it.desired_reason);
+        let slot = it.slot;
+        let image = image(it.spec());
+        let status = &it.status;
+        let desired = it.desired;
+        let reason = it.desired_reason;
         format!("{slot} {image} {desired} {reason:?} {} {}", status.state, status.err)
     });
-    let (name, image) = (&service.spec.annotations.name, service.spec.image());
+    let name = &service.spec.annotations.name;
+    let image = service.spec.image();
     let update = service.update_status.as_ref().map(|it| it.state);
     (format!("{name} {} x {image}", replicas(service)), update, Vec::from_iter(tasks))
 }

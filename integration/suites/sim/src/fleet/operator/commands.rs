@@ -76,8 +76,10 @@ impl Fleet {
     }
 
     fn deploy(&mut self, dialect: Dialect, flags: &[&str]) -> Outcome {
-        let (origin, is_up) = (self.origin(), dialect == Dialect::Compose);
-        let (file, ids) = (&self.operator.file, &mut self.cluster.ids);
+        let origin = self.origin();
+        let is_up = dialect == Dialect::Compose;
+        let file = &self.operator.file;
+        let ids = &mut self.cluster.ids;
         let source = Source { name: "compose.yaml".to_owned(), text: file.yaml().into() };
         let project = swarm_compose::load(vec![source], Path::new("/"), file, dialect, true);
         let mut stack = project.unwrap().stack(STACK, file)?.into_spec(ids);
@@ -96,7 +98,8 @@ impl Fleet {
     }
 
     fn roll_back_stack(&mut self) -> Outcome {
-        let (target, origin) = (RollbackTarget::Previous, self.origin());
+        let target = RollbackTarget::Previous;
+        let origin = self.origin();
         let plan = self.cluster.admit(Submission::RollBackStack(
             STACK.into(),
             target,
@@ -107,12 +110,15 @@ impl Fleet {
     }
 
     fn origin(&mut self) -> DeploymentOrigin {
-        let (id, caller) = (self.cluster.ids.draw(), String::new());
+        let id = self.cluster.ids.draw();
+        let caller = String::new();
         DeploymentOrigin { id, principal: Principal::LocalAdmin, caller }
     }
 
     fn change_service(&mut self, service: &Service, words: &[&str]) -> Outcome {
-        let (view, id, mut spec) = (self.cluster.view(), service.id, service.spec.clone());
+        let view = self.cluster.view();
+        let id = service.id;
+        let mut spec = service.spec.clone();
         let only = |change| DeployPlan { changes: vec![change], ..DeployPlan::default() };
         match (words, &mut spec.task.runtime) {
             (["image", behaviour], TaskRuntime::Container(container)) => {
@@ -129,7 +135,8 @@ impl Fleet {
             (["restart-task"], _) => {
                 let tasks = view.tasks_of_service(&id).filter(|it| it.wanted()).map(|it| it.id);
                 let task = self.dice.pick(&Vec::from_iter(tasks)).ok_or("no task")?;
-                let (desired, reason) = (TaskState::Shutdown, Reason::Restarted);
+                let desired = TaskState::Shutdown;
+                let reason = Reason::Restarted;
                 let change = Change::SetDesired { task, desired, reason };
                 return self.submit(Intent::Other, only(change));
             }
@@ -161,7 +168,8 @@ impl Fleet {
     fn submit(&mut self, intent: Intent, plan: DeployPlan) -> Outcome {
         let DeployPlan { expect, mut changes, warnings, blocked_by, .. } = plan;
         blocked_by.map_or(Ok(()), Err)?;
-        let (request, command) = (self.cluster.ids.draw(), Command { intent, warnings });
+        let request = self.cluster.ids.draw();
+        let command = Command { intent, warnings };
         if changes.is_empty() {
             let view = self.cluster.view();
             self.guarantees.accept(&view, &view, &command);

@@ -68,7 +68,8 @@ impl Operator {
         let enabled = ACTIONS.iter().copied().filter(|_| dice.roll(2) == 0);
         let enabled = enabled.chain([DEPLOY]).collect();
         let first = ["edit db add", "edit db volume data", "edit web add", "up"];
-        let (queue, calm) = (first.map(String::from).into(), dice.pick(&[1, 4, 16]).unwrap());
+        let queue = first.map(String::from).into();
+        let calm = dice.pick(&[1, 4, 16]).unwrap();
         Self { enabled, queue, calm, ..Self::default() }
     }
 }

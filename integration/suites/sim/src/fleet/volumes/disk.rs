@@ -94,7 +94,8 @@ impl Disk {
         };
         let Some(writes) = writes else { return Provided::Missing };
         self.set_aside(name);
-        let (volume, generation) = (required.volume, required.generation);
+        let volume = required.volume;
+        let generation = required.generation;
         let mark = CopyMark { volume, generation, id: ids.draw(), revision: 0 };
         self.copies.insert(name.to_owned(), LocalCopy { mark, writes, images: Vec::new() });
         Provided::Unrecorded

@@ -39,7 +39,8 @@ impl Jobs {
     pub(crate) fn take(&mut self, list: v1::VolumeJobs) {
         let decode = |all: Vec<v1::Volume>| all.into_iter().map(|it| it.try_into().unwrap());
         self.listed = list.jobs.into_iter().map(|it| it.try_into().unwrap()).collect();
-        (self.adopted, self.moved) = (decode(list.adopted).collect(), decode(list.moved).collect());
+        self.adopted = decode(list.adopted).collect();
+        self.moved = decode(list.moved).collect();
         self.stages.retain(|id, _| self.listed.iter().any(|job| job.id == *id));
     }
 }
@@ -63,7 +64,8 @@ impl Fleet {
     fn rename_copies(&mut self, agent: usize) {
         let agent = &mut self.agents[agent];
         for volume in &agent.jobs.moved {
-            let (name, sources) = (volume.name(), &volume.activity.moved_from);
+            let name = volume.name();
+            let sources = &volume.activity.moved_from;
             let id = agent.disk.copies.get(name).map(|copy| copy.mark.id);
             if sources.iter().any(|it| Some(it.copy) == id) && !agent.uses(name) {
                 agent.disk.set_aside(name);
@@ -173,7 +175,8 @@ impl Fleet {
     }
 
     fn publish(&mut self, agent: usize, volume: &Volume, writes: Writes) {
-        let (name, disk) = (&volume.operation().unwrap().copy, &mut self.agents[agent].disk);
+        let name = &volume.operation().unwrap().copy;
+        let disk = &mut self.agents[agent].disk;
         disk.publish(name, volume.id, self.cluster.ids.draw(), writes);
         self.ledger.note_published(name, &disk.copies[name].writes);
     }
@@ -186,7 +189,8 @@ impl Fleet {
         if !is_live || !self.agents[agent].disk.is_reported() {
             return false;
         }
-        let (view, now) = (self.cluster.view(), self.cluster.now);
+        let view = self.cluster.view();
+        let now = self.cluster.now;
         let clock = ClockReading { now, ahead: Default::default() };
         let decision = report_job(&view, node, id, report, &mut self.cluster.ids, clock);
         let group = self.group_of(decision);
@@ -195,7 +199,8 @@ impl Fleet {
 
     fn report_volumes(&mut self, agent: usize) {
         let Some((at, session)) = self.session(agent) else { return };
-        let (node, disk) = (self.agents[agent].node, &self.agents[agent].disk);
+        let node = self.agents[agent].node;
+        let disk = &self.agents[agent].disk;
         let report = (session, disk.report());
         if disk.reported.as_ref() == Some(&report) || self.is_lost(3) {
             return;

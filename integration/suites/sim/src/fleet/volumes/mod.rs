@@ -73,7 +73,8 @@ impl Fleet {
             16..=17 => self.keep_standby(volume),
             // The daemon restarts.
             18..=19 => {
-                (self.agents[agent].session, self.agents[agent].jobs) = (None, Jobs::default());
+                self.agents[agent].session = None;
+                self.agents[agent].jobs = Jobs::default();
             }
             20 if !self.agents[agent].up => self.agents[agent].disk.wipe(),
             _ => {}
@@ -88,11 +89,13 @@ impl Fleet {
 
     pub(super) fn operate(&mut self, kind: OperationKind, volume: &Volume, target: usize) {
         let mut request = OperationRequest::new(self.cluster.ids.draw(), kind, volume.name());
-        (request.node, request.force) = (Some(self.agents[target].node), self.dice.roll(2) == 0);
+        request.node = Some(self.agents[target].node);
+        request.force = self.dice.roll(2) == 0;
         if let Some(backup) = &volume.activity.last_backup {
             request.snapshot.clone_from(&backup.snapshot);
         }
-        let (view, now) = (self.cluster.view(), self.cluster.now);
+        let view = self.cluster.view();
+        let now = self.cluster.now;
         let decision = start_operation(&view, &request, &mut self.cluster.ids, now);
         self.ask_for(decision);
     }

@@ -73,7 +73,9 @@ impl Cut {
 
 impl fmt::Display for Cut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (fault, delay, length) = (self.fault, self.delay.as_millis(), self.length.as_millis());
+        let fault = self.fault;
+        let delay = self.delay.as_millis();
+        let length = self.length.as_millis();
         let node = if self.hits_target { "target" } else { "source" };
         match fault {
             Fault::Leader => write!(f, "{fault:?} after {delay} ms"),

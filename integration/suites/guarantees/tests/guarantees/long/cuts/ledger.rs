@@ -100,7 +100,8 @@ impl Ledger {
     /// since that copy.
     #[track_caller]
     pub(crate) fn rewind(&mut self, database: &Database<'_>, copy: &Tokens) {
-        let (required, live) = (self.required(database), self.engine.read_live(database));
+        let required = self.required(database);
+        let live = self.engine.read_live(database);
         assert_contains(&live, copy, self.engine.volume);
         self.abandoned.extend(&required - &live);
     }
@@ -108,7 +109,8 @@ impl Ledger {
 
 #[track_caller]
 pub(crate) fn assert_contains(found: &Tokens, required: &Tokens, what: &str) {
-    let (lost, all) = (required.difference(found).count(), required.len());
+    let lost = required.difference(found).count();
+    let all = required.len();
     assert!(all > 0, "no insert was acknowledged before the check of {what}");
     assert!(lost == 0, "{what} lacks {lost} of {all} acknowledged inserts");
 }

@@ -165,8 +165,10 @@ impl<'a> Rig<'a> {
     }
 
     fn carry_out(&self, operation: Operation, subject: usize, cut: Option<&Cut>) -> Ended {
-        let (volume, source) = (ENGINES[subject].volume, self.home());
-        let (previous, target) = (operation.outcome(&self.status(volume)), 1 - source);
+        let volume = ENGINES[subject].volume;
+        let source = self.home();
+        let previous = operation.outcome(&self.status(volume));
+        let target = 1 - source;
         if operation == Operation::ForcedFailover {
             let _ = self.cluster.dev(&["partition", WORKERS[source].0]).ok();
             self.await_status(volume, "the source is down", |it| it["State"] == "unavailable");
@@ -250,8 +252,8 @@ impl<'a> Rig<'a> {
         for volume in ENGINES.map(|it| it.volume) {
             let before = self.database.progress(volume);
             until(&format!("the database on {volume} acknowledges an insert"), || {
-                let (has_written, events) =
-                    (self.database.progress(volume) > before, self.database.events());
+                let has_written = self.database.progress(volume) > before;
+                let events = self.database.events();
                 assert!(
                     "empty start on pg\nempty start on lite\n".starts_with(&events),
                     "{events}"
@@ -281,7 +283,8 @@ impl<'a> Rig<'a> {
     fn check_standby(&mut self, index: usize, required: &Tokens, must_be_new: bool) {
         let engine = &ENGINES[index];
         let status = self.status(engine.volume);
-        let (node, name) = (&status["Standby"]["Node"], &status["Standby"]["Name"]);
+        let node = &status["Standby"]["Node"];
+        let name = &status["Standby"]["Name"];
         let is_new = name.as_str().is_some_and(|name| name != self.standbys[index].name);
         assert!(is_new || !must_be_new, "{status:#}");
         let (Some(node), Some(name)) = (node.as_str(), name.as_str()) else { return };
