@@ -197,10 +197,11 @@ fn target(reference: &Reference<'_>) -> String {
 }
 
 fn entries(reference: &Reference<'_>, data: &Sensitive) -> Result<Vec<Entry>, ExecError> {
-    let entries = match Path::new(&target(reference)).starts_with("/dev") {
+    let entries = if Path::new(&target(reference)).starts_with("/dev") {
         // runc hides files of `/proc` behind `/dev/null`.
-        true => Err("it could replace devices; mount it outside of /dev".to_owned()),
-        false => archive::decode(data.expose()).map_err(|error| error.to_string()),
+        Err("it could replace devices; mount it outside of /dev".to_owned())
+    } else {
+        archive::decode(data.expose()).map_err(|error| error.to_string())
     };
     entries.map_err(|why| ExecError::Spec {
         field: "Secrets",

@@ -16,9 +16,10 @@ use crate::{Client, ClientError, LocalTask, Prefer};
 ///
 /// [`Miss`]
 pub fn pick_container<'a>(all: &'a [LocalTask], wanted: &str) -> Result<&'a LocalTask, Miss> {
-    let holders = match all.iter().any(|it| it.task.name() == wanted) {
-        true => Vec::new(),
-        false => with_container_name(all.iter().map(|it| &it.task), wanted, Prefer::Running),
+    let holders = if all.iter().any(|it| it.task.name() == wanted) {
+        Vec::new()
+    } else {
+        with_container_name(all.iter().map(|it| &it.task), wanted, Prefer::Running)
     };
     let matches = |it: &&LocalTask| {
         let is_name = it.task.name() == wanted || holders.contains(&it.task.id);

@@ -176,9 +176,10 @@ fn failed(deployment: &DeploymentView, inspect: &str) -> String {
         let kind = if deployment.is_rollback { ", a rollback," } else { "" };
         return format!("{kind} failed and stays in place: see {inspect}, and deploy again");
     }
-    let and = match deployment.failures.iter().any(|it| it.is_of_rollback) {
-        true => "and so did its rollback. Its",
-        false => "and its",
+    let and = if deployment.failures.iter().any(|it| it.is_of_rollback) {
+        "and so did its rollback. Its"
+    } else {
+        "and its"
     };
     format!(
         " failed, {and} services may run mixed versions: see {inspect}, and deploy again or run \
@@ -208,9 +209,10 @@ pub fn versions(service: &ServiceView) -> String {
 /// Running and desired tasks, as in `2/3`; `-` for a job and a removed service.
 #[must_use]
 pub fn tasks(service: &ServiceView) -> String {
-    match service.is_job || service.action == DeployAction::Remove && service.desired == 0 {
-        true => "-".to_owned(),
-        false => format!("{}/{}", service.serving, service.desired),
+    if service.is_job || service.action == DeployAction::Remove && service.desired == 0 {
+        "-".to_owned()
+    } else {
+        format!("{}/{}", service.serving, service.desired)
     }
 }
 

@@ -103,9 +103,10 @@ fn check_cycle(config: &Config, key: &str) -> Read<()> {
     };
     let Some(first) = joined(key) else { return Ok(()) };
     let chain = std::iter::successors(Some(first), |(_, next)| joined(next));
-    match chain.take(config.services.len()).any(|(_, next)| next == key) {
-        true => Err(Path::of(&["services", key, first.0]).fault("the services join each other")),
-        false => Ok(()),
+    if chain.take(config.services.len()).any(|(_, next)| next == key) {
+        Err(Path::of(&["services", key, first.0]).fault("the services join each other"))
+    } else {
+        Ok(())
     }
 }
 

@@ -177,10 +177,10 @@ pub fn check(
     }
     let mut names = dns_names(&parsed)?;
     let verified = ParsedCertificate::try_from(leaf).map_err(|_| InvalidKeyPair::Chain)?;
-    let has_host = match host.starts_with("*.") {
-        true => names.iter().any(|name| name == host),
-        false => ServerName::try_from(host)
-            .is_ok_and(|name| verify_server_name(&verified, &name).is_ok()),
+    let has_host = if host.starts_with("*.") {
+        names.iter().any(|name| name == host)
+    } else {
+        ServerName::try_from(host).is_ok_and(|name| verify_server_name(&verified, &name).is_ok())
     };
     if !has_host {
         return Err(InvalidKeyPair::OtherNames { host: host.to_owned(), names });
@@ -249,9 +249,10 @@ fn dns_names(certificate: &X509Certificate<'_>) -> Result<Vec<String>, InvalidKe
 }
 
 fn lowercase(name: &[u8], is_valid: fn(&u8) -> bool) -> Result<String, InvalidKeyPair> {
-    match name.iter().all(is_valid) {
-        true => Ok(String::from_utf8_lossy(name).to_ascii_lowercase()),
-        false => Err(InvalidKeyPair::Name(name.escape_ascii().to_string())),
+    if name.iter().all(is_valid) {
+        Ok(String::from_utf8_lossy(name).to_ascii_lowercase())
+    } else {
+        Err(InvalidKeyPair::Name(name.escape_ascii().to_string()))
     }
 }
 

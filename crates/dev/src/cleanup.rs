@@ -41,10 +41,9 @@ pub(crate) fn remove_file(path: &Path) -> Result<(), DevError> {
 
 /// Removes the content of a directory, as [`remove_all`] does.
 pub(crate) fn empty(dir: &Path) -> Result<(), DevError> {
-    entries(dir).iter().try_for_each(|path| match path.is_dir() {
-        true => remove_all(path),
-        false => remove_file(path),
-    })
+    entries(dir)
+        .iter()
+        .try_for_each(|path| if path.is_dir() { remove_all(path) } else { remove_file(path) })
 }
 
 /// Removes a directory with its content, but never crosses into a mount.

@@ -245,9 +245,10 @@ impl Cluster {
         let all = nodes.iter().chain(&from).cloned().collect();
         self.with(all, move |cluster, record, _| {
             let mut record = record.clone();
-            let others = match from.is_empty() {
-                true => record.shape.nodes().into_iter().map(Member::name).collect(),
-                false => from,
+            let others = if from.is_empty() {
+                record.shape.nodes().into_iter().map(Member::name).collect()
+            } else {
+                from
             };
             record.cuts.extend(partition::cuts(&nodes, &others, direction)?);
             cluster.cut(&record)

@@ -82,9 +82,10 @@ failed=
             ["stack", "deploy", "--with-registry-auth", "-c", &file.file_name(), &file.stack];
         let volumes: Vec<String> =
             import.volume_names(&file.stack).iter().map(|name| quoted(name)).collect();
-        let before = match volumes.is_empty() {
-            true => String::new(),
-            false => format!("has_volumes {} && ", volumes.join(" ")),
+        let before = if volumes.is_empty() {
+            String::new()
+        } else {
+            format!("has_volumes {} && ", volumes.join(" "))
         };
         step(&before, &words.map(str::to_owned), &file.stack);
     }

@@ -94,11 +94,16 @@ impl ClusterNetwork {
     /// These are the serving tasks. Without one, they are the running tasks that await their health. A
     /// task that awaits its health reaches only itself, so that another task cannot pass its check.
     pub(crate) fn backends(&self, task: &str) -> BTreeMap<&str, Vec<(Ipv4Addr, &Endpoint)>> {
-        let rank = |it: &Endpoint| match it.awaits_health {
-            true if it.task.as_deref() == Some(task) => Some(0),
-            _ if it.serving => Some(1),
-            true if it.running => Some(2),
-            _ => None,
+        let rank = |it: &Endpoint| {
+            if it.awaits_health && it.task.as_deref() == Some(task) {
+                Some(0)
+            } else if it.serving {
+                Some(1)
+            } else if it.awaits_health && it.running {
+                Some(2)
+            } else {
+                None
+            }
         };
         let mut best = BTreeMap::<&str, (u8, Vec<_>)>::new();
         for (address, endpoint) in &self.endpoints {

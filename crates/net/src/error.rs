@@ -129,9 +129,10 @@ pub enum NetError {
 }
 
 fn remedy(holder: &Path) -> String {
-    match holder.as_os_str().is_empty() {
-        true => "by a namespace that the kernel has not ended yet: it is tried again".to_owned(),
-        false => format!("in the namespace {}: remove that device or namespace", holder.display()),
+    if holder.as_os_str().is_empty() {
+        "by a namespace that the kernel has not ended yet: it is tried again".to_owned()
+    } else {
+        format!("in the namespace {}: remove that device or namespace", holder.display())
     }
 }
 

@@ -161,9 +161,10 @@ impl HostNetwork {
 
     fn repair_with(&self, kernel: &mut Kernel) -> Result<(), NetError> {
         // After a flush of all tables, restore the isolation before outbound access.
-        match self.is_isolated.load(Ordering::Relaxed) {
-            true => isolation::sync(kernel, &self.bridge)?,
-            false => isolation::remove(kernel)?,
+        if self.is_isolated.load(Ordering::Relaxed) {
+            isolation::sync(kernel, &self.bridge)?
+        } else {
+            isolation::remove(kernel)?
         }
         // The leases do not tell whether tasks use IPv6 before the networks have arrived.
         let has_ipv6 = self.bridge_has_ipv6(kernel)?;
@@ -351,9 +352,12 @@ impl HostNetwork {
         let networks = lease.as_ref().map(|lease| lease.networks.clone()).unwrap_or_default();
         let netns = self.namespaces.join(names::netns(id));
         let is_external = lease.as_ref().is_some_and(|lease| lease.external.is_some());
-        let hold_if = |needed: bool| match needed && !is_external {
-            true => netns::find(&netns).map_err(|source| NetError::file("open", &netns, source)),
-            false => Ok(None),
+        let hold_if = |needed: bool| {
+            if needed && !is_external {
+                netns::find(&netns).map_err(|source| NetError::file("open", &netns, source))
+            } else {
+                Ok(None)
+            }
         };
         let retired = hold_if(self.is_busy())?;
         let published = hold_if(lease.as_ref().is_some_and(|lease| self.is_published(lease)))?;

@@ -27,9 +27,12 @@ impl HostNetwork {
         let mut facts = listening.facts(subnets);
         // Leave out the ports of VXLAN. Managers know them, and they open with the first network.
         let networks = self.networks.of_cluster();
-        let is_vxlan = |port: u16| match networks.is_empty() {
-            true => port == DATA_PATH_PORT,
-            false => networks.iter().any(|network| network.data_path.port == port),
+        let is_vxlan = |port: u16| {
+            if networks.is_empty() {
+                port == DATA_PATH_PORT
+            } else {
+                networks.iter().any(|network| network.data_path.port == port)
+            }
         };
         facts.udp_ports.retain(|port| !is_vxlan(*port));
         let failed = |source| NetError::kernel("count encrypted packets", source);

@@ -238,9 +238,10 @@ impl Net {
     pub(crate) async fn set_isolated(&self, is_isolated: bool) -> Result<(), NetError> {
         let was_isolated = self.shared.host.is_isolated.swap(is_isolated, Ordering::Relaxed);
         // An earlier call may have failed to write the rules.
-        match was_isolated || is_isolated {
-            true => self.shared.alone(HostNetwork::repair).await,
-            false => Ok(()),
+        if was_isolated || is_isolated {
+            self.shared.alone(HostNetwork::repair).await
+        } else {
+            Ok(())
         }
     }
 
@@ -250,9 +251,10 @@ impl Net {
     ///
     /// An error of the kernel. It is repaired later.
     pub async fn set_manager_port(&self, port: u16) -> Result<(), NetError> {
-        match self.shared.host.manager_port.swap(port, Ordering::Relaxed) == port {
-            true => Ok(()),
-            false => self.shared.repair().await.map(drop),
+        if self.shared.host.manager_port.swap(port, Ordering::Relaxed) == port {
+            Ok(())
+        } else {
+            self.shared.repair().await.map(drop)
         }
     }
 }

@@ -105,17 +105,17 @@ fn probes(networks: &[Arc<ClusterNetwork>], namespaces: &Path) -> Vec<Probe> {
 /// `None` if this node has no address on the network, or no other node has one.
 fn probe(network: &ClusterNetwork, namespaces: &Path) -> Option<Probe> {
     // On the ingress network every node has an address of its own; on others only tasks have one.
-    let asked = network.endpoints.iter().filter(|(_, it)| match network.ingress {
-        true => it.task.is_none(),
-        false => it.running && it.task.is_some(),
+    let asked = network.endpoints.iter().filter(|(_, it)| {
+        if network.ingress { it.task.is_none() } else { it.running && it.task.is_some() }
     });
     let file_of = |task: &String| namespaces.join(names::netns(task));
-    let (file, own) = match network.ingress {
-        true => (namespaces.join(names::ingress()), network.own_address?),
-        false => asked.clone().find_map(|(address, it)| {
+    let (file, own) = if network.ingress {
+        (namespaces.join(names::ingress()), network.own_address?)
+    } else {
+        asked.clone().find_map(|(address, it)| {
             let file = file_of(it.task.as_ref()?);
             file.exists().then_some((file, *address))
-        })?,
+        })?
     };
     let here = network.endpoints.get(&own).map(|it| it.node_addr);
     let others = asked.filter(|(address, it)| **address != own && Some(it.node_addr) != here);

@@ -145,15 +145,20 @@ impl Stale {
     pub(crate) fn search(&self, peers: Option<&[Peer]>) -> Search {
         let has_all = self.unlisted.is_empty() && self.entrances.is_empty();
         let Some(peers) = peers.filter(|_| has_all) else { return Search::Table };
-        let search = |&(address, protocol): &Peer| match self.has_ended(address) {
-            true if protocol == TCP && !self.is_in(&self.lost, address) => Search::Sockets,
-            true => Search::Table,
-            false if protocol == UDP && self.is_in(&self.leaving, address) => Search::Table,
-            false if self.is_in(&self.not_ready, address) => match protocol {
-                TCP => Search::Sockets,
-                _ => Search::Table,
-            },
-            false => Search::Nowhere,
+        let search = |&(address, protocol): &Peer| {
+            if self.has_ended(address) {
+                if protocol == TCP && !self.is_in(&self.lost, address) {
+                    Search::Sockets
+                } else {
+                    Search::Table
+                }
+            } else if protocol == UDP && self.is_in(&self.leaving, address) {
+                Search::Table
+            } else if self.is_in(&self.not_ready, address) {
+                if protocol == TCP { Search::Sockets } else { Search::Table }
+            } else {
+                Search::Nowhere
+            }
         };
         peers.iter().map(search).max().unwrap_or(Search::Nowhere)
     }
@@ -190,11 +195,14 @@ impl Stale {
         let Flow { from: (caller, _), to: (called, _) } = connection.call;
         let is_misdirected = translated && self.is_in(&self.not_ready, connection.reply.from.0)
             || caller != called && self.is_in(&self.entrances, called);
-        match self.ends(connection) {
-            true => Fate::Ends,
-            false if is_misdirected => Fate::Resets,
-            false if connection.protocol == UDP && translated && leaves => Fate::Moves,
-            false => Fate::Stays,
+        if self.ends(connection) {
+            Fate::Ends
+        } else if is_misdirected {
+            Fate::Resets
+        } else if connection.protocol == UDP && translated && leaves {
+            Fate::Moves
+        } else {
+            Fate::Stays
         }
     }
 

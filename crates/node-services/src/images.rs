@@ -55,9 +55,10 @@ impl Images for Store {
         request: Request<v1::ListImagesRequest>,
     ) -> Result<Response<v1::ListImagesResponse>, Status> {
         let images = self.0.runtime.images().await.map_err(|error| refused(&error))?;
-        let containers = match request.into_inner().count_containers {
-            true => self.0.runtime.containers().await.map_err(|error| refused(&error))?,
-            false => Vec::new(),
+        let containers = if request.into_inner().count_containers {
+            self.0.runtime.containers().await.map_err(|error| refused(&error))?
+        } else {
+            Vec::new()
         };
         let counted = |image: Image| {
             let made = containers.iter().filter(|it| it.image_id == image.digest).count();

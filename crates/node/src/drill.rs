@@ -10,10 +10,12 @@ use crate::backup::BackupError;
 
 /// Prepares the state of a backup for a restore with or without `--drill`.
 pub(crate) fn prepare(state: &mut State, is_drill: bool) -> Result<(), BackupError> {
-    match is_drill {
-        true => state.begin_drill().map_err(|error| BackupError::Refused(error.to_string())),
-        false if state.snapshot().is_drill() => Err(BackupError::OfDrill),
-        false => Ok(()),
+    if is_drill {
+        state.begin_drill().map_err(|error| BackupError::Refused(error.to_string()))
+    } else if state.snapshot().is_drill() {
+        Err(BackupError::OfDrill)
+    } else {
+        Ok(())
     }
 }
 

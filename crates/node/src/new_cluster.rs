@@ -226,10 +226,8 @@ fn first_cluster(
     root: &RootCa,
     ids: &mut IdSource,
 ) -> Result<Cluster, NodeError> {
-    let unlock_key = match spec.autolock {
-        true => UnlockKey::generate().text(),
-        false => Sensitive::default(),
-    };
+    let unlock_key =
+        if spec.autolock { UnlockKey::generate().text() } else { Sensitive::default() };
     let digest = root.digest();
     let token = || JoinToken::generate(&digest).map(|token| token.text());
     Ok(Cluster {

@@ -140,9 +140,10 @@ pub(crate) fn is_half_over(certificate: &Certificate) -> bool {
 
 /// Time until the certificate must be renewed; zero if it is not valid.
 fn rest(certificate: &Certificate, percent: u32) -> Duration {
-    match is_valid(certificate) {
-        true => due(certificate, percent).since(Timestamp::now()),
-        false => Duration::ZERO,
+    if is_valid(certificate) {
+        due(certificate, percent).since(Timestamp::now())
+    } else {
+        Duration::ZERO
     }
 }
 

@@ -73,9 +73,10 @@ async fn certify(
         let signer = Signer::Session(agent.clone(), credentials.clone());
         renew(files, credentials, |csr| signer.sign(csr)).await?;
     }
-    match presented_role(credentials) == Some(role) {
-        true => Ok(manager),
-        false => Err("it is for another role".to_owned()),
+    if presented_role(credentials) == Some(role) {
+        Ok(manager)
+    } else {
+        Err("it is for another role".to_owned())
     }
 }
 

@@ -149,9 +149,10 @@ fn go_on_filling(builder: &mut PlanBuilder<'_>, work: &Work, rest: &mut Work) {
         if work.services.contains(service) {
             continue;
         }
-        let filled = match builder.is_full() {
-            true => Filled::Part(*fill),
-            false => orchestrate::resume(builder, *service, *fill),
+        let filled = if builder.is_full() {
+            Filled::Part(*fill)
+        } else {
+            orchestrate::resume(builder, *service, *fill)
         };
         match filled {
             Filled::Whole => {}

@@ -55,10 +55,7 @@ stored! {
                 Claim::Address(it.network, it.address.ip())
             };
             let hostname = &self.description.hostname;
-            let mut holdings = match hostname.is_empty() || self.status.hostname_taken {
-                true => Holdings::default(),
-                false => Holdings::named(NameOf::Node, hostname),
-            };
+            let mut holdings = if hostname.is_empty() || self.status.hostname_taken { Holdings::default() } else { Holdings::named(NameOf::Node, hostname) };
             holdings.claims.extend(self.attachments.iter().map(claim));
             holdings
         }

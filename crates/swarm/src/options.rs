@@ -224,9 +224,10 @@ impl Cli {
     /// Connects to the daemon if the command needs it, and runs the command.
     pub(crate) async fn run(self, out: &mut Printer) -> anyhow::Result<()> {
         // `node add` connects by itself, because its cluster may not exist yet.
-        let client = match calls_daemon(&self.path) && self.path != "node add" {
-            true => Target::of(&self.global)?.connect(&self.path).await?,
-            false => Client::unix(&self.global.socket()),
+        let client = if calls_daemon(&self.path) && self.path != "node add" {
+            Target::of(&self.global)?.connect(&self.path).await?
+        } else {
+            Client::unix(&self.global.socket())
         };
         cmd::run(self.command, &self.global, client, out).await
     }

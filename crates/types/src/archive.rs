@@ -111,9 +111,10 @@ pub fn decode(data: &[u8]) -> Result<Vec<Entry>, ArchiveError> {
         let content = reader.bytes()?;
         content_bytes += content.len();
         require(content_bytes <= MAX_CONTENT_BYTES, ArchiveError::TooLarge)?;
-        let is_in_tree = match entries.is_empty() {
-            true => path.is_empty(),
-            false => is_folder_at.get(parent(path)?) == Some(&true),
+        let is_in_tree = if entries.is_empty() {
+            path.is_empty()
+        } else {
+            is_folder_at.get(parent(path)?) == Some(&true)
         };
         let is_new = is_folder_at.insert(path, is_folder).is_none();
         require(is_in_tree && is_new && mode <= 0o7777, ArchiveError::Malformed)?;

@@ -241,9 +241,10 @@ impl HttpsConfig {
     /// How long a stopping proxy still serves while its health path fails; zero without that path.
     #[must_use]
     pub fn proxy_drain_delay(&self) -> Duration {
-        match self.proxy_health_path.is_empty() {
-            true => Duration::ZERO,
-            false => self.proxy_drain_delay.unwrap_or(PROXY_DRAIN_DELAY),
+        if self.proxy_health_path.is_empty() {
+            Duration::ZERO
+        } else {
+            self.proxy_drain_delay.unwrap_or(PROXY_DRAIN_DELAY)
         }
     }
 

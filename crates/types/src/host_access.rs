@@ -133,9 +133,10 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostAccess> {
         settings.push(escape(format!("devices {}", device.source), "uses this device of its node"));
     }
     for request in device_requests {
-        let setting = match request.driver == cdi::DRIVER {
-            true => format!("devices {}", request.ids.join(",")),
-            false => "gpus".to_owned(),
+        let setting = if request.driver == cdi::DRIVER {
+            format!("devices {}", request.ids.join(","))
+        } else {
+            "gpus".to_owned()
         };
         settings.push(escape(setting, CDI_EFFECT));
     }

@@ -206,9 +206,10 @@ impl ExecFailure {
         let is_port = |error: &(dyn Error + 'static)| {
             matches!(error.downcast_ref(), Some(NetError::PortTaken { .. }))
         };
-        match causes(&self.0).any(is_port) {
-            true => format!("{text}: port is already allocated; publish another one"),
-            false => text,
+        if causes(&self.0).any(is_port) {
+            format!("{text}: port is already allocated; publish another one")
+        } else {
+            text
         }
     }
 }

@@ -87,9 +87,10 @@ impl Owner {
         self.record.out_of_memory = false;
         self.keep()?;
         // After a power loss, an older container may lack its files in `/etc` until it is connected.
-        let started = match is_new && self.may_connect_during_start() {
-            true => self.connect_during_start().await,
-            false => self.connect_then_start().await,
+        let started = if is_new && self.may_connect_during_start() {
+            self.connect_during_start().await
+        } else {
+            self.connect_then_start().await
         };
         if started.is_err() {
             self.release().await;

@@ -171,16 +171,14 @@ impl Containers {
         };
         let runtime = &self.0.parts.executor.runtime;
         let attached = runtime.attach(id.as_str()).await?;
-        let input = match start.input && spec.open_stdin {
-            true => Some(runtime.input(id.as_str(), spec.tty)?),
-            false => None,
+        let input = if start.input && spec.open_stdin {
+            Some(runtime.input(id.as_str(), spec.tty)?)
+        } else {
+            None
         };
         let first = v1::AttachResponse { part: Some(Part::Attached(AttachedEvent {})) };
         let query = LogQuery { until: attached.since(), ..LogQuery::default() };
-        let log = match start.log {
-            true => Some(runtime.logs(id.as_str(), &query).await?),
-            false => None,
-        };
+        let log = if start.log { Some(runtime.logs(id.as_str(), &query).await?) } else { None };
         if let Some(task) = self.task(id) {
             runtime.events().publish(container_event(&task, "attach"));
         }

@@ -60,9 +60,8 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
     let stop_signal = Some(spec.stop_signal.as_str()).filter(|signal| !signal.is_empty());
     let stop_signal = stop_signal.map(str::parse).transpose();
     let stop_signal = stop_signal.map_err(|error| wrong("StopSignal", &error))?;
-    let env = spec.env.iter().map(|pair| match spec.has_env_templates() {
-        true => fill.fill_value("Env", pair),
-        false => Ok(pair.clone()),
+    let env = spec.env.iter().map(|pair| {
+        if spec.has_env_templates() { fill.fill_value("Env", pair) } else { Ok(pair.clone()) }
     });
     let (mut log, log_server) = log_of(task.spec())?;
     if log == Log::None && task.service().is_none() {
@@ -93,9 +92,10 @@ fn translate(task: &Task, node: &NodeFacts) -> Result<ContainerConfig, ExecError
             oom_score_adj: oom_score::of(task, node.memory_bytes),
             ..resources(task.spec())
         },
-        privileges: match spec.privileges.no_new_privileges {
-            true => Privileges::NoNew,
-            false => Privileges::MayGrow,
+        privileges: if spec.privileges.no_new_privileges {
+            Privileges::NoNew
+        } else {
+            Privileges::MayGrow
         },
         capability_add: spec.capability_add.clone(),
         capability_drop: spec.capability_drop.clone(),

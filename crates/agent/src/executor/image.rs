@@ -99,9 +99,10 @@ pub(super) fn unpulled(image: &str, has_login: bool, error: Error) -> ExecError 
 fn login_advice(image: &str, has_login: bool) -> String {
     let image = image.parse::<ImageRef>().ok();
     let registry = image.as_ref().map_or("REGISTRY", ImageRef::domain);
-    let cause = match has_login {
-        true => "the login of the service has expired or has no access:",
-        false => "if it is private,",
+    let cause = if has_login {
+        "the login of the service has expired or has no access:"
+    } else {
+        "if it is private,"
     };
     format!("{cause} run `swarm login {registry}`, then deploy with `--with-registry-auth`")
 }

@@ -72,9 +72,12 @@ impl<'a> PayloadTemplate<'a> {
             .with("secret", |args| sources.payload("secret", args))
             .with("config", |args| sources.payload("config", args))
             .with("env", |args| sources.variable(args));
-        let hides = |why: String| match kind == "secret" || text.contains("secret") {
-            true => wrong(""),
-            false => wrong(&format!(": {why}")),
+        let hides = |why: String| {
+            if kind == "secret" || text.contains("secret") {
+                wrong("")
+            } else {
+                wrong(&format!(": {why}"))
+            }
         };
         let values = self.placeholders.0.as_ref().ok_or_else(|| wrong(": it has no service"))?;
         let filled = values.fill_with(text, &functions).map_err(hides)?;

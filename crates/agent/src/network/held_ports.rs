@@ -20,9 +20,12 @@ pub(crate) struct HeldPorts(watch::Sender<Ports>);
 impl HeldPorts {
     /// Replaces the ports of a container.
     pub(super) fn set(&self, container: TaskId, ports: Vec<(Protocol, u16)>) {
-        self.0.send_if_modified(|all| match ports.is_empty() {
-            true => all.remove(&container).is_some(),
-            false => all.insert(container, ports.clone()) != Some(ports),
+        self.0.send_if_modified(|all| {
+            if ports.is_empty() {
+                all.remove(&container).is_some()
+            } else {
+                all.insert(container, ports.clone()) != Some(ports)
+            }
         });
     }
 

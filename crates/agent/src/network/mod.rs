@@ -280,9 +280,10 @@ impl Networks {
         }
         received.index = index;
         drop(received);
-        match is_urgent {
-            true => self.shared.changed.notify_one(),
-            false => self.shared.changed_elsewhere.notify_one(),
+        if is_urgent {
+            self.shared.changed.notify_one()
+        } else {
+            self.shared.changed_elsewhere.notify_one()
         }
     }
 

@@ -59,9 +59,12 @@ pub(crate) enum Ended {
 
 impl Ended {
     pub(crate) fn refused(what: &'static str) -> impl Fn(Status) -> Self {
-        move |status| match status.metadata().contains_key(NODE_REMOVED) {
-            true => Self::Removed { why: status.message().to_owned() },
-            false => Self::Lost { what, why: status_message(&status) },
+        move |status| {
+            if status.metadata().contains_key(NODE_REMOVED) {
+                Self::Removed { why: status.message().to_owned() }
+            } else {
+                Self::Lost { what, why: status_message(&status) }
+            }
         }
     }
 

@@ -63,9 +63,10 @@ fn describe(port: u16, listeners: &BTreeSet<SocketAddr>) -> String {
     }
     let mut listed: Vec<_> = listeners.iter().take(MAX_LISTED).map(ToString::to_string).collect();
     listed.extend((listeners.len() > MAX_LISTED).then(|| "...".to_owned()));
-    let advice = match listeners.iter().any(|it| it.port() == port) {
-        true => String::new(),
-        false => format!(", or set the label {PORT_LABEL}"),
+    let advice = if listeners.iter().any(|it| it.port() == port) {
+        String::new()
+    } else {
+        format!(", or set the label {PORT_LABEL}")
     };
     format!("the task listens on {}; let it listen on 0.0.0.0:{port}{advice}", listed.join(", "))
 }

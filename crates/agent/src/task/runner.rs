@@ -391,11 +391,13 @@ impl<E: Executor> Runner<E> {
             status.err.clear();
         };
         let has_check = self.executor.check(task).await?.is_some();
-        Ok(match has_check || port::awaited(task, &self.status).is_some() {
+        Ok(if !has_check && port::awaited(task, &self.status).is_none() {
+            self.apply_outcome(CallOutcome::Started, note)
+        } else if pid == 0 {
             // An earlier call has started the process, and the process has ended since.
-            true if pid == 0 => self.release(task, self.executor.wait(task).await?).await,
-            true => self.revised(note),
-            false => self.apply_outcome(CallOutcome::Started, note),
+            self.release(task, self.executor.wait(task).await?).await
+        } else {
+            self.revised(note)
         })
     }
 

@@ -61,10 +61,11 @@ impl Mounters {
     /// after too many `attempts`.
     pub(super) async fn needs_retry(&self, attempts: &mut u32) -> Result<bool, CopyFailure> {
         *attempts += 1;
-        match self.has_new_start().await? {
-            true if *attempts >= MAX_ATTEMPTS => Err(CopyFailure(STARTED.to_owned())),
-            has_new_start => Ok(has_new_start),
+        let has_new_start = self.has_new_start().await?;
+        if has_new_start && *attempts >= MAX_ATTEMPTS {
+            return Err(CopyFailure(STARTED.to_owned()));
         }
+        Ok(has_new_start)
     }
 
     /// A process runs shortly before the runtime counts its start, so the processes are compared too.

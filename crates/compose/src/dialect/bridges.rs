@@ -104,9 +104,10 @@ fn join_families(ports: &mut Vec<Port>) {
 }
 
 fn joined(service: &Service) -> Vec<String> {
-    match service.networks.is_empty() {
-        true => vec![DEFAULT_NETWORK.to_owned()],
-        false => service.networks.keys().cloned().collect(),
+    if service.networks.is_empty() {
+        vec![DEFAULT_NETWORK.to_owned()]
+    } else {
+        service.networks.keys().cloned().collect()
     }
 }
 

@@ -103,9 +103,10 @@ impl CertificateFiles {
     pub fn root(&self) -> Result<Option<String>, FilesError> {
         let path = self.path(ROOT);
         let Some(text) = read(&path)? else { return Ok(None) };
-        match from_pem(&text).is_some_and(|certificates| !certificates.is_empty()) {
-            true => Ok(Some(text)),
-            false => Err(FilesError::Damaged { path, why: "is not a certificate" }),
+        if from_pem(&text).is_some_and(|certificates| !certificates.is_empty()) {
+            Ok(Some(text))
+        } else {
+            Err(FilesError::Damaged { path, why: "is not a certificate" })
         }
     }
 

@@ -40,9 +40,10 @@ impl JoinToken {
     ///
     /// [`InvalidToken`] when `digest` is not one of [`super::digest_of`].
     pub fn generate(digest: &str) -> Result<Self, InvalidToken> {
-        match is_base36(digest, DIGEST_LEN) {
-            true => Ok(Self { digest: digest.to_owned(), secret: draw_secret() }),
-            false => Err(InvalidToken),
+        if is_base36(digest, DIGEST_LEN) {
+            Ok(Self { digest: digest.to_owned(), secret: draw_secret() })
+        } else {
+            Err(InvalidToken)
         }
     }
 

@@ -137,9 +137,10 @@ impl ServerCertVerifier for ServerVerifier {
         };
         // Servers are known by role and cluster, not by the address they were reached at.
         let is_peer = requested.to_str() == PEER_NAME;
-        let role = match is_peer {
-            true => Certificate::from_der(end_entity).map_err(Refused::from)?.identity.unit(),
-            false => MANAGER_NAME,
+        let role = if is_peer {
+            Certificate::from_der(end_entity).map_err(Refused::from)?.identity.unit()
+        } else {
+            MANAGER_NAME
         };
         let role = ServerName::try_from(role)
             .map_err(|_| Error::General("the role's name is invalid".to_owned()))?;

@@ -60,9 +60,10 @@ fn add(usage: &mut Usage, item: &impl Serialize, bytes: u64, is_active: bool) {
     usage.items.push(encode(item));
     usage.total_count += 1;
     usage.total_size = usage.total_size.saturating_add(bytes);
-    match is_active {
-        true => usage.active_count += 1,
-        false => usage.reclaimable = usage.reclaimable.saturating_add(bytes),
+    if is_active {
+        usage.active_count += 1
+    } else {
+        usage.reclaimable = usage.reclaimable.saturating_add(bytes);
     }
 }
 

@@ -37,12 +37,13 @@ impl Hijack {
     /// Requests the connection, which never arrives if the client is gone. The takeover drops the handler, so
     /// another task has to wait for the result, and the handler ends with [`no_answer`].
     pub(crate) fn take(self, content_type: &str) -> oneshot::Receiver<Connection> {
-        let head = match self.is_upgrade {
-            true => format!(
+        let head = if self.is_upgrade {
+            format!(
                 "HTTP/1.1 101 UPGRADED\r\nContent-Type: {content_type}\r\nConnection: Upgrade\r\n\
                  Upgrade: tcp\r\n\r\n"
-            ),
-            false => format!("HTTP/1.1 200 OK\r\nContent-Type: {RAW}\r\n\r\n"),
+            )
+        } else {
+            format!("HTTP/1.1 200 OK\r\nContent-Type: {RAW}\r\n\r\n")
         };
         self.take_with(head)
     }

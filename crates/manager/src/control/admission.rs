@@ -75,9 +75,10 @@ impl Control {
         &self,
         mut group: Group,
     ) -> Result<Result<Group, Refusal>, Status> {
-        let state = match self.principal.is_admin() {
-            true => self.core.raft.snapshot(),
-            false => self.view(false).await?.snapshot,
+        let state = if self.principal.is_admin() {
+            self.core.raft.snapshot()
+        } else {
+            self.view(false).await?.snapshot
         };
         if state.request(&group.request).is_some() {
             // A retry gets the stored outcome. That outcome may expire before `apply`, so the group

@@ -92,9 +92,10 @@ impl<R: Clone + Send + Sync, O: Clone + Send + Sync> AuditedCall<'_, R, O> {
             let object = object?;
             let attempt = || change(id, object.clone(), request.clone());
             let change = CLIENT.scope(client, async move {
-                match is_replicated {
-                    true => control.with_one_outcome(id, attempt).await,
-                    false => attempt().await,
+                if is_replicated {
+                    control.with_one_outcome(id, attempt).await
+                } else {
+                    attempt().await
                 }
             });
             origin::within(origin, change).await

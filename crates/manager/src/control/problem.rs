@@ -30,9 +30,10 @@ impl Control {
 
     pub(super) async fn problems(&self) -> v1::ListProblemsResponse {
         // Just after its start or an election, a follower has a leader and no proof of a quorum yet.
-        let confirmed = match !self.core.is_fit() && self.core.leader().is_some() {
-            true => self.view(false).await.ok(),
-            false => None,
+        let confirmed = if !self.core.is_fit() && self.core.leader().is_some() {
+            self.view(false).await.ok()
+        } else {
+            None
         };
         let problems = match confirmed {
             Some(view) => problems::of_confirmed(&self.core, &view.snapshot),

@@ -21,10 +21,11 @@ pub(super) fn requested(
     if present.rotation.as_ref().is_some_and(|rotation| is(&rotation.cert)) {
         return Ok(None);
     }
-    let rotation = match is(&present.cert) {
+    let rotation = if is(&present.cert) {
         // The rotation is cancelled, and nodes return to certificates of the present root.
-        true => None,
-        false => Some(cross_signed(present, &next, now).map_err(|error| refused(&error))?),
+        None
+    } else {
+        Some(cross_signed(present, &next, now).map_err(|error| refused(&error))?)
     };
     let last_forced_rotation = new.force_rotate;
     Ok(Some(RootCa { rotation, last_forced_rotation, ..present.clone() }))

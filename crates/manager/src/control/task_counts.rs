@@ -91,9 +91,10 @@ fn count_slots<'t>(tasks: impl Iterator<Item = &'t Arc<Task>>) -> u64 {
     let mut last = None;
     let mut nodes = BTreeSet::new();
     for task in tasks {
-        let is_new = match task.template.global {
-            true => nodes.insert(task.node),
-            false => last.replace(task.slot) != Some(task.slot),
+        let is_new = if task.template.global {
+            nodes.insert(task.node)
+        } else {
+            last.replace(task.slot) != Some(task.slot)
         };
         count += u64::from(is_new);
     }

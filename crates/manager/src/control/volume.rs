@@ -249,15 +249,16 @@ fn stop_writers(
         let stop = Change::SetDesired { task: task.id, desired, reason };
         if !force {
             check_disruption(snapshot, &[stop], now).map_err(|over| over.refusal("add --force"))?;
-            return Err(match snapshot.is_lost(task) {
-                true => format!(
+            return Err(if snapshot.is_lost(task) {
+                format!(
                     "volume {name} may be in use by service {service} on a node that is down: make \
                      sure that the host is off, then add --force"
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "volume {name} is in use by service {service}: run `swarm service scale \
                      {service}=0` first, or add --force to replace its tasks"
-                ),
+                )
             });
         }
         if task.wanted() {

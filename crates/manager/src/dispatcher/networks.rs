@@ -109,9 +109,12 @@ impl NetworkTables {
     }
 
     fn set_network(&mut self, view: &Snapshot, network: &Network, version: u64) {
-        let port = view.cluster().map(|cluster| match network.spec.is_encrypted() {
-            true => cluster.encrypted_data_path_port(),
-            false => cluster.data_path_port,
+        let port = view.cluster().map(|cluster| {
+            if network.spec.is_encrypted() {
+                cluster.encrypted_data_path_port()
+            } else {
+                cluster.data_path_port
+            }
         });
         let table = self.tables.entry(network.id).or_default();
         table.set_network(network, port.unwrap_or_default(), version);

@@ -117,9 +117,10 @@ async fn serve_alert(
             (AlertKind::Heartbeat, Duty::AnyManager) => (None, HEARTBEAT_INTERVAL),
             // A leader that cannot reach its quorum does not count as alive.
             (AlertKind::Heartbeat, Duty::Leader) => {
-                match core.raft.read(Instant::now() + DEADLINE).await.is_ok() {
-                    true => (Some(webhook::send(&alert, &[]).await), HEARTBEAT_INTERVAL),
-                    false => (None, MESSAGE_INTERVAL),
+                if core.raft.read(Instant::now() + DEADLINE).await.is_ok() {
+                    (Some(webhook::send(&alert, &[]).await), HEARTBEAT_INTERVAL)
+                } else {
+                    (None, MESSAGE_INTERVAL)
                 }
             }
             (_, Duty::AnyManager) if is_left_to_another(core, &alert, &sightings).await => {

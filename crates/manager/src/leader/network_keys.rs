@@ -101,10 +101,8 @@ fn renewed(snapshot: &Snapshot, now: ClusterTime) -> Next {
         (true, [_, sending, newest]) => {
             let is_worn = |worn: u64| worn >= sending.generation;
             let mut worn = snapshot.nodes().map(|node| node.description.host.worn_key);
-            let period = match worn.any(is_worn) {
-                true => SHORTEST_PERIOD,
-                false => cluster.spec.network_key_period(),
-            };
+            let period =
+                if worn.any(is_worn) { SHORTEST_PERIOD } else { cluster.spec.network_key_period() };
             match period.checked_sub(now.since(newest.created_at)).filter(|rest| !rest.is_zero()) {
                 Some(rest) => Next::Wait(rest),
                 None => {

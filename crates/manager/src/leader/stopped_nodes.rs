@@ -26,9 +26,10 @@ pub(crate) fn overdue<'a>(
         if !is_off || !is_over || node.spec.availability == Availability::Pause {
             return None;
         }
-        let message = match node.status.host_stops {
-            true => node.status.message.clone(),
-            false => format!("the daemon was stopped for more than {} s", grace.as_secs()),
+        let message = if node.status.host_stops {
+            node.status.message.clone()
+        } else {
+            format!("the daemon was stopped for more than {} s", grace.as_secs())
         };
         let session = node.session.as_ref().map(|session| session.id);
         Some((node.id, Change::NodeDown { node: node.id, session, message }))

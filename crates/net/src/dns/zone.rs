@@ -202,8 +202,9 @@ pub(super) fn by_address(zones: &[Rc<Zone>], address: IpAddr) -> Found {
         return Found::Name(name.clone());
     }
     // No other server knows these addresses, and forwarding would only delay the answer.
-    match zones.iter().any(|zone| zone.subnets.iter().any(|subnet| subnet.contains(address))) {
-        true => Found::Unnamed,
-        false => Found::Unknown,
+    if zones.iter().any(|zone| zone.subnets.iter().any(|subnet| subnet.contains(address))) {
+        Found::Unnamed
+    } else {
+        Found::Unknown
     }
 }

@@ -34,9 +34,12 @@ impl HostNetwork {
             let Some(keys) = keys else { return Ok(()) };
             let keys = Some(Keys::derive(&keys, &self.peers(kernel, named)?));
             let encrypted = bring(Some(&Desired { port, keys }));
-            encrypted.map_err(|source| match self.encryption.is_supported() {
-                true => failed("encrypt packets to other nodes", source),
-                false => NetError::NoEncryption,
+            encrypted.map_err(|source| {
+                if self.encryption.is_supported() {
+                    failed("encrypt packets to other nodes", source)
+                } else {
+                    NetError::NoEncryption
+                }
             })
         })
     }

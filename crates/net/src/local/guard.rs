@@ -25,9 +25,10 @@ fn table(bridge: &str, networks: &[&ClusterNetwork]) -> Table {
         // Otherwise a container could use the address of another host.
         raw.push(Rule(vec![From(link()), Ipv4, NotSource(subnet), Drop]));
         // A container on an internal network reaches no published port either.
-        forward.push(Rule(match network.internal {
-            true => vec![From(link()), Drop],
-            false => vec![From(link()), NotTranslated, Drop],
+        forward.push(Rule(if network.internal {
+            vec![From(link()), Drop]
+        } else {
+            vec![From(link()), NotTranslated, Drop]
         }));
         forward.push(Rule(vec![To(link()), NotTranslated, Drop]));
         // Otherwise a container on the same network would reply to the client directly.

@@ -201,9 +201,10 @@ fn distribute(
     let mut ports: Vec<_> = ports.map(|(port, tasks)| (port, serving(tasks))).collect();
     ports.retain(|(_, tasks)| !tasks.is_empty());
     let leads: Vec<_> = ports.iter().map(|(port, _)| (*port, chain_of(port))).collect();
-    let lead = match leads.is_empty() {
-        true => Vec::new(),
-        false => vec![Rule(vec![Expr::From(outer.to_owned()), version, Expr::ByPort(leads)])],
+    let lead = if leads.is_empty() {
+        Vec::new()
+    } else {
+        vec![Rule(vec![Expr::From(outer.to_owned()), version, Expr::ByPort(leads)])]
     };
     // Tasks must not reach each other or the host through this namespace.
     let forward = vec![

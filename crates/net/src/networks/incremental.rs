@@ -83,10 +83,13 @@ impl HostNetwork {
         let old: Vec<Arc<ClusterNetwork>> =
             new.iter().filter_map(|network| before.get(&network.id).cloned()).collect();
         let mut pairs = old.iter().zip(&new).zip(&lease.networks);
-        let needs_more = pairs.any(|((old, new), own)| match new.ingress {
-            true => mesh::concerns_task(old, new, own.address),
-            // The task has a neighbour entry for each endpoint with IPv6.
-            false => new.ipv6_gateway.is_some() && old != new,
+        let needs_more = pairs.any(|((old, new), own)| {
+            if new.ingress {
+                mesh::concerns_task(old, new, own.address)
+            } else {
+                // The task has a neighbour entry for each endpoint with IPv6.
+                new.ipv6_gateway.is_some() && old != new
+            }
         });
         let is_synced = self.networks.right().contains_key(id);
         if needs_more || !is_synced {

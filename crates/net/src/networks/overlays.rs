@@ -92,13 +92,14 @@ impl HostNetwork {
         kernel: &mut Kernel,
         network: &'a ClusterNetwork,
     ) -> Result<Overlay<'a>, NetError> {
-        let vxlan = match network.is_local() {
-            true => None,
-            false => Some(Vxlan {
+        let vxlan = if network.is_local() {
+            None
+        } else {
+            Some(Vxlan {
                 vni: network.vni,
                 local: self.data_path_source(&mut kernel.route, network)?,
                 port: network.data_path.port,
-            }),
+            })
         };
         let segment = vxlan.and_then(|_| self.segment_size(network));
         Ok(Overlay { network, ports: self.ports_on(network), vxlan, segment })

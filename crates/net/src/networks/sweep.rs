@@ -136,9 +136,10 @@ impl HostNetwork {
         let netns = netns::find(&self.namespaces.join(file)).map_err(failed)?;
         let Some(netns) = netns else { return Ok(Vec::new()) };
         let named = || self.networks.named().clone().unwrap_or_default();
-        let with_ipv6 = match file == names::ingress() {
-            true => self.networks.serve_ipv6(),
-            false => self.networks.have_ipv6(),
+        let with_ipv6 = if file == names::ingress() {
+            self.networks.serve_ipv6()
+        } else {
+            self.networks.have_ipv6()
         };
         let clear = || {
             let mut nft = Socket::open()?;

@@ -89,9 +89,10 @@ pub(crate) async fn connect(
     let proxy = Proxy::new(builders.clone(), builders.acquire("").await?, caller, None);
     let (tunnel, written) = Tunnel::open();
     let client = tunnel.join(parts.map_ok(|it| it.data).map_err(io::Error::other));
-    let served = match headers.is_empty() {
-        true => proxy.serve(client).boxed(),
-        false => session::serve(proxy, headers, client).boxed(),
+    let served = if headers.is_empty() {
+        proxy.serve(client).boxed()
+    } else {
+        session::serve(proxy, headers, client).boxed()
     };
     let (scope, tasks) = super::grpc::Scope::new(builders.host());
     scope.spawn(Box::pin(

@@ -47,9 +47,10 @@ pub(super) async fn run(
     let member = member.ok_or_else(|| Status::failed_precondition("this node has no tasks"))?;
     let runtime = local.runtime.clone();
     let output = runtime.attach(id.as_str()).await.map_err(|error| refused(&error))?;
-    let input: Option<ContainerInput> = match start.stdin {
-        true => Some(runtime.input(id.as_str(), start.tty).map_err(|error| refused(&error))?),
-        false => None,
+    let input: Option<ContainerInput> = if start.stdin {
+        Some(runtime.input(id.as_str(), start.tty).map_err(|error| refused(&error))?)
+    } else {
+        None
     };
     send(&sender, ResponsePart::Started(v1::ExecStarted { pid: 0 })).await;
     let (done, count) = watch::channel(0);

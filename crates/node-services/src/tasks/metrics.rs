@@ -48,9 +48,10 @@ fn places(
     let mut places = BTreeMap::<TaskLabels, Usage>::new();
     for it in local.values().filter(|it| it.task.service().is_some()) {
         let service = &it.task.template.service_annotations;
-        let task = match it.task.template.global {
-            true => format!("{}.{hostname}", service.name),
-            false => format!("{}.{}", service.name, it.task.slot),
+        let task = if it.task.template.global {
+            format!("{}.{hostname}", service.name)
+        } else {
+            format!("{}.{}", service.name, it.task.slot)
         };
         let place = [service.stack().to_owned(), service.name.clone(), task];
         let usage = places.entry(place).or_default();

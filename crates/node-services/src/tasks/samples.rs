@@ -182,9 +182,12 @@ async fn once(
     let mut samples = remote.answer(Instant::now() + ANSWER, call).await?;
     while let Some(mut sample) = remote.next(&mut samples).await? {
         // A hostile node could send false samples of tasks on other nodes.
-        sample.tasks.retain(|it| match asked.is_empty() {
-            true => task_id(&it.task).is_ok_and(|task| remote.has(task)),
-            false => asked.contains(&it.task),
+        sample.tasks.retain(|it| {
+            if asked.is_empty() {
+                task_id(&it.task).is_ok_and(|task| remote.has(task))
+            } else {
+                asked.contains(&it.task)
+            }
         });
         latest.send_replace(sample);
     }

@@ -164,10 +164,7 @@ async fn ask(
     let mut client = remote.client();
     let mut usage = client.usage(request).await?.into_inner().usage;
     // A hostile node could report tasks that it was not asked about, or too many points.
-    usage.retain(|it| match tasks.is_empty() {
-        true => it.task.is_empty(),
-        false => tasks.contains(&it.task),
-    });
+    usage.retain(|it| if tasks.is_empty() { it.task.is_empty() } else { tasks.contains(&it.task) });
     usage.truncate(tasks.len().max(1));
     for it in &mut usage {
         it.node = field::put_id(node);

@@ -70,9 +70,10 @@ pub(crate) async fn follow(
         }
         let resealed = async {
             // The manager's key may still be sealed with the older one.
-            match is_settled && file.is_rotating() {
-                true => raft.reseal(&file.sealer()).await,
-                false => std::future::pending().await,
+            if is_settled && file.is_rotating() {
+                raft.reseal(&file.sealer()).await
+            } else {
+                std::future::pending().await
             }
         };
         tokio::select! {
@@ -153,8 +154,9 @@ fn is_right(file: &KeyFile, cluster: Option<&Cluster>) -> bool {
 /// The cluster's unlock key, if it has one; `None` before the replica has the cluster.
 fn wanted(cluster: Option<&Cluster>) -> Option<Result<Option<UnlockKey>, String>> {
     let key = &cluster?.unlock_key;
-    Some(match key.expose().is_empty() {
-        true => Ok(None),
-        false => UnlockKey::parse(key).map(Some).map_err(|error| error.to_string()),
+    Some(if key.expose().is_empty() {
+        Ok(None)
+    } else {
+        UnlockKey::parse(key).map(Some).map_err(|error| error.to_string())
     })
 }

@@ -29,9 +29,10 @@ pub(super) fn check(
             return Err(format!(
                 "address {address} of network {name} belongs to another service: choose another \
                  address{}",
-                match other.spec.annotations.stack() == new.spec.annotations.stack() {
-                    true => format!(", or remove service {}", other.spec.annotations.name),
-                    false => String::new(),
+                if other.spec.annotations.stack() == new.spec.annotations.stack() {
+                    format!(", or remove service {}", other.spec.annotations.name)
+                } else {
+                    String::new()
                 }
             ));
         }

@@ -109,9 +109,10 @@ fn kernels(snapshot: &Snapshot, spec: &NetworkSpec) -> Option<String> {
     let lacks =
         |node: &Node| node.status.state == NodeState::Ready && !node.description.host.encrypts;
     let nodes = names(snapshot, lacks).filter(|_| spec.is_encrypted())?;
-    let effect = match spec.ingress {
-        true => "published ports do not answer there",
-        false => "tasks on this network do not start there",
+    let effect = if spec.ingress {
+        "published ports do not answer there"
+    } else {
+        "tasks on this network do not start there"
     };
     Some(format!("the kernel of {nodes} cannot encrypt networks: {effect}; {ENCRYPTION_REMEDY}"))
 }

@@ -183,9 +183,10 @@ fn plan(
             let stored = service_at(cx.view, id, version)?;
             may_update(&stored.spec, &spec).map_err(|it| Rejection::Unsupported(it.to_string()))?;
             let order = cx.policy.allow_older_image.then(|| order_again(cx.view, stored, &spec));
-            let mut changes = match is_revival(cx.view, stored, &spec, cx.now) {
-                true => revive_service(cx.view, stored, spec),
-                false => update_service(cx.view, stored, spec),
+            let mut changes = if is_revival(cx.view, stored, &spec, cx.now) {
+                revive_service(cx.view, stored, spec)
+            } else {
+                update_service(cx.view, stored, spec)
             };
             changes.extend(order.flatten());
             (ObjectId::Service(id), Expected::SpecVersion(version), changes)

@@ -143,9 +143,10 @@ fn stack(
     let mut warnings = Vec::new();
     let mut declare = |kind: &str, it: &Annotations| {
         let object = format!("{kind} {:.255}", it.name);
-        match names.insert(object.to_ascii_lowercase()) {
-            true => Ok(object),
-            false => Err(invalid(format!("{object} is defined twice"))),
+        if names.insert(object.to_ascii_lowercase()) {
+            Ok(object)
+        } else {
+            Err(invalid(format!("{object} is defined twice")))
         }
     };
     for it in networks.iter_mut().filter(|it| !it.is_external) {

@@ -52,9 +52,10 @@ pub fn service_progress(
         matches!(it.state, UpdateState::Updating | UpdateState::Completed)
             && it.started_at >= Some(cursor.changed_at)
     });
-    let crashes = match is_updated {
-        true => crashes::judge(view, service, &health, iter::empty(), cursor.changed_at, now),
-        false => Crashes::Tolerated,
+    let crashes = if is_updated {
+        crashes::judge(view, service, &health, iter::empty(), cursor.changed_at, now)
+    } else {
+        Crashes::Tolerated
     };
     let verdict = match health.verdict(&crashes, cursor.changed_at, now) {
         pending @ Verdict::Pending(_) => health.overdue(cursor.changed_at, now).unwrap_or(pending),

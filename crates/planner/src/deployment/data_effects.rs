@@ -52,9 +52,10 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
             if (stops_all || fewer.is_some() || !object.replaced_tasks.is_empty())
                 && slots.peek().is_some()
             {
-                let data = match old.spec.has_slot_volumes() {
-                    true => written_in(view, old.id, &old.spec, BTreeSet::from_iter(slots)),
-                    false => written(view, old.id, &old.spec),
+                let data = if old.spec.has_slot_volumes() {
+                    written_in(view, old.id, &old.spec, BTreeSet::from_iter(slots))
+                } else {
+                    written(view, old.id, &old.spec)
                 };
                 let data = data.into_keys().filter(|it| is_exclusive(view, it));
                 effects.extend(data.map(|it| effect(DataEffectKind::Interrupted, it)));

@@ -154,16 +154,15 @@ fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     }
     let health = Health::of(view, service);
     let has_failed = health.failed_tasks().next().is_some();
-    match health.ready() < health.desired {
-        true => {
-            health.ready() == 0
-                || has_failed
-                || health.any_fresh(|it| it.wanted() && it.fails_probe())
-                || has_stopped_slot(view, service, now)
-                || service.spec.mode.is_global()
-                    && health.slots.iter().any(|it| !it.outdated.is_empty())
-        }
-        false => has_failed && health.stable_at_all().is_some_and(|at| at > now),
+    if health.ready() < health.desired {
+        health.ready() == 0
+            || has_failed
+            || health.any_fresh(|it| it.wanted() && it.fails_probe())
+            || has_stopped_slot(view, service, now)
+            || service.spec.mode.is_global()
+                && health.slots.iter().any(|it| !it.outdated.is_empty())
+    } else {
+        has_failed && health.stable_at_all().is_some_and(|at| at > now)
     }
 }
 
@@ -209,10 +208,12 @@ impl<'a> Candidate<'a> {
             || present.is_updating() && !must_complete(release.view, present)
             || present.is_paused()
             || order_again(release.view, present, &spec).is_some();
-        let action = match differs(&spec, &present.spec) {
-            true => DeployAction::Update,
-            false if is_open => DeployAction::Await,
-            false => DeployAction::Keep,
+        let action = if differs(&spec, &present.spec) {
+            DeployAction::Update
+        } else if is_open {
+            DeployAction::Await
+        } else {
+            DeployAction::Keep
         };
         Ok(Self { file, spec, present: Some(present), action })
     }
@@ -298,9 +299,10 @@ impl<'a> Candidate<'a> {
     fn update(&self, view: &Snapshot, present: &Service, now: ClusterTime) -> Vec<Change> {
         // New credentials alone are no reason to run a job.
         let has_new_login = self.spec != present.spec && !present.spec.mode.is_job();
-        let mut changes = match self.action == DeployAction::Update || has_new_login {
-            true => update_service(view, present, self.spec.clone()),
-            false => Vec::new(),
+        let mut changes = if self.action == DeployAction::Update || has_new_login {
+            update_service(view, present, self.spec.clone())
+        } else {
+            Vec::new()
         };
         let resumed = match present.update_status.as_ref().map(|status| status.state) {
             Some(UpdateState::Paused) => Some((UpdateState::Updating, "update in progress")),

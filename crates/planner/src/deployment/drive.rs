@@ -189,9 +189,10 @@ impl<'v> Step<'v> {
         if !self.rolls_back() && entry.workload == Workload::OneShot {
             status.is_irreversible |= health.any_fresh(Task::may_have_started);
         }
-        let crashes = match entry.before.is_some() && !self.rolls_back() {
-            true => crashes::judge(self.view, service, &health, self.changing(), since, self.now),
-            false => Crashes::Tolerated,
+        let crashes = if entry.before.is_some() && !self.rolls_back() {
+            crashes::judge(self.view, service, &health, self.changing(), since, self.now)
+        } else {
+            Crashes::Tolerated
         };
         let verdict = match health.verdict(&crashes, since, self.now) {
             Verdict::Pending(_) if self.is_half_migrated(service, &health) => {

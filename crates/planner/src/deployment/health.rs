@@ -310,9 +310,10 @@ impl<'v> Health<'v> {
             return no_suitable_node(self.service);
         }
         if self.stable_at_all().is_some() {
-            return match self.has_leaving_task() {
-                true => "old tasks stop".to_owned(),
-                false => "checking that it stays up".to_owned(),
+            return if self.has_leaving_task() {
+                "old tasks stop".to_owned()
+            } else {
+                "checking that it stays up".to_owned()
             };
         }
         if let Some(unmet) = unmet_dependency(self.view, self.service) {
@@ -382,10 +383,12 @@ impl<'v> Health<'v> {
     }
 
     fn rule(&self) -> CrashRule {
-        let purpose = match self.must_complete || self.service.spec.mode.is_job() {
-            true => Purpose::Completes,
-            false if self.was_serving => Purpose::Serves,
-            false => Purpose::Unknown,
+        let purpose = if self.must_complete || self.service.spec.mode.is_job() {
+            Purpose::Completes
+        } else if self.was_serving {
+            Purpose::Serves
+        } else {
+            Purpose::Unknown
         };
         CrashRule::of(self.service, purpose)
     }
@@ -444,9 +447,10 @@ impl<'v> Health<'v> {
 /// Why a global service has no slot, for people.
 pub(crate) fn no_suitable_node(service: &Service) -> String {
     let constraints = &service.spec.task.placement.constraints;
-    match constraints.is_empty() {
-        true => "no suitable node".to_owned(),
-        false => format!("no suitable node (constraints: {})", constraints.join(", ")),
+    if constraints.is_empty() {
+        "no suitable node".to_owned()
+    } else {
+        format!("no suitable node (constraints: {})", constraints.join(", "))
     }
 }
 

@@ -203,9 +203,10 @@ impl Loss<'_> {
                 .filter(|it| self.before.task(&it.id).is_none_or(|real| !real.status.is_healthy()));
             let hosts: BTreeSet<_> =
                 new.filter_map(|it| Some(node_name(after, it.node?))).collect();
-            return match hosts.is_empty() {
-                true => (LossEffect::Unaffected, String::new()),
-                false => (LossEffect::Moves, format!("to {}", Vec::from_iter(hosts).join(", "))),
+            return if hosts.is_empty() {
+                (LossEffect::Unaffected, String::new())
+            } else {
+                (LossEffect::Moves, format!("to {}", Vec::from_iter(hosts).join(", ")))
             };
         }
         let mut waiting =

@@ -63,9 +63,8 @@ fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool
         }),
         DependencyCondition::Healthy => {
             let is_sidecar = chain(view, &dependent.spec).iter().any(|it| it.id == service.id);
-            tasks.filter(|task| task.wanted()).any(|task| match is_sidecar {
-                true => is_healthy_for_sidecars(task),
-                false => task.status.is_healthy(),
+            tasks.filter(|task| task.wanted()).any(|task| {
+                if is_sidecar { is_healthy_for_sidecars(task) } else { task.status.is_healthy() }
             })
         }
         DependencyCondition::Completed => !rolled_back(service) && has_completed(view, service),

@@ -53,9 +53,8 @@ impl<'a> DesiredService<'a> {
         let mut versions = BTreeMap::new();
         let mut rotated = BTreeSet::new();
         let is_job = service.spec.mode.is_job();
-        let compare = |task: &Task| match is_job {
-            true => SpecDiff::Nothing,
-            false => task.template.difference(service),
+        let compare = |task: &Task| {
+            if is_job { SpecDiff::Nothing } else { task.template.difference(service) }
         };
         for task in tasks {
             versions.entry(task.spec_version()).or_insert_with(|| {

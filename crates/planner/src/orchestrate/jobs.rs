@@ -120,12 +120,12 @@ fn run(desired: &DesiredService<'_>, slots: &[Slot<'_>], is_idle: bool) -> Run {
         slots.iter().filter(|it| !it.tasks.iter().any(|it| is_complete(it))).collect();
     let running = open.iter().filter(|slot| slot.wanted().any(is_of_run));
     let running = running.flat_map(|slot| &slot.tasks).filter(|task| is_of_run(task));
-    let outcome = match open.is_empty() {
-        true => RunOutcome::Succeeded,
-        false if open.iter().all(|slot| cut_off(desired, slot).is_some()) => {
-            RunOutcome::Interrupted
-        }
-        false => RunOutcome::Failed,
+    let outcome = if open.is_empty() {
+        RunOutcome::Succeeded
+    } else if open.iter().all(|slot| cut_off(desired, slot).is_some()) {
+        RunOutcome::Interrupted
+    } else {
+        RunOutcome::Failed
     };
     Run {
         is_idle,

@@ -127,12 +127,14 @@ fn is_mistyped(view: &Snapshot, desired: &DesiredService<'_>, tasks: &[Arc<Task>
 fn other_cause(view: &Snapshot, spec: &TaskSpec) -> String {
     let constraints = &spec.placement.constraints;
     let nodes = || view.nodes().filter(|node| constraint::met(constraints, node));
-    let which = match constraints.is_empty() {
-        true => "no node".to_owned(),
-        false => format!("no node with {}", constraints.join(", ")),
+    let which = if constraints.is_empty() {
+        "no node".to_owned()
+    } else {
+        format!("no node with {}", constraints.join(", "))
     };
-    match nodes().any(|node| suits(spec, node)) {
-        true => format!("{which} is ready and active"),
-        false => format!("{which} has a platform of the image"),
+    if nodes().any(|node| suits(spec, node)) {
+        format!("{which} is ready and active")
+    } else {
+        format!("{which} has a platform of the image")
     }
 }

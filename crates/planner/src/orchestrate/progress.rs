@@ -108,10 +108,10 @@ pub(super) fn progress(
     let old = old.any(|task| desired.is_dirty(builder, task));
     let is_tried = slot.wanted().any(|task| !desired.is_dirty(builder, task));
     let dirty = old && first.is_none() && !is_tried;
-    let due = match ends && occupants.outgoing.is_some_and(|old| must_finish(builder, desired, old))
-    {
-        true => Due::No,
-        false => due(builder, desired, slot, occupants, dirty),
+    let due = if ends && occupants.outgoing.is_some_and(|old| must_finish(builder, desired, old)) {
+        Due::No
+    } else {
+        due(builder, desired, slot, occupants, dirty)
     };
     // If the new task's node is drained before the task has run, the slot still has no serving task.
     let unserved = occupants.outgoing.filter(|it| due == Due::AtOnce && it.is_idle());

@@ -94,10 +94,8 @@ fn take_over(
 ) {
     let now = builder.now;
     let service = desired.service.id;
-    let monitor = match new.is_move {
-        true => desired.config().monitor,
-        false => desired.monitor(builder, old.task),
-    };
+    let monitor =
+        if new.is_move { desired.config().monitor } else { desired.monitor(builder, old.task) };
     let progress = succession::progress(new, monitor, now);
     if old.tenure == Tenure::Stays && desired.is_paused() && progress < New::Good {
         return stop(builder, new, Reason::Paused, Vec::new());
@@ -109,9 +107,10 @@ fn take_over(
     let needs_address = crate::allocate::awaits_address(new, old.task)
         && old.tenure != Tenure::Away
         && schedule::constraint::has_node(builder.view, new.spec());
-    let step = match needs_address {
-        true => Step::StopOld,
-        false => succession::next(order(builder, desired, new, old), progress),
+    let step = if needs_address {
+        Step::StopOld
+    } else {
+        succession::next(order(builder, desired, new, old), progress)
     };
     match step {
         Step::StartNew => start(builder, desired, slot, new, Some(old.task)),
@@ -189,9 +188,10 @@ fn exchange(
         return stop(builder, old.task, reason, node.into_iter().collect());
     }
     // If the task is only moved, the remaining part of its restart delay applies to the successor.
-    let start_after = match is_dirty {
-        true => ClusterTime::default(),
-        false => restart_delay::delay_ends(old.task, &slot.tasks, builder.now),
+    let start_after = if is_dirty {
+        ClusterTime::default()
+    } else {
+        restart_delay::delay_ends(old.task, &slot.tasks, builder.now)
     };
     // The old task may have started to serve since.
     let idle = Expect {
@@ -202,9 +202,10 @@ fn exchange(
     let newest = slot.newest().filter(|task| task.id != old.task.id);
     let is_urgent = old.has_to_leave() && !old.outlasts_failures(builder);
     let in_vain = is_urgent && newest.is_some_and(Task::ended_by_itself);
-    let (beside, unchanged, changes) = match old.is_idle() || in_vain {
-        true => (None, idle, vec![end(old.task, reason)]),
-        false => (Some(old.task), decided_task(old.task), Vec::new()),
+    let (beside, unchanged, changes) = if old.is_idle() || in_vain {
+        (None, idle, vec![end(old.task, reason)])
+    } else {
+        (Some(old.task), decided_task(old.task), Vec::new())
     };
     let expect = [unchanged].into_iter().chain(node).collect();
     let new_task = NewTask { desired, slot, again, beside, moves_to: None };

@@ -38,9 +38,10 @@ pub(super) fn service(
     let (held, unpaired) = scale_down::keep_paired(held, &paired, replicas);
     let has_slot_volumes =
         sidecars::family(builder.view, desired.service).iter().any(|it| it.spec.has_slot_volumes());
-    let (stay, mut go) = match has_slot_volumes {
-        true => scale_down::choose_members(builder.view, desired.service, held, replicas),
-        false => scale_down::choose(held, replicas),
+    let (stay, mut go) = if has_slot_volumes {
+        scale_down::choose_members(builder.view, desired.service, held, replicas)
+    } else {
+        scale_down::choose(held, replicas)
     };
     if has_slot_volumes && paired.is_empty() {
         // A stopped member returns in its own slot. A lower free number would mount other volumes.

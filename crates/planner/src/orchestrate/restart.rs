@@ -40,11 +40,10 @@ fn run_of(task: &Task) -> Run {
 fn policy(template: &Template) -> RestartPolicy {
     let policy = template.spec.restart.clone();
     let is_scheduled = template.service_annotations.fields.schedule.is_some();
-    match is_scheduled && policy.max_attempts == 0 {
-        true => {
-            RestartPolicy { max_attempts: DEFAULT_ATTEMPTS - 1, window: Duration::ZERO, ..policy }
-        }
-        false => policy,
+    if is_scheduled && policy.max_attempts == 0 {
+        RestartPolicy { max_attempts: DEFAULT_ATTEMPTS - 1, window: Duration::ZERO, ..policy }
+    } else {
+        policy
     }
 }
 
@@ -134,10 +133,12 @@ pub(super) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
     if policy.window.is_zero() {
         return attempts.count <= policy.max_attempts;
     }
-    let ended = match task.status.state.is_terminal() {
-        true => task.status.applied_at,
-        false if task.wanted() => now,
-        false => task.meta.updated_at,
+    let ended = if task.status.state.is_terminal() {
+        task.status.applied_at
+    } else if task.wanted() {
+        now
+    } else {
+        task.meta.updated_at
     };
     let last = ended.min(now.after(MAX_CLOCK_SKEW));
     let mut restarts = attempts.restarts();

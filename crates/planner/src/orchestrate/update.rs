@@ -149,9 +149,10 @@ impl Rollout {
             builder.wake(desired.service.id, over);
             return false;
         }
-        let (state, done) = match desired.rolls_back() {
-            true => (UpdateState::RollbackCompleted, "rollback completed"),
-            false => (UpdateState::Completed, "update completed"),
+        let (state, done) = if desired.rolls_back() {
+            (UpdateState::RollbackCompleted, "rollback completed")
+        } else {
+            (UpdateState::Completed, "update completed")
         };
         let (unplaced_tasks, rest) = self.unplaced(builder);
         let status = status(builder, desired, state, format!("{done}{rest}"));

@@ -154,9 +154,10 @@ fn short_digests(text: &str) -> String {
     let mut shortened = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         shortened.push_str("sha256:");
-        match part.bytes().take_while(u8::is_ascii_hexdigit).count() == long {
-            true => shortened.extend([&part[..short], &part[long..]]),
-            false => shortened.push_str(part),
+        if part.bytes().take_while(u8::is_ascii_hexdigit).count() == long {
+            shortened.extend([&part[..short], &part[long..]])
+        } else {
+            shortened.push_str(part)
         }
     }
     shortened

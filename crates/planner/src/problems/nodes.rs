@@ -161,9 +161,10 @@ fn unreachable(node: &Node, observed: &Observations) -> Option<Problem> {
     let text = ": the other managers do not reach its manager";
     let advice = format!("open {port}/tcp on it; {SEE_JOURNAL}");
     // Only autolock gives a manager a key of its own.
-    let advice = match node.manager_key.is_empty() {
-        true => advice,
-        false => format!("if it is locked, run `swarm unlock` on it; otherwise {advice}"),
+    let advice = if node.manager_key.is_empty() {
+        advice
+    } else {
+        format!("if it is locked, run `swarm unlock` on it; otherwise {advice}")
     };
     Some(of_node(node, "", ProblemKind::ManagerUnreachable, text, &advice))
 }

@@ -147,10 +147,12 @@ impl<'v> Review<'v> {
         let spec = &service.spec;
         let name = &service.spec.annotations.name;
         let has_clients = !spec.endpoint.ports.is_empty() || spec.is_routed();
-        match self.migrations.contains(&name.to_ascii_lowercase()) {
-            true => Purpose::Completes,
-            false if has_clients || self.servers.contains(name.as_str()) => Purpose::Serves,
-            false => Purpose::Unknown,
+        if self.migrations.contains(&name.to_ascii_lowercase()) {
+            Purpose::Completes
+        } else if has_clients || self.servers.contains(name.as_str()) {
+            Purpose::Serves
+        } else {
+            Purpose::Unknown
         }
     }
 
@@ -194,9 +196,10 @@ impl<'v> Review<'v> {
         let mut tasks = slots.iter().filter_map(|slot| slot.unhealthy(self.view));
         let task = tasks.next()?;
         let name = &service.spec.annotations.name;
-        let (reference, of_service) = match task.template.global {
-            true => (task.id.to_string(), format!(" of service {name}")),
-            false => (format!("{name}.{}", task.slot), String::new()),
+        let (reference, of_service) = if task.template.global {
+            (task.id.to_string(), format!(" of service {name}"))
+        } else {
+            (format!("{name}.{}", task.slot), String::new())
         };
         let mut text = format!("task {reference}{of_service} is unhealthy");
         if task.status.state != TaskState::Running {
@@ -231,11 +234,12 @@ impl<'v> Review<'v> {
             let text = format!("service {name} runs {running} of {desired} tasks: {why}");
             Problem {
                 since: Some(self.observed.wall(gap.since)),
-                advice: match slot.has_given_up() {
-                    true => format!(
+                advice: if slot.has_given_up() {
+                    format!(
                         "see `swarm service ps {name}`; `swarm service update --force {name}` starts it again"
-                    ),
-                    false => format!("see `swarm service ps {name}`"),
+                    )
+                } else {
+                    format!("see `swarm service ps {name}`")
                 },
                 cause,
                 ..service_fault(service, ProblemKind::ShortOfTasks, &text)

@@ -99,9 +99,10 @@ impl<'v> Slot<'v> {
         if let Some(last) =
             last.filter(|it| self.rule.is_failure(it) && (it.id == task.id || !has_run(task)))
         {
-            let why = match task.wanted() {
-                true => format!("{LAST_TRY}{}", ending(last)),
-                false => format!("its restart policy starts no other task after: {}", ending(last)),
+            let why = if task.wanted() {
+                format!("{LAST_TRY}{}", ending(last))
+            } else {
+                format!("its restart policy starts no other task after: {}", ending(last))
             };
             return blocked(last.status.applied_at, why);
         }
@@ -115,9 +116,10 @@ impl<'v> Slot<'v> {
             let why = "a task was stopped, and its restart policy starts no other";
             return blocked(status.applied_at, why.to_owned());
         }
-        let since = match has_run(task) {
-            true => status.applied_at,
-            false => task.meta.created_at.max(task.start_after),
+        let since = if has_run(task) {
+            status.applied_at
+        } else {
+            task.meta.created_at.max(task.start_after)
         };
         let mut why = format!("a task stays in the state {}", status.state.as_str());
         if status.state >= TaskState::Assigned && !status.unhealthy && !status.err.is_empty() {

@@ -72,9 +72,10 @@ pub(super) fn downgrade(
             ProblemKind::NodeDown | ProblemKind::Standby | ProblemKind::DeploymentFailed => true,
             _ => false,
         };
-        match is_harmless {
-            true => problem.severity = Severity::Warning,
-            false => _ = harmful.insert(loss),
+        if is_harmless {
+            problem.severity = Severity::Warning;
+        } else {
+            _ = harmful.insert(loss);
         }
     }
     for problem in all.iter_mut().filter(|it| harmful.contains(&it.key)) {

@@ -83,10 +83,8 @@ pub(crate) fn place(
         builder.explain(task, &breach.to_string());
         false
     });
-    let awaited = match waiting.is_empty() {
-        true => BTreeMap::new(),
-        false => awaited_tasks(builder.view, builder.now),
-    };
+    let awaited =
+        if waiting.is_empty() { BTreeMap::new() } else { awaited_tasks(builder.view, builder.now) };
     let is_awaited =
         |it: &PendingTask| it.template.service.is_some_and(|id| awaited.contains_key(&id));
     let (failing_over, others): (Vec<_>, Vec<_>) =

@@ -214,10 +214,12 @@ fn group(
     own: Vec<&Volume>,
     new: &NewBindings,
 ) -> Result<VolumeRule, String> {
-    let shared = match own.is_empty() {
-        true if is_primary(view, &template.service_annotations) => "namespaces",
-        true => "host folders",
-        false => "volumes",
+    let shared = if !own.is_empty() {
+        "volumes"
+    } else if is_primary(view, &template.service_annotations) {
+        "namespaces"
+    } else {
+        "host folders"
     };
     let (members, volumes) = group::members(view, template, slot, own);
     let anchors = group::anchors(view, template, slot, &members);

@@ -309,9 +309,10 @@ impl Findings {
             || "stays on the node of its first task".to_owned(),
             |node| format!("is on {}", hostname(node)),
         );
-        let advice = match spec.has_slot_volumes() && !is_shared_by_slots(mounter, name) {
-            true => String::new(),
-            false => format!("; for a cache, {per_node}"),
+        let advice = if spec.has_slot_volumes() && !is_shared_by_slots(mounter, name) {
+            String::new()
+        } else {
+            format!("; for a cache, {per_node}")
         };
         self.warnings.push(format!(
             "volume {name} {place}: tasks run only there, and wait while that node is down{advice}"

@@ -142,9 +142,10 @@ fn hanging_run_is_stopped_at_its_timeout_and_the_next_one_starts() {
             assert_eq!((hanging.len(), world.wanted(job).len()), (2, 0));
             assert_eq!(world.task(hanging[0].id).desired_reason, Some(Reason::RunTimedOut));
 
-            match is_scheduled {
-                true => world.pass(50 * MINUTE),
-                false => world.update(job, |spec| spec.task.force_update += 1),
+            if is_scheduled {
+                world.pass(50 * MINUTE)
+            } else {
+                world.update(job, |spec| spec.task.force_update += 1)
             }
             world.run();
             assert_eq!(end(&mut world, job, TaskState::Complete), 2);

@@ -60,9 +60,10 @@ impl TryFrom<v1::Rights> for Rights {
         let ports: Vec<u16> = smalls::dec(it.ports, "ports")?;
         Ok(Self {
             role: word::dec(it.role, "role")?,
-            stacks: match it.all_stacks {
-                true => Stacks::All,
-                false => Stacks::Only(it.stacks.into_iter().collect()),
+            stacks: if it.all_stacks {
+                Stacks::All
+            } else {
+                Stacks::Only(it.stacks.into_iter().collect())
             },
             networks: it.networks.into_iter().collect(),
             ports: ports.into_iter().collect(),

@@ -192,10 +192,11 @@ impl Client {
         // Entries may travel for longer than a lease, so they do not prove a quorum.
         let has_quorum = is_heartbeat && self.network.leadership.borrow().is_leader();
         let request = Request::from(Append { entries, has_quorum, lease });
-        let time_limit = match is_heartbeat {
+        let time_limit = if is_heartbeat {
             // The next heartbeat waits for the end of this one. The lease outlasts two lost ones.
-            true => lease / 3,
-            false => lease + Duration::from_secs_f64(request.encoded_len() as f64 / MIN_RATE),
+            lease / 3
+        } else {
+            lease + Duration::from_secs_f64(request.encoded_len() as f64 / MIN_RATE)
         };
         match self.call(request, time_limit).await? {
             Response::Append(answer) => appended(answer, prev, last).map_err(invalid),

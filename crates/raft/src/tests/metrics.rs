@@ -51,9 +51,10 @@ struct NoSnapshot;
 
 impl Witness for NoSnapshot {
     fn before(&self, step: Step, path: &Path) -> io::Result<()> {
-        match step == Step::SyncAll && path.to_string_lossy().ends_with(".tmp") {
-            true => Err(io::Error::other("no space left")),
-            false => Ok(()),
+        if step == Step::SyncAll && path.to_string_lossy().ends_with(".tmp") {
+            Err(io::Error::other("no space left"))
+        } else {
+            Ok(())
         }
     }
 }

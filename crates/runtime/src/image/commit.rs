@@ -155,9 +155,10 @@ impl Runtime {
 
 /// All documents of an image are either Docker's or OCI's.
 fn described(tar: &BlobFile, manifest: &Manifest) -> Descriptor {
-    let media_type = match manifest.config.media_type.contains("docker") {
-        true => "application/vnd.docker.image.rootfs.diff.tar",
-        false => Compression::None.media_type(),
+    let media_type = if manifest.config.media_type.contains("docker") {
+        "application/vnd.docker.image.rootfs.diff.tar"
+    } else {
+        Compression::None.media_type()
     };
     Descriptor {
         media_type: media_type.into(),

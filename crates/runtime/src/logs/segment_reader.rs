@@ -143,9 +143,12 @@ impl SegmentReader {
         let is_wanted = |it: &Record<'_>| {
             is_part(it) || it.kind == Kind::Dropped || it.at >= until || pattern.matches(it.data)
         };
-        let progress = self.step(end, is_wanted, |record| match is_part(record) {
-            true => lines.extend(joiner.push(line(record)).filter(|it| pattern.matches(&it.data))),
-            false => lines.push(line(record)),
+        let progress = self.step(end, is_wanted, |record| {
+            if is_part(record) {
+                lines.extend(joiner.push(line(record)).filter(|it| pattern.matches(&it.data)))
+            } else {
+                lines.push(line(record))
+            }
         })?;
         if progress == Progress::Over {
             lines.extend(joiner.take().filter(|it| pattern.matches(&it.data)));

@@ -67,9 +67,10 @@ impl MemoryCgroup {
     }
 
     pub(super) fn usage(&self) -> Usage {
-        let (total, inactive, active) = match self.is_unified {
-            true => ("memory.current", "inactive_file", "active_file"),
-            false => ("memory.usage_in_bytes", "total_inactive_file", "total_active_file"),
+        let (total, inactive, active) = if self.is_unified {
+            ("memory.current", "inactive_file", "active_file")
+        } else {
+            ("memory.usage_in_bytes", "total_inactive_file", "total_active_file")
         };
         let stat = self.read("memory.stat");
         let working_set = number(&self.read(total)).saturating_sub(field(&stat, inactive));

@@ -78,9 +78,10 @@ impl RegistryHost {
         let configured = configured.as_ref().and_then(|value| value.to_str().ok());
         let has_own_login = !endpoint.is_mirror && *auth != Auth::default();
         let configured = configured.filter(|_| !has_own_login);
-        let auth = match has_own_login {
-            true => auth.clone(),
-            false => configured.and_then(Auth::from_basic).unwrap_or_default(),
+        let auth = if has_own_login {
+            auth.clone()
+        } else {
+            configured.and_then(Auth::from_basic).unwrap_or_default()
         };
         let origin = endpoint.url.split_once("://").map_or("", |(_, origin)| origin);
         let own = Url::parse(&endpoint.url)
@@ -142,9 +143,10 @@ impl RegistryHost {
         // A registry may name another host for its blobs. That one gets no credentials and no headers.
         let new = |url: &Url| {
             let request = fill(self.client.request(method.clone(), url.clone()));
-            match url.origin() == own {
-                true => request.headers(self.endpoint.headers.clone()),
-                false => request,
+            if url.origin() == own {
+                request.headers(self.endpoint.headers.clone())
+            } else {
+                request
             }
         };
         let is_own = url.origin() == own;

@@ -78,9 +78,10 @@ fn one(dir: &Path, reserve: u64, image: &OwnedFd, filling: &Filling) -> io::Resu
     let is_mounted = fs::metadata(&data)?.dev() != fs::metadata(dir)?.dev();
     let reserve = if is_mounted { 0 } else { reserve };
     let known = store::read(dir, &filling.volume).map_err(io::Error::other)?;
-    let top = match known.is_some_and(|volume| options::is_bind(&volume.options)) {
-        true => Top::Preserved,
-        false => Top::Copied,
+    let top = if known.is_some_and(|volume| options::is_bind(&volume.options)) {
+        Top::Preserved
+    } else {
+        Top::Copied
     };
     tree::copy(&from, &to, top, &FreeSpace::of(&data, reserve))?;
     syncfs(to.as_fd())?;

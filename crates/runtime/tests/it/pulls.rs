@@ -318,9 +318,10 @@ async fn a_token_is_fetched_with_the_credentials_and_used() {
                 query.contains("scope=repository%3Aweb%3Apull") && query.contains("service=s");
             let known = authorization == Some("Basic YW5uOnB3");
             let body = br#"{"token":"t0k"}"#.to_vec();
-            return Some(match scoped && known {
-                true => Reply { body, ..Reply::status(200) },
-                false => Reply::status(401),
+            return Some(if scoped && known {
+                Reply { body, ..Reply::status(200) }
+            } else {
+                Reply::status(401)
             });
         }
         let challenge =

@@ -15,9 +15,12 @@ impl Txn {
         self.need_no_leftover(service.id)?;
         self.need_referenced(&service.spec)?;
         self.need_endpoint(&service.endpoint)?;
-        let job = service.spec.mode.is_job().then(|| match service.spec.is_scheduled() {
-            true => self.new_schedule(JobStatus::default()),
-            false => self.new_run(0, JobStatus::default()),
+        let job = service.spec.mode.is_job().then(|| {
+            if service.spec.is_scheduled() {
+                self.new_schedule(JobStatus::default())
+            } else {
+                self.new_run(0, JobStatus::default())
+            }
         });
         let deployer = self.deployer.as_ref().unwrap_or(&service.deployer).clone();
         let mut service =
@@ -90,9 +93,10 @@ impl Txn {
         let previous = PreviousSpec { spec: old.spec.clone(), spec_version: old.meta.spec_version };
         let mut service = Service {
             endpoint: retained_endpoint(old, &spec),
-            job: match *status == UpdateStatus::swapped() {
-                true => old.job,
-                false => self.same_run(old, &spec),
+            job: if *status == UpdateStatus::swapped() {
+                old.job
+            } else {
+                self.same_run(old, &spec)
             },
             spec,
             previous: Some(previous),

@@ -86,10 +86,8 @@ impl Session<'_> {
         out: &mut Printer,
     ) -> anyhow::Result<End> {
         // Entered after everything else that can fail: error messages would look broken in raw mode.
-        let _raw = match streams.tty && streams.interactive {
-            true => Some(terminal::Raw::enter()?),
-            false => None,
-        };
+        let _raw =
+            if streams.tty && streams.interactive { Some(terminal::Raw::enter()?) } else { None };
         let Self { client, process, output, sender, signals } = self;
         let mut input = Input::new(client, *process, sender, signals, streams)?;
         let forward_output = async {

@@ -25,9 +25,10 @@ pub(crate) struct BackupKey {
 
 pub(crate) async fn run(args: BackupKey, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let line = async || {
-        let key = match args.rotate {
-            true => client.rotate_backup_key().await?,
-            false => client.backup_key().await?,
+        let key = if args.rotate {
+            client.rotate_backup_key().await?
+        } else {
+            client.backup_key().await?
         };
         anyhow::Ok(Sensitive::new([key.expose(), b"\n"].concat()))
     };

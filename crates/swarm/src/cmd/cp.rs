@@ -135,9 +135,10 @@ async fn download(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let link = match args.follow_link {
-        true => client.file_stat(task, path).await?.link_target,
-        false => String::new(),
+    let link = if args.follow_link {
+        client.file_stat(task, path).await?.link_target
+    } else {
+        String::new()
     };
     let (stat, mut tar) =
         client.read_files(task, Some(if link.is_empty() { path } else { &link })).await?;
@@ -209,9 +210,10 @@ async fn upload(args: &Cp, task: TaskId, path: &str, client: &Client) -> anyhow:
         ensure!(target_kind == Some(Kind::Folder), "the target of an archive must be a folder");
         return Ok(client.write_files(header(&target), tokio::io::stdin()).await?);
     }
-    let source = match args.follow_link {
-        true => fs::canonicalize(&args.source),
-        false => Ok(PathBuf::from(&args.source)),
+    let source = if args.follow_link {
+        fs::canonicalize(&args.source)
+    } else {
+        Ok(PathBuf::from(&args.source))
     };
     let found = source.and_then(|source| Ok((fs::symlink_metadata(&source)?.is_dir(), source)));
     let (is_folder, source) = found.with_context(|| format!("read {}", args.source))?;
@@ -224,9 +226,10 @@ async fn upload(args: &Cp, task: TaskId, path: &str, client: &Client) -> anyhow:
         tar.follow_symlinks(false);
         tar.sparse(false);
         let name = name.unwrap_or_default();
-        match is_folder {
-            true => tar.append_dir_all(name, source)?,
-            false => tar.append_path_with_name(source, name)?,
+        if is_folder {
+            tar.append_dir_all(name, source)?
+        } else {
+            tar.append_path_with_name(source, name)?
         }
         tar.into_inner()?.flush()
     });

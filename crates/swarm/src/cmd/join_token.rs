@@ -23,9 +23,10 @@ pub(crate) struct Token {
 
 pub(crate) async fn run(args: Token, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let role = args.role;
-    let token = match args.rotate {
-        true => client.rotate_join_token(role).await?,
-        false => client.join_token(role).await?,
+    let token = if args.rotate {
+        client.rotate_join_token(role).await?
+    } else {
+        client.join_token(role).await?
     };
     if out.quiet() {
         return Ok(out.line(text(&token.token))?);

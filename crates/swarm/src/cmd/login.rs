@@ -59,9 +59,10 @@ pub(crate) async fn run(args: Login, client: &Client, out: &mut Printer) -> anyh
 
 pub(crate) async fn forget(args: Logout, out: &mut Printer) -> anyhow::Result<()> {
     let registry = registry(args.registry.as_deref());
-    match credentials::forget(registry).await? {
-        true => out.line(format_args!("Removing login credentials for {registry}"))?,
-        false => out.line(format_args!("Not logged in to {registry}"))?,
+    if credentials::forget(registry).await? {
+        out.line(format_args!("Removing login credentials for {registry}"))?
+    } else {
+        out.line(format_args!("Not logged in to {registry}"))?
     }
     Ok(())
 }

@@ -133,9 +133,10 @@ async fn from_file(
     let name = file.display().to_string();
     let from_stdin = file == Path::new(STREAM);
     ensure!(!from_stdin || args.key.key_file.is_some(), "pass --key-file to read from stdin");
-    let input: Box<dyn Read + Send> = match from_stdin {
-        true => Box::new(io::stdin()),
-        false => Box::new(File::open(file).with_context(|| format!("open {name}"))?),
+    let input: Box<dyn Read + Send> = if from_stdin {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(file).with_context(|| format!("open {name}"))?)
     };
     let mut backup = unlock(args, input, &name, out)?;
     // The first chunk has the hash of the whole state.
@@ -226,13 +227,10 @@ async fn restore_state(
         is_drill: args.drill,
     };
     let node = client.restore(&settings, next).await.context("cannot restore the swarm")?.node;
-    match out.quiet() {
-        true => out.line(node)?,
-        false => {
-            out.line(format_args!(
-                "Swarm restored: current node ({node}) is now its only manager."
-            ))?;
-        }
+    if out.quiet() {
+        out.line(node)?
+    } else {
+        out.line(format_args!("Swarm restored: current node ({node}) is now its only manager."))?;
     }
     client.cluster().await?.restored.context(IN_A_SWARM)
 }
@@ -240,9 +238,10 @@ async fn restore_state(
 /// Refuses a backup that differs from the one the earlier restore used.
 fn resume(point: RestorePoint, backup: &str, out: &mut Printer) -> anyhow::Result<RestorePoint> {
     ensure!(point.backup == backup, IN_A_SWARM);
-    match out.quiet() {
-        true => out.line(point.node)?,
-        false => out.line("Continuing the restore of this swarm. All changes since then stay.")?,
+    if out.quiet() {
+        out.line(point.node)?
+    } else {
+        out.line("Continuing the restore of this swarm. All changes since then stay.")?
     }
     Ok(point)
 }

@@ -74,9 +74,10 @@ async fn first_reachable(link: &PageLink) -> Option<&String> {
 }
 
 fn origin(host: &str, port: u16) -> String {
-    match host.contains(':') {
-        true => format!("https://[{host}]:{port}"),
-        false => format!("https://{host}:{port}"),
+    if host.contains(':') {
+        format!("https://[{host}]:{port}")
+    } else {
+        format!("https://{host}:{port}")
     }
 }
 

@@ -18,9 +18,10 @@ pub(crate) async fn run(_: Unlock, client: &Client, out: &mut Printer) -> anyhow
         LocalState::Inactive => anyhow::bail!("this node is not part of a swarm"),
         _ => anyhow::bail!("swarm is not locked"),
     }
-    let key = match std::io::stdin().is_terminal() {
-        true => prompt::ask("Enter unlock key: ", out)?,
-        false => terminal::secret_line()?,
+    let key = if std::io::stdin().is_terminal() {
+        prompt::ask("Enter unlock key: ", out)?
+    } else {
+        terminal::secret_line()?
     };
     Ok(client.unlock(&key).await?)
 }

@@ -17,9 +17,10 @@ pub(crate) struct UnlockKey {
 }
 
 pub(crate) async fn run(args: UnlockKey, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let (key, warnings) = match args.rotate {
-        true => (client.rotate_unlock_key().await?, Vec::new()),
-        false => client.unlock_key().await?,
+    let (key, warnings) = if args.rotate {
+        (client.rotate_unlock_key().await?, Vec::new())
+    } else {
+        client.unlock_key().await?
     };
     out.warn_once(&warnings);
     anyhow::ensure!(!key.expose().is_empty(), "no unlock key is set");

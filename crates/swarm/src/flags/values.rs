@@ -138,9 +138,10 @@ pub(super) fn networks(
             None => on_bridge,
         };
         anyhow::ensure!(!there, "service is already attached to network {name}");
-        let other = match on_bridge {
-            true => (!is_of_cluster(added.as_ref())).then(|| "bridge".to_owned()),
-            false => alone(networks, added.as_ref()),
+        let other = if on_bridge {
+            (!is_of_cluster(added.as_ref())).then(|| "bridge".to_owned())
+        } else {
+            alone(networks, added.as_ref())
         };
         if let Some(other) = other {
             anyhow::bail!(

@@ -234,9 +234,10 @@ impl Printer {
         let template = Template::parse(template).map_err(|error| bad(&error, BAD_TEMPLATE))?;
         let functions = Functions::formats().lenient();
         for object in objects {
-            let line = match self.is_verbatim {
-                true => template.render(object, &functions),
-                false => escape::render(&template, object, &functions),
+            let line = if self.is_verbatim {
+                template.render(object, &functions)
+            } else {
+                escape::render(&template, object, &functions)
             };
             let line = line.map_err(|error| bad(&error, 1))?;
             writeln!(self.out(), "{line}")?;

@@ -59,9 +59,10 @@ impl TaskFilters {
         if wanted == "self" {
             return self.own == Some(id);
         }
-        match nodes.iter().any(|node| node.has_name(wanted)) {
-            true => nodes.iter().any(|node| node.id == id && node.has_name(wanted)),
-            false => id.as_str().starts_with(wanted),
+        if nodes.iter().any(|node| node.has_name(wanted)) {
+            nodes.iter().any(|node| node.id == id && node.has_name(wanted))
+        } else {
+            id.as_str().starts_with(wanted)
         }
     }
 }

@@ -567,9 +567,10 @@ fn explained(why: impl ToString) -> Fault {
 }
 
 fn routes(fields: &mut LabelFields) -> Result<impl Iterator<Item = &mut Route>, Fault> {
-    match fields.routes.is_empty() {
-        true => Err(Fault::Needs(route::LABEL)),
-        false => Ok(fields.routes.iter_mut()),
+    if fields.routes.is_empty() {
+        Err(Fault::Needs(route::LABEL))
+    } else {
+        Ok(fields.routes.iter_mut())
     }
 }
 

@@ -147,9 +147,8 @@ impl HostFacts {
         subnets.sort_by_key(|subnet| std::cmp::Reverse(subnet.prefix()));
         let mut split = HostSubnets::default();
         for subnet in subnets {
-            let overlap = |pool: Ipv4Network| match pool.overlaps(subnet) {
-                true => size(pool).min(size(subnet)),
-                false => 0,
+            let overlap = |pool: Ipv4Network| {
+                if pool.overlaps(subnet) { size(pool).min(size(subnet)) } else { 0 }
             };
             let fits = pools.iter().all(|(pool, left)| overlap(*pool) <= *left);
             if !fits || size(subnet) > elsewhere {

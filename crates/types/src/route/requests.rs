@@ -79,9 +79,10 @@ impl RequestCounts {
     /// The increase of counters since an `earlier` reading. Counters that are lower have restarted at 0.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
-        match self.tally.requests < earlier.tally.requests {
-            true => *self,
-            false => self.combine(earlier, u64::saturating_sub),
+        if self.tally.requests < earlier.tally.requests {
+            *self
+        } else {
+            self.combine(earlier, u64::saturating_sub)
         }
     }
 

@@ -95,9 +95,10 @@ impl ServiceSpec {
         let mut mounts = self.task.container().into_iter().flat_map(|it| &it.mounts);
         let writes = mounts.any(|it| !it.read_only && it.kind != MountKind::Tmpfs);
         let has_host_port = self.endpoint.ports.iter().any(|it| it.mode == PublishMode::Host);
-        match self.is_routed() && !writes && !has_host_port && !self.has_task_address() {
-            true => UpdateOrder::StartFirst,
-            false => UpdateOrder::StopFirst,
+        if self.is_routed() && !writes && !has_host_port && !self.has_task_address() {
+            UpdateOrder::StartFirst
+        } else {
+            UpdateOrder::StopFirst
         }
     }
 

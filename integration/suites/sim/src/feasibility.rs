@@ -101,9 +101,10 @@ pub(crate) fn needed<'t>(
     let mut places: BTreeMap<_, (i64, i64)> = BTreeMap::new();
     for task in tasks {
         let (started, waiting) = places.entry((task.service(), task.slot)).or_default();
-        match waits(task) {
-            true => *waiting = amount(task).max(*waiting),
-            false => *started += amount(task),
+        if waits(task) {
+            *waiting = amount(task).max(*waiting);
+        } else {
+            *started += amount(task)
         }
     }
     places.into_values().map(|(started, waiting)| started.max(waiting)).sum()

@@ -115,10 +115,13 @@ fn main() -> ExitCode {
         let known: Vec<_> = BENCHES.iter().map(|bench| bench.name).collect();
         return fail(&format!("no figures called {unknown}; there are: {}", known.join(" ")));
     }
-    let is_chosen = |bench: &&Bench| match names.is_empty() {
-        // It takes an hour.
-        true => bench.name != "churn",
-        false => names.iter().any(|name| name == bench.name),
+    let is_chosen = |bench: &&Bench| {
+        if names.is_empty() {
+            // It takes an hour.
+            bench.name != "churn"
+        } else {
+            names.iter().any(|name| name == bench.name)
+        }
     };
     for bench in BENCHES.iter().filter(is_chosen) {
         note(format_args!("{} ...", bench.name));

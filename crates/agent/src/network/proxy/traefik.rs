@@ -311,9 +311,10 @@ impl Http {
     /// Adds the balancers of a service, and their routers at the relay.
     fn add_service(&mut self, target: &Target<'_>) {
         for scheme in SCHEMES {
-            let mut service = match target.is_awaited() {
-                true => balancer(scheme, &[RELAY]),
-                false => balancer(scheme, target.tasks),
+            let mut service = if target.is_awaited() {
+                balancer(scheme, &[RELAY])
+            } else {
+                balancer(scheme, target.tasks)
             };
             // A gRPC stream may send its headers with the first message, at any time. The hop to the relay
             // needs no limit, because the next one has it.

@@ -112,9 +112,10 @@ impl Job {
     }
 
     pub(super) async fn report_progress(&self) -> Infallible {
-        let interval = match self.operation.is_scheduled {
-            true => SCHEDULED_PROGRESS_INTERVAL,
-            false => PROGRESS_INTERVAL,
+        let interval = if self.operation.is_scheduled {
+            SCHEDULED_PROGRESS_INTERVAL
+        } else {
+            PROGRESS_INTERVAL
         };
         let mut last = OperationProgress::default();
         let mut last_bytes = 0;

@@ -23,15 +23,12 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
     let volumes = job.names().join(", ");
     let jobs = &job.node.jobs;
     let stack = job.spec.volumes.first().map_or("", |volume| &volume.stack);
-    let permit = match job.operation.is_scheduled {
-        true if job.operation.kind == OperationKind::Standby => {
-            Some(jobs.standby_rounds.acquire(stack).await)
-        }
+    let permit = match job.operation.kind {
+        _ if !job.operation.is_scheduled => None,
+        OperationKind::Standby => Some(jobs.standby_rounds.acquire(stack).await),
         // Services are down during a failover, so it must not wait for backups.
-        true if job.operation.kind != OperationKind::Failover => {
-            Some(jobs.scheduled.acquire(stack).await)
-        }
-        _ => None,
+        OperationKind::Failover => None,
+        _ => Some(jobs.scheduled.acquire(stack).await),
     };
     debug!(%id, kind, volumes, "a volume job starts");
     let work = async {

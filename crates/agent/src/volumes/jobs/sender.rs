@@ -109,9 +109,10 @@ pub(super) async fn update_standby(job: &Job) -> Result<PhaseResult, CopyFailure
     let sources = job.sources().await?.into_iter().map(|it| (it.name, it.mountpoint));
     let sources: Vec<(String, PathBuf)> = sources.collect();
     let has_reflinks = swarm_transfer::has_reflinks(&staging.empty_folder(".probe").await?).await?;
-    let snapshot = match has_reflinks {
-        true => Some(LocalSnapshot::take(job.runtime(), &sources, &staging, max_pause).await?),
-        false => None,
+    let snapshot = if has_reflinks {
+        Some(LocalSnapshot::take(job.runtime(), &sources, &staging, max_pause).await?)
+    } else {
+        None
     };
     let checkpoints = || job.node.jobs.checkpoints.lock().unwrap_or_else(PoisonError::into_inner);
     let (folders, known) = match &snapshot {

@@ -78,9 +78,10 @@ fn current_update(service: &Service) -> Option<&UpdateStatus> {
 pub(crate) fn spec(spec: &ServiceSpec) -> docker::ServiceSpec {
     let mut task_template = template(&spec.task);
     let mut labels = spec.annotations.labels.clone();
-    let networks = match labels.remove(crate::read::SPEC_NETWORKS_LABEL).is_some() {
-        true => std::mem::take(&mut task_template.networks),
-        false => Vec::new(),
+    let networks = if labels.remove(crate::read::SPEC_NETWORKS_LABEL).is_some() {
+        std::mem::take(&mut task_template.networks)
+    } else {
+        Vec::new()
     };
     docker::ServiceSpec {
         name: spec.annotations.name.clone(),

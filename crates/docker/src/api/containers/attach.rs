@@ -135,9 +135,10 @@ async fn converse(
     };
     let forward_output = async {
         while let Ok(Some((data, is_error))) = output.next().await {
-            let (is_wanted, channel) = match is_error {
-                true => (wanted.stderr, Channel::Stderr),
-                false => (wanted.stdout, Channel::Stdout),
+            let (is_wanted, channel) = if is_error {
+                (wanted.stderr, Channel::Stderr)
+            } else {
+                (wanted.stdout, Channel::Stdout)
             };
             let frame = stream::frame(wanted.is_raw, channel, &data);
             let is_sent = (is_wanted || wanted.tty) && !data.is_empty();

@@ -32,9 +32,10 @@ pub(crate) async fn change(api: &Api, name: &str, change: ContainerChange) -> Ou
     if local.container.is_none() {
         return Err(of_service(&local.task));
     }
-    match apply(api, local.task.id, change).await? {
-        true => reply::no_content(),
-        false => reply::not_modified(),
+    if apply(api, local.task.id, change).await? {
+        reply::no_content()
+    } else {
+        reply::not_modified()
     }
 }
 

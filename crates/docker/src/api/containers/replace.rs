@@ -41,9 +41,10 @@ async fn send_signal(api: &Api, name: &str, signal: &str) -> Outcome {
         return Ok(done);
     }
     let task = running(api, name).await?;
-    match is_kill(signal) {
-        true => kill_task(api, &task).await?,
-        false => api.client.signal_task(task.id, signal).await?,
+    if is_kill(signal) {
+        kill_task(api, &task).await?
+    } else {
+        api.client.signal_task(task.id, signal).await?
     }
     reply::no_content()
 }

@@ -27,9 +27,10 @@ pub(crate) async fn load(Extension(api): Shared, query: Query, tar: Body) -> Out
             Err(error) => return sender.send_error(&error.message).await,
         };
         for image in images {
-            let (label, name) = match image.has_repository() {
-                true => ("Loaded image", short_name(&image.name)),
-                false => ("Loaded image ID", image.digest),
+            let (label, name) = if image.has_repository() {
+                ("Loaded image", short_name(&image.name))
+            } else {
+                ("Loaded image ID", image.digest)
             };
             let line = Message { stream: format!("{label}: {name}\n"), ..Message::default() };
             sender.send_json(&line).await;

@@ -137,9 +137,10 @@ pub(crate) fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image, Api
         ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}"))
     };
     let first = found.next().ok_or_else(missing)?;
-    match found.all(|image| image.digest == first.digest) {
-        true => Ok(first),
-        false => Err(ApiError::invalid(format!("multiple IDs found with provided prefix: {name}"))),
+    if found.all(|image| image.digest == first.digest) {
+        Ok(first)
+    } else {
+        Err(ApiError::invalid(format!("multiple IDs found with provided prefix: {name}")))
     }
 }
 

@@ -34,9 +34,12 @@ fn member(local: &LocalTask, network: &Network) -> Option<Member> {
     let task = &local.task;
     let id = network.id.as_str();
     if let Some(container) = &local.container {
-        let own = container.endpoints.iter().find(|it| match it.network_id.is_empty() {
-            true => network.scope == "local" && network.name == it.network,
-            false => it.network_id == id.as_bytes(),
+        let own = container.endpoints.iter().find(|it| {
+            if it.network_id.is_empty() {
+                network.scope == "local" && network.name == it.network
+            } else {
+                it.network_id == id.as_bytes()
+            }
         })?;
         let address = format!("{}/{}", own.address, own.prefix_length);
         let member = entry(&task.docker_name(), &own.id, &own.mac_address, &address);

@@ -149,9 +149,10 @@ pub(super) fn network_service(id: NetworkId, service: &Service) -> Option<v1::Ne
         virtual_ip: virtual_ip(false),
         virtual_ipv6: virtual_ip(true),
         aliases: attachment.aliases.clone(),
-        stack: match service.spec.annotations.fields.shares_names {
-            true => String::new(),
-            false => service.spec.annotations.stack().to_owned(),
+        stack: if service.spec.annotations.fields.shares_names {
+            String::new()
+        } else {
+            service.spec.annotations.stack().to_owned()
         },
     })
 }

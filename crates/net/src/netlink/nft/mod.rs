@@ -217,9 +217,10 @@ fn element_list(message: Message, elements: &[Element]) -> Message {
         elements.iter().fold(list, |list, (key, data)| {
             list.nest(LIST_ELEM, |element| {
                 let element = element.nest(1, |value| value.attr(DATA_VALUE, key));
-                match data.is_empty() {
-                    true => element,
-                    false => element.nest(2, |value| value.attr(DATA_VALUE, data)),
+                if data.is_empty() {
+                    element
+                } else {
+                    element.nest(2, |value| value.attr(DATA_VALUE, data))
                 }
             })
         })

@@ -81,9 +81,10 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
     }
     if let Err(over) = check_disruption(view, &stop(running, &tasks).changes, now) {
         // The second half of the time is for the stop itself.
-        return match deadline.since(now) > timeout - STOP_TIMEOUT / 2 {
-            true => Step::Wait(Some(now.after(RETRY))),
-            false => Step::Decide(running.fail(&over.refusal("add --force"), now)),
+        return if deadline.since(now) > timeout - STOP_TIMEOUT / 2 {
+            Step::Wait(Some(now.after(RETRY)))
+        } else {
+            Step::Decide(running.fail(&over.refusal("add --force"), now))
         };
     }
     // Wait for running jobs first: a migration must not be interrupted, and needs its database.

@@ -78,9 +78,10 @@ pub(crate) fn awaited_tasks(
 ) -> BTreeMap<ServiceId, (NodeId, u64)> {
     let mut all = BTreeMap::new();
     for volume in view.volumes().filter(|it| it.policy().auto_failover.is_some()) {
-        let target = match is_pending(view, volume, now) {
-            true => volume.activity.standby.as_ref().map(|it| it.node),
-            false => volume.node.filter(|_| has_just_switched(volume, now)),
+        let target = if is_pending(view, volume, now) {
+            volume.activity.standby.as_ref().map(|it| it.node)
+        } else {
+            volume.node.filter(|_| has_just_switched(volume, now))
         };
         let Some(node) = target else { continue };
         for (service, count) in VolumeGroup::of(view, volume).services {

@@ -162,10 +162,11 @@ fn end_other_operations(
             let outcome = OperationOutcome { error, ..running.success(now) };
             for &(other, _) in &running.volumes {
                 let other: &mut Volume = changed.entry(other.id).or_insert_with(|| other.clone());
-                match is_scheduled {
+                if is_scheduled {
                     // Without an outcome, the replaced operation is due again afterwards.
-                    true => *other.activity.running_mut(kind) = None,
-                    false => other.activity = ended(other, &outcome),
+                    *other.activity.running_mut(kind) = None;
+                } else {
+                    other.activity = ended(other, &outcome);
                 }
             }
         }

@@ -115,9 +115,10 @@ fn start(
         let times = copy_due_at(builder, other).zip(copy_due_at(builder, volume));
         times.is_some_and(|(other, own)| other < own)
     };
-    match has_turn(view, &decision, is_due_longer, now) {
-        true => Step::Decide(decision),
-        false => Step::Wait(Some(now.after(crate::disruption::RETRY))),
+    if has_turn(view, &decision, is_due_longer, now) {
+        Step::Decide(decision)
+    } else {
+        Step::Wait(Some(now.after(crate::disruption::RETRY)))
     }
 }
 
@@ -142,9 +143,10 @@ fn is_busy(volume: &Volume, kind: OperationKind) -> bool {
 
 /// Standby rounds and cleanups destroy copies. After a restore, they wait until all nodes have reported.
 fn may_start(view: &Snapshot, kind: OperationKind) -> bool {
-    match kind.writes_repository() {
-        true => repository_refusal(view).is_none(),
-        false => view.unreported_nodes().next().is_none(),
+    if kind.writes_repository() {
+        repository_refusal(view).is_none()
+    } else {
+        view.unreported_nodes().next().is_none()
     }
 }
 

@@ -526,9 +526,10 @@ fn no_automatic_rollback_opens_a_route() {
         let mut rig = cluster();
         assert_eq!(rig.deploy(&web(open)), DeploymentState::Completed);
 
-        match is_deploy {
-            true => _ = rig.deploy(&web(protect)),
-            false => rig.update("s_web", protect),
+        if is_deploy {
+            _ = rig.deploy(&web(protect));
+        } else {
+            rig.update("s_web", protect)
         }
         rig.pass(60);
 

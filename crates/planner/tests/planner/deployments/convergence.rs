@@ -223,9 +223,10 @@ fn later_change_supersedes_the_wait_only_if_it_replaces_the_change() {
         later.iter().for_each(|edit| command.update_as("bob", edit));
 
         let seen = command.wait();
-        let expected = match is_superseded {
-            true => (Failed, "this change was superseded by an update from bob"),
-            false => (Converged, ""),
+        let expected = if is_superseded {
+            (Failed, "this change was superseded by an update from bob")
+        } else {
+            (Converged, "")
         };
         assert_eq!((seen.state, seen.failure.as_str()), expected, "{case}");
     }
@@ -334,9 +335,10 @@ fn surplus_tasks_are_awaited_unless_their_node_is_down() {
         assert_eq!(command.look().state, Pending, "{mode:?}: a task stops");
 
         let surplus = tasks.iter().find(|it| !command.rig.world.task(it.id).wanted()).unwrap();
-        match is_down {
-            true => command.rig.world.down(surplus.node.unwrap()),
-            false => command.rig.world.report(surplus.id, TaskState::Shutdown),
+        if is_down {
+            command.rig.world.down(surplus.node.unwrap())
+        } else {
+            command.rig.world.report(surplus.id, TaskState::Shutdown)
         }
 
         let seen = command.look();

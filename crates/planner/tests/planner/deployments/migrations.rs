@@ -219,9 +219,10 @@ fn migration_is_not_started_elsewhere_while_its_node_is_down_or_drained() {
             );
             rig.pass(5);
             let task = rig.world.task(rig.starts[0].0);
-            match is_down {
-                true => rig.world.down(task.node.unwrap()),
-                false => rig.world.set_availability(task.node.unwrap(), Availability::Drain),
+            if is_down {
+                rig.world.down(task.node.unwrap())
+            } else {
+                rig.world.set_availability(task.node.unwrap(), Availability::Drain)
             }
 
             rig.pass(120);

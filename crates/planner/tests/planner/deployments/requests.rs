@@ -39,9 +39,10 @@ fn visit(rig: &mut Rig) {
     let running = rig.running();
     let count = |word: &str| 10 * running.iter().filter(|it| it.contains(word)).count() as u64;
     let has_gap = ["web", "db"].iter().any(|it| count(it) == 0 && !rig.started(it).is_empty());
-    match has_gap {
-        true => record(rig, 1000, 1000),
-        false => record(rig, count("web") + count("db"), count("500")),
+    if has_gap {
+        record(rig, 1000, 1000)
+    } else {
+        record(rig, count("web") + count("db"), count("500"))
     }
     rig.pass(1);
 }

@@ -60,9 +60,10 @@ fn failover_whose_source_fails_uses_the_standby_copy_only_with_force() {
         rig.finish();
 
         let outcome = rig.activity("pg").outcome(Failover).cloned().expect("it has ended");
-        match force {
-            true => assert_has(&outcome.warning, "later writes are only in the old copy"),
-            false => assert_has(&outcome.error, "`swarm volume failover --force pg`"),
+        if force {
+            assert_has(&outcome.warning, "later writes are only in the old copy")
+        } else {
+            assert_has(&outcome.error, "`swarm volume failover --force pg`")
         }
         assert_eq!(rig.status("pg").node, Some(rig.nodes[usize::from(force)]), "{turns}");
     }

@@ -51,9 +51,10 @@ fn forecast_equals_the_real_loss_of_each_node() {
         let problems = rig.world.problems();
         let faults = problems.iter().filter(|it| it.severity == Severity::Fault);
         let faults: Vec<&str> = faults.map(|it| it.object.as_str()).collect();
-        match lost == home {
-            true => assert_eq!(faults, [format!("n{home}").as_str(), "pg", "db", "load"]),
-            false => assert!(faults.is_empty(), "{problems:?}"),
+        if lost == home {
+            assert_eq!(faults, [format!("n{home}").as_str(), "pg", "db", "load"])
+        } else {
+            assert!(faults.is_empty(), "{problems:?}")
         }
     }
 }

@@ -192,12 +192,13 @@ impl Runtime {
         const CALL: &str = "write files to a container";
         let root = self.root(id).await?;
         let copy_path = CopyPath::read(path);
-        let user = match how.for_user {
-            true => list::spec(&self.container(id).await?)?.process().as_ref().map(|process| {
+        let user = if how.for_user {
+            list::spec(&self.container(id).await?)?.process().as_ref().map(|process| {
                 let user = process.user();
                 (user.uid(), user.gid())
-            }),
-            false => None,
+            })
+        } else {
+            None
         };
         let missing = missing(path);
         let disks = self.reserves();

@@ -100,9 +100,10 @@ fn find(from: &Path, to: &Path, found: &mut Vec<LinuxDevice>) -> Result<(), Erro
             // Skips symbolic links, and devices that were removed in the meantime.
             let Ok(metadata) = entry.metadata() else { continue };
             let inside = folder.join(name);
-            match metadata.is_dir() {
-                true => folders.push(inside),
-                false => add(to.join(inside), &metadata, found)?,
+            if metadata.is_dir() {
+                folders.push(inside)
+            } else {
+                add(to.join(inside), &metadata, found)?
             }
             if found.len() + folders.len() > MAX_DEVICES {
                 return Err(bad(

@@ -55,9 +55,8 @@ pub(super) fn build(parts: &Parts<'_>) -> Result<Spec, Error> {
     let Parts { config, host, .. } = *parts;
     let bounding = capabilities::bounding(config, host)?;
     let devices = devices::devices(config)?;
-    let paths = |own: &Option<Vec<String>>, default| match config.privileged {
-        true => Vec::new(),
-        false => own.clone().unwrap_or(default),
+    let paths = |own: &Option<Vec<String>>, default| {
+        if config.privileged { Vec::new() } else { own.clone().unwrap_or(default) }
     };
     let mut linux = LinuxBuilder::default()
         .cgroups_path(parts.cgroup)

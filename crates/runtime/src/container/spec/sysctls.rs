@@ -44,9 +44,10 @@ fn check(name: &str, config: &ContainerConfig) -> Result<(), Error> {
         return refuse("is not a valid name");
     }
     if IPC.contains(&name) || name.starts_with("fs.mqueue.") {
-        return match config.host_ipc {
-            true => refuse("would change the host's shared memory, which the container shares"),
-            false => Ok(()),
+        return if config.host_ipc {
+            refuse("would change the host's shared memory, which the container shares")
+        } else {
+            Ok(())
         };
     }
     if name.starts_with("net.") {

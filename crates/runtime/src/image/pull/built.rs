@@ -106,9 +106,12 @@ impl Runtime {
             let store = Store::new(self, &lease.0);
             let found = store.read_built(image).await?;
             let digest = &found.document.digest;
-            let name = |tag: &String| match image.by_digest {
-                true => Ok(format!("{}@{digest}", repository(&full_name(tag)?))),
-                false => full_name(tag),
+            let name = |tag: &String| {
+                if image.by_digest {
+                    Ok(format!("{}@{digest}", repository(&full_name(tag)?)))
+                } else {
+                    full_name(tag)
+                }
             };
             let all = image.tags.iter().map(name).collect::<Result<Vec<_>, Error>>()?;
             let mut present = self.records().await?;

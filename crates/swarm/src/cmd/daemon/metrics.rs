@@ -50,9 +50,10 @@ pub(super) async fn serve(metrics: Option<&Metrics>) {
         let is_known = request.method() == Method::GET && request.uri().path() == "/metrics";
         let client = client.clone();
         async move {
-            let (status, body) = match is_known {
-                true => answer(&client).await,
-                false => (StatusCode::NOT_FOUND, "only /metrics is here\n".to_owned()),
+            let (status, body) = if is_known {
+                answer(&client).await
+            } else {
+                (StatusCode::NOT_FOUND, "only /metrics is here\n".to_owned())
             };
             let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4"), (CONNECTION, "close")];
             Ok::<_, Infallible>((status, headers, body).into_response())

@@ -56,9 +56,10 @@ pub(crate) async fn run(
     }
     loaded.sort_by(|(one, _), (other, _)| one.cmp(other));
     for (node, image) in loaded {
-        match out.quiet() {
-            true => out.line(image.digest)?,
-            false => out.line(format_args!("Loaded image on {node}: {}", image.name))?,
+        if out.quiet() {
+            out.line(image.digest)?
+        } else {
+            out.line(format_args!("Loaded image on {node}: {}", image.name))?
         }
     }
     failed.sort();

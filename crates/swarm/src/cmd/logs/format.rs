@@ -75,9 +75,10 @@ impl Lines {
         node: Option<NodeId>,
     ) -> String {
         let node_id = node.map(|id| id.to_string()).unwrap_or_default();
-        let (service, host) = match self.look.no_resolve {
-            true => (service_id, &node_id),
-            false => (name, node.and_then(|id| self.hosts.get(&id)).unwrap_or(&node_id)),
+        let (service, host) = if self.look.no_resolve {
+            (service_id, &node_id)
+        } else {
+            (name, node.and_then(|id| self.hosts.get(&id)).unwrap_or(&node_id))
         };
         let place = if slot > 0 { slot.to_string() } else { node_id.clone() };
         let id = if self.look.no_trunc { task.as_str() } else { short_id(task.as_str()) };

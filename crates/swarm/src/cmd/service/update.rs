@@ -112,9 +112,10 @@ pub(crate) async fn run(
         out.warn(warning);
     }
     out.line(&name)?;
-    match is_forced {
-        true => wait::until_done(wait, &changed, client, out).await,
-        false => wait::converged(wait, &changed, client, out).await,
+    if is_forced {
+        wait::until_done(wait, &changed, client, out).await
+    } else {
+        wait::converged(wait, &changed, client, out).await
     }
 }
 

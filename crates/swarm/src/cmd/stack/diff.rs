@@ -59,9 +59,10 @@ pub(crate) async fn preview(
     out.warn_once(&outcome.warnings);
     let filter =
         TaskFilter { services: present.iter().map(|it| it.id).collect(), ..TaskFilter::default() };
-    let tasks = match present.is_empty() {
-        true => Vec::new(),
-        false => client.tasks(&filter, Linearizable).await?.value,
+    let tasks = if present.is_empty() {
+        Vec::new()
+    } else {
+        client.tasks(&filter, Linearizable).await?.value
     };
     let is_written =
         |it: &&PlannedObject| !matches!(it.action, DeployAction::Keep | DeployAction::Await);

@@ -200,9 +200,10 @@ impl Plan {
                 settings.push(setting);
             }
         }
-        match settings.is_empty() {
-            true => is_updated.then_some(title),
-            false => Some(format!("{title}: {}", list(settings))),
+        if settings.is_empty() {
+            is_updated.then_some(title)
+        } else {
+            Some(format!("{title}: {}", list(settings)))
         }
     }
 }

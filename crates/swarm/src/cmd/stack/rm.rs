@@ -23,9 +23,10 @@ pub(crate) async fn run(args: Rm, client: &Client, out: &mut Printer) -> anyhow:
     args.timeout.check(args.detach, "leave out --detach")?;
     let mut failed = Vec::new();
     for stack in &args.stacks {
-        let how = match args.detach {
-            true => StackRemoval::Detach,
-            false => StackRemoval::Wait { limit: args.timeout.left() },
+        let how = if args.detach {
+            StackRemoval::Detach
+        } else {
+            StackRemoval::Wait { limit: args.timeout.left() }
         };
         failed.extend(remove(stack, how, client, out).await.err());
     }

@@ -119,11 +119,13 @@ impl Packer {
                 continue;
             };
             for mount in std::mem::take(&mut container.mounts) {
-                let packed =
-                    (mount.kind == MountKind::Bind).then(|| match owner.fields.keeps_binds {
-                        true => Err(Reason::Label),
-                        false => self.pack(owner, &mount),
-                    });
+                let packed = (mount.kind == MountKind::Bind).then(|| {
+                    if owner.fields.keeps_binds {
+                        Err(Reason::Label)
+                    } else {
+                        self.pack(owner, &mount)
+                    }
+                });
                 match packed {
                     Some(Ok((secret, target))) => {
                         service.secrets.push((secret.annotations.name.clone(), target));

@@ -76,9 +76,10 @@ impl HttpsFlags {
             Some(file) => std::fs::read_to_string(file)
                 .with_context(|| format!("cannot read --acme-ca {file}"))?,
         };
-        let proxy_constraints = match self.proxy_constraint.is_empty() {
-            true => old.proxy_constraints,
-            false => self.proxy_constraint.into_iter().filter(|it| !it.is_empty()).collect(),
+        let proxy_constraints = if self.proxy_constraint.is_empty() {
+            old.proxy_constraints
+        } else {
+            self.proxy_constraint.into_iter().filter(|it| !it.is_empty()).collect()
         };
         Ok(HttpsConfig {
             acme_email: self.acme_email.unwrap_or(old.acme_email),

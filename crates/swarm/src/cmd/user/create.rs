@@ -51,10 +51,12 @@ pub(crate) struct Create {
 }
 
 pub(super) async fn run(args: Create, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let stacks = match args.stack.is_empty() {
-        false => Stacks::Only(args.stack.into_iter().collect()),
-        true if args.all_stacks || args.role == Role::Admin => Stacks::All,
-        true => anyhow::bail!("the user has no stacks: give --stack STACK or --all-stacks"),
+    let stacks = if !args.stack.is_empty() {
+        Stacks::Only(args.stack.into_iter().collect())
+    } else if args.all_stacks || args.role == Role::Admin {
+        Stacks::All
+    } else {
+        anyhow::bail!("the user has no stacks: give --stack STACK or --all-stacks")
     };
     let networks = args.network.into_iter().collect();
     let ports = args.port.into_iter().collect();

@@ -49,9 +49,10 @@ fn description(lines: &mut Lines, it: &NodeDescription) {
         lines.line("Devices:");
     }
     for device in &it.devices {
-        let units = match device.is_unit() {
-            true => String::new(),
-            false => format!(" (stands for {})", device.units.join(", ")),
+        let units = if device.is_unit() {
+            String::new()
+        } else {
+            format!(" (stands for {})", device.units.join(", "))
         };
         lines.line(format_args!(" - {}{units}", device.full_name()));
     }

@@ -82,9 +82,12 @@ impl World {
 
     /// Waits until a manager has the object; an answer of before its creation is none.
     fn catches_up(&self, node: &str, id: ServiceId) {
-        until("the manager catches up", || match self.has(node, id)? {
-            true => Ok(()),
-            false => panic!("{node} answers as of before the write"),
+        until("the manager catches up", || {
+            if self.has(node, id)? {
+                Ok(())
+            } else {
+                panic!("{node} answers as of before the write")
+            }
         });
     }
 }

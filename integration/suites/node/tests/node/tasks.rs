@@ -134,9 +134,8 @@ async fn abandoned_exec_keeps_running_and_is_cleaned_up() {
     let exec = node.dir().join("run/exec").join(&task);
     assert!(exec.exists(), "it does not run on");
     let _ = node.inside("web.1", "touch /tmp/go").ok();
-    until("the command has ended", || match exec.exists() {
-        true => Err("its pipes are there".into()),
-        false => Ok(()),
+    until("the command has ended", || {
+        if exec.exists() { Err("its pipes are there".into()) } else { Ok(()) }
     });
     let written = Command::start(&node, sh(&task, "cat /tmp/left")).await.unwrap().rest().await;
     assert_eq!(written.0, "done\n");
@@ -152,9 +151,8 @@ async fn a_cancelled_call_ends_its_command() {
     drop(command);
 
     let exec = node.dir().join("run/exec").join(&task);
-    until("the command is gone", || match exec.exists() {
-        false => Ok(()),
-        true => Err("its pipes are there".into()),
+    until("the command is gone", || {
+        if exec.exists() { Err("its pipes are there".into()) } else { Ok(()) }
     });
     assert!(node.running("web", 1)[0].id == task);
 }

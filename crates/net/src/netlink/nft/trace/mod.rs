@@ -80,10 +80,12 @@ impl Ruleset {
         for table in self.0.iter().filter(|table| table.family != other) {
             for base in table.bases.iter().filter(is_called) {
                 let mut trace = Trace { socket, table, packet, is_port_named: false };
-                outcome = outcome.max(match trace.accepts(&base.name, 0).unwrap_or(!base.drops) {
-                    false => Outcome::Dropped,
-                    true if trace.is_port_named => Outcome::Allowed,
-                    true => Outcome::Passed,
+                outcome = outcome.max(if !trace.accepts(&base.name, 0).unwrap_or(!base.drops) {
+                    Outcome::Dropped
+                } else if trace.is_port_named {
+                    Outcome::Allowed
+                } else {
+                    Outcome::Passed
                 });
             }
         }

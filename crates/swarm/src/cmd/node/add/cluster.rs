@@ -193,9 +193,10 @@ pub(super) async fn activate(
         let node = client.node(node.as_str(), Consistency::Linearizable).await?.value;
         let name = &node.description.hostname;
         let role = node.spec.role.as_str();
-        match out.quiet() {
-            true => out.line(node.id)?,
-            false => out.line(format_args!("Node {name} is a {role} at {}.", node.status.addr))?,
+        if out.quiet() {
+            out.line(node.id)?
+        } else {
+            out.line(format_args!("Node {name} is a {role} at {}.", node.status.addr))?
         }
     }
     Ok(())

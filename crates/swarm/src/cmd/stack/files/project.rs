@@ -171,9 +171,10 @@ impl ProjectArgs {
             }
         }
         let names_files = reads_dotenv && !it.dotenv.is_empty();
-        it.files = match self.files.is_empty() {
-            true => it.listed_files()?.unwrap_or(found),
-            false => self.files.clone(),
+        it.files = if self.files.is_empty() {
+            it.listed_files()?.unwrap_or(found)
+        } else {
+            self.files.clone()
         };
         it.folder = given_folder.map_or_else(|| folder(&it.files), Ok)?;
         let mut warnings = Vec::new();

@@ -45,9 +45,10 @@ impl History {
                 Event::Created(Object::Service(new)) => new,
                 _ => continue,
             };
-            let name = match batch.events.iter().any(of_stack) {
-                true => "older-image-after-failed-deployment",
-                false => "older-image-after-failed-update",
+            let name = if batch.events.iter().any(of_stack) {
+                "older-image-after-failed-deployment"
+            } else {
+                "older-image-after-failed-update"
             };
             self.rollbacks.insert((new.id, new.spec.image().to_owned()), name);
             self.returned.insert(new.spec.annotations.name.clone());

@@ -51,9 +51,10 @@ impl Fleet {
         let voters = self.managers.len();
         let problems = problems(&view, &Observations { now, voters, ..Observations::default() });
         view.services().filter(|it| served_slots(&view, it) < replicas(it)).find_map(|service| {
-            let has_reason = |task: &Task| match task.wanted() {
-                true => !image(task.spec()).ends_with("good") || end::waits_rightly(&view, task),
-                false => {
+            let has_reason = |task: &Task| {
+                if task.wanted() {
+                    !image(task.spec()).ends_with("good") || end::waits_rightly(&view, task)
+                } else {
                     let policy = &task.spec().restart;
                     policy.condition != RestartCondition::Any || policy.max_attempts > 0
                 }
