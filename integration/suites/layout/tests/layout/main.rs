@@ -2,6 +2,8 @@
 
 #![cfg(test)]
 
+mod style;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,14 +15,16 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize().unwrap()
 }
 
-fn metadata() -> Value {
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
-        .current_dir(root())
-        .output()
-        .unwrap();
+/// Runs cargo in the repository, and returns its standard output.
+fn cargo(arguments: &[&str]) -> String {
+    let mut cargo = Command::new(env!("CARGO"));
+    let output = cargo.arg("--offline").args(arguments).current_dir(root()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).unwrap()
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn metadata() -> Value {
+    serde_json::from_str(&cargo(&["metadata", "--no-deps", "--format-version", "1"])).unwrap()
 }
 
 fn packages(metadata: &Value) -> Vec<&Value> {
@@ -175,7 +179,7 @@ fn heavy_dependencies_stay_in_their_crates() {
     ];
     let metadata = metadata();
 
-    for package in packages(&metadata) {
+    for package in packages(&metadata).into_iter().filter(|it| name(it) != "workspace-hack") {
         for dependency in package["dependencies"].as_array().unwrap() {
             if dependency["kind"] == "dev" {
                 continue;
@@ -190,14 +194,8 @@ fn heavy_dependencies_stay_in_their_crates() {
 
 /// All dependencies of a package without its default features.
 fn linked_crates(package: &str) -> BTreeSet<String> {
-    let output = Command::new(env!("CARGO"))
-        .args(["tree", "--offline", "--package", package, "--no-default-features"])
-        .args(["--edges", "normal", "--prefix", "none"])
-        .current_dir(root())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let tree = String::from_utf8(output.stdout).unwrap();
+    let tree =
+        cargo(&["tree", "-p", package, "--no-default-features", "-e=normal", "--prefix=none"]);
     tree.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
 }
 
@@ -223,6 +221,34 @@ fn client_depends_on_no_crate_that_needs_linux() {
     let needs_linux =
         |it: &&String| it.contains("netlink") || ["nix", "procfs"].contains(&it.as_str());
     assert_eq!(used.iter().find(needs_linux), None);
+}
+
+/// Each package that these arguments select or depend on, as `NAME VERSION [FEATURES]`.
+fn resolved_features(selection: &[&str]) -> BTreeSet<String> {
+    // Without a target, the tree mixes up the dependencies of build scripts with the others.
+    let target = format!("--target={}-unknown-linux-gnu", std::env::consts::ARCH);
+    let tree =
+        cargo(&[&["tree", &target, "--prefix=none", "--format={p} [{f}]"], selection].concat());
+    tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+/// Otherwise `cargo test -p CRATE` compiles that dependency, and all that uses it, a second time.
+#[test]
+fn testing_one_crate_reuses_the_workspace_build() {
+    let workspace = resolved_features(&["--workspace"]);
+
+    for package in packages(&metadata()).into_iter().filter(|it| floor(name(it)).is_some()) {
+        let alone = resolved_features(&["--package", name(package)]);
+        if let Some(different) = alone.difference(&workspace).next() {
+            let prefix = different.split_once('[').unwrap().0;
+            let wanted: Vec<_> = workspace.iter().filter(|it| it.starts_with(prefix)).collect();
+            panic!(
+                "{} alone gets {different}, but the workspace {wanted:?}. Add the missing features \
+                 to integration/tools/workspace-hack/Cargo.toml",
+                name(package)
+            );
+        }
+    }
 }
 
 #[test]
@@ -346,6 +372,14 @@ fn stories_of_the_default_tier_exist() {
         let name = story.split_whitespace().next().unwrap();
         assert!(code.contains(&format!("fn {name}()")), "nextest.toml: there is no test {name}");
     }
+}
+
+fn all_rust_files() -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for folder in ["cni", "crates", "integration"] {
+        rust_files(&root().join(folder), &mut files);
+    }
+    files
 }
 
 fn rust_files(folder: &Path, files: &mut Vec<PathBuf>) {
