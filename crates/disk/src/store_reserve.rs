@@ -214,6 +214,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_store_writes_on_after_others_have_filled_its_disk() {
         let disk = SmallDisk::new();
         let reserve = StoreReserve::open(disk.path(), 8 << 20).unwrap();
@@ -234,6 +235,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_store_whose_file_was_cut_on_a_full_disk_can_still_write() {
         let disk = SmallDisk::new();
         let reserve = StoreReserve::open(disk.path(), 8 << 20).unwrap();
@@ -257,6 +259,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn start_on_full_disk_frees_space_repeatedly() {
         let disk = SmallDisk::new();
         drop(StoreReserve::open(disk.path(), 8 << 20).unwrap());

@@ -272,6 +272,9 @@ mod tests {
             Peer { addr: ([192, 0, 2, 1], 1).into(), certificate: None, vouchers: [].into() };
         join.extensions_mut().insert(peer);
 
+        // Other tests of this process may have used up the lines for strangers.
+        REFUSALS.lock().unwrap().lines = 0;
+
         let refused = Ca::new(world.core.clone()).issue_node_certificate(join).await;
 
         assert!(refused.is_err(), "without a token");

@@ -166,6 +166,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn host_meets_test_requirements() {
         let dir = tempfile::tempdir().unwrap();
         let options = Options {

@@ -218,6 +218,7 @@ mod tests {
     use crate::dns::tests::{add_task, network};
 
     #[test]
+    #[ignore = "needs root"]
     fn this_host_answers_itself() {
         let localhost = Ipv4Addr::LOCALHOST;
         let answered = echo(&[localhost], 1450).unwrap();

@@ -257,6 +257,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn kill_ends_a_frozen_process_in_a_child_cgroup_of_each_hierarchy() {
         for root in Hierarchies::of_host().unwrap().of_processes() {
             let parent = root.join(format!("swarm-test-lease-{}", std::process::id()));

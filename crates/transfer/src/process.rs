@@ -133,6 +133,7 @@ mod tests {
     use crate::sandbox::Sandbox;
 
     #[tokio::test]
+    #[ignore = "needs root and bubblewrap"]
     async fn drop_during_start_leaves_no_process() {
         for step in 0..40 {
             let mut command = Sandbox::default().command("sleep").unwrap();

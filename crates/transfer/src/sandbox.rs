@@ -135,6 +135,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs root and bubblewrap"]
     async fn program_does_not_inherit_the_oom_score() {
         let mut command = Sandbox::default().command("cat").unwrap();
 
@@ -144,6 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root and bubblewrap"]
     async fn sandbox_has_no_writable_path_by_default() {
         let script = "for path in / /usr /tmp /dev/null /proc/1/exe /proc/sys/kernel/core_pattern
                       do test ! -w $path || echo $path; done";

@@ -46,6 +46,7 @@ fn received(payloads: &Payloads, received: Vec<Payload>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_waits_for_its_secrets_and_finds_them_on_a_file_system_of_its_own() {
     let dir = tempfile::tempdir().unwrap();
     let payloads = Payloads::new(dir.path());
@@ -148,6 +149,7 @@ fn task_with_archives(payloads: &Payloads, archives: &[(&str, &Sensitive)]) -> T
 }
 
 #[test]
+#[ignore = "needs root"]
 fn archive_keeps_owners_and_modes_and_gets_mount_points() {
     let dir = tempfile::tempdir().unwrap();
     let payloads = Payloads::new(dir.path());

@@ -37,6 +37,7 @@ async fn half_open(addr: &str, number: usize) -> TcpStream {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs 15,000 open files"]
 async fn a_joiner_gets_in_beside_five_thousand_half_open_connections() {
     make_room();
     let many = Many::of(1).await;

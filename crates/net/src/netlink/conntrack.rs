@@ -274,6 +274,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn the_kernel_sends_only_the_selected_connections() {
         in_namespace(|| {
             let _listener = TcpListener::bind((SERVER, 80)).unwrap();
@@ -293,6 +294,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_connection_that_both_ends_have_finished_is_left_out() {
         in_namespace(|| {
             let listener = TcpListener::bind((SERVER, 80)).unwrap();
@@ -313,6 +315,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_late_delete_spares_the_next_connection_from_the_same_port() {
         in_namespace(|| {
             let mut nft = Socket::open().unwrap();

@@ -214,6 +214,7 @@ mod tests {
 
     /// The kernel of a test host may lack the cipher, but it still checks policies.
     #[test]
+    #[ignore = "needs root"]
     fn the_kernel_keeps_our_policies_and_one_for_each_direction() {
         unshare(CloneFlags::CLONE_NEWNET).unwrap();
         let mut socket = Socket::open_ipsec().unwrap();

@@ -18,6 +18,7 @@ fn left(netns: &Path) -> (Vec<String>, Vec<nft::Element>, Vec<String>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_gets_an_address_a_route_and_quiet_links() {
     host(|world| async move {
         let net = world.net().await;
@@ -46,6 +47,7 @@ fn a_task_gets_an_address_a_route_and_quiet_links() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_second_attach_changes_nothing_and_a_daemon_that_comes_back_adopts() {
     host(|world| async move {
         let request = gateway(&[port(Protocol::Tcp, 80, 0), port(Protocol::Udp, 53, 5353)]);
@@ -64,6 +66,7 @@ fn a_second_attach_changes_nothing_and_a_daemon_that_comes_back_adopts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_without_network_has_loopback_only() {
     host(|world| async move {
         let net = world.net().await;
@@ -83,6 +86,7 @@ fn a_task_without_network_has_loopback_only() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_hundred_at_once_come_and_go_without_a_trace() {
     host(|world| async move {
         let net = world.net().await;
@@ -115,6 +119,7 @@ fn a_hundred_at_once_come_and_go_without_a_trace() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_that_a_process_listens_on_is_refused() {
     host(|world| async move {
         let net = world.net().await;
@@ -141,6 +146,7 @@ async fn reboot(world: &super::world::World, net: Net) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn after_a_reboot_a_fixed_port_may_be_a_process_s() {
     host(|world| async move {
         let request = gateway(&[port(Protocol::Tcp, 80, 8080)]);
@@ -159,6 +165,7 @@ fn after_a_reboot_a_fixed_port_may_be_a_process_s() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn settings_that_a_power_loss_emptied_are_remembered_again() {
     host(|world| async move {
         std::fs::create_dir_all(world.options().state_dir.join("net")).unwrap();
@@ -172,6 +179,7 @@ fn settings_that_a_power_loss_emptied_are_remembered_again() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_purge_takes_all_of_ours_and_nothing_else() {
     host(|world| async move {
         let other = route::create_bridge("switch0", [2, 66, 1, 1, 1, 1]);
@@ -202,6 +210,7 @@ fn a_purge_takes_all_of_ours_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn purge_restores_unused_settings() {
     host(|world| async move {
         drop(world.net().await);

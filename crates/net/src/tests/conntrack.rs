@@ -41,6 +41,7 @@ fn make_busy(netns: &Path) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_record_their_peers_and_know_when_some_are_missing() {
     let lan = Lan::new();
     let node = lan.node(1);
@@ -67,6 +68,7 @@ fn tasks_record_their_peers_and_know_when_some_are_missing() {
 
 /// The node finds these connections by their sockets.
 #[test]
+#[ignore = "needs root"]
 fn connections_that_a_stopped_task_could_not_close_are_reset() {
     let lan = Lan::new();
     let one = lan.node(1);
@@ -96,11 +98,13 @@ fn connections_that_a_stopped_task_could_not_close_are_reset() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connections_to_an_earlier_task_end_before_its_address_is_reused() {
     reuse_address(|_, _, _| {});
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connections_to_an_earlier_task_end_also_after_a_failed_sweep() {
     reuse_address(|node, network, caller| {
         // The sweep cannot enter a namespace of another kind.
@@ -139,6 +143,7 @@ fn reuse_address(before_apply: impl FnOnce(&Node, &ClusterNetwork, &Path)) {
 
 /// The task closes a connection and ends before the client has closed its side.
 #[test]
+#[ignore = "needs root"]
 fn the_port_of_a_half_closed_connection_reaches_the_next_task() {
     let cases = [("mesh", false), ("mesh", true), ("host", false), ("host", true)];
     let answers = cases.map(|(mode, is_busy)| {
@@ -182,6 +187,7 @@ fn the_port_of_a_half_closed_connection_reaches_the_next_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_busy_host_resets_the_clients_of_a_stopped_task_later() {
     let mut site = Site::new();
     site.add(TWO, "two", &[8080]);
@@ -206,6 +212,7 @@ fn a_busy_host_resets_the_clients_of_a_stopped_task_later() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_busy_host_cuts_an_ended_task_off_and_takes_no_link_down() {
     let lan = Lan::new();
     let mut node = lan.node(1);

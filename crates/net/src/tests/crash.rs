@@ -61,6 +61,7 @@ fn run_until(options: &Options, steps: usize, goes: bool) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn interrupted_attach_is_finished_after_restart() {
     for steps in 0..40 {
         let (send, receive) = std::sync::mpsc::sync_channel(1);
@@ -86,6 +87,7 @@ fn interrupted_attach_is_finished_after_restart() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn interrupted_detach_is_finished_after_restart() {
     for steps in 0..5 {
         host(move |world| async move {
@@ -104,6 +106,7 @@ fn interrupted_detach_is_finished_after_restart() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn objects_without_lease_are_removed() {
     host(|world| async move {
         run_until(&world.options(), 100, false);

@@ -60,6 +60,7 @@ fn open_data_port(node: &mut Node) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn vxlan_packets_reach_tasks_only_from_nodes() {
     let lan = Lan::new();
     let mut one = lan.node(1);
@@ -113,6 +114,7 @@ fn vxlan_packets_reach_tasks_only_from_nodes() {
 /// Nodes drop packets from unknown addresses of a node, and the kernel prefers a node's first
 /// address.
 #[test]
+#[ignore = "needs root"]
 fn a_node_without_ingress_network_sends_from_the_address_that_others_know() {
     let lan = Lan::new();
     let mut one = lan.node(1);
@@ -140,6 +142,7 @@ fn a_node_without_ingress_network_sends_from_the_address_that_others_know() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_sends_with_its_own_address_only() {
     host(|world| async move {
         let net = world.net().await;

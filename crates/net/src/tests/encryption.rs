@@ -93,6 +93,7 @@ fn send_marker(from: &Path, to: Ipv4Addr) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_keys_nothing_leaves_a_node() {
     let lan = Lan::new();
     let one = lan.node(1);

@@ -27,6 +27,7 @@ fn names(path: &Path) -> Vec<String> {
 
 /// A container on node one, and a task of `web` on node two.
 #[test]
+#[ignore = "needs root"]
 fn an_external_container_uses_the_network_and_leaves_as_it_came() {
     let lan = Lan::new();
     let mut one = lan.node(1);
@@ -73,6 +74,7 @@ fn an_external_container_uses_the_network_and_leaves_as_it_came() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_containers_are_connected_and_they_keep_their_routes() {
     let lan = Lan::new();
     let one = lan.node(1);

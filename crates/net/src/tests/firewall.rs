@@ -22,6 +22,7 @@ fn jumps() -> usize {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn user_chain_is_called_once_and_purge_keeps_its_rules() {
     host(|world| async move {
         let net = world.net().await;
@@ -43,6 +44,7 @@ fn user_chain_is_called_once_and_purge_keeps_its_rules() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rules_for_docker_close_the_mesh_for_local_and_remote_tasks() {
     let mut site = Site::new();
     site.add(ONE, "one", &[8080]);
@@ -72,6 +74,7 @@ fn rules_for_docker_close_the_mesh_for_local_and_remote_tasks() {
 
 /// The kernel is the judge: each ruleset meets a process of the host, then a container, on port 8080.
 #[test]
+#[ignore = "needs root"]
 fn port_is_reported_if_it_is_closed_for_the_host_and_open_for_a_container() {
     let iptables = [
         "INPUT -p tcp --dport 22 -j ACCEPT",

@@ -98,6 +98,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn flushed_objects_are_restored_within_a_second_and_connections_survive() {
     let site = Site::new();
     let overlay = |number: usize| site.netns(names::overlay(site.networks[number].vni));
@@ -147,6 +148,7 @@ fn flushed_objects_are_restored_within_a_second_and_connections_survive() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_next_daemon_adopts_rules_and_connections() {
     let mut site = Site::new();
     let before = site.rules();
@@ -163,6 +165,7 @@ fn the_next_daemon_adopts_rules_and_connections() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rules_of_another_version_are_replaced_and_connections_live() {
     let mut site = Site::new();
     let comments = |site: &Site| {
@@ -190,6 +193,7 @@ fn rules_of_another_version_are_replaced_and_connections_live() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_node_that_leaves_keeps_nothing_of_the_cluster() {
     let mut site = Site::new();
     site.one.detach("caller");
@@ -206,6 +210,7 @@ fn a_node_that_leaves_keeps_nothing_of_the_cluster() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_cut_wire_leaves_everything_as_it_was() {
     let site = Site::new();
     let mut open = site.connect();

@@ -5,6 +5,7 @@ use std::net::{TcpListener, UdpSocket};
 use super::world::host;
 
 #[test]
+#[ignore = "needs root"]
 fn a_host_reports_the_ports_and_subnets_that_it_uses() {
     host(|world| async move {
         let _outside = world.outside();

@@ -89,6 +89,7 @@ fn on_bridge(task: &Attached) -> Ipv6Addr {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_reach_their_network_and_the_outside_and_nothing_else() {
     let lan = Lan::new();
     let mut one = lan.node(1);
@@ -152,6 +153,7 @@ fn tasks_reach_their_network_and_the_outside_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_host_without_ipv6_refuses_only_networks_with_ipv6() {
     let lan = Lan::new();
     let one = lan.node(1);

@@ -75,6 +75,7 @@ fn serve_both(netns: &Path) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_published_port_answers_on_every_node_and_shows_the_client() {
     let mut site = Site::new();
     // Simulate a host with its own firewall.
@@ -159,6 +160,7 @@ fn a_published_port_takes_sctp() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn one_client_port_serves_for_two_nodes_and_two_published_ports() {
     let mut site = Site::new();
     site.add(ONE, "one", &[8080, 9090]);
@@ -189,6 +191,7 @@ fn one_client_port_serves_for_two_nodes_and_two_published_ports() {
 /// Tasks whose routes do not lead back to the client. One task only has an internal network. The
 /// network of the second task has the same subnet as the nodes and the client.
 #[test]
+#[ignore = "needs root"]
 fn replies_reach_client_from_any_task_network() {
     let mut site = Site::new();
     let deep_ip = Ipv4Addr::new(10, 1, 1, 11);
@@ -227,6 +230,7 @@ fn replies_reach_client_from_any_task_network() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_client_port_that_is_used_again_goes_to_a_task_that_serves() {
     let mut site = Site::new();
     site.add(ONE, "one", &[8080]);
@@ -272,6 +276,7 @@ fn a_client_port_that_is_used_again_goes_to_a_task_that_serves() {
 
 /// The client only reads. Without a reset it would never notice that the node of its task is gone.
 #[test]
+#[ignore = "needs root"]
 fn clients_of_a_node_that_is_down_are_reset_at_once() {
     let mut site = Site::new();
     site.add(TWO, "two", &[8080]);
@@ -312,6 +317,7 @@ fn clients_of_a_node_that_is_down_are_reset_at_once() {
 
 /// Each node must reset its own clients: it may learn of the change after the task's node has.
 #[test]
+#[ignore = "needs root"]
 fn idle_clients_of_a_task_that_is_not_ready_are_reset_by_their_node() {
     let mut site = Site::new();
     site.add(TWO, "two", &[8080]);
@@ -338,6 +344,7 @@ fn idle_clients_of_a_task_that_is_not_ready_are_reset_by_their_node() {
 
 /// The client never pauses, so its flow in the kernel of the node never expires.
 #[test]
+#[ignore = "needs root"]
 fn a_client_that_keeps_sending_follows_each_change_of_a_published_port() {
     let mut site = Site::new();
     site.apply(&[]);
@@ -366,6 +373,7 @@ fn a_client_that_keeps_sending_follows_each_change_of_a_published_port() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_mesh_leaves_the_ports_of_managers_and_of_vxlan_alone() {
     let mut site = Site::new();
     site.add(TWO, "two", &[8080, 2377]);
@@ -384,6 +392,7 @@ fn the_mesh_leaves_the_ports_of_managers_and_of_vxlan_alone() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ten_thousand_ports_are_published_within_seconds() {
     let mut site = Site::new();
     let numbers: Vec<u16> = (10_000..20_000).step_by(2).collect();

@@ -81,6 +81,7 @@ fn start_tasks(site: &mut Site) -> [crate::Attached; 2] {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_published_port_answers_over_ipv6_and_shows_the_client() {
     let mut site = site();
     let closed =
@@ -131,6 +132,7 @@ fn a_published_port_answers_over_ipv6_and_shows_the_client() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn large_answers_and_many_tasks_work_over_ipv6() {
     const SIZE: usize = 1 << 20;
     let mut site = site();
@@ -162,6 +164,7 @@ fn large_answers_and_many_tasks_work_over_ipv6() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn clients_with_ipv6_follow_tasks_that_leave_and_end() {
     let mut site = site();
     site.apply(&[]);
@@ -209,6 +212,7 @@ fn clients_with_ipv6_follow_tasks_that_leave_and_end() {
 
 /// The nodes miss the removal of the old ingress network, as stopped daemons do.
 #[test]
+#[ignore = "needs root"]
 fn ipv6_comes_with_a_new_ingress_network_and_goes_with_a_purge() {
     let mut site = site();
     let forwards =

@@ -17,6 +17,7 @@ const B: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 12);
 const C: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 13);
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_of_two_nodes_reach_each_other_and_leave_nothing() {
     let lan = Lan::new();
     let one = lan.node(1);
@@ -63,6 +64,7 @@ fn tasks_of_two_nodes_reach_each_other_and_leave_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_daemon_that_comes_back_adopts_and_repairs() {
     let lan = Lan::new();
     let mut one = lan.node(1);
@@ -114,6 +116,7 @@ fn a_daemon_that_comes_back_adopts_and_repairs() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_may_be_on_several_networks_and_off_the_world() {
     let lan = Lan::new();
     let one = lan.node(1);
@@ -156,6 +159,7 @@ fn a_task_may_be_on_several_networks_and_off_the_world() {
 
 /// It works without other nodes, and a node that leaves its cluster keeps it.
 #[test]
+#[ignore = "needs root"]
 fn a_local_network_connects_tasks_of_one_node() {
     let lan = Lan::new();
     let one = lan.node(1);
@@ -182,6 +186,7 @@ fn a_local_network_connects_tasks_of_one_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_taken_identifier_is_reported_with_its_holder() {
     let lan = Lan::new();
     let one = lan.node(1);

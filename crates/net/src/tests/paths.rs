@@ -14,6 +14,7 @@ fn probe(site: &Site) -> Vec<(bool, bool)> {
 
 /// The rules beside IPVS need no IPVS, so every kernel can test them.
 #[test]
+#[ignore = "needs root"]
 fn probes_pass_the_rules_of_both_balancers() {
     let site = Site::new();
     site.apply(&[]);

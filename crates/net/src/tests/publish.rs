@@ -8,6 +8,7 @@ use crate::netlink::route::{self, RouteSocket};
 use crate::{HostPort, mac};
 
 #[test]
+#[ignore = "needs root"]
 fn a_published_port_answers_from_everywhere() {
     host(|world| async move {
         let net = world.net().await;
@@ -38,6 +39,7 @@ fn a_published_port_answers_from_everywhere() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_with_an_address_answers_only_there() {
     host(|world| async move {
         let net = world.net().await;
@@ -62,6 +64,7 @@ fn a_port_with_an_address_answers_only_there() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_reach_the_world_and_only_ports_reach_them() {
     host(|world| async move {
         let net = world.net().await;
@@ -87,6 +90,7 @@ fn tasks_reach_the_world_and_only_ports_reach_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_follows_its_new_owner() {
     host(|world| async move {
         let net = world.net().await;
@@ -117,6 +121,7 @@ fn a_port_follows_its_new_owner() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_new_request_moves_ports_and_keeps_the_address() {
     host(|world| async move {
         let net = world.net().await;
@@ -134,6 +139,7 @@ fn a_new_request_moves_ports_and_keeps_the_address() {
 
 /// Both attacks worked before the rules existed: through the gateway, and with ARP.
 #[test]
+#[ignore = "needs root"]
 fn neighbours_neither_reach_each_other_nor_take_over_an_address() {
     host(|world| async move {
         let net = world.net().await;

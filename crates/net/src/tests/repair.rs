@@ -18,6 +18,7 @@ use crate::netlink::route::{self, Links, RouteSocket};
 use crate::{firewall, ruleset};
 
 #[test]
+#[ignore = "needs root"]
 fn a_flushed_ruleset_is_back_and_connections_live() {
     host(|world| async move {
         let net = world.net().await;
@@ -38,6 +39,7 @@ fn a_flushed_ruleset_is_back_and_connections_live() {
 
 /// The elements do not fit into one list of the kernel's protocol, nor into one answer.
 #[test]
+#[ignore = "needs root"]
 fn thousands_of_published_ports_are_made_repaired_and_removed() {
     host(|world| async move {
         let net = world.net().await;
@@ -59,6 +61,7 @@ fn thousands_of_published_ports_are_made_repaired_and_removed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_removed_bridge_is_back_with_its_ports() {
     host(|world| async move {
         let net = world.net().await;
@@ -77,6 +80,7 @@ fn a_removed_bridge_is_back_with_its_ports() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn iptables_that_drop_let_ours_through_after_their_own_rules() {
     host(|world| async move {
         let net = world.net().await;
@@ -114,6 +118,7 @@ fn iptables_that_drop_let_ours_through_after_their_own_rules() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_firewall_that_drops_is_named_with_the_commands_that_open_it() {
     host(|_| async {
         let found = || firewall::closed(&mut Socket::open().unwrap(), "swarm0").unwrap();
@@ -140,6 +145,7 @@ fn a_firewall_that_drops_is_named_with_the_commands_that_open_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn correct_state_is_not_rewritten() {
     host(|world| async move {
         let net = world.net().await;
@@ -163,6 +169,7 @@ fn correct_state_is_not_rewritten() {
 
 /// A burst of events leads to one check, not to many.
 #[test]
+#[ignore = "needs root"]
 fn notification_burst_wakes_once() {
     host(|_| async {
         let mut news = Links::listen().unwrap();
@@ -191,6 +198,7 @@ fn label(name: &str) -> route::Message {
 /// The link must stay visible. If its message were dropped, a request for it would wait forever,
 /// and lists would not contain it.
 #[test]
+#[ignore = "needs root"]
 fn a_bridge_whose_label_is_no_text_is_seen() {
     host(|_| async {
         let found = within(None, || {

@@ -30,6 +30,7 @@ fn caller_with_remote_task(one: &Node, two: &Node) -> (ClusterNetwork, Attached)
 
 /// Without help, the kernel would try to reach the task for two minutes.
 #[test]
+#[ignore = "needs root"]
 fn a_caller_that_connects_to_a_node_that_is_down_is_reset_at_once() {
     let lan = Lan::new();
     let one = lan.node(1);
@@ -53,6 +54,7 @@ fn a_caller_that_connects_to_a_node_that_is_down_is_reset_at_once() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn task_that_is_not_ready_loses_only_the_connections_to_its_virtual_address() {
     let lan = Lan::new();
     let one = lan.node(1);
@@ -86,6 +88,7 @@ fn task_that_is_not_ready_loses_only_the_connections_to_its_virtual_address() {
 
 /// The first node has a caller and two tasks of `web`. The second node has a third task.
 #[test]
+#[ignore = "needs root"]
 fn a_virtual_address_leads_to_all_that_serve() {
     let lan = Lan::new();
     let one = lan.node(1);
@@ -160,6 +163,7 @@ fn a_virtual_address_leads_to_all_that_serve() {
 
 /// No task runs. Conntrack shows where each datagram went.
 #[test]
+#[ignore = "needs root"]
 fn large_service_gives_each_task_a_turn_after_every_change() {
     let lan = Lan::new();
     let mut one = lan.node(1);
@@ -218,6 +222,7 @@ fn large_service_gives_each_task_a_turn_after_every_change() {
 
 /// Each change arrives alone, so the node writes only the difference.
 #[test]
+#[ignore = "needs root"]
 fn changes_of_endpoints_leave_what_a_full_comparison_leaves() {
     let lan = Lan::new();
     let mut one = lan.node(1);

@@ -143,6 +143,7 @@ impl Drop for SmallDisk {
 
 /// The writes of this test need a snapshot while the disk is full.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_store_runs_and_starts_on_a_full_disk() {
     let disk = SmallDisk::new("128m");
     let raft = found(options(disk.0.path())).await;

@@ -100,6 +100,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn removing_subpath_mount_points_preserves_data() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");

@@ -39,6 +39,7 @@ fn small(format: Format) -> Members {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn every_kind_of_archive_loads_and_runs() {
     let world = World::empty().await;
     for (n, format) in [Format::DockerArchive, Format::Oci].into_iter().enumerate() {
@@ -67,6 +68,7 @@ async fn every_kind_of_archive_loads_and_runs() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_image_takes_the_name_that_is_given() {
     let world = World::empty().await;
     let mut members = small(Format::Oci);
@@ -96,6 +98,7 @@ async fn an_image_takes_the_name_that_is_given() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_image_for_this_machine_is_picked_from_a_nested_index() {
     let world = World::empty().await;
     let mut members = small(Format::Oci);
@@ -266,6 +269,7 @@ fn many_images(format: Format, count: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn small_archives_that_grow_are_refused() {
     let world = World::empty().await;
     let before = world.holdings();
@@ -296,6 +300,7 @@ async fn small_archives_that_grow_are_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn layers_of_older_docker_that_are_links_load() {
     let world = World::empty().await;
     let mut members = small(Format::DockerArchive);
@@ -324,6 +329,7 @@ async fn layers_of_older_docker_that_are_links_load() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn broken_archives_leave_nothing_behind() {
     let world = World::empty().await;
     let before = world.holdings();
@@ -343,6 +349,7 @@ async fn broken_archives_leave_nothing_behind() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_source_that_breaks_leaves_nothing_behind() {
     use tokio::io::AsyncReadExt;
     let world = World::empty().await;
@@ -429,6 +436,7 @@ impl Harm {
 /// Damaged archives are refused and leave nothing behind, or their images can be removed
 /// completely.
 #[test]
+#[ignore = "needs root"]
 fn harmed_archives_leave_nothing_behind() {
     let tokio = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     let world = tokio.block_on(World::empty());

@@ -17,6 +17,7 @@ async fn all(attached: &mut Attached) -> (Vec<u8>, Vec<u8>) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_attached_client_writes_and_reads_everything() {
     let world = World::with_busybox().await;
     let config = ContainerConfig { open_stdin: true, ..shell("cat", "cat; echo end >&2; exit 3") };
@@ -39,6 +40,7 @@ async fn an_attached_client_writes_and_reads_everything() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_slow_client_misses_nothing_also_after_the_end() {
     const BYTES: usize = 5 << 20;
     let world = World::with_busybox().await;
@@ -71,6 +73,7 @@ async fn a_slow_client_misses_nothing_also_after_the_end() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_container_starts_again_with_its_files() {
     let world = World::with_busybox().await;
     let _ = world.shell("twice", "echo run >> /runs; wc -l < /runs").await;

@@ -22,6 +22,7 @@ async fn run_and_commit(world: &World, from: &str, script: &str, to: &str) -> St
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn layer_has_all_changes_and_does_not_pass_through_containerd() {
     let world = World::alone().await;
     let first = "mkdir -p /t/again/sub /t/old /t/dir; cd /t; touch again/sub/x old/y dir/z gone";

@@ -73,6 +73,7 @@ fn give_disk(world: &World, flags: MsFlags, size: &str) -> PathBuf {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_layer_that_would_fill_the_disk_is_refused_while_it_is_unpacked() {
     let world = World::alone().await;
     let disk = give_disk(&world, MsFlags::empty(), "96m");

@@ -68,6 +68,7 @@ fn runs(marker: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn calls_wait_for_the_end_of_a_freeze_but_not_of_a_pause() {
     let world = world().await;
     let runtime = &world.runtime;
@@ -96,6 +97,7 @@ async fn calls_wait_for_the_end_of_a_freeze_but_not_of_a_pause() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_gives_up_when_the_thaw_is_overdue() {
     let world = world().await;
     let _turn = world.runtime.freeze_turn(["host".to_owned()].into(), Duration::from_secs(2)).await;
@@ -108,6 +110,7 @@ async fn exec_gives_up_when_the_thaw_is_overdue() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_returns_output_and_exit_code() {
     let world = world().await;
 
@@ -132,6 +135,7 @@ async fn exec_returns_output_and_exit_code() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_start_failures_are_distinguished() {
     let world = world().await;
     let code = async |program: &str| {
@@ -154,6 +158,7 @@ async fn exec_start_failures_are_distinguished() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn input_is_passed_on_and_ends() {
     let world = world().await;
     let config = ExecConfig { stdin: Stdin::Piped, ..sh("cat; echo end") };
@@ -177,6 +182,7 @@ async fn input_is_passed_on_and_ends() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_terminal_has_its_size_before_the_command_runs() {
     let world = world().await;
     let terminal = Terminal::Of(Some(TerminalSize { rows: 31, columns: 91 }));
@@ -191,6 +197,7 @@ async fn a_terminal_has_its_size_before_the_command_runs() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_terminal_has_a_size_that_changes() {
     let world = world().await;
     let size = TerminalSize { rows: 31, columns: 91 };
@@ -215,6 +222,7 @@ async fn a_terminal_has_a_size_that_changes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_command_that_is_not_read_waits_and_loses_nothing() {
     let world = world().await;
     let script = "head -c 20000000 /dev/zero; echo >/written";
@@ -230,6 +238,7 @@ async fn a_command_that_is_not_read_waits_and_loses_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_dropped_command_ends_and_leaves_nothing() {
     let world = world().await;
     // With all that its shell started, as for a client that is killed.
@@ -253,6 +262,7 @@ async fn a_dropped_command_ends_and_leaves_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_signal_reaches_the_command_alone() {
     let world = world().await;
     let script = "trap 'exit 9' TERM; echo ready; while :; do sleep 0.05; done";
@@ -267,6 +277,7 @@ async fn a_signal_reaches_the_command_alone() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_command_outlives_containerd() {
     let mut world = host(World::alone().await).await;
     let script = "read line; echo got $line; exit 5";
@@ -282,6 +293,7 @@ async fn a_command_outlives_containerd() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_command_ends_with_its_container() {
     let world = world().await;
     let exec = world.runtime.exec("host", &sh("exec sleep 4721")).await.unwrap();
@@ -298,6 +310,7 @@ async fn a_command_ends_with_its_container() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn execs_of_killed_daemon_are_ended_after_restart() {
     let world = world().await;
     let exec = world.runtime.exec("host", &sh("exec sleep 4731")).await.unwrap();
@@ -311,6 +324,7 @@ async fn execs_of_killed_daemon_are_ended_after_restart() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_probe_is_bounded_in_time_and_output() {
     let world = world().await;
     let probe = async |script: &str, max_wait: Duration| {

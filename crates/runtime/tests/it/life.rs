@@ -11,6 +11,7 @@ use crate::logs::writer;
 use crate::world::{TIMEOUT, WAIT, World, shell};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exit_codes_are_exact_and_may_be_asked_twice() {
     let world = World::with_busybox().await;
     world.shell("seven", "exit 7").await;
@@ -31,6 +32,7 @@ async fn exit_codes_are_exact_and_may_be_asked_twice() {
 
 /// The shim and the log writer of a process run until containerd forgets the process.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reaped_container_keeps_exit_without_process() {
     let world = World::with_busybox().await;
     world.shell("over", "echo last; exit 7").await;
@@ -53,6 +55,7 @@ async fn reaped_container_keeps_exit_without_process() {
 
 /// `reap` checks the process itself, so a wrong call does no harm.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn running_container_is_not_reaped() {
     let world = World::with_busybox().await;
     world.shell("lives", "exec sleep 600").await;
@@ -66,6 +69,7 @@ async fn running_container_is_not_reaped() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stopping_asks_first() {
     let world = World::with_busybox().await;
     let script = "trap 'exit 3' USR1; echo ready; while :; do sleep 0.05; done";
@@ -84,6 +88,7 @@ async fn stopping_asks_first() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stop_kills_process_that_ignores_signal() {
     let world = World::with_busybox().await;
     world.shell("deaf", "trap '' TERM; echo ready; while :; do sleep 0.05; done").await;
@@ -99,6 +104,7 @@ async fn stop_kills_process_that_ignores_signal() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn removing_leaves_nothing_and_may_be_repeated() {
     let world = World::with_busybox().await;
     let before = world.holdings();
@@ -119,6 +125,7 @@ async fn removing_leaves_nothing_and_may_be_repeated() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn everything_may_be_asked_again() {
     let world = World::with_busybox().await;
     let config = world.shell("twice", "sleep 600").await;
@@ -141,6 +148,7 @@ async fn everything_may_be_asked_again() {
 
 /// A start can be cancelled at any point. If the container is removed afterwards, nothing is left.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn cancelled_start_leaves_nothing_behind() {
     let world = World::with_busybox().await;
     let before = world.holdings();
@@ -178,6 +186,7 @@ fn cgroups(world: &World) -> Vec<std::path::PathBuf> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn missing_object_is_named_in_error() {
     let world = World::with_busybox().await;
     let missing = ContainerConfig { image: "nothing".into(), ..shell("a", "true") };
@@ -206,6 +215,7 @@ async fn missing_object_is_named_in_error() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_command_that_is_not_there_is_not_tried_again() {
     let world = World::with_busybox().await;
     let command = vec!["/no/such/program".into()];
@@ -223,6 +233,7 @@ async fn a_command_that_is_not_there_is_not_tried_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn process_matches_config() {
     let world = World::with_busybox().await;
     let script = "id -u; id -g; pwd; hostname; echo $A-$B; grep NoNewPrivs /proc/self/status; \
@@ -269,6 +280,7 @@ async fn process_matches_config() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn containers_are_listed_however_large_all_of_them_are() {
     let world = World::with_busybox().await;
     for n in 0..5 {
@@ -284,6 +296,7 @@ async fn containers_are_listed_however_large_all_of_them_are() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn command_runs_only_with_permission() {
     let world = World::with_busybox().await;
     world.shell("one", "echo ran").await;

@@ -22,6 +22,7 @@ fn archive(dir: &Path) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn symlinks_cannot_escape_container() {
     let world = World::empty().await;
     let [links, outside] = ["links", "outside"].map(|name| world.dir().join(name));

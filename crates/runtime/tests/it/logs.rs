@@ -63,6 +63,7 @@ pub(crate) fn writer(dir: &Path) -> Option<i32> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_follower_reads_all_and_ends_with_the_container() {
     let world = World::with_busybox().await;
     let script = "echo one; echo two >&2; sleep 0.3; echo three; printf end";
@@ -88,6 +89,7 @@ async fn a_follower_reads_all_and_ends_with_the_container() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_log_server_gets_the_output_too() {
     let world = World::with_busybox().await;
     let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -113,6 +115,7 @@ async fn a_log_server_gets_the_output_too() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn any_bytes_and_lines_of_a_megabyte_come_back() {
     let world = World::with_busybox().await;
     let script = "head -c 1048576 /dev/zero | tr '\\0' x; echo; head -c 200000 /dev/urandom >/r; \
@@ -134,6 +137,7 @@ async fn any_bytes_and_lines_of_a_megabyte_come_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn no_line_is_lost_over_restarts_of_containerd() {
     let mut world = World::alone().await;
     // It writes until the test ends that, so lines are under way during each restart.
@@ -172,6 +176,7 @@ async fn no_line_is_lost_over_restarts_of_containerd() {
 
 /// A log writer cannot be replaced, because its end of the pipe is lost with it.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_container_whose_writer_is_killed_fails_to_write_and_does_not_hang() {
     let world = World::with_busybox().await;
     let script = "trap '' PIPE; while echo line 2>/dev/null; do sleep 0.01; done; exit 7";
@@ -189,6 +194,7 @@ async fn a_container_whose_writer_is_killed_fails_to_write_and_does_not_hang() {
 /// The shim waits for its end with locks held, also when a process whose start was cut off holds
 /// the output.
 #[test]
+#[ignore = "needs root"]
 fn writer_stops_only_on_signal_from_its_shim() {
     let dir = tempfile::tempdir().unwrap();
     let pipe = |name: &str| {
@@ -224,6 +230,7 @@ fn writer_stops_only_on_signal_from_its_shim() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_removed_container_takes_its_writer_and_log_along() {
     let world = World::with_busybox().await;
     world.shell("short", "echo hello; sleep 600").await;
@@ -279,6 +286,7 @@ impl Drop for Small {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn full_disk_drops_lines_and_reports_count() {
     let world = World::with_busybox().await;
     let small = Small::new(&world).await;
@@ -322,6 +330,7 @@ async fn full_disk_drops_lines_and_reports_count() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn much_output_does_not_hold_the_container_up() {
     let world = World::with_busybox().await;
     let log = Log::Files { max_bytes: 4 << 20, max_files: 3 };
@@ -343,6 +352,7 @@ async fn much_output_does_not_hold_the_container_up() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reading_disabled_log_is_refused_by_name() {
     let world = World::with_busybox().await;
     let config = ContainerConfig { log: Log::None, ..shell("mute", "echo hello; exit 3") };

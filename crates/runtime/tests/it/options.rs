@@ -43,6 +43,7 @@ fn bind(source: &Path, target: &str, options: BindOptions) -> Mount {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn process_has_requested_user_and_options() {
     let world = World::with_busybox().await;
     let script = "id -G; umask; grep -E 'Cap(Bnd|Eff)|NoNewPrivs|Seccomp:' /proc/self/status; \
@@ -84,6 +85,7 @@ async fn process_has_requested_user_and_options() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_read_only_root_leaves_only_mounts_to_write() {
     let world = World::with_busybox().await;
     let script = "touch /x && echo root; touch /tmp/x && echo tmp; touch /dev/shm/x && echo shm; \
@@ -118,6 +120,7 @@ async fn a_read_only_root_leaves_only_mounts_to_write() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn binds_show_the_host_s_files() {
     let world = World::with_busybox().await;
     let host = world.dir().join("host");
@@ -150,6 +153,7 @@ async fn binds_show_the_host_s_files() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn invalid_options_are_refused_without_leftovers() {
     let world = World::with_busybox().await;
     let with = |mount: Mount| ContainerConfig { mounts: vec![mount], ..shell("no", "true") };
@@ -173,6 +177,7 @@ async fn invalid_options_are_refused_without_leftovers() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn files_are_mounted_at_target_despite_symlinks() {
     let world = World::with_busybox().await;
     let host = world.dir().join("files");
@@ -199,6 +204,7 @@ async fn files_are_mounted_at_target_despite_symlinks() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_init_runs_the_command() {
     let world = World::with_busybox().await;
     let program = world.dir().join("tini-static");
@@ -216,6 +222,7 @@ async fn an_init_runs_the_command() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_network_namespace_is_joined() {
     let world = World::with_busybox().await;
     let netns = Netns::new(world.dir().join("netns"));
@@ -236,6 +243,7 @@ async fn a_network_namespace_is_joined() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn memory_and_swap_are_bound_as_asked() {
     let world = World::with_busybox().await;
     let is_v1 = Path::new("/sys/fs/cgroup/memory").exists();
@@ -263,6 +271,7 @@ async fn memory_and_swap_are_bound_as_asked() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn files_below_a_bind_leave_nothing_on_the_host() {
     let world = World::with_busybox().await;
     let host = world.dir().join("host");
@@ -289,6 +298,7 @@ async fn files_below_a_bind_leave_nothing_on_the_host() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn files_of_a_docker_engine_that_is_not_there_are_an_empty_folder() {
     let world = World::with_busybox().await;
     let absent = Path::new("/var/lib/docker/absent");
@@ -306,6 +316,7 @@ async fn files_of_a_docker_engine_that_is_not_there_are_an_empty_folder() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn tty_is_allocated_and_stdin_stays_open() {
     let world = World::with_busybox().await;
     let out = world.dir().join("out");
@@ -329,6 +340,7 @@ async fn tty_is_allocated_and_stdin_stays_open() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mounts_travel_where_they_are_let() {
     let world = World::with_busybox().await;
     let propagation = Propagation::RSlave;

@@ -30,6 +30,7 @@ async fn pull(world: &World, name: &str) -> Result<swarm_runtime::Image, Error> 
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn many_callers_fetch_once() {
     let world = World::empty().await;
     let mock = Mock::good(Content::of(&image())).await;
@@ -49,6 +50,7 @@ async fn many_callers_fetch_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_layer_of_two_images_is_fetched_and_unpacked_once() {
     let world = World::empty().await;
     let labels = [("mark".to_owned(), "other".to_owned())].into();
@@ -77,6 +79,7 @@ async fn a_layer_of_two_images_is_fetched_and_unpacked_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_tag_is_resolved_to_the_index_without_a_pull() {
     const LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
     let world = World::empty().await;
@@ -106,6 +109,7 @@ async fn a_tag_is_resolved_to_the_index_without_a_pull() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_digest_whose_tag_was_pulled_is_not_fetched_again() {
     let world = World::empty().await;
     let is_gone = Arc::new(AtomicBool::new(false));
@@ -134,6 +138,7 @@ async fn a_digest_whose_tag_was_pulled_is_not_fetched_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_silent_registry_is_given_up_and_that_of_an_archive_not_asked() {
     let world = World::empty().await;
     let mock = Mock::start(Content::default(), |_, _| {
@@ -164,6 +169,7 @@ async fn a_silent_registry_is_given_up_and_that_of_an_archive_not_asked() {
 
 /// Race between creation and image removal: a created container has all of its files.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_container_is_made_whole_or_not_at_all_while_its_image_goes() {
     let world = World::empty().await;
     let archive = testbed::busybox_archive(Format::Oci, Layers::Plain);
@@ -192,6 +198,7 @@ async fn a_container_is_made_whole_or_not_at_all_while_its_image_goes() {
 /// One call removes an image by its digest while another one gives its name to a new image. In
 /// either order, the new image keeps the name.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn removing_an_image_by_its_digest_spares_a_name_that_moves() {
     let world = World::empty().await;
     let of = |code: &str| {
@@ -216,6 +223,7 @@ async fn removing_an_image_by_its_digest_spares_a_name_that_moves() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_broken_connection_goes_on_where_it_broke() {
     let world = World::empty().await;
     let content = Content::of(&image());
@@ -258,6 +266,7 @@ async fn a_broken_connection_goes_on_where_it_broke() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mismatched_content_is_refused_without_leftovers() {
     let world = World::empty().await;
     let before = world.holdings();
@@ -287,6 +296,7 @@ async fn mismatched_content_is_refused_without_leftovers() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_busy_registry_is_asked_again_and_a_refusal_is_not() {
     let world = World::empty().await;
     for status in [500, 503] {
@@ -307,6 +317,7 @@ async fn a_busy_registry_is_asked_again_and_a_refusal_is_not() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_token_is_fetched_with_the_credentials_and_used() {
     let world = World::empty().await;
     let own = Arc::new(OnceLock::<String>::new());
@@ -346,6 +357,7 @@ async fn a_token_is_fetched_with_the_credentials_and_used() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mirrors_are_asked_first_and_never_see_credentials() {
     let world = World::empty().await;
     let empty = Mock::good(Content::default()).await;
@@ -379,6 +391,7 @@ async fn mirrors_are_asked_first_and_never_see_credentials() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn cancelled_pull_keeps_partial_download() {
     let world = World::empty().await;
     let content = Content::of(&image());
@@ -412,6 +425,7 @@ async fn cancelled_pull_keeps_partial_download() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn lists_and_dockers_own_manifests_are_read_and_schema_1_is_refused() {
     let world = World::empty().await;
     let members = image().members(Format::Oci).unwrap();
@@ -452,6 +466,7 @@ async fn lists_and_dockers_own_manifests_are_read_and_schema_1_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn image_of_another_platform_is_superseded_by_that_of_this_host() {
     let world = World::empty().await;
     let members = image().members(Format::Oci).unwrap();

@@ -62,6 +62,7 @@ impl Pair {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn tls_and_a_login_are_met_and_the_image_runs() {
     let world = World::empty().await;
     let pair = Pair::start(&world);
@@ -112,6 +113,7 @@ async fn tls_and_a_login_are_met_and_the_image_runs() {
 
 /// Docker's instructions make one certificate that is both CA and server.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_certificate_that_is_its_own_ca_is_trusted_for_its_name() {
     let world = World::empty().await;
     let open = Registry::start(world.dir(), &Front::default());
@@ -147,6 +149,7 @@ async fn a_certificate_that_is_its_own_ca_is_trusted_for_its_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_tag_that_moved_replaces_the_record_and_a_digest_stays() {
     let world = World::empty().await;
     let pair = Pair::start(&world);
@@ -168,6 +171,7 @@ async fn a_tag_that_moved_replaces_the_record_and_a_digest_stays() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn removing_takes_the_content_with_the_last_name_but_not_from_a_container() {
     let world = World::empty().await;
     let before = world.holdings();
@@ -210,6 +214,7 @@ async fn tag_for_push(world: &World) -> (Registry, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn push_stores_no_compressed_layer_in_the_reserve() {
     let world = World::with_busybox().await;
     let (_registry, name) = tag_for_push(&world).await;
@@ -222,6 +227,7 @@ async fn push_stores_no_compressed_layer_in_the_reserve() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn recompressed_image_is_not_held_in_a_list_of_any_length() {
     let world = World::with_busybox().await;
     let (_registry, name) = tag_for_push(&world).await;

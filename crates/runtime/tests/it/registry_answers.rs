@@ -15,6 +15,7 @@ fn json(status: u16, body: &str) -> Reply {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn pull_that_is_up_to_date_costs_one_head_and_a_limit_one_request() {
     let world = World::empty().await;
     let auth = Auth::default();
@@ -35,6 +36,7 @@ async fn pull_that_is_up_to_date_costs_one_head_and_a_limit_one_request() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn lower_layer_is_unpacked_while_the_upper_one_is_missing() {
     let world = World::empty().await;
     let image = image();
@@ -56,6 +58,7 @@ async fn lower_layer_is_unpacked_while_the_upper_one_is_missing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mirror_that_redirects_to_another_registry_keeps_its_login_and_header() {
     let world = World::empty().await;
     let host = Arc::new(OnceLock::<String>::new());
@@ -94,6 +97,7 @@ async fn mirror_that_redirects_to_another_registry_keeps_its_login_and_header() 
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn real_mirror_with_a_login_lists_tags_and_serves_them() {
     let world = World::empty().await;
     let auth = Auth::default();
@@ -114,6 +118,7 @@ async fn real_mirror_with_a_login_lists_tags_and_serves_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn registry_that_withholds_a_layer_delays_no_pull_from_another_registry() {
     let world = World::empty().await;
     let auth = Auth::default();
@@ -145,6 +150,7 @@ async fn registry_that_withholds_a_layer_delays_no_pull_from_another_registry() 
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn realm_and_redirect_to_another_class_of_address_are_refused() {
     let world = World::empty().await;
     for reply in [

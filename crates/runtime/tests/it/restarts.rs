@@ -20,6 +20,7 @@ use crate::logs::writer;
 use crate::world::{TIMEOUT, WAIT, World};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_restart_of_containerd_ends_no_container() {
     let mut world = World::alone().await;
     world.shell("lives", "trap 'exit 9' TERM; echo ready; while :; do sleep 0.05; done").await;
@@ -38,6 +39,7 @@ async fn a_restart_of_containerd_ends_no_container() {
 /// If it is killed before it calls the shim, it keeps the shim's directory and refuses the id from
 /// then on. Such a container never runs, and the error says so.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_start_that_containerd_did_not_survive_is_carried_on() {
     let mut world = World::alone().await;
     let before = world.holdings();
@@ -81,6 +83,7 @@ async fn a_start_that_containerd_did_not_survive_is_carried_on() {
 
 /// Runc treats a process as not started until it has removed the pipe on which the process waits.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_start_that_was_cut_off_as_the_process_began_ends_it() {
     let world = World::with_busybox().await;
     world.shell("begun", "echo heard; exec sleep 600").await;
@@ -102,6 +105,7 @@ async fn a_start_that_was_cut_off_as_the_process_began_ends_it() {
 /// If a start is interrupted in the middle, the log writer of its process has ended. The output
 /// would be lost, and writing it would end the process.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn leftovers_of_interrupted_start_are_not_reused() {
     let world = World::with_busybox().await;
     world.shell("half", "echo heard; exec sleep 600").await;
@@ -117,6 +121,7 @@ async fn leftovers_of_interrupted_start_are_not_reused() {
 
 /// Cut off after the mark that says so, the process may be about to run: it is not made again.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn container_marked_started_is_not_recreated() {
     let world = World::with_busybox().await;
     world.shell("marked", "echo heard; exec sleep 600").await;
@@ -172,6 +177,7 @@ fn shims(world: &World) -> usize {
 /// The same signals as `systemctl restart containerd`. An interrupted wait must not look like the
 /// end of the process.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_wait_outlives_an_orderly_stop_of_containerd() {
     let mut world = World::alone().await;
     world.shell("lives", "exec sleep 600").await;
@@ -191,6 +197,7 @@ async fn a_wait_outlives_an_orderly_stop_of_containerd() {
 
 /// containerd then says that the state is unknown; that is no process with the number 0.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_shim_that_does_not_answer_is_not_taken_for_a_start() {
     let world = World::with_busybox().await;
     world.shell("stuck", "exec sleep 600").await;
@@ -216,6 +223,7 @@ async fn a_shim_that_does_not_answer_is_not_taken_for_a_start() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_container_whose_shim_died_is_lost_not_fresh() {
     let mut world = World::alone().await;
     world.shell("lost", "sleep 600").await;

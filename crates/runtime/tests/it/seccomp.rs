@@ -15,6 +15,7 @@ fn admin(id: &str, seccomp: Seccomp, script: &str) -> ContainerConfig {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn usual_programs_work_and_dangerous_calls_do_not() {
     let world = World::with_busybox().await;
     let script = "ls / > /dev/null && ps > /dev/null && df > /dev/null && echo usual; \
@@ -31,6 +32,7 @@ async fn usual_programs_work_and_dangerous_calls_do_not() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_capability_opens_its_calls() {
     let world = World::with_busybox().await;
     let script =
@@ -44,6 +46,7 @@ async fn a_capability_opens_its_calls() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_custom_profile_is_obeyed_and_nonsense_refused() {
     let world = World::with_busybox().await;
     let profile = r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls":

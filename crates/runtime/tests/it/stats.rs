@@ -6,6 +6,7 @@ use testkit::wanted;
 use crate::world::{WAIT, World, shell};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn use_is_counted_while_a_container_runs() {
     let world = World::with_busybox().await;
     let script = "dd if=/dev/zero of=/dev/shm/x bs=1M count=16 2>/dev/null; echo ready; \

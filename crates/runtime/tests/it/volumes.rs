@@ -52,6 +52,7 @@ async fn ran(world: &World, id: &str, mounts: Vec<Mount>, script: &str) -> Strin
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn volume_outlives_containers_and_is_not_removed_in_use() {
     let world = World::with_busybox().await;
     ran(&world, "first", vec![volume("data", "/data")], "echo kept > /data/file").await;
@@ -75,6 +76,7 @@ async fn volume_outlives_containers_and_is_not_removed_in_use() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn empty_volume_gets_image_files_unless_nocopy() {
     let world = World::with_busybox().await;
     let script = "ls /a | grep -c busybox; stat -c %a-%u /a; ls /b /c | grep -c busybox";
@@ -98,6 +100,7 @@ async fn empty_volume_gets_image_files_unless_nocopy() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn subpath_mount_exposes_only_subpath() {
     let world = World::with_busybox().await;
     let script = "mkdir -p /data/in/side; echo part > /data/in/side/file; ln -s /etc /data/out";
@@ -124,6 +127,7 @@ async fn subpath_mount_exposes_only_subpath() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_image_s_volumes_go_with_their_container() {
     let world = World::empty().await;
     let config =
@@ -153,6 +157,7 @@ async fn an_image_s_volumes_go_with_their_container() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_volume_with_a_device_is_mounted_while_it_is_used() {
     let world = World::with_busybox().await;
     let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=4m,uid=5")];
@@ -184,6 +189,7 @@ async fn a_volume_with_a_device_is_mounted_while_it_is_used() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_directory_that_its_user_prepared_keeps_its_owner_and_mode() {
     let world = World::with_busybox().await;
     let dir = tempfile::tempdir().unwrap();
@@ -211,6 +217,7 @@ async fn a_directory_that_its_user_prepared_keeps_its_owner_and_mode() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_refused_container_leaves_nothing_mounted() {
     let world = World::with_busybox().await;
     let options = [("type", "tmpfs"), ("device", "tmpfs")];
@@ -242,6 +249,7 @@ async fn a_refused_container_leaves_nothing_mounted() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_refused_container_leaves_no_volume_of_its_own_and_may_be_asked_again() {
     let world = World::with_busybox().await;
     let absent = |source: &Path| Mount::Bind {
@@ -281,6 +289,7 @@ impl Drop for Unread {
 
 /// As when the server of a mounted volume is gone.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_volume_that_hangs_holds_up_no_other() {
     let world = World::with_busybox().await;
     let wanted = NewVolume { name: "hangs".into(), ..NewVolume::default() };

@@ -9,6 +9,7 @@ use tempfile::tempdir;
 use crate::fixture::{Folders, new_folder, sh};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn import_of_export_keeps_attributes_and_holes() {
     let folders = Folders::new();
     folders.fill();
@@ -23,6 +24,7 @@ async fn import_of_export_keeps_attributes_and_holes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn export_and_import_of_trusted_attribute_are_refused() {
     let folders = Folders::new();
     sh(&folders.source, "mkdir layer");
@@ -38,6 +40,7 @@ async fn export_and_import_of_trusted_attribute_are_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn import_compressed_or_padded_archive_succeeds() {
     let source = tempdir().unwrap();
     for script in ["tar cz a", "tar c a; head -c 1000000 /dev/zero"] {
@@ -51,6 +54,7 @@ async fn import_compressed_or_padded_archive_succeeds() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn import_empty_truncated_or_foreign_input_fails() {
     let source = tempdir().unwrap();
     sh(source.path(), "head -c 2048 /dev/zero > zeros; echo b > b");
@@ -76,6 +80,7 @@ async fn import_empty_truncated_or_foreign_input_fails() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn import_hostile_archive_writes_nothing_outside() {
     let host = tempdir().unwrap();
     let outside = new_folder(host.path(), "outside");

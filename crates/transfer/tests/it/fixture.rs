@@ -222,7 +222,10 @@ impl Drop for Container {
 /// Runs a test of this binary as a child process, in which [`child_argument`] returns `argument`.
 pub(crate) fn child_process(test: &str, argument: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", test]).env("CHILD_ARGUMENT", argument).stdout(Stdio::null());
+    command
+        .args(["--ignored", "--exact", test])
+        .env("CHILD_ARGUMENT", argument)
+        .stdout(Stdio::null());
     command
 }
 

@@ -17,6 +17,7 @@ async fn frozen<T>(
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn frozen_writers_return_to_their_previous_state() {
     for freezer in freezers() {
         let [running, paused, mut exited] = [freezer; 3].map(Container::idle);
@@ -43,6 +44,7 @@ async fn frozen_without_writers_has_no_limit() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn frozen_past_the_limit_fails_and_thaws() {
     for container in freezers().into_iter().map(Container::idle) {
         let result = frozen::<()>(&container.writers(), Duration::from_millis(50), pending()).await;
@@ -53,6 +55,7 @@ async fn frozen_past_the_limit_fails_and_thaws() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn frozen_with_early_thaw_fails() {
     for container in freezers().into_iter().map(Container::idle) {
         let work = async {
@@ -67,6 +70,7 @@ async fn frozen_with_early_thaw_fails() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn frozen_waits_for_its_turn() {
     for container in freezers().into_iter().map(Container::idle) {
         let writers = container.writers();
@@ -84,6 +88,7 @@ async fn frozen_waits_for_its_turn() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn frozen_when_dropped_thaws() {
     for container in freezers().into_iter().map(Container::idle) {
         let writers = container.writers();
@@ -98,6 +103,7 @@ async fn frozen_when_dropped_thaws() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn frozen_during_other_freeze_waits_without_using_its_limit() {
     let [shared, other] = [freezers()[0]; 2].map(Container::idle);
     let writers = shared.writers();
@@ -121,6 +127,7 @@ async fn frozen_during_other_freeze_waits_without_using_its_limit() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn watchdog_of_killed_or_stalled_daemon_thaws() {
     if let Some(argument) = child_argument() {
         let (pid, seconds) = argument.split_once(' ').unwrap();

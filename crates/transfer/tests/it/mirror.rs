@@ -40,6 +40,7 @@ fn change(source: &Path, name: &str, script: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mirror_keeps_all_attributes() {
     for baseline in [Baseline::Empty, Baseline::Unknown] {
         let folders = Folders::new();
@@ -54,6 +55,7 @@ async fn mirror_keeps_all_attributes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mirror_copies_changes_that_keep_size_and_mtime() {
     for case in ["finish", "precopy", "since", "unknown"] {
         let folders = Folders::new();
@@ -80,6 +82,7 @@ async fn mirror_copies_changes_that_keep_size_and_mtime() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn finish_reads_only_changed_files_and_updates_in_place() {
     let folders = Folders::new();
     let progress = Progress::default();
@@ -103,6 +106,7 @@ async fn finish_reads_only_changed_files_and_updates_in_place() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn replicate_of_fresh_files_without_writers_reads_them_once() {
     let folders = Folders::new();
     let progress = Progress::default();
@@ -134,6 +138,7 @@ fn write_through_mapping(path: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn finish_copies_second_mmap_write_of_exited_writer() {
     if let Some(path) = child_argument() {
         return write_through_mapping(&path);
@@ -174,6 +179,7 @@ impl<F: Fn(Pass) -> Result<(), Error> + Send + Sync> Destination for Hooked<F> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn precopy_of_folder_swapped_for_link_leaks_nothing() {
     let folders = Folders::new();
     sh(
@@ -198,6 +204,7 @@ async fn precopy_of_folder_swapped_for_link_leaks_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mirror_failure_names_its_cause() {
     let folders = Folders::new();
     let small = Disk::tmpfs("size=64K");
@@ -217,6 +224,7 @@ async fn mirror_failure_names_its_cause() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mirror_of_trusted_attribute_is_refused() {
     let folders = Folders::new();
     sh(&folders.source, "mkdir layer");

@@ -30,6 +30,7 @@ async fn send_through_link(folders: &Folders) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn receive_through_link_writes_nothing_outside() {
     let folders = Folders::new();
     sh(folders.root.path(), "mkdir host source/d; echo safe > host/f; echo evil > source/d/f");
@@ -41,6 +42,7 @@ async fn receive_through_link_writes_nothing_outside() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn receive_of_hostile_bytes_removes_nothing() {
     let folders = Folders::new();
     sh(folders.root.path(), "echo 1 > host; ln host other; ln -s .. target/up");

@@ -95,6 +95,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restore_keeps_attributes_and_fails_on_wrong_password_or_damage() {
     let fixture = Fixture::with_repository().await;
 
@@ -122,6 +123,7 @@ async fn restore_keeps_attributes_and_fails_on_wrong_password_or_damage() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn forget_after_killed_backup_keeps_last_of_each_path() {
     let fixture = Fixture::with_repository().await;
     let whole = fixture.backup("b1", None).await.unwrap();
@@ -139,6 +141,7 @@ async fn forget_after_killed_backup_keeps_last_of_each_path() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn verify_removes_only_a_backup_that_reuses_damaged_data() {
     let fixture = Fixture::with_repository().await;
     let repository = &fixture.repository;
@@ -166,6 +169,7 @@ async fn verify_removes_only_a_backup_that_reuses_damaged_data() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
     let fixture = Fixture::with_repository().await;
     let source = &fixture.folders.source;
@@ -201,6 +205,7 @@ async fn take_over_stops_the_former_owner_and_keeps_its_lock() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn image_is_saved_and_read_despite_the_lock_of_a_former_owner() {
     let fixture = Fixture::with_repository().await;
     fixture.kill_backup().await;
@@ -221,6 +226,7 @@ async fn image_is_saved_and_read_despite_the_lock_of_a_former_owner() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn backup_to_an_unshared_folder_names_the_cause_and_writes_nothing() {
     let fixture = Fixture::new();
 
@@ -231,6 +237,7 @@ async fn backup_to_an_unshared_folder_names_the_cause_and_writes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn backup_unreadable_file_leaves_no_snapshot() {
     let fixture = Fixture::with_repository().await;
     // Even root cannot open a path of over 4096 bytes.
@@ -243,6 +250,7 @@ async fn backup_unreadable_file_leaves_no_snapshot() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restore_of_snapshot_that_lacks_a_file_fails() {
     let fixture = Fixture::with_repository().await;
     // restic saves no socket, and that is no failure.
@@ -265,6 +273,7 @@ async fn restore_of_snapshot_that_lacks_a_file_fails() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn backup_bad_path_is_refused() {
     let fixture = Fixture::new();
     sh(&fixture.folders.source, "ln -s /etc up");
@@ -276,6 +285,7 @@ async fn backup_bad_path_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn backup_of_trusted_attribute_is_refused_only_within_its_path() {
     let fixture = Fixture::with_repository().await;
     fixture.folders.set_attribute("deep/er", "trusted.overlay.opaque", b"y");
@@ -289,6 +299,7 @@ async fn backup_of_trusted_attribute_is_refused_only_within_its_path() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn backup_missing_root_folder_creates_nothing() {
     let fixture = Fixture::new();
     let root = fixture.folders.root.path().join("root");
@@ -303,6 +314,7 @@ async fn backup_missing_root_folder_creates_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "needs root"]
 async fn snapshots_silent_server_times_out() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let root = Root::parse(&format!("rest:http://{}/", server.local_addr().unwrap()), SECRET);
@@ -313,6 +325,7 @@ async fn snapshots_silent_server_times_out() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn volume_password_equals_that_of_openssl() {
     let script = "printf %s volumes/pg | openssl dgst -sha256 -hmac hunter2 -r | head -c 64";
     let password = String::from_utf8(sh("/".as_ref(), script)).unwrap();
@@ -323,6 +336,7 @@ fn volume_password_equals_that_of_openssl() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn save_file_creates_repository_and_load_file_returns_bytes() {
     let fixture = Fixture::new();
     let cluster = fixture.root.cluster();
@@ -338,6 +352,7 @@ async fn save_file_creates_repository_and_load_file_returns_bytes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn futures_are_send() {
     fn assert_send(_: impl Future + Send) {}
     let Fixture { repository, folders: Folders { source: volume, .. }, cache, .. } =

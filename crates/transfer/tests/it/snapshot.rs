@@ -11,6 +11,7 @@ fn pairs<const N: usize>(all: [&Folders; N]) -> [(std::path::PathBuf, std::path:
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn snapshot_of_two_folders_is_of_one_moment() {
     // The xfs disk is smaller than the margin of the space check, so only reflinks can succeed.
     for disk in [Disk::xfs(), Disk::tmpfs("size=1G")] {
@@ -39,6 +40,7 @@ async fn snapshot_of_two_folders_is_of_one_moment() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn snapshot_with_reflinks_keeps_all_attributes() {
     let disk = Disk::xfs();
     let folders = Folders::below(&disk.path);
@@ -55,6 +57,7 @@ async fn snapshot_with_reflinks_keeps_all_attributes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn snapshot_without_space_fails_before_the_pause() {
     let disk = Disk::tmpfs("size=4M");
     let folders = Folders::below(&disk.path);
@@ -73,6 +76,7 @@ async fn snapshot_without_space_fails_before_the_pause() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn usage_skips_holes_and_links_and_is_checked_for_inodes() {
     let disk = Disk::tmpfs("size=1G,nr_inodes=100");
     sh(&disk.path, "head -c 1M /dev/urandom > a; ln a b; truncate -s 9M sparse");

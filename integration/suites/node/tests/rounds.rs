@@ -48,6 +48,7 @@ enum Moment {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn kills_disturb_no_task() {
     let rounds = std::env::var("SWARM_KILL_ROUNDS").map(|rounds| rounds.parse().unwrap());
     let rounds: usize = rounds.unwrap_or(ROUNDS);

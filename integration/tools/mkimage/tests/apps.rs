@@ -36,16 +36,19 @@ fn starts(app: App, programs: &[&[&str]]) {
 }
 
 #[test]
+#[ignore = "needs root and apt"]
 fn redis_finds_its_libraries() {
     starts(App::Redis, &[&["redis-server", "--version"], &["redis-cli", "--version"]]);
 }
 
 #[test]
+#[ignore = "needs root and apt"]
 fn nginx_finds_its_libraries() {
     starts(App::Nginx, &[&["nginx", "-V"], &["wget", "--help"]]);
 }
 
 #[test]
+#[ignore = "needs root and apt"]
 fn python_finds_its_libraries() {
     starts(
         App::Python,
@@ -54,6 +57,7 @@ fn python_finds_its_libraries() {
 }
 
 #[test]
+#[ignore = "needs root and apt"]
 fn postgres_and_sqlite_find_their_libraries() {
     starts(
         App::Postgres,

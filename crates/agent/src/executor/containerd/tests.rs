@@ -151,6 +151,7 @@ fn code(status: &TaskStatus) -> Option<i32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_task_outlives_agent_and_containerd_and_ends_on_order() {
     let mut world = World::new().await;
     let web = shell(1, PATIENT);
@@ -178,6 +179,7 @@ async fn a_task_outlives_agent_and_containerd_and_ends_on_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn exits_are_reported_with_reasons() {
     let world = World::new().await;
     let fails = shell(1, "exit 3");
@@ -215,6 +217,7 @@ async fn exits_are_reported_with_reasons() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn an_ended_task_keeps_its_exit_code_and_no_process() {
     let world = World::new().await;
     let runs = shell(1, PATIENT);
@@ -238,6 +241,7 @@ async fn an_ended_task_keeps_its_exit_code_and_no_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_task_lost_in_a_reboot_is_interrupted() {
     let mut world = World::new().await;
     let web = shell(1, PATIENT);
@@ -258,6 +262,7 @@ async fn a_task_lost_in_a_reboot_is_interrupted() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_image_that_goes_after_it_was_found_is_fetched_again() {
     let world = World::new().await;
     let dir = world.dir.path().join("registry");
@@ -279,6 +284,7 @@ async fn an_image_that_goes_after_it_was_found_is_fetched_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn task_gets_the_present_build_of_a_pulled_tag_and_keeps_a_local_image() {
     let world = World::new().await;
     let dir = world.dir.path().join("registry");

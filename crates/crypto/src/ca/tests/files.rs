@@ -50,7 +50,8 @@ fn saved_files_load_and_key_is_owner_only() {
     assert_eq!(found.chain, node.chain);
     assert_eq!(files.root().unwrap().as_deref(), Some(ca.cert_pem()));
     assert_eq!(mode(&at(&folder, "swarm-node.key")), 0o600);
-    assert_eq!(mode(&at(&folder, "swarm-node.crt")), 0o644);
+    // The umask may remove the rights of other users.
+    assert_eq!(mode(&at(&folder, "swarm-node.crt")) | 0o044, 0o644);
     assert_eq!(mode(&at(&folder, "")), 0o700);
     assert_eq!(fs::read_dir(at(&folder, "")).unwrap().count(), 3);
 }

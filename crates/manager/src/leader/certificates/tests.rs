@@ -149,6 +149,7 @@ async fn attempt(leader: Leader<'_>, cluster: &Cluster) -> Arc<Certificate> {
 }
 
 #[tokio::test]
+#[ignore = "needs pebble"]
 async fn pebble_issues_after_the_check_and_a_failed_renewal_keeps_the_certificate() {
     let world = World::new().await;
     let mut tasks = JoinSet::new();

@@ -47,6 +47,7 @@ fn runs(process: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_resolves_names_over_udp_and_tcp() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -74,6 +75,7 @@ fn a_task_resolves_names_over_udp_and_tcp() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn task_resolves_only_its_own_networks() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -95,6 +97,7 @@ fn task_resolves_only_its_own_networks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn other_servers_are_asked_in_order_and_from_the_right_namespace() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -128,6 +131,7 @@ fn other_servers_are_asked_in_order_and_from_the_right_namespace() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_killed_resolver_answers_again_within_a_second() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -158,6 +162,7 @@ fn ticks(process: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_resolver_without_file_descriptors_waits_for_them() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -185,6 +190,7 @@ fn a_resolver_without_file_descriptors_waits_for_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unanswered_queries_of_some_tasks_do_not_starve_others() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -217,6 +223,7 @@ fn daemon(run_dir: &Path) -> Child {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_query_fails_while_the_daemon_is_killed_and_comes_back() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -272,6 +279,7 @@ fn no_query_fails_while_the_daemon_is_killed_and_comes_back() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn another_program_takes_over_without_a_failed_query() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -326,6 +334,7 @@ fn another_program_takes_over_without_a_failed_query() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connection_from_before_a_hand_over_gets_its_first_answer() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -345,6 +354,7 @@ fn connection_from_before_a_hand_over_gets_its_first_answer() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_resolver_leaves_a_removed_task_and_ends_with_its_directory() {
     host(|world| async move {
         let run_dir = start(&world).await;
@@ -363,6 +373,7 @@ fn the_resolver_leaves_a_removed_task_and_ends_with_its_directory() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn names_come_back_after_the_rules_are_flushed() {
     host(|world| async move {
         let run_dir = start(&world).await;

@@ -71,6 +71,7 @@ fn names_in_a_tar_begin_with_the_last_part_of_the_path() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn everything_that_makes_a_file_survives_both_ways() {
     let world = World::new();
     let long = format!("from/{}", "n".repeat(150));
@@ -96,6 +97,7 @@ fn everything_that_makes_a_file_survives_both_ways() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_link_leads_out_of_the_container() {
     let world = World::new();
     symlink("../secret", world.path("file")).unwrap();
@@ -198,6 +200,7 @@ fn copy_stops_at_the_reserve_and_leaves_no_part() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn copy_to_another_disk_ignores_the_reserve() {
     let world = World::new();
     let mut tar = tar::Builder::new(Vec::new());

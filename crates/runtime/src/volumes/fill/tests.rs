@@ -45,6 +45,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn empty_volume_gets_files_of_all_layers() {
     let world = World::new();
 
@@ -58,6 +59,7 @@ fn empty_volume_gets_files_of_all_layers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_volume_with_files_is_left_alone_unless_filling_was_cut_off() {
     let world = World::new();
     fs::write(store::data(&world.volumes, "data").join("own"), "x").unwrap();
@@ -71,6 +73,7 @@ fn a_volume_with_files_is_left_alone_unless_filling_was_cut_off() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn links_are_followed_within_the_image_only() {
     let world = World::new();
     symlink("/srv/www", world.layers[0].join("inside")).unwrap();

@@ -3,6 +3,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown, symlink
 use std::path::Path;
 
 use proptest::prelude::*;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::*;
 
@@ -24,6 +25,7 @@ fn world() -> (tempfile::TempDir, std::path::PathBuf, std::path::PathBuf) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn everything_that_makes_a_file_is_copied() {
     let (dir, from, to) = world();
     fs::create_dir(from.join("sub")).unwrap();
@@ -147,6 +149,9 @@ fn file_that_replaces_node_is_untouched() {
 
 #[test]
 fn directories_without_end_are_refused() {
+    // The copy holds about 770 descriptors, and other tests share the usual soft limit of 1,024.
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
     let (_dir, from, to) = world();
     let deep = |levels: usize| {
         let mut at = handle(&from);

@@ -37,23 +37,27 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn postgres_checks_its_own_name_and_is_migrated() {
         let query = ["psql", "-h", "db.main", "-Atc", "select text from pages"];
         runs_both_ways(App::Postgres, "postgres:15", &query, "{{ title }}");
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn nginx_serves_a_volume_that_another_service_writes() {
         let fetch = ["wget", "-q", "-O", "-", "http://web/news.html"];
         runs_both_ways(App::Nginx, "nginx:1", &fetch, "written");
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn redis_answers_in_the_network_of_its_gateway() {
         runs_both_ways(App::Redis, "redis:7", &["redis-cli", "-h", "gateway", "ping"], "PONG");
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn python_answers_by_ipv6() {
         runs_both_ways(App::Python, "python:3", &["python3", "-c", FETCH_BY_IPV6], "it works");
     }

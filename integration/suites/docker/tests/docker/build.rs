@@ -115,6 +115,7 @@ fn assert_fails_with(ran: &Ran, text: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn docker_and_swarm_build_the_present_files_on_the_node() {
     let rig = Rig::start(&[]);
     rig.project("RUN --mount=target=/src <<END\ncp /src/input /out\nEND");
@@ -129,6 +130,7 @@ fn docker_and_swarm_build_the_present_files_on_the_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn buildx_also_builds_in_a_container_of_its_own() {
     let rig = Rig::start(&[]);
     rig.write("Dockerfile", "FROM scratch\nCOPY Dockerfile /\nLABEL a=b");

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use testbed::{Format, Layers};
 
 #[test]
+#[ignore = "needs root"]
 fn docker_cli_drives_service_lifecycle() {
     let cluster = Cluster::up(1);
     cluster.load_image();

@@ -9,6 +9,7 @@ use crate::redis;
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker/shop.yml");
 
 #[test]
+#[ignore = "needs root"]
 fn compose_runs_a_shop_whose_services_find_each_other() {
     let node = Node::start();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
@@ -80,6 +81,7 @@ mod long {
     use node_test::Node;
 
     #[test]
+    #[ignore = "needs root"]
     fn task_of_up_keeps_its_name_and_is_not_stopped_in_vain() {
         let node = Node::ready();
         let dir = tempfile::tempdir().unwrap();

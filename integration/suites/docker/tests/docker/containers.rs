@@ -14,6 +14,7 @@ const BYTES: usize = 3 << 20;
 const NO_COMMAND: &str = "cannot execute \"nothing\": executable file not found in $PATH";
 
 #[test]
+#[ignore = "needs root"]
 fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     let node = Node::start();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();

@@ -63,6 +63,7 @@ impl Random {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_cut_loses_and_doubles_no_container() {
     let number = |name: &str| std::env::var(name).ok().and_then(|number| number.parse().ok());
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().subsec_nanos();

@@ -24,6 +24,7 @@ const REPORT: &str = "echo $(cd /dev; ls | grep nvidia) $DRIVER $(cat /usr/lib/l
     $(id -G | grep -o 4242) $(for it in /dev/nvidia*; do true > $it || echo closed; done)";
 
 #[test]
+#[ignore = "needs root"]
 fn container_gets_exactly_its_devices() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use testbed::{Format, Front, Registry};
 
 #[test]
+#[ignore = "needs root"]
 fn files_go_in_and_out_and_become_images_for_a_registry() {
     let node = Node::start();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();

@@ -12,6 +12,7 @@ const REQUEST: &[u8] =
     b"GET /services/talk/logs?stdout=1&follow=1 HTTP/1.1\r\nHost: docker\r\n\r\n";
 
 #[test]
+#[ignore = "needs root"]
 fn two_hundred_followers_get_every_line() {
     let node = Node::ready();
     let socket = node.dir().join("run/docker.sock");

@@ -59,6 +59,7 @@ impl Drop for Disk {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn writers_keep_the_reserve_and_removals_work_on_a_full_disk() {
     let disk = Disk::with_node();
     let docker = Docker::at(&disk.node.dir().join("run/docker.sock"));

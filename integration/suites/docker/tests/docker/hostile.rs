@@ -10,6 +10,7 @@ use nix::unistd::Pid;
 use node_test::{Node, until};
 
 #[test]
+#[ignore = "needs root"]
 fn hostile_containers_do_not_reach_their_node() {
     let node = Node::start();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));

@@ -30,6 +30,7 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn pull_and_push_pass_through_a_proxy_with_a_login() {
         let node = Node::start();
         let dir = tempfile::tempdir().unwrap();

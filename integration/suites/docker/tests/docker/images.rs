@@ -7,6 +7,7 @@ use node_test::{Node, until};
 use testbed::{Front, Registry};
 
 #[test]
+#[ignore = "needs root"]
 fn an_image_survives_save_and_load() {
     let node = Node::ready();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));

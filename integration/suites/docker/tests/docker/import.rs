@@ -38,6 +38,7 @@ fn directory(inspected: &Ran) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn import_migrates_stack_with_its_data() {
     let old = Node::ready();
     let new = Node::ready_with(&["--listen-addr", "127.0.0.2:2377"]);

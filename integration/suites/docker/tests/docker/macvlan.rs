@@ -26,6 +26,7 @@ const CREATE: &str = "network create -d macvlan --subnet 198.51.100.0/24 --gatew
                       --ip-range 198.51.100.8/30 --aux-address printer=198.51.100.8 -o parent=";
 
 #[test]
+#[ignore = "needs root"]
 fn hosts_on_the_parent_link_reach_containers_and_services() {
     let node = Node::start();
     let lan = Netns::new();

@@ -23,6 +23,7 @@ struct Host {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_have_the_networks_that_docker_gives_them() {
     own_mounts();
     set_resolv("nameserver 192.0.2.1\n");

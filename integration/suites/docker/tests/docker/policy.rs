@@ -7,6 +7,7 @@ use node_test::{Node, Ran};
 use testbed::Format;
 
 #[test]
+#[ignore = "needs root"]
 fn containers_off_refuses_new_containers_and_privileged_commands() {
     let config = tempfile::NamedTempFile::new().unwrap();
     let set = |value: &str| {

@@ -33,6 +33,7 @@ pub(crate) fn must_run(command: &mut Command) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn scripts_and_playbooks_drive_a_swarm() {
     let programs = programs(&["docker", "ansible"]);
     let node = Node::ready();

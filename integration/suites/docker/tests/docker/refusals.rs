@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use testbed::Format;
 
 #[test]
+#[ignore = "needs root"]
 fn a_refused_container_is_explained() {
     let node = Node::start();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();

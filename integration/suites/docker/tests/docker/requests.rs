@@ -5,6 +5,7 @@ use node_test::Node;
 use serde_json::json;
 
 #[test]
+#[ignore = "needs root"]
 fn every_request_gets_an_answer() {
     let node = Node::founded();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));

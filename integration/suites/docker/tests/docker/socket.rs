@@ -54,6 +54,7 @@ impl Tool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn container_gets_a_socket_of_its_own_with_the_rights_of_its_spec() {
     let node = Node::ready();
     let host = Docker::at(&node.dir().join("run/docker.sock"));

@@ -10,6 +10,7 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker/stack.yml"
 const KEYS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker/keys.yml");
 
 #[test]
+#[ignore = "needs root"]
 fn a_stack_is_deployed_and_removed() {
     let cluster = Cluster::up(1);
     cluster.load_image();

@@ -17,6 +17,7 @@ PATH=${PATH#*:} exec runc "$@"
 "#;
 
 #[test]
+#[ignore = "needs root"]
 fn streams_lose_nothing() {
     let node = Node::ready();
     let docker = Docker::at(&node.dir().join("run/docker.sock"));

@@ -14,6 +14,7 @@ const MODULE: &str = "testcontainers@11.11.0";
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker");
 
 #[test]
+#[ignore = "needs root"]
 fn test_suites_get_a_database() {
     let (node, programs, modules) = thread::scope(|scope| {
         let programs =

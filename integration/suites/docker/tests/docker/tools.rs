@@ -14,6 +14,7 @@ const FOLDER: &str = env!("CARGO_MANIFEST_DIR");
 const SERVER: &str = "mkdir /www && hostname > /www/index.html && exec httpd -f -h /www";
 
 #[test]
+#[ignore = "needs root"]
 fn traefik_and_portainer_find_the_services_of_a_swarm() {
     let cluster = Cluster::up(1);
     let [manager, worker] =

@@ -59,6 +59,7 @@ fn selected() -> Vec<Block> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cases_get_the_answers_of_docker() {
     let blocks = selected();
     let on_purpose = OnPurpose::read();

@@ -59,6 +59,7 @@ fn first_unlisted(pair: &Pair, on_purpose: &OnPurpose, lines: &[String]) -> Opti
 }
 
 #[test]
+#[ignore = "needs root"]
 fn random_sequences_get_the_answers_of_docker() {
     let number = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
     let first = number("SWARM_PARITY_SEED").unwrap_or_else(|| rand::random::<u32>().into());

@@ -158,6 +158,7 @@ fn commands(path: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs the built program"]
 fn each_command_is_drawn_or_excused() {
     let steps: Vec<_> = (0..100).flat_map(|seed| draw(seed).steps).collect();
     let drawn: BTreeSet<_> = steps

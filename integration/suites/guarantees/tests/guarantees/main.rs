@@ -61,6 +61,7 @@ fn replay(paths: impl IntoIterator<Item = PathBuf>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn short_scripts_keep_the_guarantees() {
     match std::env::var_os("SWARM_JUDGE_SCRIPT") {
         Some(path) => replay([path.into()]),

@@ -93,6 +93,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn partitioned_follower_serves_no_stale_reads() {
     let world = World::new();
     for direction in [["--one-way", "in"].as_slice(), &[]] {
@@ -112,6 +113,7 @@ fn partitioned_follower_serves_no_stale_reads() {
 
 /// Questions reach it while it stands still, and it gets to them before it hears of anything.
 #[test]
+#[ignore = "needs root"]
 fn a_leader_that_stood_still_answers_nothing_old() {
     let world = World::new();
     for round in 0..3 {
@@ -160,6 +162,7 @@ async fn updated(by: &Manager, request: RequestId, of: &Read, mark: Mark) -> Opt
 
 /// The first attempt was done; its repetitions do nothing, wherever they arrive.
 #[test]
+#[ignore = "needs root"]
 fn a_repeated_write_is_done_once_by_whichever_manager() {
     let world = World::new();
     let mut ids = IdSource::system();
@@ -188,6 +191,7 @@ fn a_repeated_write_is_done_once_by_whichever_manager() {
 
 /// Runs in which clocks jump stand on this.
 #[test]
+#[ignore = "needs root"]
 fn daemons_read_the_clock_that_jumps_and_the_log_never_goes_back() {
     let world = World::new();
     let nemesis = Nemesis::new(&world.cluster, 3, 4);

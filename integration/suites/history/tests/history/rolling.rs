@@ -27,6 +27,7 @@ fn ended(recorder: Recorder) {
 
 /// Clients repeat a write for five seconds.
 #[test]
+#[ignore = "needs root"]
 fn managers_restart_in_turn_without_a_failed_write() {
     let cluster = Cluster::of(MANAGERS, 0);
     let mut nemesis = Nemesis::new(&cluster, MANAGERS, 1);
@@ -47,6 +48,7 @@ fn managers_restart_in_turn_without_a_failed_write() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn managers_become_workers_and_managers_again_without_a_lost_write() {
     let cluster = Cluster::of(MANAGERS, 0);
     let nemesis = Nemesis::new(&cluster, MANAGERS, 2);
@@ -73,6 +75,7 @@ fn managers_become_workers_and_managers_again_without_a_lost_write() {
 
 /// It joined nobody, so only what its agent was told says whom to ask.
 #[test]
+#[ignore = "needs root"]
 fn a_founder_that_lost_its_log_is_let_in_again() {
     let cluster = Cluster::of(MANAGERS, 0);
     let mut nemesis = Nemesis::new(&cluster, MANAGERS, 3);

@@ -13,6 +13,7 @@ use crate::{Rig, advised, output, repeat};
 const NETWORK: &str = "network create --driver overlay --attachable back";
 
 #[test]
+#[ignore = "needs root"]
 fn advice_to_create_a_cluster_lets_a_container_attach() {
     let rig = Rig(Cluster::up(1));
     let container = Netns::new();
@@ -25,6 +26,7 @@ fn advice_to_create_a_cluster_lets_a_container_attach() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_to_join_a_cluster_lets_a_container_attach() {
     let rig = Rig(Cluster::up(1));
     let container = Netns::new();

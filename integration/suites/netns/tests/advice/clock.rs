@@ -11,6 +11,7 @@ use crate::{CREATE, SLEEP, advised, on, repeat};
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 #[test]
+#[ignore = "needs root"]
 fn advice_brings_back_a_node_whose_certificate_expired_long_ago() {
     let [manager, worker] = [(); 2].map(|()| Node::start_with(&["--listen-addr", "0.0.0.0:2377"]));
     wire((manager.netns(), "10.77.0.1/24"), (worker.netns(), "10.77.0.2/24"));
@@ -38,6 +39,7 @@ fn advice_brings_back_a_node_whose_certificate_expired_long_ago() {
 
 /// The repository is away when the backups are due, so the leader cannot catch up by itself.
 #[test]
+#[ignore = "needs root"]
 fn advice_about_overdue_backups_saves_the_data() {
     let node = Node::ready();
     let succeed = |line: &str| on(&node, line).ok().to_owned();

@@ -7,6 +7,7 @@ use node_test::Node;
 use crate::{advised, daemon, on, repeat};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_for_attach_shows_the_output() {
     let node = Node::ready();
     let warned = on(&node, &format!("up {}", project(&node, "hello", "attach: true")));
@@ -17,6 +18,7 @@ fn advice_for_attach_shows_the_output() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_for_develop_deploys_a_change() {
     let node = Node::ready();
     let develop = "develop: {watch: [{action: rebuild, path: src}]}";
@@ -29,6 +31,7 @@ fn advice_for_develop_deploys_a_change() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_for_pull_policy_deploys_a_change() {
     let node = Node::ready();
     let warned = on(&node, &format!("up {}", project(&node, "hello", "pull_policy: daily")));
@@ -40,6 +43,7 @@ fn advice_for_pull_policy_deploys_a_change() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_for_cgroup_parent_moves_new_tasks() {
     let node = Node::ready();
     // The containerd of the node removes the cgroup of this name when it ends.

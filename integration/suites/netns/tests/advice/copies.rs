@@ -12,6 +12,7 @@ use node_test::Ran;
 use crate::{CREATE, HOST, Rig, SLEEP, advised};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_copies_ends_the_problem() {
     Rig::play(
         2,

@@ -8,6 +8,7 @@ use node_test::{Node, Stream, program};
 use crate::{advised, on, repeat};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_starts_the_daemon() {
     let node = Node::founded();
     assert!(node.stop_daemon().success(), "{}", node.log());

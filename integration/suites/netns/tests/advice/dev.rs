@@ -7,6 +7,7 @@ use node_test::Ran;
 use crate::{HOST, Rig, advised};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_test_clusters_ends_the_problem() {
     Rig::play(
         1,

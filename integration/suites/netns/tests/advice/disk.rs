@@ -16,6 +16,7 @@ const UNUSED: usize = 64 << 20;
 const ROOT: &str = "c/root";
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_a_full_disk_makes_room() {
     let node = node_with_disk();
 

@@ -8,6 +8,7 @@ use node_test::until;
 use crate::Rig;
 
 #[test]
+#[ignore = "needs root"]
 fn advice_for_a_host_that_is_lost_during_a_backup_recovers_recent_writes() {
     let rig = Rig(Cluster::up(2));
     rig.0.load_image();

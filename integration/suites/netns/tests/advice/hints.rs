@@ -16,6 +16,7 @@ const AS_DEFAULT: &str = "mount -t tmpfs none /run; mkdir /run/swarm
     ln -s \"$TARGET\" /run/swarm/swarm.sock; exec \"$@\"";
 
 #[test]
+#[ignore = "needs root"]
 fn advised_command_does_what_the_typed_one_meant() {
     Rig::play(
         1,

@@ -8,6 +8,7 @@ use testbed::{Config, Front, Layers, Registry, busybox};
 use crate::{CREATE, Rig, advised};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_logins_starts_the_task() {
     let rig = Rig(Cluster::up(0));
     let dir = rig.0.dir().join("registry");

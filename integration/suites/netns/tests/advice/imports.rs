@@ -17,6 +17,7 @@ use crate::{HOST, Rig, advised, output};
 const UPLOAD: &str = "data.incoming-";
 
 #[test]
+#[ignore = "needs root"]
 fn advice_removes_an_upload_that_is_left() {
     let rig = Rig(Cluster::up(1));
     let failed = import(&rig, || ControlFlow::Break(()));
@@ -31,6 +32,7 @@ fn advice_removes_an_upload_that_is_left() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_repeats_a_failed_import() {
     let rig = Rig(Cluster::up(1));
     rig.0.load_image();

@@ -30,6 +30,7 @@ const LOSE_CALLS: &str = "
     }";
 
 #[test]
+#[ignore = "needs root"]
 fn advice_ends_a_join_whose_answer_is_lost() {
     let rig = Rig(Cluster::up(1));
     let _ = rig.on("w1", "leave").ok();
@@ -49,6 +50,7 @@ fn advice_ends_a_join_whose_answer_is_lost() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_keeps_the_data_of_a_restored_leader() {
     let rig = Rig(Cluster::up(1));
     let log = diverge(&rig);
@@ -60,6 +62,7 @@ fn advice_keeps_the_data_of_a_restored_leader() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_keeps_the_data_of_a_manager_that_is_ahead() {
     let rig = Rig(Cluster::up(1));
     let log = diverge(&rig);

@@ -28,6 +28,7 @@ fn wait_for(rig: &Rig, nodes: [&str; 3], old: &[&String]) -> BTreeMap<String, (S
 }
 
 #[test]
+#[ignore = "needs root"]
 fn survivors_keep_running_until_the_lost_member_is_replaced() {
     let rig = Rig(Cluster::up(3));
     rig.0.load_image();

@@ -6,6 +6,7 @@ use node_test::Node;
 use crate::{Rig, advised, on};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_nodes_ends_the_problem() {
     Rig::play(
         3,
@@ -25,6 +26,7 @@ fn advice_about_nodes_ends_the_problem() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_ends_the_loss_of_the_majority() {
     let update = "update --task-history-limit 2";
     for line in ["doctor", update] {
@@ -38,6 +40,7 @@ fn advice_ends_the_loss_of_the_majority() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_managers_ends_the_problem() {
     let rig = Rig(Cluster::of(3, 0));
     manager_too_many(&rig);
@@ -46,6 +49,7 @@ fn advice_about_managers_ends_the_problem() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_of_init_avoids_a_route_of_the_host() {
     let node = Node::start();
     node.netns().ip("link add vpn type veth peer name peer");

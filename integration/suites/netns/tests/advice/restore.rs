@@ -8,6 +8,7 @@ use node_test::Ran;
 use crate::{CREATE, Rig, SLEEP, advised};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_of_restore_brings_back_the_other_volumes() {
     let rig = Rig(Cluster::up(1));
     rig.0.load_image();
@@ -36,6 +37,7 @@ fn advice_of_restore_brings_back_the_other_volumes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_of_restore_uses_copies_and_backups_that_are_left() {
     let rig = Rig(Cluster::up(2));
     rig.0.load_image();
@@ -70,6 +72,7 @@ fn advice_of_restore_uses_copies_and_backups_that_are_left() {
 
 /// The cluster is restored on the host of w2, whose address w1 does not know.
 #[test]
+#[ignore = "needs root"]
 fn advice_of_restore_brings_back_a_node_that_still_runs() {
     let rig = Rig(Cluster::up(2));
     rig.0.load_image();

@@ -8,6 +8,7 @@ use testbed::{Format, Layers, busybox_archive};
 use crate::{CREATE, Rig, SLEEP, advised};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_services_ends_the_problem() {
     Rig::play(
         0,
@@ -31,6 +32,7 @@ fn advice_about_services_ends_the_problem() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_ends_a_blocked_drain() {
     let rig = Rig(Cluster::up(2));
     let archive = rig.path("busybox.tar");

@@ -9,6 +9,7 @@ use node_test::Ran;
 use crate::Rig;
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_stacks_ends_the_problem() {
     Rig::play(
         1,

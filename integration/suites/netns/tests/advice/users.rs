@@ -3,6 +3,7 @@
 use crate::{HOST, Rig};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_contexts_and_users_ends_the_problem() {
     Rig::play(
         0,

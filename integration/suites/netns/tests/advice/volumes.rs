@@ -7,6 +7,7 @@ use node_test::Ran;
 use crate::{CREATE, Rig, SLEEP, advised};
 
 #[test]
+#[ignore = "needs root"]
 fn advice_about_volumes_ends_the_problem() {
     Rig::play(
         2,

@@ -7,6 +7,7 @@ mod long {
     use node_test::{receive_request, until};
 
     #[test]
+    #[ignore = "needs root"]
     fn each_problem_is_sent_once_across_leaders_and_without_a_quorum() {
         let cluster = Cluster::of(3, 1);
         let swarm =
@@ -66,6 +67,7 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn one_of_the_remaining_managers_reports_a_lost_quorum() {
         let cluster = Cluster::of(4, 0);
         let address = cluster.address("m1");

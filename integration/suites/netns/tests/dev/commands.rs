@@ -78,6 +78,7 @@ fn typed(cluster: &Cluster, flags: &str, command: &str) -> Terminal {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn remote_exec_behaves_like_local_exec() {
     let cluster = Cluster::up(1);
     cluster.load_image();

@@ -27,6 +27,7 @@ const STEPS: [&str; 6] = [
 ];
 
 #[test]
+#[ignore = "needs root"]
 fn down_cleans_up_after_killed_up() {
     for step in STEPS {
         let cluster = Cluster::named();
@@ -44,6 +45,7 @@ fn down_cleans_up_after_killed_up() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn up_ignores_leftovers_of_killed_down() {
     let cluster = Cluster::up(0);
     let before = cluster.swarm("m1", &["info", "--format", "{{.Swarm.NodeID}}"]);
@@ -58,6 +60,7 @@ fn up_ignores_leftovers_of_killed_down() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn up_resumes_after_killed_up() {
     let cluster = Cluster::named();
     for step in STEPS {

@@ -25,6 +25,7 @@ fn finds(cluster: &Cluster, faults: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_fault_of_the_network_is_found_and_nothing_else() {
     let cluster = Cluster::up(2);
     let [m1, w1] = ["m1", "w1"].map(|node| cluster.netns(node));
@@ -77,6 +78,7 @@ fn follow_removal_advice(cluster: &Cluster, at: &str, count: usize) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advised_commands_remove_dead_nodes_and_the_former_nodes_of_a_restore() {
     let cluster = Cluster::of(3, 1);
     let _ = cluster.swarm("m1", &["update", "--dispatcher-heartbeat", "1s"]).ok();
@@ -96,6 +98,7 @@ fn advised_commands_remove_dead_nodes_and_the_former_nodes_of_a_restore() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rebalance_explains_and_moves_tasks_to_returning_node() {
     let cluster = Cluster::up(1);
     cluster.load_image();

@@ -9,6 +9,7 @@ use node_test::{Ran, until};
 
 /// m1 is the original. The drill begins on w1, and w2 joins it.
 #[test]
+#[ignore = "needs root"]
 fn drill_answers_clients_and_reaches_no_other_host() {
     let cluster = Cluster::up(2);
     cluster.load_image();

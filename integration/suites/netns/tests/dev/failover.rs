@@ -75,6 +75,7 @@ fn runs_on(cluster: &Cluster, via: &str, nodes: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_and_writes_survive_node_loss() {
     let cluster = Cluster::of(3, 2);
     cluster.load_image();
@@ -123,6 +124,7 @@ fn tasks_and_writes_survive_node_loss() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leader_without_quorum_answers_and_writes_nothing() {
     let cluster = Cluster::of(3, 0);
     let create =
@@ -154,6 +156,7 @@ fn leader_without_quorum_answers_and_writes_nothing() {
 
 /// The two that it may ask first say nothing, and it counts as down after three heartbeats.
 #[test]
+#[ignore = "needs root"]
 fn worker_reaching_one_of_three_managers_stays_up() {
     let cluster = Cluster::of(3, 1);
     // It notices 8 s after its last heartbeat, and is served half a second later; after 12 s it is
@@ -195,6 +198,7 @@ fn worker_reaching_one_of_three_managers_stays_up() {
 
 /// The managers elect a leader after 5 s only; the command waits all the same.
 #[test]
+#[ignore = "needs root"]
 fn waiting_command_survives_election() {
     let cluster = Cluster::of(3, 0);
     cluster.load_image();
@@ -225,6 +229,7 @@ mod long {
 
     /// An election timeout of 10 s has a lease of 6 s.
     #[test]
+    #[ignore = "needs root"]
     fn leader_behind_firewall_that_resets_is_replaced_after_its_lease() {
         let cluster = Cluster::of(3, 0);
         let (leader, others) = roles(&cluster, "m1");

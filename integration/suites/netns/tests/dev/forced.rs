@@ -17,6 +17,7 @@ fn listed(cluster: &Cluster, wanted: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn force_new_cluster_continues_with_single_manager() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();
@@ -79,6 +80,7 @@ fn the_majority_of_before_returns(cluster: &Cluster) {
 
 /// The store that it starts on is of the cluster before.
 #[test]
+#[ignore = "needs root"]
 fn manager_promoted_while_down_joins_new_cluster() {
     let cluster = Cluster::of(2, 0);
     let _ = cluster.dev(&["kill", "m1"]).ok();

@@ -39,6 +39,7 @@ fn until_copies(cluster: &Cluster, nodes: &[&str], image: &str, count: usize) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn worker_without_a_registry_gets_only_the_images_that_it_may_have() {
     let cluster = Cluster::up(1);
     let kept = load(&cluster, "m1", "kept");
@@ -104,6 +105,7 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn node_refuses_a_changed_layer_of_a_peer() {
         let cluster = Cluster::up(1);
         let image = load(&cluster, "w1", "built");
@@ -127,6 +129,7 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn node_pulls_by_itself_when_the_puller_dies() {
         let cluster = Cluster::up(1);
         let dir = tempfile::tempdir().unwrap();
@@ -153,6 +156,7 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn late_node_gets_a_loaded_image_after_its_first_holder_is_lost() {
         let cluster = Cluster::up(3);
         let _ = swarm(&cluster, "w3", "leave").ok();

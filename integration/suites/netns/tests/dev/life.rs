@@ -16,6 +16,7 @@ fn state(pid: u32) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_outlive_their_daemon_and_their_containerd() {
     let cluster = Cluster::up(0);
     let pids = cluster.sleeper();
@@ -56,6 +57,7 @@ fn started_while_it_ends(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn node_after_power_cut_loses_tasks_and_rejoins() {
     let cluster = Cluster::up(0);
     let pids = cluster.sleeper();
@@ -74,6 +76,7 @@ fn node_after_power_cut_loses_tasks_and_rejoins() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pause_freezes_node_and_its_tasks() {
     let cluster = Cluster::up(0);
     let pids = cluster.sleeper();

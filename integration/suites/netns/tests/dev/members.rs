@@ -16,6 +16,7 @@ fn beside_managers(cluster: &Cluster, other: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_worker_joins_anew_and_managers_are_locked() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();
@@ -45,6 +46,7 @@ fn a_worker_joins_anew_and_managers_are_locked() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nodes_are_removed_without_waits_between_the_commands() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();
@@ -161,6 +163,7 @@ fn enter_key(cluster: &Cluster, node: &str, key: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn acknowledged_unlock_key_survives_the_kill_of_all_managers() {
     let cluster = Cluster::of(3, 0);
     let confirmed = |words: &[&str]| {
@@ -196,6 +199,7 @@ fn acknowledged_unlock_key_survives_the_kill_of_all_managers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unlock_key_is_printed_before_any_manager_needs_it() {
     let cluster = Cluster::of(3, 0);
     // The command then waits for m3.

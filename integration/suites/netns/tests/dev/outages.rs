@@ -52,6 +52,7 @@ fn crash(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn process_restarts_in_place_with_its_volume_secret_and_port() {
     let cluster = cluster();
     let script = "cat /run/secrets/key >>/data/index.html; exec httpd -f -p 80 -h /data";
@@ -92,6 +93,7 @@ fn process_restarts_in_place_with_its_volume_secret_and_port() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn shutdown_interrupts_tasks_whatever_their_exit_code() {
     let cluster = cluster();
     // Its last attempt is prepared, and waits for the restart delay during the reboot.

@@ -7,6 +7,7 @@ use serde_json::json;
 type Case = (&'static [&'static str], &'static [(usize, usize)]);
 
 #[test]
+#[ignore = "needs root"]
 fn each_direction_is_cut_off_by_itself_and_healed() {
     let cluster = Cluster::up(2);
     let [m1, w1, w2] = ["m1", "w1", "w2"].map(|node| Probe::new(&cluster, node));
@@ -43,6 +44,7 @@ fn each_direction_is_cut_off_by_itself_and_healed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_node_that_comes_back_is_still_cut_off() {
     let cluster = Cluster::up(1);
     let _ = cluster.dev(&["kill", "--all", "w1"]).ok();

@@ -122,6 +122,7 @@ fn run_like_a_service(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn every_manager_reaches_the_tasks_of_every_node() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();
@@ -227,6 +228,7 @@ fn read_on(lines: &Stream, last: &mut u64, more: u64) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logs_are_followed_from_one_manager_to_another() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();

@@ -39,6 +39,7 @@ fn leader(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nodes_change_their_roles() {
     let cluster = Cluster::of(3, 1);
     let m1 = "m1 Ready Reachable";
@@ -134,6 +135,7 @@ fn demoted_unheard(cluster: &Cluster, via: &str, manager: &str) {
 
 /// The other managers removed it already, so it leaves without a message.
 #[test]
+#[ignore = "needs root"]
 fn manager_unaware_of_demotion_leaves_cleanly() {
     let cluster = Cluster::of(3, 0);
     let leader = leader(&cluster);
@@ -148,6 +150,7 @@ fn manager_unaware_of_demotion_leaves_cleanly() {
 
 /// Its store missed the demotion and asks for votes.
 #[test]
+#[ignore = "needs root"]
 fn repromoted_manager_does_not_disrupt_cluster() {
     let cluster = Cluster::of(3, 0);
     let all = ["m1 Ready Reachable", "m2 Ready Reachable", "m3 Ready Reachable"];

@@ -37,6 +37,7 @@ fn is_replaced(cluster: &Cluster, former: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_new_root_reaches_all_nodes_touches_no_task_and_voids_older_certificates() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();
@@ -77,6 +78,7 @@ fn a_new_root_reaches_all_nodes_touches_no_task_and_voids_older_certificates() {
 /// Keys of managers change with the unlock key. m3 does not know the new key of m2, and only m2 has the
 /// newest log.
 #[test]
+#[ignore = "needs root"]
 fn a_manager_that_missed_new_keys_elects_their_holder() {
     let cluster = Cluster::of(3, 0);
     let _ = cluster.dev(&["kill", "m3"]).ok();

@@ -19,6 +19,7 @@ const FIELDS: [&str; 10] = [
 ];
 
 #[test]
+#[ignore = "needs root"]
 fn a_cluster_is_made_used_and_removed_without_a_trace() {
     let cluster = Cluster::up(2);
     let nodes = cluster.dev(&["status", "--format", "json"]).objects();
@@ -57,6 +58,7 @@ fn a_cluster_is_made_used_and_removed_without_a_trace() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_command_runs_in_its_node_and_its_code_is_passed_on() {
     let cluster = Cluster::up(1);
     let node = cluster.status("w1");
@@ -84,6 +86,7 @@ fn a_command_runs_in_its_node_and_its_code_is_passed_on() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn up_is_idempotent_and_rejects_different_size() {
     let cluster = Cluster::up(1);
     let before = cluster.dev(&["status", "--format", "json"]).objects();
@@ -112,6 +115,7 @@ fn up_is_idempotent_and_rejects_different_size() {
 
 /// They would not form another cluster than the one they are in.
 #[test]
+#[ignore = "needs root"]
 fn up_reports_locked_managers() {
     let cluster = Cluster::up(0);
     let _ = cluster.swarm("m1", &["update", "--autolock"]).ok();
@@ -126,6 +130,7 @@ fn up_reports_locked_managers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_arguments_are_rejected_and_create_nothing() {
     let cluster = Cluster::named();
 
@@ -147,6 +152,7 @@ fn invalid_arguments_are_rejected_and_create_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn two_clusters_live_side_by_side() {
     let one = Cluster::up(0);
     let other = Cluster::up(0);

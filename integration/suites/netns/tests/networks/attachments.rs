@@ -115,6 +115,7 @@ fn await_attached(cluster: &Cluster, expected: &[&str]) {
 
 /// A service on m1, and containers on w1.
 #[test]
+#[ignore = "needs root"]
 fn an_external_container_is_a_part_of_the_network_until_it_ends() {
     let cluster = Cluster::of(1, 1);
     cluster.load_image();

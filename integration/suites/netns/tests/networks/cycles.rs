@@ -36,6 +36,7 @@ fn cycle(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn networks_and_services_that_are_removed_leave_nothing() {
     let cluster = Cluster::of(1, 1);
     cluster.load_image();

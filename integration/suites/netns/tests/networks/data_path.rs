@@ -10,6 +10,7 @@ const ONLY: &str = "nft 'table inet only { chain input { type filter hook input 
                     iifname eth0 meta l4proto udp drop; iifname eth1 udp dport != 7789 drop; }; }'";
 
 #[test]
+#[ignore = "needs root"]
 fn containers_use_the_interface_and_port_that_init_and_join_name() {
     let cluster = Cluster::of(1, 1);
     let _ = cluster.swarm("w1", &["leave"]).ok();

@@ -117,6 +117,7 @@ fn cuts() -> impl Iterator<Item = (&'static str, u64)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn names_and_ports_are_right_soon_after_a_cut() {
     let world = World::up();
     world.create("m1", "web0", &[]);
@@ -138,6 +139,7 @@ fn names_and_ports_are_right_soon_after_a_cut() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn flushed_rules_return_and_names_outlive_the_daemon() {
     let world = World::up();
     // So the only task on w1 is one that stays.

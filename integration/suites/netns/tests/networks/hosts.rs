@@ -8,6 +8,7 @@ use node_test::until;
 use crate::service::{create, inside};
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_that_a_node_listens_on_is_not_published() {
     let cluster = Cluster::of(1, 1);
     cluster.load_image();
@@ -42,6 +43,7 @@ fn a_port_that_a_node_listens_on_is_not_published() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn networks_avoid_the_subnets_of_hosts() {
     let cluster = Cluster::of(1, 1);
     let one = cluster.netns("m1");
@@ -79,6 +81,7 @@ fn networks_avoid_the_subnets_of_hosts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_node_with_a_smaller_mtu_gets_large_answers() {
     let cluster = Cluster::of(1, 1);
     cluster.load_image();
@@ -114,6 +117,7 @@ fn a_node_with_a_smaller_mtu_gets_large_answers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn megabytes_cross_an_overlay_and_the_mesh() {
     let cluster = Cluster::of(1, 1);
     cluster.load_image();

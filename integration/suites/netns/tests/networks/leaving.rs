@@ -55,6 +55,7 @@ fn lose_the_leader(cluster: &Cluster, label: &str) {
 
 /// Tasks leave the load balancing of all nodes before their stop signal.
 #[test]
+#[ignore = "needs root"]
 fn updates_a_drained_node_and_a_lost_leader_fail_no_request() {
     let cluster = Cluster::of(3, 1);
     cluster.load_image();
@@ -87,6 +88,7 @@ fn updates_a_drained_node_and_a_lost_leader_fail_no_request() {
 /// A proxy calls tasks by addresses that it learnt some time ago. The delay lets it notice that they
 /// leave.
 #[test]
+#[ignore = "needs root"]
 fn a_shutdown_delay_gives_proxies_time_to_notice() {
     let cluster = Cluster::of(1, 1);
     cluster.load_image();
@@ -131,6 +133,7 @@ fn a_shutdown_delay_gives_proxies_time_to_notice() {
 
 /// The old task serves until the new one can, also on the same node and with the same port of it.
 #[test]
+#[ignore = "needs root"]
 fn a_task_leaves_only_when_the_next_one_is_ready() {
     let cluster = Cluster::of(1, 0);
     cluster.load_image();

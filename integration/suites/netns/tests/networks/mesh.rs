@@ -6,6 +6,7 @@ use node_test::until;
 use crate::service::{create, inside, on};
 
 #[test]
+#[ignore = "needs root"]
 fn a_published_port_answers_on_every_node_and_shows_the_caller() {
     let cluster = Cluster::of(1, 2);
     cluster.load_image();

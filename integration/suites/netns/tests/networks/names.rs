@@ -12,6 +12,7 @@ fn network(cluster: &Cluster, name: &str, flags: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn every_task_reaches_every_service_of_its_networks_by_name() {
     let cluster = Cluster::of(1, 2);
     cluster.load_image();

@@ -19,6 +19,7 @@ fn in_proxy(cluster: &Cluster, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_the_proxy_reaches_routed_tasks_and_has_their_routes() {
     let cluster = Cluster::of(1, 1);
     cluster.load_image();

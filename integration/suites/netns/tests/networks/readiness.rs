@@ -50,6 +50,7 @@ fn assert_closed_and_refused(ways: &[Way<'_>], open: &[TcpStream]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn traffic_follows_the_ready_task_through_a_switchover_a_restart_and_a_lost_host() {
     let cluster = Cluster::of(1, 2);
     cluster.load_image();

@@ -65,6 +65,7 @@ fn requests(cluster: &Cluster) -> Load {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_daemon_that_is_off_keeps_its_tasks() {
     let cluster = Cluster::up(1);
     cluster.load_image();
@@ -105,6 +106,7 @@ fn a_daemon_that_is_off_keeps_its_tasks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_host_that_shuts_down_moves_its_tasks_first() {
     let cluster = Cluster::up(1);
     cluster.load_image();

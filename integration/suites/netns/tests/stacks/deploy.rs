@@ -29,6 +29,7 @@ configs: {motd: {content: hello}}
 ";
 
 #[test]
+#[ignore = "needs root"]
 fn deploy_writes_only_changed_objects() {
     let cluster = Cluster::up(1);
     cluster.load_image();
@@ -114,6 +115,7 @@ fn what_happened_is_known(folder: &Folder) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_config_with_new_content_rolls_out_and_back() {
     let cluster = Cluster::up(0);
     cluster.load_image();
@@ -220,6 +222,7 @@ fn old_versions_go(folder: &Folder) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
     let cluster = Cluster::up(0);
     cluster.load_image();
@@ -275,6 +278,7 @@ fn a_service_that_cannot_run_ends_the_wait_with_its_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_job_completes_before_a_service_that_waits_for_it_and_a_schedule_is_not_waited_for() {
     let cluster = Cluster::up(0);
     cluster.load_image();
@@ -315,6 +319,7 @@ services:
 }
 
 #[test]
+#[ignore = "needs root"]
 fn privileged_service_gets_what_its_file_says() {
     let cluster = Cluster::up(1);
     cluster.load_image();

@@ -43,6 +43,7 @@ fn shop(cluster: &Cluster, manager: &str) -> Folder {
 
 /// Compose 2.26 gives these results too, and so does Compose 5 unless a case says otherwise.
 #[test]
+#[ignore = "needs root"]
 fn variables_of_compose_choose_files_values_and_name() {
     let cluster = Cluster::up(0);
     let folder = Folder::new(&cluster, "m1");
@@ -93,6 +94,7 @@ fn variables_of_compose_choose_files_values_and_name() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn short_names_mean_the_stack_of_the_folder() {
     let cluster = Cluster::up(1);
     let folder = shop(&cluster, "m1");
@@ -113,6 +115,7 @@ fn short_names_mean_the_stack_of_the_folder() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cp_reaches_a_worker_through_each_manager() {
     let cluster = Cluster::of(2, 1);
     let _ = shop(&cluster, "m1");
@@ -138,6 +141,7 @@ fn cp_reaches_a_worker_through_each_manager() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn debug_joins_the_named_task_with_its_privileges_and_ends_with_its_client() {
     let cluster = Cluster::up(1);
     let folder = shop(&cluster, "m1");
@@ -168,6 +172,7 @@ fn debug_joins_the_named_task_with_its_privileges_and_ends_with_its_client() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn db_answers_by_name_until_app_has_stopped_also_without_a_client() {
     let cluster = Cluster::up(0);
     cluster.load_image();

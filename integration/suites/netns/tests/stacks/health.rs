@@ -30,6 +30,7 @@ services:
 const REQUESTS: usize = 4;
 
 #[test]
+#[ignore = "needs root"]
 fn traffic_follows_health_and_no_task_is_killed() {
     let cluster = Cluster::up(0);
     cluster.load_image();

@@ -78,6 +78,7 @@ impl Shop {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_shop_is_deployed_updated_rolled_back_and_removed_and_votes_are_counted() {
     let shop = Shop::new();
 

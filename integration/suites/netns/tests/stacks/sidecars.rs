@@ -25,6 +25,7 @@ const IDENTITY: &str = "for it in net pid ipc; do readlink /proc/self/ns/$it; do
                         cat /etc/resolv.conf /etc/hosts";
 
 #[test]
+#[ignore = "needs root"]
 fn sidecar_runs_only_in_the_namespaces_of_its_primary() {
     let cluster = Cluster::up(1);
     cluster.load_image();
@@ -86,6 +87,7 @@ mod long {
 "#;
 
     #[test]
+    #[ignore = "needs root"]
     fn sidecars_of_stack_deploy_follow_their_primaries_to_other_nodes() {
         let cluster = Cluster::up(2);
         cluster.load_image();

@@ -12,6 +12,7 @@ use crate::files::Folder;
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "needs root"]
 fn a_service_without_restart_runs_once_with_each_up() {
     let cluster = Cluster::up(0);
     cluster.load_image();
@@ -56,6 +57,7 @@ fn a_service_without_restart_runs_once_with_each_up() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn folders_and_addresses_are_those_of_the_host_where_the_command_runs() {
     let cluster = Cluster::up(1);
     cluster.load_image();
@@ -90,6 +92,7 @@ fn folders_and_addresses_are_those_of_the_host_where_the_command_runs() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn fixed_address_is_that_of_the_container_also_after_an_update_and_a_lost_node() {
     let cluster = Cluster::up(2);
     cluster.load_image();

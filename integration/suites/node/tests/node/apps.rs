@@ -36,6 +36,7 @@ fn process(node: &Node, service: &str) -> Process {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn redis_keeps_its_data() {
     let node = node(App::Redis);
     let flags = ["--mount", "type=volume,source=data,target=/data", "--update-monitor", "100ms"];
@@ -69,6 +70,7 @@ fn redis_keeps_its_data() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nginx_serves_and_reloads() {
     let node = node(App::Nginx);
     let flags = ["--publish", "mode=host,target=80,published=8080"];
@@ -94,6 +96,7 @@ fn nginx_serves_and_reloads() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn python_serves_and_its_requests_are_logged() {
     let node = node(App::Python);
     let flags = ["--publish", "mode=host,target=8000,published=8000"];

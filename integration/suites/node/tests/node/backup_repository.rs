@@ -44,6 +44,7 @@ fn refuses_bad_settings(node: &Node, repository: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn restore_from_repository_brings_back_services_secrets_and_volumes() {
     let dir = tempfile::tempdir().unwrap();
     let [repository, moved, env, key] = ["repository", "moved", "backup.env", "backup.key"]
@@ -93,6 +94,7 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn deleted_backups_and_a_used_address_are_faults_that_the_advice_ends() {
     let dir = tempfile::tempdir().unwrap();
     let set_up = format!("update --backup-repository {} --backup-secret env", dir.path().display());

@@ -83,6 +83,7 @@ fn backup_into(node: &Node, key: &str, out: File) -> Ran {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn backup_restores_swarm_on_new_hosts() {
     let dir = tempfile::tempdir().unwrap();
     let backup = path(dir.path(), "swarm.backup");
@@ -129,6 +130,7 @@ fn backup_restores_swarm_on_new_hosts() {
 
 /// As after the loss of the managers' disks. The worker finds the restored manager at its old address.
 #[test]
+#[ignore = "needs root"]
 fn surviving_workers_keep_tasks_after_restore() {
     let (manager, worker, id) = joined();
     let backup = path(manager.dir(), "backup");
@@ -167,6 +169,7 @@ fn runs_here(node: &Node, count: usize) -> Vec<Row> {
 
 /// The changelog advises this for an upgrade from such a build.
 #[test]
+#[ignore = "needs root"]
 fn a_backup_of_an_earlier_build_is_restored() {
     let node = Node::start();
     let key = path(node.dir(), "key");
@@ -211,6 +214,7 @@ fn refuses_what_is_no_backup(node: &Node, backup: &str, key: &str, dir: &Path) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_restore_that_is_killed_can_be_repeated_and_a_full_disk_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().join("backup");

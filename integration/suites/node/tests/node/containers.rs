@@ -5,6 +5,7 @@ use std::path::Path;
 use node_test::{Node, until};
 
 #[test]
+#[ignore = "needs root"]
 fn a_row_of_failed_health_checks_is_logged_once() {
     let node = Node::ready();
     let probe = "test ! -e /sick || { echo once >>/probed; exit 1; }";
@@ -31,6 +32,7 @@ fn a_row_of_failed_health_checks_is_logged_once() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn container_matches_service_spec() {
     let node = Node::ready();
     let line = [
@@ -77,6 +79,7 @@ fn container_matches_service_spec() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn limits_are_those_of_the_cgroup() {
     let node = Node::ready();
     let limits = ["--limit-memory", "64M", "--limit-cpu", "0.5", "--limit-pids", "40"];
@@ -97,6 +100,7 @@ fn limits_are_those_of_the_cgroup() {
 
 /// The host's network is the one the node is in.
 #[test]
+#[ignore = "needs root"]
 fn a_task_shares_the_network_of_its_node() {
     let node = Node::ready();
     let line = ["service", "create", "-d", "--name", "web", "--network", "host"];
@@ -110,6 +114,7 @@ fn a_task_shares_the_network_of_its_node() {
 
 /// A grace period bounds how long a container that ignores its signal stays.
 #[test]
+#[ignore = "needs root"]
 fn a_container_that_ignores_its_stop_signal_is_killed() {
     let node = Node::ready();
     let line = ["service", "create", "-d", "--name", "deaf", "--network", "host"];

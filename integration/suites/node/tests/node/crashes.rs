@@ -25,6 +25,7 @@ fn ready(node: &Node) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_outlive_a_killed_daemon_and_are_adopted() {
     let node = Node::ready();
     let before = serve(&node, "3");
@@ -52,6 +53,7 @@ fn containers_outlive_a_killed_daemon_and_are_adopted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_end_while_the_daemon_was_down_is_reported() {
     let node = Node::ready();
     let before = serve(&node, "2");
@@ -76,6 +78,7 @@ fn an_end_while_the_daemon_was_down_is_reported() {
 
 /// Killed wherever it is: what it had begun is found again, not begun twice.
 #[test]
+#[ignore = "needs root"]
 fn a_daemon_killed_while_it_makes_tasks_makes_each_once() {
     let node = Node::ready();
     let line = ["service", "create", "--detach", "--name", "web", "--replicas", "6"];
@@ -102,6 +105,7 @@ fn a_daemon_killed_while_it_makes_tasks_makes_each_once() {
 
 /// As after a reboot of the host: the daemon comes back to containers that all ended.
 #[test]
+#[ignore = "needs root"]
 fn tasks_whose_containers_are_all_gone_are_replaced() {
     let node = Node::ready();
     let before = serve(&node, "2");
@@ -118,6 +122,7 @@ fn tasks_whose_containers_are_all_gone_are_replaced() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn daemon_stop_leaves_containers_running() {
     let node = Node::ready();
     let before = serve(&node, "2");
@@ -135,6 +140,7 @@ fn daemon_stop_leaves_containers_running() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containerd_may_restart_below_the_daemon() {
     let node = Node::ready();
     let before = serve(&node, "2");
@@ -158,6 +164,7 @@ fn containerd_may_restart_below_the_daemon() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn one_network_namespace_holds_one_daemon() {
     let node = Node::start();
     let other = tempfile::tempdir().unwrap();
@@ -174,6 +181,7 @@ fn one_network_namespace_holds_one_daemon() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn missing_containerd_error_names_socket() {
     let node = Node::start();
     let _ = node.stop_daemon();

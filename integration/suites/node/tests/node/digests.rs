@@ -33,6 +33,7 @@ fn inspect(node: &Node, template: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_update_to_a_tag_that_was_pushed_again_runs_the_new_build() {
     const IMAGE: &str = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
     let node = Node::founded();
@@ -89,6 +90,7 @@ fn an_update_to_a_tag_that_was_pushed_again_runs_the_new_build() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_image_from_an_archive_runs_without_a_registry() {
     let node = Node::ready();
 
@@ -102,6 +104,7 @@ fn an_image_from_an_archive_runs_without_a_registry() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn command_that_needed_a_login_warns_unless_the_nodes_have_one() {
     let node = Node::founded();
     let dir = node.dir().join("registry");

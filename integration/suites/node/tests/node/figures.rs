@@ -37,6 +37,7 @@ fn samples(node: &Node) -> BTreeMap<String, f64> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn manager_exports_prometheus_metrics() {
     let node = Node::ready_with(&["--metrics-addr", "127.0.0.1:9300"]);
     let before = samples(&node);
@@ -117,6 +118,7 @@ fn manager_exports_prometheus_metrics() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn restarts_and_kills_for_lack_of_memory_are_counted_by_task() {
     let node = Node::ready_with(&["--metrics-addr", "127.0.0.1:9300"]);
     let flags = [
@@ -161,6 +163,7 @@ fn texts_name_metrics(samples: &BTreeMap<String, f64>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn metrics_reflect_role_change() {
     let node = Node::start_with(&["--metrics-addr", "127.0.0.1:9300"]);
     let answers = |head: &str| {

@@ -27,6 +27,7 @@ fn advised_rules(node: &Node, count: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ports_open_only_as_asked_and_the_advice_of_doctor_closes_them() {
     let node = Node::ready();
     let client = Netns::new();
@@ -69,6 +70,7 @@ fn ports_open_only_as_asked_and_the_advice_of_doctor_closes_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn docker_run_names_the_ignored_name_of_a_bridge() {
     let node = Node::ready();
     let _ = node.docker("network create -o com.docker.network.bridge.name=br0 back", &[]).ok();

@@ -144,6 +144,7 @@ fn memory_kib(pid: u32) -> u64 {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn floods_do_not_exhaust_manager_memory_or_time() {
     let node = Node::founded();
     let token = node.swarm(&["join-token", "--quiet", "worker"]).ok().to_owned();

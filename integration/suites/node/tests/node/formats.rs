@@ -196,6 +196,7 @@ fn gives(node: &Node, answers: &Value) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn state_folder_and_context_of_each_release_are_read() {
     for release in releases() {
         let (node, answers) = node_with(&release, &["state", "home"]);
@@ -214,6 +215,7 @@ fn state_folder_and_context_of_each_release_are_read() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn backup_of_each_release_is_restored() {
     for release in releases() {
         let (node, answers) = node_with(&release, &["backup", "passphrase"]);

@@ -54,6 +54,7 @@ impl Drop for Small {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn manager_on_full_disk_reports_it_starts_and_removes_services() {
     let small = Small::founded();
     let node = &small.node;
@@ -171,6 +172,7 @@ fn large(name: &str) -> Image {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn above_80_percent_the_oldest_pulled_image_that_nothing_needs_is_removed() {
     let disk = ImageDisk::founded();
     let node = &disk.node;

@@ -30,6 +30,7 @@ pub(crate) fn daemon(node: &Node, arguments: &[&str]) -> Ran {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_check_reports_findings_and_fixes() {
     let node = Node::start();
 
@@ -51,6 +52,7 @@ fn host_check_reports_findings_and_fixes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn daemon_does_not_start_without_a_working_log_writer() {
     let node = Node::start();
     let _ = node.stop_daemon();
@@ -75,6 +77,7 @@ fn daemon_does_not_start_without_a_working_log_writer() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_purge_leaves_only_named_volumes_and_spares_a_running_daemon() {
     let cgroup = cgroup();
     let node = Node::ready_with(&["--cgroup-parent", &cgroup]);
@@ -135,6 +138,7 @@ fn in_netns(node: &Node, program: &str, arguments: &[&str]) -> String {
 
 /// A file stands where a directory should be, so the start fails at exactly that step.
 #[test]
+#[ignore = "needs root"]
 fn interrupted_init_releases_resources_and_resumes() {
     for (what, founded) in [("net", false), ("worker", true)] {
         let node = Node::start();
@@ -159,6 +163,7 @@ fn interrupted_init_releases_resources_and_resumes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn failed_start_reports_only_its_cause() {
     let node = Node::founded();
     assert!(node.stop_daemon().success());
@@ -188,6 +193,7 @@ fn take_name_of_daemon(node: &Node) -> UnixListener {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn local_users_neither_keep_a_daemon_from_starting_nor_find_its_memory_on_disk() {
     let (_, hard) = getrlimit(Resource::RLIMIT_CORE).unwrap();
     // The daemon inherits the limit.
@@ -217,6 +223,7 @@ fn as_nobody(node: &Node, arguments: &[&str]) -> Ran {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn odd_subnets_and_unknown_settings_are_refused_by_name() {
     let node = Node::start();
     let file = node.dir().join("daemon.toml");
@@ -230,6 +237,7 @@ fn odd_subnets_and_unknown_settings_are_refused_by_name() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_init_names_the_addresses_of_the_node() {
     let node = Node::start();
 
@@ -251,6 +259,7 @@ fn an_init_names_the_addresses_of_the_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_bridge_has_the_subnet_that_was_named_and_sighup_ends_nothing() {
     let node = Node::start_with(&["--gateway-subnet", "10.9.0.0/20"]);
     let _ = node.swarm(&["init"]).ok();

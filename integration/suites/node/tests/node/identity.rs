@@ -33,6 +33,7 @@ fn processes(node: &Node, count: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nodes_with_expired_certificates_rejoin() {
     let (manager, worker) = founded();
     // The worker has three of these periods to come back before its task runs elsewhere.
@@ -76,6 +77,7 @@ fn nodes_with_expired_certificates_rejoin() {
 
 /// Connections keep the certificate that they were made with, also those between managers.
 #[test]
+#[ignore = "needs root"]
 fn certificates_are_renewed_and_the_first_ones_expire_while_all_runs_on() {
     let (nodes, _switch) = roles::strangers();
     let [first, second, worker] = &nodes;
@@ -137,6 +139,7 @@ fn cut_off(node: &Node, line: &[&str], file: &Path) -> Option<Ran> {
 
 /// Wherever it is cut off, the node that the cluster may know already is the one that joins.
 #[test]
+#[ignore = "needs root"]
 fn a_join_that_is_killed_anywhere_leaves_no_second_node() {
     for role in ["worker", "manager"] {
         for file in ["joining.key", "founding.toml", "certificates/swarm-node.crt", "node.toml"] {
@@ -157,6 +160,7 @@ fn a_join_that_is_killed_anywhere_leaves_no_second_node() {
 /// A file stands where the certificates should be, so the join fails after the cluster has
 /// answered.
 #[test]
+#[ignore = "needs root"]
 fn a_join_that_fails_after_the_answer_is_the_same_node_unless_that_was_removed() {
     let (manager, node) = founded();
     let token = token(&manager);

@@ -7,6 +7,7 @@ use node_test::{Node, until};
 use testbed::{Config, Format, Front, Layers, Registry, busybox};
 
 #[test]
+#[ignore = "needs root"]
 fn an_image_is_pulled_with_the_login_of_docker_and_removed() {
     let node = Node::start();
     let dir = node.dir().join("registry");
@@ -54,6 +55,7 @@ fn an_image_is_pulled_with_the_login_of_docker_and_removed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn images_use_familiar_names() {
     let node = Node::start();
     let archive = node.archive(Format::DockerArchive);
@@ -84,6 +86,7 @@ fn images_use_familiar_names() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn image_in_use_is_not_removed_and_error_names_task() {
     let node = Node::ready();
     node.serve("web", &["--network", "host"], &["sleep", "100000"]);
@@ -114,6 +117,7 @@ fn image_in_use_is_not_removed_and_error_names_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_registry_that_is_not_there_was_tried_in_both_ways() {
     let node = Node::start();
 
@@ -125,6 +129,7 @@ fn a_registry_that_is_not_there_was_tried_in_both_ways() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn credential_helper_supplies_login() {
     let node = Node::start();
     let dir = node.dir().join("registry");

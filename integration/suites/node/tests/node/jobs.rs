@@ -20,6 +20,7 @@ fn restart(node: &Node) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_job_runs_to_completion_and_again_when_it_is_forced() {
     let node = Node::ready();
     let job = ["--name", "job", "--mode", "replicated-job", "--replicas", "3"];
@@ -51,6 +52,7 @@ fn a_job_runs_to_completion_and_again_when_it_is_forced() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_job_that_fails_ends_the_command_with_its_reason() {
     let node = Node::ready();
     let job = ["service", "create", "--mode", "replicated-job", "--restart-max-attempts", "1"];
@@ -78,6 +80,7 @@ fn a_job_that_fails_ends_the_command_with_its_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn scheduled_job_runs_when_due_and_on_demand() {
     let node = Node::ready();
     // The daemon follows a clock that was there when it was started.

@@ -18,6 +18,7 @@ fn refused(node: &Node, line: &[&str], word: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_node_joins_only_with_the_present_token_of_the_cluster_it_asks() {
     let (manager, stranger) = founded();
     let alone = Node::founded();
@@ -59,6 +60,7 @@ fn a_node_joins_only_with_the_present_token_of_the_cluster_it_asks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leave_is_refused_outside_cluster_and_on_manager() {
     let (manager, stranger) = strangers();
 
@@ -79,6 +81,7 @@ fn leave_is_refused_outside_cluster_and_on_manager() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn join_is_logged_after_caller_disconnects() {
     let node = Node::start();
     // A manager that takes the connection and never answers.

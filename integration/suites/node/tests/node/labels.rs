@@ -3,6 +3,7 @@
 use node_test::Node;
 
 #[test]
+#[ignore = "needs root"]
 fn label_without_effect_is_named_on_nodes_volumes_and_containers() {
     let node = Node::ready();
     for command in [
@@ -24,6 +25,7 @@ fn label_without_effect_is_named_on_nodes_volumes_and_containers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn option_that_a_label_would_override_is_refused() {
     let node = Node::ready();
     node.serve("web", &["--label", "swarm.shutdown-delay=1s"], &["sleep", "1000"]);
@@ -34,6 +36,7 @@ fn option_that_a_label_would_override_is_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn run_like_prints_the_warnings_of_admission() {
     let node = Node::ready();
     let mount = "type=volume,source=data,target=/data,volume-label=swarm.shedule=x";

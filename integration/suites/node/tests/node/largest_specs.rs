@@ -132,6 +132,7 @@ fn largest(base: &ServiceSpec) -> Vec<(String, ServiceSpec)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cluster_serves_other_stacks_after_the_largest_spec_of_each_field() {
     let (manager, worker, _) = joined();
     let swarm =

@@ -51,6 +51,7 @@ fn links(node: &Node) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_removed_service_leaves_nothing_but_its_volume() {
     let node = Node::ready_with(&["--log-retention-size", "0"]);
     let flags = [
@@ -103,6 +104,7 @@ fn a_removed_service_leaves_nothing_but_its_volume() {
 
 /// Killed in the middle of it all, the next daemon takes away the rest.
 #[test]
+#[ignore = "needs root"]
 fn a_daemon_killed_while_it_removes_finishes_when_it_is_back() {
     let node = Node::ready();
     let polite = ["sh", "-c", "trap 'exit 0' TERM; sleep 100000 & wait"];

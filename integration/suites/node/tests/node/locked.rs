@@ -74,6 +74,7 @@ fn ready(node: &Node) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_restarted_manager_is_locked_until_the_right_key_and_its_tasks_run_on() {
     let node = Node::ready();
     let line = ["service", "create", "-d", "--name", "web", "--replicas", "2"];
@@ -119,6 +120,7 @@ fn a_restarted_manager_is_locked_until_the_right_key_and_its_tasks_run_on() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unlock_key_rotation_replaces_key_and_disabling_decrypts_file() {
     let node = Node::start();
     let output = output_of(&node, &["init", "--autolock"]);
@@ -150,6 +152,7 @@ fn unlock_key_rotation_replaces_key_and_disabling_decrypts_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn later_manager_uses_same_unlock_key() {
     let (first, second) = founded();
     let _ = first.swarm(&["update", "--autolock"]).ok();
@@ -222,6 +225,7 @@ fn ask_with_stolen_key(node: &Node) -> Result<(), Code> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_stolen_disk_does_not_give_the_unlock_key_away() {
     let node = Node::start();
     let _ = node.swarm(&["init", "--autolock"]).ok();
@@ -245,6 +249,7 @@ fn a_stolen_disk_does_not_give_the_unlock_key_away() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn settings_of_the_cluster_change_while_it_runs() {
     let node = Node::founded();
 

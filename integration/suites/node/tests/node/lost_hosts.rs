@@ -66,6 +66,7 @@ fn save_and_lose(dir: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn drill_has_the_image_of_the_last_snapshot_and_starts_unsaved_volumes_empty() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::ready();
@@ -101,6 +102,7 @@ fn drill_has_the_image_of_the_last_snapshot_and_starts_unsaved_volumes_empty() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn repeated_restore_brings_back_images_and_newer_volumes_and_keeps_later_writes() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().to_str().unwrap();

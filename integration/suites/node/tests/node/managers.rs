@@ -50,6 +50,7 @@ pub(crate) fn statuses(node: &Node, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_manager_joins_and_writes_go_through_either() {
     let (first, second) = pair();
 
@@ -77,6 +78,7 @@ fn a_manager_joins_and_writes_go_through_either() {
 
 /// As when a virtual machine is cloned.
 #[test]
+#[ignore = "needs root"]
 fn cloned_manager_stops_with_reason() {
     let (original, copy) = strangers();
     let _ = original.swarm(&["init"]).ok();
@@ -110,6 +112,7 @@ fn cloned_manager_stops_with_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn two_managers_need_each_other_and_find_each_other_again() {
     let (first, second) = pair();
     writes(&first, "before");
@@ -135,6 +138,7 @@ fn two_managers_need_each_other_and_find_each_other_again() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_node_changes_its_role_and_its_tasks_run_on() {
     let (first, second, id) = joined();
     serve(&first, "4");
@@ -175,6 +179,7 @@ fn a_node_changes_its_role_and_its_tasks_run_on() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_only_manager_takes_the_address_that_its_host_has() {
     let (first, second) = founded();
     let _ = first.stop_daemon();
@@ -193,6 +198,7 @@ fn the_only_manager_takes_the_address_that_its_host_has() {
 
 /// Docker's bridge has its address before the network card has one. Later the host moves.
 #[test]
+#[ignore = "needs root"]
 fn manager_advertises_reachable_address_to_peers() {
     let (first, second) = pair();
     for line in [
@@ -214,6 +220,7 @@ fn manager_advertises_reachable_address_to_peers() {
 
 /// No change is committed without the manager that moved, not even that of its address.
 #[test]
+#[ignore = "needs root"]
 fn two_managers_keep_their_quorum_when_the_host_of_one_moves() {
     let (first, second) = pair();
     for (host, own, moved) in [(&second, 2, 12), (&first, 1, 11)] {
@@ -244,6 +251,7 @@ pub(crate) fn move_host(node: &Node, before: u8, now: u8) {
 
 /// A file stands where the agent's store should be, so a demoted node does not start there.
 #[test]
+#[ignore = "needs root"]
 fn interrupted_demotion_resumes_at_next_start() {
     let (first, second) = pair();
     let id = second.swarm(&["info", "--format", "{{.Swarm.NodeID}}"]).ok().to_owned();
@@ -292,6 +300,7 @@ fn forced_and_killed(node: &Node, what: &str) {
 
 /// An interrupted `--force-new-cluster` keeps the manager's data, and the command can be repeated.
 #[test]
+#[ignore = "needs root"]
 fn killed_force_new_cluster_can_be_repeated_without_loss() {
     for what in ["node.toml", "raft/manifest", "is a cluster of its own"] {
         let (first, second) = pair();
@@ -338,6 +347,7 @@ fn joined_unheard(first: &Node, second: &Node) -> Option<String> {
 
 /// Without it the first could not go on.
 #[test]
+#[ignore = "needs root"]
 fn a_newcomer_whose_vote_may_count_stays() {
     let aimed = (0..10).find_map(|_| {
         let (first, second) = founded();
@@ -353,6 +363,7 @@ fn a_newcomer_whose_vote_may_count_stays() {
 
 /// Of two managers, either may go: the other is a majority then.
 #[test]
+#[ignore = "needs root"]
 fn cluster_survives_forced_leave_of_manager() {
     for leader_goes in [false, true] {
         let (first, second) = pair();

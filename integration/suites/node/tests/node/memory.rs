@@ -64,6 +64,7 @@ fn await_output(node: &Node, command: &[&str], text: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leak_dies_before_a_larger_database_and_errors_name_the_cause() {
     let host = SmallHost::new("leak");
     let node = host.node(&["--memory-reserve", "256M"]);
@@ -85,6 +86,7 @@ fn leak_dies_before_a_larger_database_and_errors_name_the_cause() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn scores_follow_the_spec_and_an_operators_limit_stays() {
     let host = SmallHost::new("scores");
     fs::create_dir(host.dir.join("all")).unwrap();

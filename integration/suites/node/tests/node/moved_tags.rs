@@ -74,6 +74,7 @@ impl Rig {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn up_keeps_its_image_until_a_pull_changes_its_platform() {
     let mut rig = Rig::start();
     rig.push("1", "a");
@@ -115,6 +116,7 @@ fn up_keeps_its_image_until_a_pull_changes_its_platform() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn data_keeps_its_image_after_down_and_stack_deploy_follows_the_tag() {
     let rig = Rig::start();
     for mount in ["data:/data", "./pgdata:/data"] {

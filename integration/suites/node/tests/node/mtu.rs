@@ -7,6 +7,7 @@ const SERVER: [&str; 3] = ["sh", "-c", "seq 50000 > /big; exec httpd -f -h /"];
 const SMALL: &str = "--opt com.docker.network.driver.mtu=1000";
 
 #[test]
+#[ignore = "needs root"]
 fn containers_run_on_a_small_mtu_and_others_keep_ipv6() {
     let node = Node::start();
     for line in

@@ -7,6 +7,7 @@ use node_test::{Node, until};
 const SLEEP: [&str; 2] = ["sleep", "100000"];
 
 #[test]
+#[ignore = "needs root"]
 fn files_names_and_variables_are_there() {
     let node = Node::ready();
     let shared = node.dir().join("shared");
@@ -49,6 +50,7 @@ fn files_names_and_variables_are_there() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rights_and_limits_are_set() {
     let node = Node::ready();
     let flags = [
@@ -76,6 +78,7 @@ fn rights_and_limits_are_set() {
 
 /// An init process is the host's; without one the task says what to install.
 #[test]
+#[ignore = "needs root"]
 fn init_runs_as_pid_1_or_is_reported_missing() {
     let node = Node::ready();
     node.serve("web", &["--init", "--restart-condition", "none"], &SLEEP);
@@ -116,6 +119,7 @@ fn ports(node: &Node, service: &str) -> Vec<(u16, u16)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ports_of_the_host_lead_to_the_task() {
     let node = Node::ready();
     let fixed = ["--publish", "mode=host,target=8080,published=18080"];
@@ -148,6 +152,7 @@ fn ports_of_the_host_lead_to_the_task() {
 
 /// A task that ended is kept for its history, its ports are not.
 #[test]
+#[ignore = "needs root"]
 fn a_fixed_port_passes_to_the_task_that_follows() {
     let node = Node::ready();
     node.serve("web", &["--publish", "mode=host,target=8080,published=18080"], &SERVER);

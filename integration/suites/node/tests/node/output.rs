@@ -16,6 +16,7 @@ fn logs(node: &Node, flags: &[&str]) -> node_test::Ran {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logs_are_labelled_cut_and_followed() {
     let node = Node::ready();
     node.serve("web", &["--replicas", "2"], &SPEAKER);
@@ -65,6 +66,7 @@ fn logs_are_labelled_cut_and_followed() {
 
 /// The daemon is not what takes the lines.
 #[test]
+#[ignore = "needs root"]
 fn logs_written_during_daemon_downtime_are_retained() {
     let node = Node::ready();
     node.serve(
@@ -89,6 +91,7 @@ fn logs_written_during_daemon_downtime_are_retained() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_end_with_their_code() {
     let node = Node::ready();
     node.serve("web", &["--user", "nobody"], &["sleep", "100000"]);
@@ -139,6 +142,7 @@ fn commands_end_with_their_code() {
 
 /// `script` gives the command the terminal that a user has.
 #[test]
+#[ignore = "needs root"]
 fn a_command_has_a_terminal() {
     let node = Node::ready();
     node.serve("web", &[], &["sleep", "100000"]);

@@ -80,6 +80,7 @@ fn one_each<'a>(manager: &Node, nodes: &[&'a Node; 3]) -> Vec<(&'a Node, Row)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_find_their_configs_and_secrets_whatever_is_killed() {
     let (nodes, _switch) = strangers();
     let [manager, worker, other] = &nodes;

@@ -65,6 +65,7 @@ impl Terminal {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dry_run_neither_creates_a_swarm_nor_builds() {
     let node = Node::start();
     fs::write(node.dir().join("compose.yaml"), "name: s\nservices: {web: {build: .}}").unwrap();
@@ -83,6 +84,7 @@ fn dry_run_neither_creates_a_swarm_nor_builds() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn plan_names_variables_and_up_changes_only_the_named_service() {
     let node = Node::ready();
     write(&node, "old1", "old1", "data");
@@ -110,6 +112,7 @@ fn plan_names_variables_and_up_changes_only_the_named_service() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn terminal_asks_before_data_is_harmed_and_again_after_another_change() {
     let node = Node::ready();
     write(&node, "1", "1", "data");
@@ -139,6 +142,7 @@ fn terminal_asks_before_data_is_harmed_and_again_after_another_change() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn loss_needs_yes_without_a_terminal() {
     let node = Node::ready();
     let write = |keys: &str, labels: &str| {

@@ -7,6 +7,7 @@ use node_test::{Node, receive_request, until};
 use serde_json::Value;
 
 #[test]
+#[ignore = "needs root"]
 fn doctor_lists_broken_services_and_a_test_reaches_the_webhook() {
     let node = Node::ready();
     node.serve("crash", &[], &["sh", "-c", "exit 3"]);

@@ -22,6 +22,7 @@ fn refused(ran: &Ran, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_a_daemon_its_socket_is_named() {
     let node = Node::start();
     let _ = node.stop_daemon();
@@ -33,6 +34,7 @@ fn without_a_daemon_its_socket_is_named() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_a_cluster_init_is_named() {
     let node = Node::start();
 
@@ -44,6 +46,7 @@ fn without_a_cluster_init_is_named() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn broken_pipe_is_not_an_error() {
     let node = Node::start();
     let (reader, writer) = std::io::pipe().unwrap();
@@ -57,6 +60,7 @@ fn broken_pipe_is_not_an_error() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn version_works_with_and_without_daemon() {
     let node = Node::start();
 
@@ -77,6 +81,7 @@ fn version_works_with_and_without_daemon() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_node_founds_one_cluster_only() {
     let node = Node::founded();
     let before = node.swarm(&["node", "ls", "-q"]);
@@ -92,6 +97,7 @@ fn a_node_founds_one_cluster_only() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_services_are_rejected_with_reason() {
     let node = Node::founded();
     let create = |arguments: &[&str]| {
@@ -112,6 +118,7 @@ fn invalid_services_are_rejected_with_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unknown_services_are_named_and_the_known_ones_served() {
     let node = Node::founded();
     let line = ["service", "create", "--replicas", "0", "--network", "host", "--name", "web"];
@@ -127,6 +134,7 @@ fn unknown_services_are_named_and_the_known_ones_served() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_command_line_prints_usage() {
     let node = Node::start();
 
@@ -144,6 +152,7 @@ fn invalid_command_line_prints_usage() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_templates_are_rejected_before_scheduling() {
     let node = Node::founded();
     let line = ["service", "create", "--detach", "--replicas", "0", "--name", "web"];
@@ -157,6 +166,7 @@ fn invalid_templates_are_rejected_before_scheduling() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_that_does_not_run_is_named_with_its_state_and_reason() {
     let node = Node::founded();
     let line = ["service", "create", "--detach", "--name", "web"];
@@ -185,6 +195,7 @@ fn a_task_that_does_not_run_is_named_with_its_state_and_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unknown_field_error_lists_valid_fields() {
     let node = Node::founded();
     for command in [
@@ -199,6 +210,7 @@ fn unknown_field_error_lists_valid_fields() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn task_reports_missing_image() {
     let node = Node::founded();
     let dir = node.dir().join("registry");
@@ -226,6 +238,7 @@ fn task_reports_missing_image() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn damaged_archives_are_refused_and_leave_nothing() {
     let node = Node::start();
     let archive = node.archive(testbed::Format::DockerArchive);
@@ -245,6 +258,7 @@ fn damaged_archives_are_refused_and_leave_nothing() {
 
 /// Other clients can send fields that the command line has no flag for.
 #[test]
+#[ignore = "needs root"]
 fn unsupported_features_are_rejected_by_name() {
     let node = Node::founded();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

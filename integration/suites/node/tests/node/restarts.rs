@@ -25,6 +25,7 @@ fn ended(rows: &[Row], count: usize) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_killed_container_is_replaced_in_its_slot() {
     let node = Node::ready();
     create(&node, &["--replicas", "2"], "exec sleep 100000");
@@ -45,6 +46,7 @@ fn a_killed_container_is_replaced_in_its_slot() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nothing_is_replaced_with_condition_none() {
     let node = Node::ready();
     create(&node, &["--restart-condition", "none"], "exit 3");
@@ -58,6 +60,7 @@ fn nothing_is_replaced_with_condition_none() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_failures_are_replaced_with_condition_on_failure() {
     let node = Node::ready();
     let twice = ["--restart-condition", "on-failure", "--restart-max-attempts", "2"];
@@ -79,6 +82,7 @@ fn only_failures_are_replaced_with_condition_on_failure() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn attempts_are_limited() {
     let node = Node::ready();
     create(&node, &["--restart-max-attempts", "3"], "exit 0");

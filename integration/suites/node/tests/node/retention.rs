@@ -36,6 +36,7 @@ fn stored_logs(node: &Node) -> usize {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn crash_loop_keeps_its_first_crash_and_the_logs_of_others() {
     let node = Node::ready_with(&["--log-retention-size", "400k"]);
     let _ = swarm(&node, "update --task-history-limit 1").ok();
@@ -62,6 +63,7 @@ fn crash_loop_keeps_its_first_crash_and_the_logs_of_others() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn advice_of_a_rollback_shows_the_log_of_the_removed_service() {
     let node = Node::ready();
     let in_project = |arguments: &[&str]| {
@@ -86,6 +88,7 @@ fn advice_of_a_rollback_shows_the_log_of_the_removed_service() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logs_end_after_a_week_and_with_the_cluster() {
     let node = Node::ready();
     node.set_clock(Duration::ZERO);
@@ -106,6 +109,7 @@ fn logs_end_after_a_week_and_with_the_cluster() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn filling_disk_takes_old_logs_before_new_lines() {
     let node = Node::ready();
     let logs = node.dir().join("state/logs");
@@ -133,6 +137,7 @@ impl Drop for Mounted<'_> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn usage_of_a_service_survives_its_tasks_and_the_daemon() {
     let node = Node::ready();
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -175,6 +175,7 @@ const DEMOTED: [Trace; 5] = [
 ];
 
 #[test]
+#[ignore = "needs root"]
 fn node_killed_during_role_change_restarts_with_new_role() {
     let cluster = Cluster::up();
     for (promoted, demoted) in PROMOTED.into_iter().zip(DEMOTED.into_iter().cycle()) {
@@ -213,6 +214,7 @@ fn node_killed_during_role_change_restarts_with_new_role() {
 
 /// The others look for it where it was until it tells them.
 #[test]
+#[ignore = "needs root"]
 fn a_follower_is_found_at_the_address_that_its_host_has() {
     let ([first, second, third], _switch) = managers();
     third.kill_daemon();
@@ -252,6 +254,7 @@ fn remove(via: &Node, id: &str) {
 
 /// It comes back with the store of a manager.
 #[test]
+#[ignore = "needs root"]
 fn a_manager_that_was_removed_while_it_was_down_just_leaves() {
     let ([first, _second, third], _switch) = managers();
     let gone = id(&third);
@@ -267,6 +270,7 @@ fn a_manager_that_was_removed_while_it_was_down_just_leaves() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn manager_leaving_without_demotion_prints_next_steps() {
     let ([first, second, third], _switch) = managers();
     let gone = id(&first);
@@ -298,6 +302,7 @@ fn manager_leaving_without_demotion_prints_next_steps() {
 
 /// As after a power cut of the whole site.
 #[test]
+#[ignore = "needs root"]
 fn a_manager_without_a_store_is_a_worker_until_the_others_are_back() {
     let ([first, second, third], _switch) = managers();
     [&first, &second, &third].into_iter().for_each(Node::kill_daemon);
@@ -347,6 +352,7 @@ fn demoted_before_it_has_a_store(first: &Node, node: &Node) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn manager_waits_for_unlock_key_of_its_own_store() {
     let ([first, _second, third], _switch) = managers();
     let _ = first.swarm(&["update", "--autolock"]).ok();

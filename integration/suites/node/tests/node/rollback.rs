@@ -19,6 +19,7 @@ fn update_state(node: &Node) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_rollback_brings_the_spec_before_back_and_again_forth() {
     let node = Node::ready();
     let line = ["service", "create", "-d", "--name", "web", "--network", "host", "--env", "A=1"];

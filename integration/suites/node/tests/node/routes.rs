@@ -5,6 +5,7 @@ use node_test::{Node, until};
 use testbed::busybox;
 
 #[test]
+#[ignore = "needs root"]
 fn image_gives_the_port_of_a_route_and_an_update_to_several_ports_fails() {
     let node = Node::ready();
     for (name, ports) in [("web:1", &["8080/tcp", "53/udp"]), ("web:2", &["80/tcp", "81/tcp"])] {
@@ -41,6 +42,7 @@ fn explains(node: &Node, service: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn routed_task_runs_once_a_sidecar_opens_its_port_also_after_a_restart_of_the_daemon() {
     let node = Node::ready();
     let route = ["--label", "swarm.https=web.internal", "--label", "swarm.https.port=80"];
@@ -57,6 +59,7 @@ fn routed_task_runs_once_a_sidecar_opens_its_port_also_after_a_restart_of_the_da
 }
 
 #[test]
+#[ignore = "needs root"]
 fn release_whose_routed_port_stays_closed_fails_and_keeps_the_old_task() {
     let node = Node::ready();
     let _ = node.swarm(&["update", "--proxy-constraint", "node.role==worker"]).ok();
@@ -89,6 +92,7 @@ fn release_whose_routed_port_stays_closed_fails_and_keeps_the_old_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn health_check_of_the_image_replaces_the_port_probe_and_the_monitor_period() {
     let node = Node::ready();
     let healthcheck = ["CMD", "true"].map(String::from).into();

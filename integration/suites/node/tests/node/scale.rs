@@ -6,6 +6,7 @@ use node_test::{Node, until};
 const SLEEPER: [&str; 5] = ["--stop-grace-period", "1s", "busybox:test", "sleep", "100000"];
 
 #[test]
+#[ignore = "needs root"]
 fn scaling_down_removes_the_highest_slots_and_scaling_up_fills_them() {
     let node = Node::ready();
     let line = ["service", "create", "-d", "--name", "web", "--replicas", "5", "--network", "host"];
@@ -28,6 +29,7 @@ fn scaling_down_removes_the_highest_slots_and_scaling_up_fills_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn several_services_are_scaled_by_one_line() {
     let node = Node::ready();
     for name in ["a", "b"] {

@@ -44,6 +44,7 @@ fn runs(rows: &[Row]) -> Vec<&Row> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_global_service_has_a_task_per_node() {
     let node = Node::ready();
     node.serve("agent", &["--mode", "global"], &POLITE);
@@ -61,6 +62,7 @@ fn a_global_service_has_a_task_per_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_update_replaces_tasks_and_a_rollback_brings_them_back() {
     let node = Node::ready();
     let flags = ["--replicas", "3", "--env", "A=1", "--update-monitor", "100ms"];
@@ -99,6 +101,7 @@ fn an_update_replaces_tasks_and_a_rollback_brings_them_back() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_image_is_updated_and_the_command_waits_for_it() {
     let node = Node::ready();
     node.load(&testbed::busybox(
@@ -127,6 +130,7 @@ fn an_image_is_updated_and_the_command_waits_for_it() {
 
 /// The old task stays until the new one is healthy.
 #[test]
+#[ignore = "needs root"]
 fn a_start_first_update_waits_for_health() {
     let node = Node::ready();
     let shared = node.dir().join("shared");
@@ -153,6 +157,7 @@ fn a_start_first_update_waits_for_health() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_failing_update_pauses_or_rolls_back() {
     let node = Node::ready();
     node.serve(
@@ -205,6 +210,7 @@ fn a_failing_update_pauses_or_rolls_back() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_drained_node_gives_up_its_tasks_and_gets_them_back() {
     let node = Node::ready();
     node.serve("web", &["--replicas", "2"], &POLITE);
@@ -245,6 +251,7 @@ fn a_drained_node_gives_up_its_tasks_and_gets_them_back() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_waits_for_a_node_with_its_label() {
     let node = Node::ready();
     node.serve(
@@ -266,6 +273,7 @@ fn a_task_waits_for_a_node_with_its_label() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn events_report_changes() {
     let node = Node::ready();
     let all = Stream::start(node.command(&["events"]));
@@ -294,6 +302,7 @@ fn events_report_changes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn inspect_pretty_prints_service() {
     let node = Node::ready();
     let flags =

@@ -6,6 +6,7 @@ mod long {
     use node_test::{Netns, Node, until};
 
     #[test]
+    #[ignore = "needs root"]
     fn sidecar_has_no_way_out_after_its_primary_died_without_the_daemon() {
         let node = Node::ready();
         for options in ["--name vpn", "--name app --network-mode service:vpn"] {

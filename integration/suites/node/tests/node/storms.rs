@@ -18,6 +18,7 @@ const ROUNDS: usize = 4;
 const ACKNOWLEDGED: [usize; ROUNDS] = [1, 37, 150, 400];
 
 #[test]
+#[ignore = "needs root"]
 fn acknowledged_writes_survive_kill() {
     let node = Node::founded();
     let mut acknowledged = BTreeMap::new();

@@ -8,6 +8,7 @@ use testbed::Format;
 const ID: usize = 25;
 
 #[test]
+#[ignore = "needs root"]
 fn node_and_service_lifecycle_end_to_end() {
     let node = Node::start();
     assert!(node.swarm(&["info"]).ok().contains("Swarm: inactive"));
@@ -99,6 +100,7 @@ fn create_and_show(node: &Node) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn programs_read_ids_and_json() {
     let node = Node::ready();
     let line = ["service", "create", "-q", "--name", "web", "--network", "host"];
@@ -132,6 +134,7 @@ fn programs_read_ids_and_json() {
 
 /// Reads that may be old need no leader and say how old they are.
 #[test]
+#[ignore = "needs root"]
 fn stale_reads_report_their_age() {
     let node = Node::founded();
     node.serve("web", &["--constraint", "node.role==worker"], &[]);

@@ -7,6 +7,7 @@ use node_test::{Node, until};
 const SERVER: [&str; 2] = ["httpd", "-f"];
 
 #[test]
+#[ignore = "needs root"]
 fn retried_error_shows_in_the_task_until_the_step_succeeds() {
     let node = Node::ready();
     // The task's lease cannot be written.
@@ -26,6 +27,7 @@ fn retried_error_shows_in_the_task_until_the_step_succeeds() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn daemon_starts_despite_broken_links_and_records_of_containers() {
     let node = Node::ready();
     node.serve("broken", &[], &SERVER);

@@ -86,6 +86,7 @@ fn sh(task: &str, script: &str) -> v1::ExecStart {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_command_runs_beside_a_task() {
     let (node, task) = node();
 
@@ -115,6 +116,7 @@ async fn a_command_runs_beside_a_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn abandoned_exec_keeps_running_and_is_cleaned_up() {
     let (node, task) = node();
     // More output than pipes hold, and that with nobody left to read it.
@@ -142,6 +144,7 @@ async fn abandoned_exec_keeps_running_and_is_cleaned_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_cancelled_call_ends_its_command() {
     let (node, task) = node();
     let start = sh(&task, "echo begun; exec sleep 4801");
@@ -158,6 +161,7 @@ async fn a_cancelled_call_ends_its_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn invalid_requests_return_errors() {
     let (node, task) = node();
     let code = async |start| match Command::start(&node, start).await {

@@ -9,6 +9,7 @@ use testbed::Format;
 const BYTES: usize = 4_000_000;
 
 #[test]
+#[ignore = "needs root"]
 fn containers_download_megabytes_over_a_small_link() {
     let node = Node::start();
     let outside = Netns::new();

@@ -105,6 +105,7 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn users_work_from_other_machines() {
     let ([first, second, third], _switch) = crate::roles::managers();
     let ann = Laptop::of_user(&first, second.netns(), "ann --role admin");

@@ -36,6 +36,7 @@ fn change_version(node: &Node, level: Option<u32>, other: &Node, step: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn managers_are_upgraded_one_by_one_and_back_until_all_are_new() {
     let nodes: [Node; 3] = std::array::from_fn(|_| {
         let node = Node::start_with(&["--listen-addr", "0.0.0.0:2377"]);
@@ -81,6 +82,7 @@ fn managers_are_upgraded_one_by_one_and_back_until_all_are_new() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn task_with_a_newer_field_waits_for_the_upgrade_of_its_worker() {
     let (manager, worker, _) = joined();
     let restart = |level| {
@@ -112,6 +114,7 @@ struct NewerRequest {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn newer_client_is_refused_only_if_it_sets_an_unknown_field() {
     let node = Node::founded();
     let runtime = tokio::runtime::Runtime::new().unwrap();

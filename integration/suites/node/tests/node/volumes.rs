@@ -3,6 +3,7 @@
 use node_test::{Node, until};
 
 #[test]
+#[ignore = "needs root"]
 fn a_volume_is_made_found_and_removed() {
     let node = Node::start();
     let line = ["volume", "create", "--label", "tier=back", "data"];
@@ -33,6 +34,7 @@ fn a_volume_is_made_found_and_removed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn prune_removes_unused_volumes_after_confirmation() {
     let node = Node::ready();
     let line = ["service", "create", "-d", "--name", "web", "--network", "host"];
@@ -62,6 +64,7 @@ fn prune_removes_unused_volumes_after_confirmation() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_volume_is_rejected_without_leftovers() {
     let node = Node::start();
 
@@ -80,6 +83,7 @@ fn invalid_volume_is_rejected_without_leftovers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_volume_keeps_its_files_and_stays_while_a_service_has_it() {
     let node = Node::ready();
     let line = ["service", "create", "-d", "--name", "web", "--network", "host"];
@@ -104,6 +108,7 @@ fn a_volume_keeps_its_files_and_stays_while_a_service_has_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_succeed_while_exports_freeze_their_container() {
     let node = Node::ready();
     let mount = ["--network", "host", "--mount", "type=volume,source=data,target=/data"];

@@ -68,6 +68,7 @@ pub(crate) fn serve(manager: &Node, replicas: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn join_finds_the_moved_manager_and_keeps_node_and_tasks() {
     let (manager, worker, id) = joined();
     let _ = manager.swarm(&["node", "update", "--availability", "pause", "self"]).ok();
@@ -115,6 +116,7 @@ fn join_finds_the_moved_manager_and_keeps_node_and_tasks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_worker_joins_by_the_command_that_init_prints() {
     let (manager, worker) = strangers();
 
@@ -144,6 +146,7 @@ fn a_worker_joins_by_the_command_that_init_prints() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_worker_takes_tasks_and_keeps_them_over_restarts_of_both_daemons() {
     let (manager, worker, id) = joined();
 
@@ -163,6 +166,7 @@ fn a_worker_takes_tasks_and_keeps_them_over_restarts_of_both_daemons() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_worker_is_drained_leaves_is_removed_and_joins_anew() {
     let (manager, worker, id) = joined();
     serve(&manager, "2");
@@ -194,6 +198,7 @@ fn a_worker_is_drained_leaves_is_removed_and_joins_anew() {
 
 /// Others take the places of its tasks at once: they must not run on here.
 #[test]
+#[ignore = "needs root"]
 fn worker_removed_while_connected_stops_its_tasks() {
     let (manager, worker, id) = joined();
     serve(&manager, "4");

@@ -30,6 +30,7 @@ fn deploy(node: &Node, services: &str, line: &str) -> Ran {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn renamed_service_needs_prune_and_never_overlaps_its_predecessor() {
     let node = node();
     for (stack, mount) in [("a", "data:/data"), ("b", "./folder:/data")] {
@@ -54,6 +55,7 @@ fn renamed_service_needs_prune_and_never_overlaps_its_predecessor() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn replicas_and_second_projects_need_a_declaration() {
     let node = node();
     fs::write(node.dir().join("fixed.yaml"), "volumes: {data: {name: fixed}}").unwrap();
@@ -81,6 +83,7 @@ fn replicas_and_second_projects_need_a_declaration() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn up_refuses_a_mistyped_external_volume_and_finds_one_from_before_the_cluster() {
     let node = node();
     let up = |name: &str| {
@@ -100,6 +103,7 @@ fn up_refuses_a_mistyped_external_volume_and_finds_one_from_before_the_cluster()
 }
 
 #[test]
+#[ignore = "needs root"]
 fn run_like_refuses_the_command_of_a_running_writer() {
     let node = node();
     let reader = format!(
@@ -129,6 +133,7 @@ fn run_like_refuses_the_command_of_a_running_writer() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn volume_rm_names_the_ended_task_that_holds_the_volume() {
     let node = node();
     for mount in ["data:/data", "./folder:/data"] {
@@ -141,6 +146,7 @@ fn volume_rm_names_the_ended_task_that_holds_the_volume() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn plain_container_on_a_volume_in_use_gets_a_warning_and_is_listed() {
     let node = node();
     let _ = deploy(&node, &server("db", "data:/data"), "up -p s").ok();
@@ -158,6 +164,7 @@ fn plain_container_on_a_volume_in_use_gets_a_warning_and_is_listed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn renamed_service_goes_on_with_its_anonymous_volume_by_the_advised_name() {
     let node = node();
     let _ = deploy(&node, &server("db", "/data"), "up -p s").ok();

@@ -55,6 +55,7 @@ fn fill_cache(name: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn node_without_the_image_says_what_to_load() {
     const IMAGE: &str = "127.0.0.1:1/builder:1";
     let rig = Rig::on(Node::ready_with(&["--builder-image", IMAGE]));
@@ -74,6 +75,7 @@ fn node_without_the_image_says_what_to_load() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn lists_and_cleanups_leave_the_builder_alone() {
     let rig = Rig::start(&[]);
     rig.project(&fill_cache("kept"));
@@ -95,6 +97,7 @@ fn lists_and_cleanups_leave_the_builder_alone() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn builder_stops_only_when_idle_and_keeps_its_cache() {
     let rig = Rig::start(&["--builder-idle-timeout", "2s"]);
     rig.project("RUN sleep 6; cat /proc/sys/kernel/random/uuid >/out");
@@ -132,11 +135,13 @@ fn leaves_nothing(interrupt: impl Fn(&Node, Stream)) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn killed_client_leaves_no_process_and_no_image() {
     leaves_nothing(|_, client| drop(client));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn killed_builder_leaves_no_process_and_no_image() {
     leaves_nothing(|node, client| {
         processes(node, "buildkitd").into_iter().for_each(Process::kill);
@@ -145,6 +150,7 @@ fn killed_builder_leaves_no_process_and_no_image() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn killed_daemon_leaves_no_process_and_no_image() {
     leaves_nothing(|node, client| {
         node.kill_daemon();
@@ -158,6 +164,7 @@ fn killed_daemon_leaves_no_process_and_no_image() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cache_of_a_stopped_builder_is_counted_and_pruned() {
     let rig = Rig::start(&["--builder-idle-timeout", "2s"]);
     rig.project(&format!("{}\nRUN echo built >/out", fill_cache("filler")));
@@ -177,6 +184,7 @@ fn cache_of_a_stopped_builder_is_counted_and_pruned() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cache_shrinks_to_its_limit() {
     let rig = Rig::start(&["--build-cache-limit", "40m", "--builder-idle-timeout", "5s"]);
 
@@ -193,6 +201,7 @@ fn cache_shrinks_to_its_limit() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn archive_of_a_context_writes_nothing_outside_it() {
     let rig = Rig::start(&[]);
     let outside = rig.dir.path().to_str().unwrap();

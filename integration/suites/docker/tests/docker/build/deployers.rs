@@ -100,6 +100,7 @@ impl<'a> Deployer<'a> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn deployer_without_the_grant_builds_with_her_own_docker() {
     let rig = manager();
     let shop = Deployer::new(&rig, "shop", &[]);
@@ -118,6 +119,7 @@ fn deployer_without_the_grant_builds_with_her_own_docker() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_starts_from_the_present_files_of_its_base_service() {
     let rig = manager();
     let [granted, local] =
@@ -149,6 +151,7 @@ fn service_starts_from_the_present_files_of_its_base_service() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn grant_gives_no_tag_no_other_stack_and_no_route_of_docker() {
     let rig = manager();
     let shop = Deployer::new(&rig, "shop", &["--build"]);
@@ -176,6 +179,7 @@ fn grant_gives_no_tag_no_other_stack_and_no_route_of_docker() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn build_of_a_deployer_has_no_host_access() {
     let rig = manager();
     let shop = Deployer::new(&rig, "shop", &["--build"]);
@@ -206,6 +210,7 @@ fn build_of_a_deployer_has_no_host_access() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn context_of_a_deployer_reaches_no_file_of_the_node_or_the_builder() {
     let rig = manager();
     let shop = Deployer::new(&rig, "shop", &["--build"]);
@@ -237,6 +242,7 @@ fn context_of_a_deployer_reaches_no_file_of_the_node_or_the_builder() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn stacks_share_no_cache_no_secret_and_no_image() {
     let rig = manager();
     let [blog, evil] = ["blog", "evil"].map(|stack| Deployer::new(&rig, stack, &["--build"]));
@@ -269,6 +275,7 @@ fn stacks_share_no_cache_no_secret_and_no_image() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn builder_and_cache_go_only_with_their_stack() {
     let rig = manager();
     let [blog, shop] = ["blog", "shop"].map(|stack| Deployer::new(&rig, stack, &["--build"]));
@@ -293,6 +300,7 @@ fn builder_and_cache_go_only_with_their_stack() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn build_that_fills_the_disk_fails_and_loses_only_its_own_cache() {
     let rig = manager();
     let disk = rig.node.dir().join("state/build");

@@ -49,6 +49,7 @@ RUN false
 ";
 
 #[test]
+#[ignore = "needs root"]
 fn up_serves_the_keys_of_build() {
     let rig = Rig::start(&[]);
     rig.write("compose.yaml", COMPOSE);
@@ -75,6 +76,7 @@ fn up_serves_the_keys_of_build() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn services_with_the_same_build_share_one() {
     let rig = Rig::start(&[]);
     rig.project("RUN cat /proc/sys/kernel/random/uuid | tee /out");
@@ -94,6 +96,7 @@ fn services_with_the_same_build_share_one() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn bad_dockerfile_is_shown_with_its_line_and_deploys_nothing() {
     let rig = Rig::start(&[]);
     rig.project("RUN true\nRUNN true");
@@ -106,6 +109,7 @@ fn bad_dockerfile_is_shown_with_its_line_and_deploys_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn build_pulls_a_private_base_with_the_login_of_its_client() {
     let rig = Rig::start(&[]);
     let netns = rig.node.netns();
@@ -141,6 +145,7 @@ fn build_pulls_a_private_base_with_the_login_of_its_client() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn all_nodes_get_the_images_that_up_builds() {
     let cluster = Cluster::up(1);
     cluster.load_image();
@@ -176,6 +181,7 @@ fn all_nodes_get_the_images_that_up_builds() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn edit_that_keeps_size_and_time_is_built() {
     let rig = Rig::start(&[]);
     rig.project("COPY input /out");
@@ -190,6 +196,7 @@ fn edit_that_keeps_size_and_time_is_built() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn builder_pulls_through_the_proxy_of_the_daemon() {
     let rig = Rig::start(&[]);
     rig.node.restart_daemon_with(&[("HTTPS_PROXY", "http://127.0.0.1:9")]);
@@ -199,6 +206,7 @@ fn builder_pulls_through_the_proxy_of_the_daemon() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_of_another_platform_is_refused_before_its_build() {
     let rig = Rig::on(node_test::Node::ready());
     rig.project("");

@@ -22,6 +22,7 @@ use rig::{Operation, Rig};
 
 /// Set by `SWARM_VOLUME_SEED` and `SWARM_VOLUME_CUTS`.
 #[test]
+#[ignore = "needs root"]
 fn databases_and_their_copies_survive_random_cuts() {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() % 1_000_000;
     let seed = setting("SWARM_VOLUME_SEED").unwrap_or_else(now);

@@ -125,6 +125,7 @@ fn until_empty(cgroup: &Path) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn lease_holds_while_the_daemon_is_dead_or_hangs() {
     let rig = Rig::new();
     let home = rig.protected();
@@ -161,6 +162,7 @@ fn lease_holds_while_the_daemon_is_dead_or_hangs() {
 
 /// `SWARM_FAILOVER_ROUNDS` sets the number of rounds.
 #[test]
+#[ignore = "needs root"]
 fn volume_fails_over_after_each_loss_of_its_host() {
     let rounds = std::env::var("SWARM_FAILOVER_ROUNDS").map_or(3, |it| it.parse().unwrap());
     let rig = Rig::new();
@@ -185,6 +187,7 @@ fn volume_fails_over_after_each_loss_of_its_host() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn task_outlives_a_restart_of_its_daemon_and_returns_with_the_quorum() {
     let rig = Rig::new();
     let home = rig.protected();

@@ -30,6 +30,7 @@ impl Rig {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     let rig = Rig::new();
     // A single check that fails during a freeze would replace the task.

@@ -9,6 +9,7 @@ use node_test::Ran;
 use super::{Rig, other_worker};
 
 #[test]
+#[ignore = "needs root"]
 fn move_takes_the_group_along_and_a_failed_move_changes_nothing() {
     let rig = Rig::new();
     let _ = rig.create_database().ok();

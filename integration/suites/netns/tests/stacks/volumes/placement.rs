@@ -8,6 +8,7 @@ use node_test::until;
 use super::{NODES, Rig, other_worker};
 
 #[test]
+#[ignore = "needs root"]
 fn every_replacement_finds_the_data_and_waits_for_the_old_writer() {
     let rig = Rig::new();
     let created = rig.create_database();
@@ -66,6 +67,7 @@ fn every_replacement_finds_the_data_and_waits_for_the_old_writer() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn task_starts_on_no_older_copy_and_nothing_deletes_its_data() {
     let rig = Rig::new();
     let _ = rig.create_database().ok();
@@ -142,6 +144,7 @@ fn task_starts_on_no_older_copy_and_nothing_deletes_its_data() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn up_keeps_named_anonymous_and_image_volumes_and_stack_deploy_warns() {
     let rig = Rig::new();
     let write = |tag: u8| {
@@ -197,6 +200,7 @@ volumes: {{shared: {{}}}}"
 }
 
 #[test]
+#[ignore = "needs root"]
 fn disconnected_node_stops_a_task_on_shared_storage_before_it_is_replaced() {
     let rig = Rig::new();
     let _ = rig.create_database().ok();

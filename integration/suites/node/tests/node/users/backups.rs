@@ -21,6 +21,7 @@ fn succeeds(ran: &Ran) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn snapshots_and_copies_of_a_removed_volume_stay_with_its_stack() {
     let node = Node::start();
     let netns = Netns::new();

@@ -23,6 +23,7 @@ volumes: {s_data: {external: true}}";
 const LABEL: &str = "--label com.docker.stack.namespace=s";
 
 #[test]
+#[ignore = "needs root"]
 fn objects_made_by_hand_outlive_their_stack() {
     let node = Node::start();
     let netns = Netns::new();

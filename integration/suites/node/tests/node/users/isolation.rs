@@ -11,6 +11,7 @@ use super::{Laptop, words};
 const CREATE: &str = "service create -d --network none";
 
 #[test]
+#[ignore = "needs root"]
 fn deployer_stays_in_its_stack() {
     let ([manager, second, _third], _switch) = crate::roles::managers();
     manager.load(&testbed::busybox("busybox:test", &Config::default(), Layers::Plain));

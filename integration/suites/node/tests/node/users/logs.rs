@@ -8,6 +8,7 @@ use testkit::wanted;
 use super::{Laptop, words};
 
 #[test]
+#[ignore = "needs root"]
 fn rights_follow_the_stack_that_is_stored_with_the_log() {
     let ([first, second, third], _switch) = crate::roles::managers();
     let _ = third.swarm(&["image", "load", "-i", &third.archive(Format::Oci)]).ok();

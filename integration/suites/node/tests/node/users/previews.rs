@@ -16,6 +16,7 @@ const BUILT: &str = "services:
   agent: {build: ., privileged: true}";
 
 #[test]
+#[ignore = "needs root"]
 fn pattern_grants_preview_stacks_with_one_quota() {
     let node = Node::start();
     let netns = Netns::new();
