@@ -57,7 +57,7 @@ pub(crate) async fn write(
     write_from(link, upload, 0, source).await
 }
 
-/// As [`write`], if containerd has the bytes before `offset` already.
+/// As [`write()`], if containerd has the bytes before `offset` already.
 async fn write_from(
     link: &Link,
     upload: Upload<'_>,

@@ -1,6 +1,6 @@
 //! `/etc/hosts`, `/etc/resolv.conf` and `/etc/hostname` of a container, as Docker writes them.
 //!
-//! The texts are pure functions of the task and of the host's files. [`write`] puts them into the
+//! The texts are pure functions of the task and of the host's files. [`write()`] puts them into the
 //! directory of the container.
 
 use std::fs;
@@ -118,7 +118,7 @@ pub(super) fn write(dir: &Path, files: &[(&str, String)]) -> io::Result<Vec<File
     Ok(written)
 }
 
-/// As [`write`], but also updates existing files. They are rewritten in place, because a running container
+/// As [`write()`], but also updates existing files. They are rewritten in place, because a running container
 /// has them mounted.
 pub(super) fn renew(dir: &Path, files: &[(&str, String)]) -> io::Result<()> {
     if files.is_empty() {
@@ -134,7 +134,7 @@ pub(super) fn renew(dir: &Path, files: &[(&str, String)]) -> io::Result<()> {
     Ok(())
 }
 
-/// The files that [`write`] made in a directory, for a container that shares them.
+/// The files that [`write()`] made in a directory, for a container that shares them.
 pub(super) fn existing(dir: &Path) -> Vec<File> {
     let files = ["hosts", "resolv.conf", "hostname"];
     let files = files.map(|name| File { source: dir.join(name), target: format!("/etc/{name}") });

@@ -2,7 +2,7 @@
 //!
 //! One thread ([`writer`]) owns the files and serves requests in order. An append is
 //! acknowledged from the write-ahead log ([`wal`]), and goes to sled ([`sled_store`]) later. The
-//! [`manifest`] records the last index in sled, so that [`open`] detects lost entries. [`log_state`] has
+//! [`manifest`] records the last index in sled, so that [`open()`] detects lost entries. [`log_state`] has
 //! recent entries in memory.
 //!
 //! openraft does not wait for the sync of an append. So a member may send an entry, and apply one that

@@ -17,7 +17,7 @@ const EMPTY_FILES: [&str; 5] =
 const MTAB: &str = "etc/mtab";
 const MOUNTS: &str = "/proc/mounts";
 
-/// Whether [`write`] creates this absolute path of a container.
+/// Whether [`write()`] creates this absolute path of a container.
 pub(super) fn has(path: &Path) -> bool {
     let mut all = DIRECTORIES.iter().chain(&EMPTY_FILES).chain([&MTAB]);
     path.strip_prefix("/").is_ok_and(|path| all.any(|own| path == Path::new(own)))
@@ -38,7 +38,7 @@ pub(super) fn write(layers: &Layers) -> io::Result<()> {
     or_present(symlink(MOUNTS, upper.join(MTAB)))
 }
 
-/// The bytes that [`write`] has added to the upper directory of a container.
+/// The bytes that [`write()`] has added to the upper directory of a container.
 pub(super) fn bytes(upper: &Path) -> u64 {
     let is_written = upper.join(MTAB).read_link().is_ok_and(|it| it == Path::new(MOUNTS));
     if is_written { MOUNTS.len() as u64 } else { 0 }

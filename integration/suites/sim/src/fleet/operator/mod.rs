@@ -1,6 +1,6 @@
 //! A user who edits the compose file of a stack and runs commands, at random or by a script.
 //!
-//! Each action is a line of text, which a test prints when it fails. [`file`] has the edits, and
+//! Each action is a line of text, which a test prints when it fails. [`mod@file`] has the edits, and
 //! [`commands`] the requests. The user waits for the answer to a request, but not for its rollout.
 
 mod commands;
