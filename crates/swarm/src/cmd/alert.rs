@@ -1,12 +1,13 @@
 //! `swarm alert create|ls|rm|test`
 
 use anyhow::{bail, ensure};
+use clap::builder::TypedValueParser;
 use swarm_client::{Client, Consistency};
 use swarm_types::Timestamp;
 use swarm_types::object::alert::{Alert, AlertKind};
 use swarm_types::text::human_duration;
 
-use crate::flags::grammar;
+use crate::flags::choices::one_of;
 use crate::output::{List, ListKind, Printer, Row};
 use crate::view::ReadArgs;
 
@@ -35,7 +36,12 @@ pub(crate) enum Command {
         url_file: String,
         /// What to send: json (Slack, Mattermost, Discord), text (ntfy) or heartbeat [default: text if the
         /// host name contains "ntfy", otherwise json]
-        #[arg(long = "type", value_name = "TYPE", value_parser = kind)]
+        #[arg(
+            long = "type",
+            value_name = "TYPE",
+            value_parser = kind(),
+            hide_possible_values = true
+        )]
         kind: Option<AlertKind>,
         /// Send no warnings, as for a pager
         #[arg(long)]
@@ -120,7 +126,7 @@ fn row(alert: &Alert) -> Row {
     ])
 }
 
-fn kind(text: &str) -> Result<AlertKind, grammar::InvalidValue> {
+fn kind() -> impl TypedValueParser<Value = AlertKind> {
     let kinds = [AlertKind::Json, AlertKind::Text, AlertKind::Heartbeat];
-    grammar::word(text, &kinds.map(|it| (it.as_str(), it)))
+    one_of(&kinds.map(|it| (it.as_str(), it)))
 }

@@ -10,8 +10,8 @@ use swarm_types::spec::node::{Availability, NodeRole};
 
 use crate::cmd::join_token::Command;
 use crate::cmd::unlock_key;
+use crate::flags::choices;
 use crate::flags::cluster::ClusterFlags;
-use crate::flags::grammar;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
@@ -27,7 +27,8 @@ pub(crate) struct Init {
         long,
         default_value = "active",
         value_name = "AVAILABILITY",
-        value_parser = grammar::availability
+        value_parser = choices::availability(),
+        hide_possible_values = true
     )]
     availability: Availability,
     /// Require the unlock key after each restart of a manager

@@ -13,7 +13,7 @@ use swarm_types::defaults::PEER_PORT;
 use swarm_types::spec::node::Availability;
 use tokio::time::timeout;
 
-use crate::flags::grammar;
+use crate::flags::choices;
 use crate::output::Printer;
 use crate::terminal;
 
@@ -40,7 +40,8 @@ pub(crate) struct Join {
         long,
         default_value = "active",
         value_name = "AVAILABILITY",
-        value_parser = grammar::availability
+        value_parser = choices::availability(),
+        hide_possible_values = true
     )]
     availability: Availability,
     /// Address of any manager; the port is 2377 if none is given

@@ -8,7 +8,7 @@ use swarm_client::{Client, JoinToken};
 use swarm_types::Sensitive;
 use swarm_types::spec::node::NodeRole;
 
-use crate::flags::grammar;
+use crate::flags::choices;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct Token {
     #[arg(long)]
     rotate: bool,
     /// Role of the joining node: worker or manager
-    #[arg(value_name = "ROLE", value_parser = role)]
+    #[arg(value_name = "ROLE", value_parser = choices::node_role(), hide_possible_values = true)]
     role: NodeRole,
 }
 
@@ -55,8 +55,4 @@ impl fmt::Display for Command<'_> {
 /// The user asked to see the token.
 fn text(token: &Sensitive) -> &str {
     std::str::from_utf8(token.expose()).unwrap_or_default()
-}
-
-fn role(text: &str) -> Result<NodeRole, grammar::InvalidValue> {
-    grammar::word(text, &[("worker", NodeRole::Worker), ("manager", NodeRole::Manager)])
 }

@@ -29,7 +29,7 @@ use self::repository::{Source, describe};
 use super::backup::{Key, NO_TERMINAL, STREAM};
 use crate::cmd::all_done;
 use crate::cmd::join_token::Command;
-use crate::flags::grammar;
+use crate::flags::{choices, grammar};
 use crate::output::{Exit, Printer};
 
 const IN_A_SWARM: &str = "this node is already part of a swarm: restore on another host, or first run `swarm leave`, \
@@ -50,7 +50,8 @@ pub(crate) struct Restore {
         long,
         default_value = "active",
         value_name = "AVAILABILITY",
-        value_parser = grammar::availability
+        value_parser = choices::availability(),
+        hide_possible_values = true
     )]
     availability: Availability,
     /// Test the backup in an isolated swarm, which cannot affect the original

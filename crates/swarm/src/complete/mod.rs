@@ -1,6 +1,7 @@
 //! Completes command lines: the scripts of `swarm completion` call `swarm complete` for each TAB.
 //!
-//! clap completes commands and flags, [`values`] their values, and [`names`] the objects of the cluster.
+//! clap completes commands, flags and their possible values. [`values`] adds files and the cluster's
+//! objects, which [`names`] looks up.
 
 mod names;
 mod values;

@@ -1,15 +1,11 @@
-//! Which values an argument takes. The name of the value in the help decides.
+//! Which files or objects an argument takes. The name of the value in the help decides.
 
-use std::error::Error;
-use std::ffi::OsStr;
 use std::path::Path;
 
-use clap::{Arg, Command};
-use clap_complete::CompletionCandidate;
+use clap::{Arg, Command, ValueHint};
 use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, PathCompleter};
 
 use super::names::{Kind, names};
-use crate::options::Cli;
 
 /// Names of values, and the objects that they mean.
 const OBJECTS: [(&str, &[Kind]); 14] = [
@@ -58,8 +54,7 @@ fn with_values(arg: Arg, path: &[String], socket: &Path) -> Arg {
         let socket = socket.to_owned();
         return arg.add(ArgValueCandidates::new(move || names(kinds, &socket)));
     }
-    let line = refused_line(&arg, path);
-    arg.add(ArgValueCompleter::new(move |begun: &OsStr| words(&line, begun)))
+    arg.value_hint(ValueHint::Other)
 }
 
 /// Returns the objects whose names are values of the argument.
@@ -72,23 +67,4 @@ fn kinds(value: &str, path: &[String]) -> Option<&'static [Kind]> {
         _ => value,
     };
     OBJECTS.iter().find(|(name, _)| *name == value).map(|(_, kinds)| *kinds)
-}
-
-/// A command line with a value that the argument refuses.
-fn refused_line(arg: &Arg, path: &[String]) -> Vec<String> {
-    let value = match arg.get_long() {
-        Some(long) => format!("--{long}=?"),
-        None => "?".to_owned(),
-    };
-    [path, &[value]].concat()
-}
-
-/// Returns the values that an argument accepts. They come from the parser's error for an invalid value.
-fn words(refused: &[String], begun: &OsStr) -> Vec<CompletionCandidate> {
-    let Err(error) = Cli::whole().try_get_matches_from(refused) else { return Vec::new() };
-    let reason = error.source().map(ToString::to_string).unwrap_or_default();
-    let Some(words) = reason.strip_prefix("one of ") else { return Vec::new() };
-    let begun = begun.to_string_lossy();
-    let fitting = words.split(", ").filter(|word| word.starts_with(begun.as_ref()));
-    fitting.map(CompletionCandidate::new).collect()
 }

@@ -6,9 +6,11 @@
 //! - [`edit`]: flags that change the lists of an existing spec.
 //! - [`cluster`]: flags for the settings of the cluster.
 //! - [`grammar`]: the notation of values.
+//! - [`choices`]: values that are one of a few words.
 //!
 //! Files and variables are read first. The rest depends only on the flags and the spec.
 
+pub(crate) mod choices;
 pub(crate) mod cluster;
 pub(crate) mod edit;
 pub(crate) mod grammar;

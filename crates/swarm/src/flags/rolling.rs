@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use swarm_types::spec::service::{FailureAction, ServiceSpec, UpdateConfig, UpdateOrder};
 
-use super::grammar::{self, word};
+use super::choices::one_of;
+use super::grammar;
 
 #[derive(clap::Args, Clone, PartialEq, Debug, Default)]
 pub(crate) struct Rolling {
@@ -29,14 +30,19 @@ struct UpdateFlags {
     #[arg(long, value_name = "DURATION", value_parser = grammar::duration, allow_hyphen_values = true)]
     update_monitor: Option<Duration>,
     /// Action when an update fails: pause, continue, rollback [default: pause]
-    #[arg(long, value_name = "ACTION", value_parser = update_action)]
+    #[arg(
+        long,
+        value_name = "ACTION",
+        value_parser = one_of(&ACTIONS),
+        hide_possible_values = true
+    )]
     update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during an update, 0 to 1 [default: 0]
     #[arg(long, value_name = "RATIO", value_parser = grammar::ratio, allow_hyphen_values = true)]
     update_max_failure_ratio: Option<u32>,
     /// Whether to stop the old task or start the new one first: stop-first, start-first [default:
     /// stop-first; start-first with the label swarm.https and no writable mount]
-    #[arg(long, value_name = "ORDER", value_parser = order)]
+    #[arg(long, value_name = "ORDER", value_parser = one_of(&ORDERS), hide_possible_values = true)]
     update_order: Option<UpdateOrder>,
 }
 
@@ -52,14 +58,19 @@ struct RollbackFlags {
     #[arg(long, value_name = "DURATION", value_parser = grammar::duration, allow_hyphen_values = true)]
     rollback_monitor: Option<Duration>,
     /// Action when a roll-back fails: pause, continue [default: pause]
-    #[arg(long, value_name = "ACTION", value_parser = rollback_action)]
+    #[arg(
+        long,
+        value_name = "ACTION",
+        value_parser = one_of(&ROLLBACK_ACTIONS),
+        hide_possible_values = true
+    )]
     rollback_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during a roll-back, 0 to 1 [default: 0]
     #[arg(long, value_name = "RATIO", value_parser = grammar::ratio, allow_hyphen_values = true)]
     rollback_max_failure_ratio: Option<u32>,
     /// Whether to stop the old task or start the new one first: stop-first, start-first [default:
     /// stop-first]
-    #[arg(long, value_name = "ORDER", value_parser = order)]
+    #[arg(long, value_name = "ORDER", value_parser = one_of(&ORDERS), hide_possible_values = true)]
     rollback_order: Option<UpdateOrder>,
 }
 
@@ -153,15 +164,8 @@ const ACTIONS: [(&str, FailureAction); 3] = [
     ("rollback", FailureAction::Rollback),
 ];
 
-fn update_action(text: &str) -> Result<FailureAction, grammar::InvalidValue> {
-    word(text, &ACTIONS)
-}
-
 /// A roll-back cannot be rolled back.
-fn rollback_action(text: &str) -> Result<FailureAction, grammar::InvalidValue> {
-    word(text, &ACTIONS[..2])
-}
+const ROLLBACK_ACTIONS: [(&str, FailureAction); 2] = [ACTIONS[0], ACTIONS[1]];
 
-fn order(text: &str) -> Result<UpdateOrder, grammar::InvalidValue> {
-    word(text, &[("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)])
-}
+const ORDERS: [(&str, UpdateOrder); 2] =
+    [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];

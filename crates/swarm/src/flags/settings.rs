@@ -11,8 +11,9 @@ use swarm_types::spec::service::{EndpointMode, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::text::parse_cpus;
 
+use super::choices::one_of;
 use super::container;
-use super::grammar::{self, Words, word};
+use super::grammar::{self, Words};
 
 #[derive(clap::Args, Clone, PartialEq, Debug, Default)]
 pub(crate) struct Settings {
@@ -76,7 +77,12 @@ struct Process {
     #[arg(long, value_name = "MODE")]
     ipc: Option<String>,
     /// Isolation of Windows containers: default, process, hyperv
-    #[arg(long, value_name = "NAME", value_parser = isolation)]
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_parser = one_of(&ISOLATIONS),
+        hide_possible_values = true
+    )]
     isolation: Option<Isolation>,
     /// Credential spec of Windows containers (not supported yet)
     #[arg(long, value_name = "SPEC", value_parser = credential_spec)]
@@ -122,7 +128,12 @@ struct Resources {
 #[derive(clap::Args, Clone, PartialEq, Debug, Default)]
 struct Restart {
     /// When to replace a task that has ended: none, on-failure, any [default: any]
-    #[arg(long, value_name = "CONDITION", value_parser = condition)]
+    #[arg(
+        long,
+        value_name = "CONDITION",
+        value_parser = one_of(&CONDITIONS),
+        hide_possible_values = true
+    )]
     restart_condition: Option<RestartCondition>,
     /// Delay before the replacement starts [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = grammar::duration, allow_hyphen_values = true)]
@@ -167,7 +178,12 @@ struct PlacementFlags {
     replicas_max_per_node: Option<u64>,
     /// What the service's name resolves to: vip (one virtual address) or dnsrr (the addresses of
     /// its tasks)
-    #[arg(long, value_name = "MODE", value_parser = endpoint_mode)]
+    #[arg(
+        long,
+        value_name = "MODE",
+        value_parser = one_of(&ENDPOINT_MODES),
+        hide_possible_values = true
+    )]
     endpoint_mode: Option<EndpointMode>,
     /// Log driver: json-file, local, syslog, journald, gelf or none
     #[arg(long, value_name = "DRIVER")]
@@ -323,16 +339,11 @@ impl PlacementFlags {
     }
 }
 
-fn isolation(text: &str) -> Result<Isolation, grammar::InvalidValue> {
-    word(
-        text,
-        &[
-            ("default", Isolation::Default),
-            ("process", Isolation::Process),
-            ("hyperv", Isolation::HyperV),
-        ],
-    )
-}
+const ISOLATIONS: [(&str, Isolation); 3] = [
+    ("default", Isolation::Default),
+    ("process", Isolation::Process),
+    ("hyperv", Isolation::HyperV),
+];
 
 fn credential_spec(text: &str) -> Result<Credentials, String> {
     Ok(Credentials(match text.split_once("://") {
@@ -346,17 +357,11 @@ fn credential_spec(text: &str) -> Result<Credentials, String> {
     }))
 }
 
-fn condition(text: &str) -> Result<RestartCondition, grammar::InvalidValue> {
-    word(
-        text,
-        &[
-            ("none", RestartCondition::None),
-            ("on-failure", RestartCondition::OnFailure),
-            ("any", RestartCondition::Any),
-        ],
-    )
-}
+const CONDITIONS: [(&str, RestartCondition); 3] = [
+    ("none", RestartCondition::None),
+    ("on-failure", RestartCondition::OnFailure),
+    ("any", RestartCondition::Any),
+];
 
-fn endpoint_mode(text: &str) -> Result<EndpointMode, grammar::InvalidValue> {
-    word(text, &[("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::DnsRr)])
-}
+const ENDPOINT_MODES: [(&str, EndpointMode); 2] =
+    [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::DnsRr)];

@@ -10,13 +10,18 @@ use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 
 use super::{drain, move_volumes};
 use crate::cmd::edits;
-use crate::flags::grammar;
+use crate::flags::{choices, grammar};
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Update {
     /// Whether the node takes tasks: active, pause (no new tasks) or drain (no tasks at all)
-    #[arg(long, value_name = "AVAILABILITY", value_parser = grammar::availability)]
+    #[arg(
+        long,
+        value_name = "AVAILABILITY",
+        value_parser = choices::availability(),
+        hide_possible_values = true
+    )]
     availability: Option<Availability>,
     /// Move the node's volumes and their services to other nodes before the drain
     #[arg(long)]
@@ -28,7 +33,12 @@ pub(crate) struct Update {
     #[arg(long, short)]
     detach: bool,
     /// Role of the node: worker or manager
-    #[arg(long, value_name = "ROLE", value_parser = grammar::role)]
+    #[arg(
+        long,
+        value_name = "ROLE",
+        value_parser = choices::node_role(),
+        hide_possible_values = true
+    )]
     role: Option<NodeRole>,
     /// Label to add
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = grammar::label)]

@@ -10,6 +10,7 @@ use swarm_types::spec::mount::Mount;
 use swarm_types::text::grammar::{PortBinding, port_bindings, word};
 use swarm_types::text::parse_cpus;
 
+use crate::flags::choices::offering;
 use crate::flags::grammar;
 use crate::flags::lists::environment;
 
@@ -57,7 +58,12 @@ pub(super) struct ContainerOptions {
     #[arg(long, short)]
     pub(super) detach: bool,
     /// When to start the container again: no, on-failure[:MAX], always, unless-stopped
-    #[arg(long, value_name = "POLICY", value_parser = restart)]
+    #[arg(
+        long,
+        value_name = "POLICY",
+        value_parser = offering(&RESTART_POLICIES, restart),
+        hide_possible_values = true
+    )]
     pub(super) restart: Option<Restart>,
     /// Volume or host path: [SOURCE:]TARGET[:OPTIONS]
     #[arg(long, short, value_name = "VOLUME")]
@@ -181,11 +187,14 @@ pub(super) struct Attach {
 /// A restart policy, and the maximum number of restarts; 0 means no limit.
 type Restart = (RestartMode, u32);
 
+const RESTART_POLICIES: [&str; 5] =
+    ["no", "on-failure", "on-failure:MAX", "always", "unless-stopped"];
+
 fn restart(text: &str) -> Result<Restart, String> {
     let (policy, most) = text.split_once(':').unwrap_or((text, "0"));
     match (word(policy, &RESTART_MODES), most.parse()) {
         (Ok(mode), Ok(most)) if most == 0 || mode == RestartMode::OnFailure => Ok((mode, most)),
-        _ => Err("one of no, on-failure, on-failure:MAX, always, unless-stopped".to_owned()),
+        _ => Err(format!("one of {}", RESTART_POLICIES.join(", "))),
     }
 }
 

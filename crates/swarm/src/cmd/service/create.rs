@@ -8,7 +8,8 @@ use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 
 use super::image::Resolve;
 use super::wait::{self, Wait};
-use crate::flags::grammar::{self, word};
+use crate::flags::choices::one_of;
+use crate::flags::grammar;
 use crate::flags::lists::Lists;
 use crate::flags::payloads::{PayloadFlags, look_up};
 use crate::flags::port_conflict::PortConflict;
@@ -26,7 +27,7 @@ pub(crate) struct Create {
     name: String,
     /// replicated, global, replicated-job or global-job [default: replicated; with --schedule:
     /// replicated-job]
-    #[arg(long, value_name = "MODE", value_parser = mode)]
+    #[arg(long, value_name = "MODE", value_parser = one_of(&MODES), hide_possible_values = true)]
     mode: Option<Mode>,
     /// Number of tasks to run; for a replicated-job, number of tasks that have to complete
     /// [default: 1]
@@ -142,17 +143,12 @@ fn service_mode(args: &Create) -> anyhow::Result<ServiceMode> {
     })
 }
 
-fn mode(text: &str) -> Result<Mode, grammar::InvalidValue> {
-    word(
-        text,
-        &[
-            ("replicated", Mode::Replicated),
-            ("global", Mode::Global),
-            ("replicated-job", Mode::ReplicatedJob),
-            ("global-job", Mode::GlobalJob),
-        ],
-    )
-}
+const MODES: [(&str, Mode); 4] = [
+    ("replicated", Mode::Replicated),
+    ("global", Mode::Global),
+    ("replicated-job", Mode::ReplicatedJob),
+    ("global-job", Mode::GlobalJob),
+];
 
 #[cfg(test)]
 mod tests;

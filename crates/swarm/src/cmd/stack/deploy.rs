@@ -10,7 +10,6 @@ use swarm_types::object::deployment::DeployAction;
 use swarm_types::spec::service::FailureAction;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::text::format_duration;
-use swarm_types::text::grammar::word;
 
 use super::diff::{dry_run_result, preview};
 use super::files;
@@ -20,6 +19,7 @@ use super::plan::{Plan, PlanArgs};
 use super::provenance::Message;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
+use crate::flags::choices::one_of;
 use crate::flags::grammar;
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
@@ -53,7 +53,13 @@ pub(crate) struct Deploy {
 pub(crate) struct OnFailure {
     /// If a service fails, return the whole stack (rollback) or stop where it is (pause). A
     /// `failure_action` of pause or continue in the file holds instead
-    #[arg(long, value_name = "ACTION", default_value = "rollback", value_parser = failure_action)]
+    #[arg(
+        long,
+        value_name = "ACTION",
+        default_value = "rollback",
+        value_parser = one_of(&FAILURE_ACTIONS),
+        hide_possible_values = true
+    )]
     failure_action: FailureAction,
     #[command(flatten)]
     deadline: Deadline,
@@ -76,9 +82,8 @@ impl OnFailure {
     }
 }
 
-fn failure_action(text: &str) -> Result<FailureAction, grammar::InvalidValue> {
-    word(text, &[("rollback", FailureAction::Rollback), ("pause", FailureAction::Pause)])
-}
+const FAILURE_ACTIONS: [(&str, FailureAction); 2] =
+    [("rollback", FailureAction::Rollback), ("pause", FailureAction::Pause)];
 
 pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;

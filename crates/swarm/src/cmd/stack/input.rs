@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::str::FromStr;
 
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ImageLookup, ResolveImage};
@@ -14,6 +15,7 @@ use swarm_types::spec::stack::StackSpec;
 use super::files::{self, Environment};
 use super::name;
 use crate::credentials;
+use crate::flags::choices::offering;
 use crate::output::Printer;
 
 /// A stack and its files.
@@ -46,7 +48,12 @@ pub(crate) struct Images {
     pub(super) with_registry_auth: bool,
     /// When to look up the digests of images in their registries: always, changed (only for changed
     /// images) or never [default: always]
-    #[arg(long, value_name = "WHEN")]
+    #[arg(
+        long,
+        value_name = "WHEN",
+        value_parser = offering(&["always", "changed", "never"], ResolveImage::from_str),
+        hide_possible_values = true
+    )]
     pub(crate) resolve_image: Option<ResolveImage>,
 }
 

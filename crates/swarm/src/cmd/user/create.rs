@@ -17,7 +17,7 @@ use crate::output::Printer;
 https://token.actions.githubusercontent.com --oidc-subject repo:acme/shop:ref:refs/heads/main")]
 pub(crate) struct Create {
     /// Role: viewer, deployer or admin
-    #[arg(long, value_parser = role)]
+    #[arg(long, value_parser = role(), hide_possible_values = true)]
     role: Role,
     /// Stack that a viewer or deployer may use, or a pattern such as 'shop-pr-*'; may be repeated
     #[arg(long, value_delimiter = ',')]

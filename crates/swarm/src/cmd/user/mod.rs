@@ -5,12 +5,13 @@ mod update;
 
 use std::time::Duration;
 
+use clap::builder::TypedValueParser;
 use swarm_client::{Client, ClientError, SavedUser};
 use swarm_crypto::ca::UserSecret;
 use swarm_types::text::{natural_cmp, parse_duration};
 use swarm_types::{Role, Timestamp};
 
-use crate::flags::grammar;
+use crate::flags::choices::one_of;
 use crate::output::Printer;
 use crate::view::{self, ReadArgs};
 
@@ -75,8 +76,8 @@ impl Lifetime {
     }
 }
 
-fn role(text: &str) -> Result<Role, grammar::InvalidValue> {
-    grammar::word(text, &[Role::Viewer, Role::Deployer, Role::Admin].map(|it| (it.as_str(), it)))
+fn role() -> impl TypedValueParser<Value = Role> {
+    one_of(&[Role::Viewer, Role::Deployer, Role::Admin].map(|it| (it.as_str(), it)))
 }
 
 /// Prints the command that uses a token; with `--quiet` only the token.

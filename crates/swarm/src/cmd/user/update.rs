@@ -16,7 +16,7 @@ use crate::output::Printer;
 #[derive(clap::Args, Debug, Default)]
 pub(crate) struct Update {
     /// Role: viewer, deployer or admin. Only a deployer keeps its grants
-    #[arg(long, value_parser = role)]
+    #[arg(long, value_parser = role(), hide_possible_values = true)]
     role: Option<Role>,
     /// Replace the list of stacks; may be repeated
     #[arg(long, value_delimiter = ',')]

@@ -4,13 +4,14 @@
 //! `reset` then wait until the services use the new copy.
 
 use anyhow::Context;
+use clap::builder::TypedValueParser;
 use swarm_client::{Client, ClientError, Consistency, Writers};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, NodeId, VolumeId};
 
 use super::switch::Wait;
-use crate::flags::grammar;
+use crate::flags::{choices, grammar};
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
@@ -77,7 +78,13 @@ Examples:
   swarm volume update --scope per-node cache")]
 pub(crate) struct Update {
     /// single (one copy; tasks run on its node) or per-node (each node has a copy of its own)
-    #[arg(long, value_name = "SCOPE", value_parser = scope, group = "change")]
+    #[arg(
+        long,
+        value_name = "SCOPE",
+        value_parser = scope(),
+        group = "change",
+        hide_possible_values = true
+    )]
     scope: Option<VolumeScope>,
     /// Add or change a label
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = grammar::label, group = "change")]
@@ -151,6 +158,9 @@ pub(super) fn print(name: &str, warnings: &[String], out: &mut Printer) -> anyho
     Ok(out.line(name)?)
 }
 
-fn scope(text: &str) -> Result<VolumeScope, &'static str> {
-    VolumeScope::parse(text).ok_or("one of single, per-node")
+fn scope() -> impl TypedValueParser<Value = VolumeScope> {
+    let words = [VolumeScope::Single, VolumeScope::PerNode].map(VolumeScope::as_str);
+    choices::offering(&words, |text: &str| {
+        VolumeScope::parse(text).ok_or("one of single, per-node")
+    })
 }
