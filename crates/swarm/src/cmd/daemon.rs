@@ -36,6 +36,12 @@ const CONFIG: &str = "/etc/swarm/daemon.toml";
 const SUBNET_BITS: std::ops::RangeInclusive<u8> = 8..=28;
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm daemon --check
+  swarm daemon --listen-addr 10.0.0.1:2377 --metrics-addr 127.0.0.1:9323
+
+SWARM_LOG sets the log level: error, warn, info (the default), debug or trace, also for single
+parts: info,swarm_agent=debug")]
 pub(crate) struct Daemon {
     /// Configuration file; its keys are these flags in `snake_case` [default: /etc/swarm/daemon.toml]
     #[arg(long, value_name = "FILE")]

@@ -15,6 +15,10 @@ use crate::flags::cluster::ClusterFlags;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm init --advertise-addr 10.0.0.1
+  swarm init --advertise-addr eth0 --autolock
+  swarm init --advertise-addr eth0 --data-path-addr eth1 --data-path-port 7789")]
 pub(crate) struct Init {
     /// Address at which other nodes reach this one; needed if the host has several
     #[arg(long, default_value = "", value_name = "IP|INTERFACE[:PORT]", hide_default_value = true)]

@@ -26,6 +26,9 @@ use format::Lines;
 use reader::Reader;
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm logs --follow --tail 20 web
+  swarm logs --since 24h --grep Traceback web")]
 pub(crate) struct Logs {
     #[command(flatten)]
     options: Options,

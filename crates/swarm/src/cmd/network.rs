@@ -54,6 +54,9 @@ pub(crate) enum Command {
 }
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm network create --driver overlay back
+  swarm network create --driver overlay --subnet 10.77.0.0/24 --internal back")]
 pub(crate) struct Create {
     /// Driver of the network: overlay or macvlan
     #[arg(long, short, default_value = "overlay")]

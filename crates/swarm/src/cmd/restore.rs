@@ -36,6 +36,10 @@ const IN_A_SWARM: &str = "this node is already part of a swarm: restore on anoth
      or on a manager `swarm leave --force`; a swarm's state is erased when its last manager leaves";
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm restore --take-over --repository /mnt/backups --env-file backup.env --key-file backup.key
+  swarm restore --drill --repository /mnt/backups --env-file backup.env --key-file backup.key
+  swarm restore swarm.backup")]
 pub(crate) struct Restore {
     #[command(flatten)]
     key: Key,

@@ -47,6 +47,11 @@ const RESOLVE_IMAGE_HELP: &str = "Look up the digests of images as `swarm stack 
 // In Compose, `-V` renews anonymous volumes. Here it would print the version and exit with 0.
 #[command(disable_version_flag = true, mut_arg("timeout", super::waiting::needs_unit))]
 #[command(mut_arg("resolve_image", |arg| arg.help(RESOLVE_IMAGE_HELP)))]
+#[command(after_help = "Examples:
+  swarm up --build
+  swarm up --project-name staging --env-file staging.env
+  swarm up --dry-run web
+  swarm up --project-name shop --prune")]
 pub(crate) struct Up {
     #[command(flatten)]
     project: ProjectArgs,

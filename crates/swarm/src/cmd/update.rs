@@ -12,6 +12,10 @@ use crate::flags::cluster::ClusterFlags;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm update --autolock
+  swarm update --acme-email ops@example.com
+  swarm update --backup-repository s3:https://s3.example/swarm --backup-secret backup-env")]
 pub(crate) struct Update {
     /// Require the unlock key after each restart of a manager
     #[arg(

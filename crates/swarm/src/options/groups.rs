@@ -1,118 +1,19 @@
-//! Groups and examples in the help of commands with many options.
+//! Groups the options in the help of commands that have many.
 
 use clap::{Arg, Command};
 
-/// Commands with more than ten options, and the examples at the end of their help.
-const MANY: [(&str, &str); 14] = [
-    (
-        "daemon",
-        "Examples:
-  swarm daemon --check
-  swarm daemon --listen-addr 10.0.0.1:2377 --metrics-addr 127.0.0.1:9323
+/// The most options that a help lists without groups.
+const MAX_UNGROUPED: usize = 10;
 
-SWARM_LOG sets the log level: error, warn, info (the default), debug or trace, also for single
-parts: info,swarm_agent=debug",
-    ),
-    (
-        "init",
-        "Examples:
-  swarm init --advertise-addr 10.0.0.1
-  swarm init --advertise-addr eth0 --autolock
-  swarm init --advertise-addr eth0 --data-path-addr eth1 --data-path-port 7789",
-    ),
-    (
-        "logs",
-        "Examples:
-  swarm logs --follow --tail 20 web
-  swarm logs --since 24h --grep Traceback web",
-    ),
-    (
-        "service logs",
-        "Examples:
-  swarm service logs --follow --tail 20 web
-  swarm service logs --since 24h --grep Traceback web",
-    ),
-    (
-        "stack logs",
-        "Examples:
-  swarm stack logs --follow --tail 20 shop
-  swarm stack logs --since 24h --grep Traceback shop",
-    ),
-    (
-        "network create",
-        "Examples:
-  swarm network create --driver overlay back
-  swarm network create --driver overlay --subnet 10.77.0.0/24 --internal back",
-    ),
-    (
-        "restore",
-        "Examples:
-  swarm restore --take-over --repository /mnt/backups --env-file backup.env --key-file backup.key
-  swarm restore --drill --repository /mnt/backups --env-file backup.env --key-file backup.key
-  swarm restore swarm.backup",
-    ),
-    (
-        "run",
-        "Examples:
-  swarm run --rm -it alpine sh
-  swarm run -d --name db -p 127.0.0.1:5432:5432 -v data:/var/lib/postgresql/data --restart \
-unless-stopped postgres:16
-  swarm run --like shop_web -it python manage.py shell
-  swarm run --like shop_web -- --version
-
-`docker ps`, `docker logs` and `docker rm` look after containers in the background.",
-    ),
-    (
-        "service create",
-        "Examples:
-  swarm service create --name web --replicas 3 --env LEVEL=info nginx:alpine
-  swarm service create --name web --network back --publish 8080:80 nginx
-  swarm service create --name db --mount type=volume,source=data,target=/data --constraint \
-node.labels.disk==ssd postgres
-  swarm service create --name backup --schedule \"0 3 * * *\" backup:1",
-    ),
-    (
-        "service update",
-        "Examples:
-  swarm service update --image nginx:1.28 web
-  swarm service update --env-add LEVEL=debug --update-parallelism 2 web
-  swarm service update --rollback web",
-    ),
-    (
-        "stack deploy",
-        "Examples:
-  swarm stack deploy -c compose.yaml --dry-run shop
-  swarm stack deploy -c compose.yaml --with-registry-auth shop",
-    ),
-    (
-        "up",
-        "Examples:
-  swarm up --build
-  swarm up --project-name staging --env-file staging.env
-  swarm up --dry-run web
-  swarm up --project-name shop --prune",
-    ),
-    (
-        "update",
-        "Examples:
-  swarm update --autolock
-  swarm update --acme-email ops@example.com
-  swarm update --backup-repository s3:https://s3.example/swarm --backup-secret backup-env",
-    ),
-    (
-        "user update",
-        "Examples:
-  swarm user update ann --stack-add blog --port-add 8080
-  swarm user update ann --hostname-add shop.example.com
-  swarm user update ann --new-token",
-    ),
-];
-
-/// Groups the options of these commands, and adds their examples.
+/// Groups the options of each command that has many.
 pub(super) fn grouped(command: Command) -> Command {
-    MANY.iter().fold(command, |command, (path, examples)| {
-        super::at(command, path, |found| found.mut_args(headed).after_help(*examples))
-    })
+    let command = command.mut_subcommands(grouped);
+    if has_many_options(&command) { command.mut_args(headed) } else { command }
+}
+
+fn has_many_options(command: &Command) -> bool {
+    let options = command.get_arguments().filter(|arg| !arg.is_positional());
+    options.filter(|arg| !arg.is_hide_set() && !arg.is_global_set()).count() > MAX_UNGROUPED
 }
 
 fn headed(arg: Arg) -> Arg {
@@ -210,10 +111,8 @@ mod tests {
     use crate::options::Cli;
 
     fn check(command: &Command, path: &str) {
-        let options = command.get_arguments().filter(|arg| !arg.is_positional());
-        let visible = options.filter(|arg| !arg.is_hide_set() && !arg.is_global_set()).count();
-        let has_examples = MANY.iter().any(|(of, _)| *of == path);
-        assert_eq!(has_examples, visible > 10, "{path} has {visible} options");
+        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        assert!(help.contains("Examples:") || !has_many_options(command), "{path}");
         for below in command.get_subcommands() {
             check(below, format!("{path} {}", below.get_name()).trim());
         }

@@ -28,6 +28,14 @@ use request::request;
 const NOT_MADE: u8 = 125;
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm run --rm -it alpine sh
+  swarm run -d --name db -p 127.0.0.1:5432:5432 -v data:/var/lib/postgresql/data --restart \
+unless-stopped postgres:16
+  swarm run --like shop_web -it python manage.py shell
+  swarm run --like shop_web -- --version
+
+`docker ps`, `docker logs` and `docker rm` look after containers in the background.")]
 pub(crate) struct Run {
     /// Pass input to the container
     #[arg(long, short)]

@@ -21,6 +21,12 @@ use crate::output::Printer;
 use crate::remote::binds;
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm service create --name web --replicas 3 --env LEVEL=info nginx:alpine
+  swarm service create --name web --network back --publish 8080:80 nginx
+  swarm service create --name db --mount type=volume,source=data,target=/data --constraint \
+node.labels.disk==ssd postgres
+  swarm service create --name backup --schedule \"0 3 * * *\" backup:1")]
 pub(crate) struct Create {
     /// Name of the service [default: a random name]
     #[arg(long, default_value = "", hide_default_value = true)]

@@ -39,6 +39,9 @@ pub(crate) enum Command {
     /// Run a job now
     Run(run::Run),
     /// Show the logs of a service
+    #[command(after_help = "Examples:
+  swarm service logs --follow --tail 20 web
+  swarm service logs --since 24h --grep Traceback web")]
     Logs(logs::Logs),
     /// Remove services
     #[command(visible_alias = "remove")]

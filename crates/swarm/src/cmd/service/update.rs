@@ -23,6 +23,10 @@ use crate::output::Printer;
 use crate::remote::binds;
 
 #[derive(clap::Args, Clone, PartialEq, Debug)]
+#[command(after_help = "Examples:
+  swarm service update --image nginx:1.28 web
+  swarm service update --env-add LEVEL=debug --update-parallelism 2 web
+  swarm service update --rollback web")]
 pub(crate) struct Update {
     /// Image of the containers
     #[arg(long)]

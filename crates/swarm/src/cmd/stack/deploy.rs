@@ -31,6 +31,9 @@ const MAX_PLANS: usize = 5;
 const RETRY: Duration = Duration::from_millis(500);
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm stack deploy -c compose.yaml --dry-run shop
+  swarm stack deploy -c compose.yaml --with-registry-auth shop")]
 pub(crate) struct Deploy {
     #[command(flatten)]
     files: Files,

@@ -8,6 +8,9 @@ use crate::cmd::logs::{self, Source, removed};
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm stack logs --follow --tail 20 shop
+  swarm stack logs --since 24h --grep Traceback shop")]
 pub(crate) struct Logs {
     #[command(flatten)]
     options: logs::Options,

@@ -14,6 +14,10 @@ use super::{Lifetime, print_token, role};
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug, Default)]
+#[command(after_help = "Examples:
+  swarm user update ann --stack-add blog --port-add 8080
+  swarm user update ann --hostname-add shop.example.com
+  swarm user update ann --new-token")]
 pub(crate) struct Update {
     /// Role: viewer, deployer or admin. Only a deployer keeps its grants
     #[arg(long, value_parser = role(), hide_possible_values = true)]
