@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(usage) => return refuse(&usage, &args),
     };
-    let mut out = Printer::new(cli.global.format.clone(), cli.global.quiet);
+    let mut out = Printer::new();
     match run(cli, &mut out) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => out.end(&error).into(),

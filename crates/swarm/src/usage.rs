@@ -224,13 +224,11 @@ fn plain(error: &Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
 
     fn usage_error(line: &str) -> String {
         let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        text(&Cli::try_parse_from(&args).unwrap_err(), &args)
+        text(&Cli::read(args.iter().map(Into::into)).unwrap_err(), &args)
     }
 
     #[test]
@@ -323,8 +321,7 @@ mod tests {
             ("swarm --format json network rm a", "--format has no effect in 'swarm network rm'"),
             ("swarm -H ssh://a context ls", "--host has no effect in 'swarm context ls'"),
         ] {
-            let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            let refusal = text(&Cli::read(args.iter().map(Into::into)).unwrap_err(), &args);
+            let refusal = usage_error(line);
             assert!(refusal.starts_with(&format!("unsupported flag: {sentence}\n")), "{refusal}");
         }
     }

@@ -8,7 +8,7 @@ use swarm_types::object::alert::{Alert, AlertKind};
 use swarm_types::text::human_duration;
 
 use crate::flags::choices::one_of;
-use crate::output::{List, ListKind, Printer, Row};
+use crate::output::{List, ListFlags, ListKind, Printer, Row, With};
 use crate::view::ReadArgs;
 
 const ALERTS: ListKind = ListKind {
@@ -49,7 +49,7 @@ pub(crate) enum Command {
     },
     /// List alerts, and whether their receivers answer
     #[command(visible_alias = "list")]
-    Ls(ReadArgs),
+    Ls(With<ReadArgs, ListFlags>),
     /// Remove alerts
     #[command(visible_alias = "remove")]
     Rm {
@@ -78,6 +78,7 @@ pub(crate) async fn run(
             Ok(out.line(name)?)
         }
         Command::Ls(read) => {
+            let read = read.apply(out);
             let alerts = read.unwrap(client.alerts(read.consistency()).await?, out);
             out.list(&List::new(&ALERTS, alerts.iter().map(row).collect()))
         }

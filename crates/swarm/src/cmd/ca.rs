@@ -94,6 +94,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 pub(crate) async fn run(args: Ca, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    out.set_quiet(args.quiet);
     args.check()?;
     args.timeout.check(args.detach || !args.rotate, "pass --rotate without --detach")?;
     let mut cluster = client.cluster().await?;

@@ -27,7 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use crate::flags::grammar;
-use crate::global_options::Global;
+use crate::global_options::Socket;
 use crate::output::Printer;
 
 const CONFIG: &str = "/etc/swarm/daemon.toml";
@@ -57,6 +57,8 @@ pub(crate) struct Daemon {
     stop_tasks: bool,
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    socket: Socket,
 }
 
 /// Settings that a flag or the configuration file can give; a flag wins.
@@ -183,7 +185,7 @@ enum LogFormat {
     Json,
 }
 
-pub(crate) async fn run(args: Daemon, global: &Global, out: &mut Printer) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Daemon, out: &mut Printer) -> anyhow::Result<()> {
     let settings = args.settings.or(read(args.config.as_deref())?);
     let log_format = settings.log_format;
     let metrics_addr = settings.metrics_addr;
@@ -203,7 +205,7 @@ pub(crate) async fn run(args: Daemon, global: &Global, out: &mut Printer) -> any
         return Ok(());
     }
     let socket = options.run_dir.join("swarm.sock");
-    if let Some(requested) = global.socket.as_ref().filter(|requested| **requested != socket) {
+    if let Some(requested) = args.socket.path.as_ref().filter(|requested| **requested != socket) {
         anyhow::bail!(
             "the daemon creates its socket at {}, not at {}: choose the directory with --run-dir",
             socket.display(),

@@ -61,31 +61,37 @@ use clap::Subcommand;
 use swarm_client::Client;
 
 use crate::global_options::Global;
-use crate::output::Printer;
+use crate::output::{EntryFormat, ListFlags, ObjectFormat, Printer, Quiet, With};
+use crate::remote::Calls;
 
 /// Commands that work on a node's host. The client alone does not have them.
 pub(crate) const OF_THE_DAEMON: [&str; 4] = ["daemon", "dev", "import", "restore"];
 
-/// A command.
+/// A command. Its entry declares its output flags ([`With`]) and which daemon it calls ([`Calls`]).
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Run the daemon that makes this host a node
     #[cfg(feature = "daemon")]
+    #[command(add = Calls::Nothing)]
     Daemon(daemon::Daemon),
     /// Create a swarm; this node becomes its first manager
-    Init(init::Init),
+    #[command(add = Calls::OneNode)]
+    Init(With<init::Init, Quiet>),
     /// Join a swarm
-    Join(join::Join),
+    #[command(add = Calls::OneNode)]
+    Join(With<join::Join, Quiet>),
     /// Show or replace the join tokens
-    JoinToken(join_token::Token),
+    JoinToken(With<join_token::Token, Quiet>),
     /// Leave the swarm
+    #[command(add = Calls::OneNode)]
     Leave(leave::Leave),
     /// Change the settings of the swarm
     Update(update::Update),
     /// Unlock this manager after a restart
+    #[command(add = Calls::OneNode)]
     Unlock(unlock::Unlock),
     /// Show or replace the unlock key
-    UnlockKey(unlock_key::UnlockKey),
+    UnlockKey(With<unlock_key::UnlockKey, Quiet>),
     /// Show or replace the root certificate
     Ca(ca::Ca),
     /// Save the swarm in its backup repository, or in an encrypted file
@@ -94,9 +100,10 @@ pub(crate) enum Command {
     BackupKey(backup_key::BackupKey),
     /// Create a swarm from a backup, on a new host
     #[cfg(feature = "daemon")]
-    Restore(restore::Restore),
+    #[command(add = Calls::ThisHost)]
+    Restore(With<restore::Restore, Quiet>),
     /// Show the state of this node and its swarm
-    Info(info::Info),
+    Info(With<info::Info, ObjectFormat>),
     /// Manage nodes
     #[command(subcommand)]
     Node(node::Command),
@@ -104,7 +111,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     User(user::Command),
     /// Manage this machine's connections to swarms
-    #[command(subcommand)]
+    #[command(subcommand, add = Calls::Nothing)]
     Context(context::Command),
     /// Manage images of this node
     #[command(subcommand)]
@@ -112,9 +119,10 @@ pub(crate) enum Command {
     /// Log in to a registry
     Login(login::Login),
     /// Log out of a registry
+    #[command(add = Calls::Nothing)]
     Logout(login::Logout),
     /// Run a container on this node
-    Run(Box<run::Run>),
+    Run(With<Box<run::Run>, Quiet>),
     /// Manage services
     #[command(subcommand)]
     Service(service::Command),
@@ -134,58 +142,62 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Volume(volume::Command),
     /// Deploy the compose file of this folder and wait until its services run
-    Up(up::Up),
+    Up(With<up::Up, Quiet>),
     /// Remove the stack that `swarm up` deployed; its volumes stay
-    Down(down::Down),
+    Down(With<down::Down, Quiet>),
     /// Manage stacks
     #[command(subcommand)]
     Stack(stack::Command),
     /// Take over the stacks of a Docker swarm
     #[cfg(feature = "daemon")]
-    Import(import::Import),
+    #[command(add = Calls::ThisHost)]
+    Import(With<import::Import, Quiet>),
     /// Manage tasks
     #[command(subcommand)]
     Task(task::Command),
     /// List the running tasks of all services
-    Ps(ps::Ps),
+    Ps(With<ps::Ps, ListFlags>),
     /// Show the logs of a service or task
     Logs(logs::Logs),
     /// Run a command in a running task
     Exec(exec::Exec),
     /// Open a shell from another image beside a running task
-    Debug(debug::DebugTask),
+    Debug(With<debug::DebugTask, Quiet>),
     /// Copy files between this machine and a task
-    Cp(cp::Cp),
+    Cp(With<cp::Cp, Quiet>),
     /// Forward a local port to a port of a task
     PortForward(port_forward::PortForward),
     /// Show the CPU, memory and network usage of tasks
-    Stats(stats::Stats),
+    Stats(With<stats::Stats, ListFlags>),
     /// Show events of the swarm as they happen, and past ones
-    Events(events::Events),
+    Events(With<events::Events, EntryFormat>),
     /// List who changed what, with the old and new values
-    History(history::History),
+    History(With<history::History, EntryFormat>),
     /// Open the web page of this manager in a browser
-    Ui(ui::Ui),
+    Ui(With<ui::Ui, Quiet>),
     /// Show why each node can or cannot run a task, or what the loss of a node would do
-    Explain(explain::Explain),
+    Explain(With<explain::Explain, ListFlags>),
     /// List the problems of the swarm, check all nodes, and say how to fix each fault
-    Doctor(doctor::Doctor),
+    Doctor(With<doctor::Doctor, EntryFormat>),
     /// Manage the webhooks that get the problems of the swarm
     #[command(subcommand)]
     Alert(alert::Command),
     /// Show which tasks would move to nodes with fewer tasks
-    Rebalance(rebalance::Rebalance),
+    Rebalance(With<rebalance::Rebalance, ListFlags>),
     /// Run a test cluster on this machine
     #[cfg(feature = "daemon")]
+    #[command(add = Calls::Nothing)]
     Dev(dev::Dev),
     /// Print the completion script for a shell
+    #[command(add = Calls::Nothing)]
     Completion(completion::Completion),
     /// Write the man pages of all commands
-    #[command(hide = true)]
+    #[command(hide = true, add = Calls::Nothing)]
     Man(man::Man),
     /// Show version information
-    Version(version::Version),
+    Version(With<version::Version, ObjectFormat>),
     /// Show the help of a command
+    #[command(add = Calls::Nothing)]
     Help(help::Help),
 }
 
@@ -200,56 +212,59 @@ pub(crate) async fn run(
         Command::Context(command) => context::run(command, global, out).await,
         Command::PortForward(command) => port_forward::run(command, &client, out).await,
         #[cfg(feature = "daemon")]
-        Command::Daemon(command) => daemon::run(command, global, out).await,
+        Command::Daemon(command) => daemon::run(command, out).await,
         Command::Completion(command) => completion::run(&command, out),
         Command::Man(command) => man::run(&command),
         Command::Help(command) => help::run(&command, out),
-        Command::Version(command) => version::run(command, &client, out).await,
+        Command::Version(command) => version::run(command.apply(out), &client, out).await,
         #[cfg(feature = "daemon")]
         Command::Dev(command) => dev::run(command, out).await,
-        Command::Init(command) => init::run(command, &client, out).await,
-        Command::Join(command) => join::run(command, &client, out).await,
-        Command::JoinToken(command) => join_token::run(command, &client, out).await,
+        Command::Init(command) => init::run(command.apply(out), &client, out).await,
+        Command::Join(command) => join::run(command.apply(out), &client, out).await,
+        Command::JoinToken(command) => join_token::run(command.apply(out), &client, out).await,
         Command::Leave(command) => leave::run(command, &client, out).await,
         Command::Update(command) => update::run(command, &client, out).await,
         Command::Unlock(command) => unlock::run(command, &client, out).await,
-        Command::UnlockKey(command) => unlock_key::run(command, &client, out).await,
+        Command::UnlockKey(command) => unlock_key::run(command.apply(out), &client, out).await,
         Command::Ca(command) => ca::run(command, &client, out).await,
         Command::Backup(command) => backup::run(command, &client, out).await,
         Command::BackupKey(command) => backup_key::run(command, &client, out).await,
         #[cfg(feature = "daemon")]
-        Command::Restore(command) => restore::run(command, &client, out).await,
-        Command::Info(command) => info::run(command, &client, out).await,
+        Command::Restore(command) => restore::run(command.apply(out), &client, out).await,
+        Command::Info(command) => info::run(command.apply(out), &client, out).await,
         Command::Node(command) => node::run(command, global, &client, out).await,
         Command::Image(command) => image::run(command, &client, out).await,
         Command::Login(command) => login::run(command, &client, out).await,
         Command::Logout(command) => login::forget(command, out).await,
-        Command::Run(command) => run::run(*command, &client, out).await,
+        Command::Run(command) => run::run(*command.apply(out), &client, out).await,
         Command::Service(command) => service::run(command, &client, out).await,
         Command::Network(command) => network::run(command, &client, out).await,
         Command::Route(command) => route::run(command, &client, out).await,
         Command::Config(command) => payload::run_config(command, &client, out).await,
         Command::Secret(command) => payload::run_secret(command, &client, out).await,
         Command::Volume(command) => volume::run(command, &client, out).await,
-        Command::Up(command) => up::run(command, &client, out).await,
-        Command::Down(command) => down::run(command, &client, out).await,
+        Command::Up(command) => up::run(command.apply(out), &client, out).await,
+        Command::Down(command) => down::run(command.apply(out), &client, out).await,
         Command::Stack(command) => stack::run(command, &client, out).await,
         #[cfg(feature = "daemon")]
-        Command::Import(command) => import::run(command, global, &client, out).await,
+        Command::Import(command) => import::run(command.apply(out), global, &client, out).await,
         Command::Task(command) => task::run(command, &client, out).await,
-        Command::Ps(command) => ps::run(command, &client, out).await,
+        Command::Ps(command) => ps::run(command.apply(out), &client, out).await,
         Command::Logs(command) => logs::run(command, &client, out).await,
         Command::Exec(command) => exec::run(command, &client, out).await,
-        Command::Debug(command) => debug::run(command, &client, out).await,
-        Command::Cp(command) => cp::run(command, &client, out).await,
-        Command::Stats(command) => stats::run(command, &client, out).await,
-        Command::Events(command) => events::run(command, &client, out).await,
-        Command::History(command) => history::run(command, &client, out).await,
-        Command::Explain(command) => explain::run(command, &client, out).await,
-        Command::Ui(command) => ui::run(command, &client, out).await,
+        Command::Debug(command) => debug::run(command.apply(out), &client, out).await,
+        Command::Cp(command) => cp::run(command.apply(out), &client, out).await,
+        Command::Stats(command) => stats::run(command.apply(out), &client, out).await,
+        Command::Events(command) => events::run(command.apply(out), &client, out).await,
+        Command::History(command) => history::run(command.apply(out), &client, out).await,
+        Command::Explain(command) => explain::run(command.apply(out), &client, out).await,
+        Command::Ui(command) => ui::run(command.apply(out), &client, out).await,
         Command::Alert(command) => alert::run(command, &client, out).await,
-        Command::Doctor(doctor::Doctor {}) => doctor::run(&client, out).await,
-        Command::Rebalance(command) => rebalance::run(command, &client, out).await,
+        Command::Doctor(command) => {
+            let doctor::Doctor {} = command.apply(out);
+            doctor::run(&client, out).await
+        }
+        Command::Rebalance(command) => rebalance::run(command.apply(out), &client, out).await,
     }
 }
 

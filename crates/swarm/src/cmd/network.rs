@@ -16,7 +16,7 @@ use swarm_types::{Network, Task};
 
 use super::prune::{confirmed, outrun};
 use crate::flags::grammar;
-use crate::output::{List, ListKind, Printer, Row};
+use crate::output::{List, ListFlags, ListKind, ObjectFormat, Printer, Quiet, Row, With};
 use crate::view::filter::{self, FilterArgs};
 use crate::view::json;
 
@@ -43,11 +43,11 @@ pub(crate) enum Command {
     Create(Create),
     /// List networks
     #[command(visible_alias = "list")]
-    Ls(Ls),
+    Ls(With<Ls, ListFlags>),
     /// Show details of networks
-    Inspect(Inspect),
+    Inspect(With<Inspect, ObjectFormat>),
     /// Remove networks that no service uses
-    Prune(Prune),
+    Prune(With<Prune, Quiet>),
     /// Remove networks
     #[command(visible_alias = "remove")]
     Rm(Rm),
@@ -144,9 +144,9 @@ pub(crate) async fn run(
             created.warnings.iter().for_each(|warning| out.warn(warning));
             Ok(out.line(created.network.id)?)
         }
-        Command::Ls(args) => ls(&args, client, out).await,
-        Command::Inspect(args) => inspect(&args, client, out).await,
-        Command::Prune(args) => prune(args, client, out).await,
+        Command::Ls(args) => ls(&args.apply(out), client, out).await,
+        Command::Inspect(args) => inspect(&args.apply(out), client, out).await,
+        Command::Prune(args) => prune(args.apply(out), client, out).await,
         Command::Rm(args) => rm(&args, client, out).await,
     }
 }

@@ -17,7 +17,7 @@ use swarm_types::{Config, Meta, Secret, Sensitive, Service, Timestamp};
 
 use super::service::wait::{self, Wait};
 use crate::flags::grammar;
-use crate::output::{List, ListKind, Printer, Row};
+use crate::output::{List, ListFlags, ListKind, ObjectFormat, Printer, Quiet, Row, With};
 use crate::view::filter::{FilterArgs, Filters};
 use crate::view::{ago, json, pretty};
 
@@ -60,12 +60,12 @@ pub(crate) enum ConfigCommand {
     Create(Create),
     /// Give a config new data, and update all services that use it
     #[command(after_help = "Example:\n  swarm config rotate nginx.conf ./nginx.conf")]
-    Rotate(Rotate),
+    Rotate(With<Rotate, Quiet>),
     /// List configs
     #[command(visible_alias = "list")]
-    Ls(Ls),
+    Ls(With<Ls, ListFlags>),
     /// Show details of configs
-    Inspect(Inspect),
+    Inspect(With<Inspect, ObjectFormat>),
     /// Remove configs that no service uses
     #[command(visible_alias = "remove")]
     Rm(Rm),
@@ -77,12 +77,12 @@ pub(crate) enum SecretCommand {
     Create(Create),
     /// Give a secret new data, and update all services that use it
     #[command(after_help = "Example:\n  swarm secret rotate db_password ./new_password")]
-    Rotate(Rotate),
+    Rotate(With<Rotate, Quiet>),
     /// List secrets
     #[command(visible_alias = "list")]
-    Ls(Ls),
+    Ls(With<Ls, ListFlags>),
     /// Show details of secrets, without their data
-    Inspect(Inspect),
+    Inspect(With<Inspect, ObjectFormat>),
     /// Remove secrets that no service uses
     #[command(visible_alias = "remove")]
     Rm(Rm),
@@ -165,10 +165,12 @@ pub(crate) async fn run_config(
             print_created(&created, out)
         }
         ConfigCommand::Rotate(args) => {
+            let args = args.apply(out);
             rotate::<Config>(args, |spec, data| spec.data = data.expose().to_vec(), client, out)
                 .await
         }
         ConfigCommand::Ls(args) => {
+            let args = args.apply(out);
             let configs = Config::list(client, Consistency::Linearizable).await?.value;
             let entries = configs.into_iter().map(|it| Entry {
                 id: it.id.to_string(),
@@ -179,6 +181,7 @@ pub(crate) async fn run_config(
             out.list(&list(&CONFIGS, entries.collect(), &args.filter)?)
         }
         ConfigCommand::Inspect(args) => {
+            let args = args.apply(out);
             inspect(args, json::config, pretty::config, client, out).await
         }
         ConfigCommand::Rm(args) => remove::<Config>(args, client, out).await,
@@ -202,9 +205,11 @@ pub(crate) async fn run_secret(
             print_created(&created, out)
         }
         SecretCommand::Rotate(args) => {
+            let args = args.apply(out);
             rotate::<Secret>(args, |spec, data| spec.data = data, client, out).await
         }
         SecretCommand::Ls(args) => {
+            let args = args.apply(out);
             let secrets = Secret::list(client, Consistency::Linearizable).await?.value;
             let entries = secrets.into_iter().map(|it| Entry {
                 id: it.id.to_string(),
@@ -215,6 +220,7 @@ pub(crate) async fn run_secret(
             out.list(&list(&SECRETS, entries.collect(), &args.filter)?)
         }
         SecretCommand::Inspect(args) => {
+            let args = args.apply(out);
             inspect(args, json::secret, pretty::secret, client, out).await
         }
         SecretCommand::Rm(args) => remove::<Secret>(args, client, out).await,

@@ -16,7 +16,7 @@ use swarm_types::labels::{self, Kind};
 
 use super::prune::confirmed;
 use crate::flags::grammar;
-use crate::output::Printer;
+use crate::output::{ListFlags, ObjectFormat, Printer, Quiet, With};
 use crate::view::filter::{self, FilterArgs};
 
 const NEEDS_MANAGER: &str = "--node needs a manager: none runs on this node; run the command on \
@@ -28,29 +28,29 @@ pub(crate) enum Command {
     Create(Create),
     /// List the volumes: on a manager those of the cluster, elsewhere those of this node
     #[command(visible_alias = "list")]
-    Ls(ls::Ls),
+    Ls(With<ls::Ls, ListFlags>),
     /// Show details of volumes
-    Inspect(inspect::Inspect),
+    Inspect(With<inspect::Inspect, ObjectFormat>),
     /// Change the labels or the scope of a volume
     Update(change::Update),
     /// Move a volume and its services to another node
-    Move(operation::Move),
+    Move(With<operation::Move, Quiet>),
     /// Save a volume in the backup repository
-    Backup(operation::Backup),
+    Backup(With<operation::Backup, Quiet>),
     /// List the backups of a volume
-    Snapshots(snapshots::Snapshots),
+    Snapshots(With<snapshots::Snapshots, ListFlags>),
     /// Restore a volume from a backup
-    Restore(snapshots::Restore),
+    Restore(With<snapshots::Restore, Quiet>),
     /// Delete backups of a volume
-    Expire(snapshots::Expire),
+    Expire(With<snapshots::Expire, Quiet>),
     /// Start the services of a volume on its standby copy
-    Failover(operation::Failover),
+    Failover(With<operation::Failover, Quiet>),
     /// Cancel the move, backup or restore of a volume
     Cancel(operation::Cancel),
     /// Write the files of a volume as a tar archive
-    Export(archive::Export),
+    Export(With<archive::Export, Quiet>),
     /// Replace the files of a volume with those of a tar archive
-    Import(archive::Import),
+    Import(With<archive::Import, Quiet>),
     /// Make the copy on a node the one that tasks use
     Adopt(change::Adopt),
     /// Let the tasks of a volume start with an empty copy
@@ -110,18 +110,18 @@ pub(crate) async fn run(
             warnings.iter().for_each(|warning| out.warn(warning));
             Ok(out.line(client.create_volume(&wanted).await?.name)?)
         }
-        Command::Ls(args) => ls::run(&args, client, out).await,
-        Command::Inspect(args) => inspect::run(&args, client, out).await,
+        Command::Ls(args) => ls::run(&args.apply(out), client, out).await,
+        Command::Inspect(args) => inspect::run(&args.apply(out), client, out).await,
         Command::Update(args) => change::update(&args, client, out).await,
-        Command::Move(args) => operation::move_to(&args, client, out).await,
-        Command::Backup(args) => operation::backup(&args, client, out).await,
-        Command::Snapshots(args) => snapshots::run(&args, client, out).await,
-        Command::Restore(args) => snapshots::restore(&args, client, out).await,
-        Command::Expire(args) => snapshots::expire(&args, client, out).await,
-        Command::Failover(args) => operation::failover(&args, client, out).await,
+        Command::Move(args) => operation::move_to(&args.apply(out), client, out).await,
+        Command::Backup(args) => operation::backup(&args.apply(out), client, out).await,
+        Command::Snapshots(args) => snapshots::run(&args.apply(out), client, out).await,
+        Command::Restore(args) => snapshots::restore(&args.apply(out), client, out).await,
+        Command::Expire(args) => snapshots::expire(&args.apply(out), client, out).await,
+        Command::Failover(args) => operation::failover(&args.apply(out), client, out).await,
         Command::Cancel(args) => operation::cancel(&args, client, out).await,
-        Command::Export(args) => archive::export(&args, client, out).await,
-        Command::Import(args) => archive::import(&args, client, out).await,
+        Command::Export(args) => archive::export(&args.apply(out), client, out).await,
+        Command::Import(args) => archive::import(&args.apply(out), client, out).await,
         Command::Adopt(args) => change::adopt(&args, client, out).await,
         Command::Reset(args) => change::reset(&args, client, out).await,
         Command::Prune(args) => prune(args, client, out).await,

@@ -1,13 +1,14 @@
 //! The only place that prints. Results go to stdout, everything else to stderr.
 //!
 //! [`format`] chooses the output format, [`list`] applies it to rows, [`columns`] aligns tables.
-//! [`progress`] redraws lines on a terminal.
+//! [`progress`] redraws lines on a terminal. [`flags`] has the flags that a command can declare.
 //!
 //! Texts come from the specs and images of other users, so their control characters are escaped. Only
 //! [`Printer::bytes`], [`Printer::error_bytes`] and [`Printer::keep_content`] pass them on.
 
 mod columns;
 mod escape;
+mod flags;
 mod format;
 mod list;
 mod progress;
@@ -22,6 +23,7 @@ use swarm_client::TerminalSize;
 use swarm_template::{Functions, Template, VisibleJson};
 use swarm_types::text::printable;
 
+pub(crate) use flags::{EntryFormat, ListFlags, ListFormat, ObjectFormat, Quiet, With};
 pub(crate) use format::{Defaults, Format, config_path};
 pub(crate) use list::{List, ListKind, Row};
 pub(crate) use progress::bar;
@@ -70,14 +72,18 @@ impl std::fmt::Debug for Printer {
 }
 
 impl Printer {
-    /// Prints to stdout and stderr. `format` is the value of `--format`.
-    pub(crate) fn new(format: Option<Format>, quiet: bool) -> Self {
-        let out = Box::new(stdout::Stdout(io::stdout()));
-        let err = Box::new(io::stderr());
-        let is_terminal = io::stderr().is_terminal();
-        let defaults = Defaults::read();
-        let progress = Progress::default();
-        Self { format, defaults, quiet, progress, is_terminal, is_verbatim: false, out, err }
+    /// Prints to stdout and stderr, in the default format until [`With::apply`] chooses another.
+    pub(crate) fn new() -> Self {
+        Self {
+            format: None,
+            defaults: Defaults::read(),
+            quiet: false,
+            progress: Progress::default(),
+            is_terminal: io::stderr().is_terminal(),
+            is_verbatim: false,
+            out: Box::new(stdout::Stdout(io::stdout())),
+            err: Box::new(io::stderr()),
+        }
     }
 
     /// Prints into buffers.
@@ -271,6 +277,11 @@ impl Printer {
     /// Whether to print only ids.
     pub(crate) const fn quiet(&self) -> bool {
         self.quiet
+    }
+
+    /// Sets the value of `--quiet`.
+    pub(crate) const fn set_quiet(&mut self, quiet: bool) {
+        self.quiet = quiet;
     }
 
     /// Returns the template for rows that arrive one by one, or `None` if `--format` has none.

@@ -6,15 +6,30 @@ pub(crate) mod store;
 use std::path::PathBuf;
 
 use anyhow::bail;
+use clap::builder::CommandExt;
 use swarm_client::{Client, SshHost, UserContext};
 
 use crate::global_options::{DEFAULT_SOCKET, Global};
 use store::{Context, DEFAULT, Store};
 
-/// Commands that use files or programs of the node's host.
-const ON_THE_HOST: [&str; 2] = ["import", "restore"];
-/// Commands that change one node's membership. A context may reach any manager.
-const ON_ONE_NODE: [&str; 4] = ["init", "join", "leave", "unlock"];
+/// Which daemon a command calls, declared as `#[command(add = Calls::Nothing)]`. The declaration of
+/// a group is the default of its commands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Calls {
+    /// The one that `--socket`, `--host` or the context names.
+    #[default]
+    AnyNode,
+    /// The node whose membership it changes. A context won't do, because it may reach any manager.
+    OneNode,
+    /// The one on this host, because it also uses the host's files or programs.
+    ThisHost,
+    /// It takes the same flags but connects by itself, because its cluster may not exist yet.
+    OnItsOwn,
+    /// None. It refuses `--host`, `--context` and, unless it declares that flag, `--socket`.
+    Nothing,
+}
+
+impl CommandExt for Calls {}
 
 /// The node that a command calls.
 #[derive(Debug)]
@@ -28,7 +43,7 @@ pub(crate) enum Target {
 impl Target {
     /// The target of the options, or else of `swarm context use`.
     pub(crate) fn of(global: &Global) -> anyhow::Result<Self> {
-        Self::choose(global.socket.clone(), global.host.as_deref(), global.context.as_deref())
+        Self::choose(global.socket.path.clone(), global.host.as_deref(), global.context.as_deref())
     }
 
     pub(crate) fn choose(
@@ -78,9 +93,9 @@ impl Target {
     }
 
     /// A client for `command`, such as `service ls`.
-    pub(crate) async fn connect(self, command: &str) -> anyhow::Result<Client> {
+    pub(crate) async fn connect(self, command: &str, calls: Calls) -> anyhow::Result<Client> {
         let is_local = matches!(self, Self::Socket(_));
-        if !is_local && ON_THE_HOST.contains(&command) {
+        if !is_local && calls == Calls::ThisHost {
             bail!(
                 "`swarm {command}` works only on the node itself: log in there; for this host, use \
                  `swarm --context default {command}`"
@@ -90,7 +105,7 @@ impl Target {
         let client = match self {
             Self::Socket(path) => Client::unix(&path),
             Self::Ssh(host) => Client::ssh(host).await?,
-            Self::User(..) if ON_ONE_NODE.contains(&command) => bail!(
+            Self::User(..) if calls == Calls::OneNode => bail!(
                 "`swarm {command}` acts on one node, but a context names a cluster: use \
                  `swarm -H ssh://USER@HOST {command}`, or `swarm --context default {command}` for \
                  this host"

@@ -4,7 +4,7 @@ mod create;
 mod export;
 
 use crate::global_options::{DEFAULT_SOCKET, Global};
-use crate::output::{List, ListKind, Printer, Row};
+use crate::output::{List, ListFlags, ListKind, Printer, Quiet, Row, With};
 use crate::remote::store::{Context, DEFAULT, Store};
 
 const CONTEXTS: ListKind = ListKind {
@@ -18,7 +18,7 @@ const CONTEXTS: ListKind = ListKind {
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
     /// Connect this machine to a cluster, with a token, an OIDC token or ssh
-    Create(create::Create),
+    Create(With<create::Create, Quiet>),
     /// Set the context of later commands
     Use {
         /// Name of a context; default is the socket of this host
@@ -26,7 +26,7 @@ pub(crate) enum Command {
     },
     /// List contexts
     #[command(visible_alias = "list")]
-    Ls,
+    Ls(With<(), ListFlags>),
     /// Remove contexts and their keys from this machine
     #[command(visible_alias = "remove")]
     Rm {
@@ -35,7 +35,7 @@ pub(crate) enum Command {
         names: Vec<String>,
     },
     /// Print a context with its key for SWARM_CONTEXT, or set up the `docker` command
-    Export(export::Export),
+    Export(With<export::Export, Quiet>),
 }
 
 pub(crate) async fn run(
@@ -45,9 +45,12 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let store = Store::open()?;
     match command {
-        Command::Create(args) => create::run(args, &store, out).await,
-        Command::Export(args) => export::run(args, &store, out).await,
-        Command::Ls => out.list(&list(&store)),
+        Command::Create(args) => create::run(args.apply(out), &store, out).await,
+        Command::Export(args) => export::run(args.apply(out), &store, out).await,
+        Command::Ls(flags) => {
+            flags.apply(out);
+            out.list(&list(&store))
+        }
         Command::Rm { names } => {
             super::each(&names, out, async |name: &str| store.remove(name)).await
         }
@@ -56,7 +59,7 @@ pub(crate) async fn run(
                 store.load(&name)?;
             }
             store.set_current(&name)?;
-            if global.socket.is_some() || global.host.is_some() || global.context.is_some() {
+            if global.socket.path.is_some() || global.host.is_some() || global.context.is_some() {
                 out.warn(
                     "SWARM_SOCKET, SWARM_HOST or SWARM_CONTEXT is set, and overrides this context",
                 );

@@ -13,12 +13,12 @@ use tokio::fs::File;
 use tokio::task::JoinSet;
 
 use crate::cmd::all_done;
-use crate::output::Printer;
+use crate::output::{Printer, Quiet, With};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Load images from an archive of `docker save` or of an OCI layout
-    Load(Load),
+    Load(With<Load, Quiet>),
 }
 
 #[derive(clap::Args, Debug)]
@@ -33,7 +33,8 @@ pub(crate) async fn run(
     cluster: &Cluster,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let Command::Load(Load { file }) = command;
+    let Command::Load(args) = command;
+    let Load { file } = args.apply(out);
     // Open the file once, so that a missing file is reported once and not for every node.
     open(&file).await?;
     let mut loads = JoinSet::new();

@@ -13,7 +13,7 @@ mod up;
 use clap::Subcommand;
 use swarm_dev::Cluster;
 
-use crate::output::Printer;
+use crate::output::{ListFlags, Printer, Quiet, With};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Dev {
@@ -27,12 +27,12 @@ pub(crate) struct Dev {
 #[derive(Subcommand, Debug)]
 enum Command {
     /// Create a test cluster, or start the stopped parts of an existing one
-    Up(up::Up),
+    Up(With<up::Up, ListFlags>),
     /// Remove a test cluster and all its data
-    Down,
+    Down(With<(), Quiet>),
     /// Show the nodes
     #[command(visible_alias = "ps")]
-    Status,
+    Status(With<(), ListFlags>),
     /// Run a command in the network of a node; `swarm` and `ctr` then talk to that node
     Exec(exec::Exec),
     /// Kill the daemons of nodes; their tasks keep running
@@ -64,14 +64,18 @@ pub(crate) async fn run(args: Dev, out: &mut Printer) -> anyhow::Result<()> {
     }
     let cluster = Cluster::new(&args.name)?;
     match args.command {
-        Command::Up(command) => up::run(&command, &args.name, &cluster, out).await,
-        Command::Down => {
+        Command::Up(command) => up::run(&command.apply(out), &args.name, &cluster, out).await,
+        Command::Down(flags) => {
+            flags.apply(out);
             if !cluster.down().await? {
                 out.note(format_args!("there is no cluster {}", args.name));
             }
             Ok(())
         }
-        Command::Status => status::run(&cluster, out),
+        Command::Status(flags) => {
+            flags.apply(out);
+            status::run(&cluster, out)
+        }
         Command::Exec(command) => exec::run(&command, &cluster),
         Command::Kill(command) => Ok(cluster.kill(command.nodes(), command.victim()).await?),
         Command::Start(command) => Ok(cluster.start(command.nodes).await?),

@@ -12,23 +12,23 @@ mod rm;
 
 use swarm_client::Client;
 
-use crate::output::Printer;
+use crate::output::{ListFlags, ObjectFormat, Printer, Quiet, With};
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
     /// Show details of images
-    Inspect(inspect::Inspect),
+    Inspect(With<inspect::Inspect, ObjectFormat>),
     /// Load images from a docker-archive or OCI layout tar
-    Load(load::Load),
+    Load(With<load::Load, Quiet>),
     /// List the images
     #[command(visible_alias = "list")]
-    Ls(ls::Ls),
+    Ls(With<ls::Ls, ListFlags>),
     /// Remove unused images
     Prune(prune::Prune),
     /// Download an image from its registry
-    Pull(pull::Pull),
+    Pull(With<pull::Pull, Quiet>),
     /// Upload an image to its registry
-    Push(push::Push),
+    Push(With<push::Push, Quiet>),
     /// Remove images
     #[command(visible_alias = "remove")]
     Rm(rm::Rm),
@@ -40,12 +40,12 @@ pub(crate) async fn run(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     match command {
-        Command::Inspect(args) => inspect::run(args, client, out).await,
-        Command::Load(args) => load::run(args, client, out).await,
-        Command::Ls(args) => ls::run(args, client, out).await,
+        Command::Inspect(args) => inspect::run(args.apply(out), client, out).await,
+        Command::Load(args) => load::run(args.apply(out), client, out).await,
+        Command::Ls(args) => ls::run(args.apply(out), client, out).await,
         Command::Prune(args) => prune::run(args, client, out).await,
-        Command::Pull(args) => pull::run(args, client, out).await,
-        Command::Push(args) => push::run(args, client, out).await,
+        Command::Pull(args) => pull::run(args.apply(out), client, out).await,
+        Command::Push(args) => push::run(args.apply(out), client, out).await,
         Command::Rm(args) => rm::run(args, client, out).await,
     }
 }

@@ -15,19 +15,21 @@ use swarm_client::Client;
 use swarm_types::spec::node::NodeRole;
 
 use crate::global_options::Global;
-use crate::output::Printer;
+use crate::output::{ListFlags, ObjectFormat, Printer, Quiet, With};
+use crate::remote::Calls;
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
     /// Install Swarm on hosts by ssh, and create or join a cluster
-    Add(add::Add),
+    #[command(add = Calls::OnItsOwn)]
+    Add(With<add::Add, Quiet>),
     /// List the nodes
     #[command(visible_alias = "list")]
-    Ls(ls::Ls),
+    Ls(With<ls::Ls, ListFlags>),
     /// Show details of nodes
-    Inspect(inspect::Inspect),
+    Inspect(With<inspect::Inspect, ObjectFormat>),
     /// List the tasks of nodes
-    Ps(ps::Ps),
+    Ps(With<ps::Ps, ListFlags>),
     /// Remove nodes from the cluster
     #[command(visible_alias = "remove")]
     Rm(rm::Rm),
@@ -48,10 +50,10 @@ pub(crate) async fn run(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     match command {
-        Command::Add(args) => add::run(args, global, out).await,
-        Command::Ls(args) => ls::run(args, client, out).await,
-        Command::Inspect(args) => inspect::run(args, client, out).await,
-        Command::Ps(args) => ps::run(args, client, out).await,
+        Command::Add(args) => add::run(args.apply(out), global, out).await,
+        Command::Ls(args) => ls::run(args.apply(out), client, out).await,
+        Command::Inspect(args) => inspect::run(args.apply(out), client, out).await,
+        Command::Ps(args) => ps::run(args.apply(out), client, out).await,
         Command::Rm(args) => rm::run(args, client, out).await,
         Command::Promote(args) => role::run(args, NodeRole::Manager, client, out).await,
         Command::Demote(args) => role::run(args, NodeRole::Worker, client, out).await,

@@ -8,7 +8,7 @@ use swarm_types::Timestamp;
 use swarm_types::route::RouteStatus;
 
 pub(crate) use self::wait::served;
-use crate::output::{List, ListKind, Printer, Row};
+use crate::output::{List, ListFlags, ListFormat, ListKind, Printer, Row, With};
 use crate::view::ReadArgs;
 use crate::view::user::expiry;
 
@@ -40,9 +40,9 @@ static KIND: ListKind = ListKind {
 pub(crate) enum Command {
     /// List the HTTPS addresses of services, with their requests and certificates
     #[command(visible_alias = "list")]
-    Ls(ReadArgs),
+    Ls(With<ReadArgs, ListFlags>),
     /// Show the access log of a stack
-    Logs(logs::Logs),
+    Logs(With<logs::Logs, ListFormat>),
     /// Print the root certificate that clients need for names under .internal and .localhost
     Root,
 }
@@ -54,11 +54,12 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     match command {
         Command::Ls(read) => {
+            let read = read.apply(out);
             let routes = read.unwrap(client.list_routes(read.consistency()).await?, out);
             let now = Timestamp::now();
             out.list(&List::new(&KIND, routes.iter().map(|it| row(it, now)).collect()))
         }
-        Command::Logs(args) => logs::run(args, client, out).await,
+        Command::Logs(args) => logs::run(args.apply(out), client, out).await,
         Command::Root => {
             let root = client.internal_root().await?;
             anyhow::ensure!(

@@ -17,27 +17,27 @@ use swarm_client::Client;
 pub(crate) use ls::list;
 
 use crate::cmd::logs;
-use crate::output::Printer;
+use crate::output::{ListFlags, ObjectFormat, Printer, Quiet, With};
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
     /// Create a service
-    Create(Box<create::Create>),
+    Create(With<Box<create::Create>, Quiet>),
     /// List the services
     #[command(visible_alias = "list")]
-    Ls(ls::Ls),
+    Ls(With<ls::Ls, ListFlags>),
     /// List the tasks of services, including those that have ended
-    Ps(ps::Ps),
+    Ps(With<ps::Ps, ListFlags>),
     /// Show details of services
-    Inspect(inspect::Inspect),
+    Inspect(With<inspect::Inspect, ObjectFormat>),
     /// Change the number of replicas of services
-    Scale(scale::Scale),
+    Scale(With<scale::Scale, Quiet>),
     /// Change a service
-    Update(Box<update::Update>),
+    Update(With<Box<update::Update>, Quiet>),
     /// Return a service to its last spec whose update completed
-    Rollback(rollback::Rollback),
+    Rollback(With<rollback::Rollback, Quiet>),
     /// Run a job now
-    Run(run::Run),
+    Run(With<run::Run, Quiet>),
     /// Show the logs of a service
     #[command(after_help = "Examples:
   swarm service logs --follow --tail 20 web
@@ -54,14 +54,14 @@ pub(crate) async fn run(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     match command {
-        Command::Create(args) => create::run(*args, client, out).await,
-        Command::Ls(args) => ls::run(args, client, out).await,
-        Command::Ps(args) => ps::run(args, client, out).await,
-        Command::Inspect(args) => inspect::run(args, client, out).await,
-        Command::Scale(args) => scale::run(args, client, out).await,
-        Command::Update(args) => update::run(*args, client, out).await,
-        Command::Rollback(args) => rollback::run(args, client, out).await,
-        Command::Run(args) => run::run(args, client, out).await,
+        Command::Create(args) => create::run(*args.apply(out), client, out).await,
+        Command::Ls(args) => ls::run(args.apply(out), client, out).await,
+        Command::Ps(args) => ps::run(args.apply(out), client, out).await,
+        Command::Inspect(args) => inspect::run(args.apply(out), client, out).await,
+        Command::Scale(args) => scale::run(args.apply(out), client, out).await,
+        Command::Update(args) => update::run(*args.apply(out), client, out).await,
+        Command::Rollback(args) => rollback::run(args.apply(out), client, out).await,
+        Command::Run(args) => run::run(args.apply(out), client, out).await,
         Command::Logs(args) => logs::run(args, client, out).await,
         Command::Rm(args) => rm::run(args, client, out).await,
     }

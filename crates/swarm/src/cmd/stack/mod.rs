@@ -21,7 +21,8 @@ mod volumes;
 
 use swarm_client::Client;
 
-use crate::output::Printer;
+use crate::output::{EntryFormat, ListFlags, Printer, Quiet, With};
+use crate::remote::Calls;
 
 pub(super) use deploy::{OnFailure, conclude, submit};
 pub(super) use diff::{dry_run_result, preview};
@@ -35,30 +36,31 @@ pub(super) use {deploy::dry_run, input::load};
 pub(crate) enum Command {
     /// Create or update a stack from compose files
     #[command(visible_alias = "up")]
-    Deploy(deploy::Deploy),
+    Deploy(With<deploy::Deploy, Quiet>),
     /// Show what a deploy would do with each task, and why
     Diff(diff::Diff),
     /// Show or follow the newest deployment of a stack, or list its revisions
-    Status(status::Status),
+    Status(With<status::Status, ListFlags>),
     /// Return to an earlier revision. No job runs, and secrets rotated by hand stay
-    Rollback(rollback::Rollback),
+    Rollback(With<rollback::Rollback, Quiet>),
     /// Give up the revisions of a stack, so that their secrets and images can be removed
     Forget(forget::Forget),
     /// List who deployed what, with the old and new values
-    History(history::History),
+    History(With<history::History, EntryFormat>),
     /// Show the logs of all services of a stack, merged by time
     Logs(logs::Logs),
     /// List the stacks
     #[command(visible_alias = "list")]
-    Ls(ls::Ls),
+    Ls(With<ls::Ls, ListFlags>),
     /// List the tasks of a stack, including those that have ended
-    Ps(ps::Ps),
+    Ps(With<ps::Ps, ListFlags>),
     /// List the services of a stack
-    Services(services::Services),
+    Services(With<services::Services, ListFlags>),
     /// Remove stacks; their volumes stay
     #[command(visible_aliases = ["remove", "down"])]
-    Rm(rm::Rm),
+    Rm(With<rm::Rm, Quiet>),
     /// Print the merged compose files, and what they require of the nodes
+    #[command(add = Calls::Nothing)]
     Config(config::Config),
 }
 
@@ -68,17 +70,20 @@ pub(crate) async fn run(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     match command {
-        Command::Deploy(args) => deploy::run(args, client, out).await,
+        Command::Deploy(args) => deploy::run(args.apply(out), client, out).await,
         Command::Diff(args) => diff::run(args, client, out).await,
-        Command::Rollback(args) => rollback::run(args, client, out).await,
-        Command::Status(args) => status::run(args, client, out).await,
+        Command::Rollback(args) => rollback::run(args.apply(out), client, out).await,
+        Command::Status(args) => status::run(args.apply(out), client, out).await,
         Command::Forget(args) => forget::run(args, client, out).await,
-        Command::History(args) => history::run(args, client, out).await,
+        Command::History(args) => history::run(args.apply(out), client, out).await,
         Command::Logs(args) => logs::run(args, client, out).await,
-        Command::Ls(ls::Ls {}) => ls::run(client, out).await,
-        Command::Ps(args) => ps::run(args, client, out).await,
-        Command::Services(args) => services::run(args, client, out).await,
-        Command::Rm(args) => rm::run(args, client, out).await,
+        Command::Ls(args) => {
+            let ls::Ls {} = args.apply(out);
+            ls::run(client, out).await
+        }
+        Command::Ps(args) => ps::run(args.apply(out), client, out).await,
+        Command::Services(args) => services::run(args.apply(out), client, out).await,
+        Command::Rm(args) => rm::run(args.apply(out), client, out).await,
         Command::Config(args) => config::run(&args, out),
     }
 }

@@ -55,10 +55,12 @@ mod tests {
     use super::*;
     use crate::cmd::Command;
     use crate::options::Cli;
+    use crate::output::tests::printer;
 
     fn wait(flags: &str) -> anyhow::Result<Wait> {
         let words = ["swarm", "up"].into_iter().chain(flags.split(' '));
-        let Command::Up(mut up) = Cli::read(words.map(Into::into))?.command else { panic!() };
+        let Command::Up(up) = Cli::read(words.map(Into::into))?.command else { panic!() };
+        let mut up = up.apply(&mut printer(None, false).0);
         up.compose.apply(&mut up.wait)?;
         Ok(up.wait)
     }

@@ -12,18 +12,18 @@ use swarm_types::text::{natural_cmp, parse_duration};
 use swarm_types::{Role, Timestamp};
 
 use crate::flags::choices::one_of;
-use crate::output::Printer;
+use crate::output::{ListFlags, Printer, Quiet, With};
 use crate::view::{self, ReadArgs};
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
     /// Create a user, and print the command that connects its machine
-    Create(create::Create),
+    Create(With<create::Create, Quiet>),
     /// List users
     #[command(visible_alias = "list")]
-    Ls(ReadArgs),
+    Ls(With<ReadArgs, ListFlags>),
     /// Change the rights of a user, or give it a new token
-    Update(update::Update),
+    Update(With<update::Update, Quiet>),
     /// Remove users, and end their connections
     #[command(visible_alias = "remove")]
     Rm {
@@ -39,9 +39,10 @@ pub(crate) async fn run(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     match command {
-        Command::Create(args) => create::run(args, client, out).await,
-        Command::Update(args) => update::run(args, client, out).await,
+        Command::Create(args) => create::run(args.apply(out), client, out).await,
+        Command::Update(args) => update::run(args.apply(out), client, out).await,
         Command::Ls(read) => {
+            let read = read.apply(out);
             let mut users = read.unwrap(client.list_users(read.consistency()).await?, out);
             users.sort_by(|a, b| natural_cmp(a.name(), b.name()));
             out.list(&view::user::list(&users, Timestamp::now()))

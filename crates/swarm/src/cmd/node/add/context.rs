@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use super::host::Host;
 use crate::global_options::{DEFAULT_SOCKET, Global};
 use crate::output::Printer;
-use crate::remote::Target;
 use crate::remote::store::{Context, Store};
+use crate::remote::{Calls, Target};
 
 /// The name of a new cluster's context without `--new`.
 const NAME: &str = "cluster";
@@ -29,7 +29,7 @@ pub(super) async fn connect(new: Option<&str>, global: &Global) -> anyhow::Resul
         None => Target::of(global)?,
         Some(name) => {
             anyhow::ensure!(
-                global.socket.is_none()
+                global.socket.path.is_none()
                     && global.host.is_none()
                     && global.context.as_deref().is_none_or(|it| it == name),
                 "the cluster is ambiguous: give --new without --socket, --host and --context, and \
@@ -47,7 +47,7 @@ pub(super) async fn connect(new: Option<&str>, global: &Global) -> anyhow::Resul
     if is_default && socket.try_exists().is_ok_and(|exists| !exists) {
         return Ok(None);
     }
-    let client = target.connect("node add").await?;
+    let client = target.connect("node add", Calls::AnyNode).await?;
     let info =
         client.info().await.context("cannot join the current cluster (--new creates another)")?;
     Ok((!is_default || info.state != LocalState::Inactive).then_some(client))
@@ -84,7 +84,7 @@ pub(super) async fn save(
     store.save(&name, &context)?;
     store.set_current(&name)?;
     out.note(format_args!("Saved the context {name}: later commands call this cluster {how}"));
-    if global.socket.is_some() || global.host.is_some() || global.context.is_some() {
+    if global.socket.path.is_some() || global.host.is_some() || global.context.is_some() {
         out.note(
             "SWARM_SOCKET, SWARM_HOST and SWARM_CONTEXT override this context while they are set",
         );
