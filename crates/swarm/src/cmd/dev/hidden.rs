@@ -8,26 +8,11 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 use swarm_dev::{Cluster, keep_log};
 
-use crate::global_options::Socket;
-use crate::output::ListFlags;
-
-/// Shared options that these commands accept and ignore.
-#[derive(clap::Args, Debug)]
-#[command(about = None, long_about = None)]
-struct Ignored {
-    #[command(flatten)]
-    _output: ListFlags,
-    #[command(flatten)]
-    _socket: Socket,
-}
-
 #[derive(clap::Args, Debug)]
 pub(crate) struct Run {
     node: String,
     #[arg(value_enum)]
     part: Part,
-    #[command(flatten)]
-    _ignored: Ignored,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug)]
@@ -39,8 +24,6 @@ enum Part {
 #[derive(clap::Args, Debug)]
 pub(crate) struct LogKeeper {
     file: PathBuf,
-    #[command(flatten)]
-    _ignored: Ignored,
 }
 
 pub(crate) fn run(args: &Run, cluster: &Cluster) -> anyhow::Result<()> {
