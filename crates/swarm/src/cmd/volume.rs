@@ -86,7 +86,8 @@ pub(crate) struct Prune {
     /// Do not ask for confirmation
     #[arg(long, short)]
     force: bool,
-    // Remove only what matches KEY=VALUE; may be repeated. -f is not short for it, but for --force
+    /// Remove only what matches KEY=VALUE; may be repeated
+    // -f is short for --force here.
     #[arg(long = "filter", value_name = "KEY=VALUE", value_parser = filter::parse)]
     filters: Vec<(String, String)>,
 }
