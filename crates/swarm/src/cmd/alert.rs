@@ -21,7 +21,7 @@ const ALERTS: ListKind = ListKind {
         ("Error", "ERROR"),
     ],
     raw: &[("name", "{{.Name}}"), ("type", "{{.Type}}"), ("status", "{{.Status}}")],
-    quiet: "Name",
+    quiet: "{{.Name}}",
     config_key: "alertsFormat",
 };
 

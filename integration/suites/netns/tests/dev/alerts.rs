@@ -77,7 +77,7 @@ mod long {
         let file = file.display().to_string();
         let create = ["alert", "create", "ops", "--type", "text", "--url-file", file.as_str()];
         let _ = cluster.swarm("m1", &create).ok();
-        let _ = cluster.swarm("m2", &["alert", "ls"]).ok();
+        assert_eq!(cluster.swarm("m2", &["alert", "ls", "-q"]).ok().trim(), "ops");
 
         let _ = cluster.dev(&["kill", "m3,m4"]).ok();
 
