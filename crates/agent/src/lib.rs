@@ -85,6 +85,15 @@ pub mod pure {
     pub use crate::session::assignments::{AssignmentStream, RejectedAssignment};
 }
 
+/// The agent's session, worker and task runners on the caller's [`Executor`](simulation::Executor),
+/// for tests that have no containerd.
+pub mod simulation {
+    pub use crate::executor::{Cause, ExecError, Executor, Exit, Found, Pid, Prepared};
+    pub use crate::session::simulated::{ManagerLink, SimulatedAgent};
+    pub use crate::session_client::SessionClient;
+    pub use crate::task::health::{Check, Probed};
+}
+
 /// How long the store may take to write its last records.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(5);
 

@@ -13,10 +13,13 @@ const ATTACH_DEADLINE: Duration = Duration::from_secs(12);
 
 /// Session id and epoch, which every call of a session carries.
 #[derive(Clone, Debug)]
-pub(crate) struct SessionClient {
-    pub(crate) client: DispatcherClient<Channel>,
-    pub(crate) id: Vec<u8>,
-    pub(crate) epoch: u64,
+pub struct SessionClient {
+    /// The connection to the manager.
+    pub client: DispatcherClient<Channel>,
+    /// The session id.
+    pub id: Vec<u8>,
+    /// The cluster's epoch.
+    pub epoch: u64,
 }
 
 impl SessionClient {

@@ -39,7 +39,7 @@ use crate::task::health::{Check, Probed};
 /// After a crash, or after its future was dropped, every method may be called again with the same
 /// arguments. An implementation finds the results of the earlier call and continues from there. No
 /// method looks at the task's state: `task::step` decides the next step.
-pub(crate) trait Executor: Send + Sync + 'static {
+pub trait Executor: Send + Sync + 'static {
     /// Takes the network changes of an assignment that was computed at log index `index`. Called
     /// before its tasks are started.
     fn take_networks(&self, extent: Extent, changes: NetworkChanges, index: u64);
@@ -112,47 +112,47 @@ pub(crate) trait Executor: Send + Sync + 'static {
 
 /// The result of [`Executor::prepare`].
 #[derive(Default, Debug)]
-pub(crate) struct Prepared {
+pub struct Prepared {
     /// The host-mode ports with the chosen numbers.
-    pub(crate) ports: Vec<PortConfig>,
+    pub ports: Vec<PortConfig>,
     /// Problems that do not stop the task, for the user.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
     /// Digest of the container's image.
-    pub(crate) image_id: String,
+    pub image_id: String,
     /// The TCP ports that the image exposes.
-    pub(crate) exposed_ports: Vec<u16>,
+    pub exposed_ports: Vec<u16>,
     /// The image declares a `VOLUME` that no mount covers.
-    pub(crate) has_image_volumes: bool,
+    pub has_image_volumes: bool,
     /// The spec or the image defines a health check.
-    pub(crate) has_health_check: bool,
+    pub has_health_check: bool,
 }
 
 /// How a container's first process ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Exit {
+pub struct Exit {
     /// Exit code; 128 + signal when a signal ended it.
-    pub(crate) code: i32,
+    pub code: i32,
     /// When the process ended, on this node's clock; `None` if the time is unknown.
-    pub(crate) at: Option<Timestamp>,
+    pub at: Option<Timestamp>,
     /// Set if the kernel killed a process of the container for lack of memory.
-    pub(crate) out_of_memory: Option<OomCause>,
+    pub out_of_memory: Option<OomCause>,
 }
 
 /// Process id of a container's first process; 0 if it is unknown.
-pub(crate) type Pid = u32;
+pub type Pid = u32;
 
 /// A container that Swarm created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Found {
+pub struct Found {
     /// Its task.
-    pub(crate) task: TaskId,
+    pub task: TaskId,
     /// Time between stop signal and SIGKILL, as its task defined it.
-    pub(crate) grace: Duration,
+    pub grace: Duration,
 }
 
 /// Why a step could not be done.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ExecError {
+pub enum ExecError {
     /// The container runtime does not answer, or is busy. The same call may work later.
     #[error("containerd does not answer")]
     Away(#[source] Cause),
@@ -228,7 +228,7 @@ pub(crate) enum ExecError {
 }
 
 /// An error from containerd or another part that runs containers.
-pub(crate) type Cause = Box<dyn Error + Send + Sync>;
+pub type Cause = Box<dyn Error + Send + Sync>;
 
 impl ExecError {
     /// True when the same call may work later.

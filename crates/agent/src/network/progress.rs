@@ -49,7 +49,7 @@ impl Progress {
     }
 
     /// The kernel and DNS of this node have the networks of log index `index`.
-    pub(super) fn set_applied(&self, index: u64) {
+    pub(crate) fn set_applied(&self, index: u64) {
         self.applied.send_if_modified(|applied| std::mem::replace(applied, index) != index);
     }
 

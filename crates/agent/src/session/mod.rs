@@ -9,6 +9,7 @@ mod open;
 mod redescribe;
 mod requests;
 pub(crate) mod reverse_tunnel;
+pub(crate) mod simulated;
 mod streams;
 
 use std::collections::BTreeMap;

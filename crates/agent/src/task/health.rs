@@ -15,7 +15,7 @@ const DEFAULT_PROBE_RETRIES: u32 = 3;
 
 /// The health check of a container, with all defaults filled in.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Check {
+pub struct Check {
     /// Command to run in the container; exit code 0 means healthy.
     pub(crate) command: Vec<String>,
     /// Time a probe may take.
@@ -29,10 +29,8 @@ pub(crate) struct Check {
 impl Check {
     /// The check of a container: the settings of the task, completed by those of the image. `None`
     /// if there is no check, or if it is disabled.
-    pub(crate) fn of(
-        configured: Option<&HealthConfig>,
-        image: Option<&HealthConfig>,
-    ) -> Option<Self> {
+    #[must_use]
+    pub fn of(configured: Option<&HealthConfig>, image: Option<&HealthConfig>) -> Option<Self> {
         let mut check = configured.cloned().unwrap_or_default();
         let defaults = HealthConfig {
             timeout: DEFAULT_PROBE_TIMEOUT,
@@ -57,7 +55,7 @@ impl Check {
 
 /// Result of a probe.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Probed {
+pub enum Probed {
     /// The probe succeeded.
     Passed {
         /// Output of the probe.
