@@ -1,0 +1,52 @@
+//! The loss of a node.
+
+use crate::harness::{Image, scenario};
+
+const WEB: &str = "
+services:
+  web:
+    image: web:${TAG}
+    deploy:
+      replicas: 2
+      placement: {constraints: [node.role==worker]}
+      restart_policy: {delay: 10ms}
+      update_config: {monitor: 10ms}
+";
+
+const DATABASE: &str = "
+services:
+  db:
+    image: postgres:17
+    volumes: [pg:/var/lib/postgresql/data]
+    deploy:
+      placement: {constraints: [node.role==worker]}
+      restart_policy: {delay: 10ms}
+      update_config: {monitor: 10ms}
+volumes:
+  pg:
+";
+
+#[test]
+fn tasks_of_a_dead_node_are_replaced() {
+    scenario("dead_node", WEB, |shop| {
+        shop.push("web:1", Image::default());
+        shop.push("web:2", Image::default());
+        shop.given("TAG=1 swarm up");
+
+        shop.kill("w1");
+        shop.show_status();
+        shop.run("TAG=2 swarm up");
+    });
+}
+
+#[test]
+fn database_on_a_dead_node_stays_down() {
+    scenario("dead_node_with_volume", DATABASE, |shop| {
+        shop.push("postgres:17", Image::default().volume("/var/lib/postgresql/data"));
+        shop.run("swarm up");
+
+        shop.kill("w1");
+        shop.show_status();
+        shop.run("swarm up --dry-run");
+    });
+}

@@ -1,0 +1,97 @@
+//! Releases of a service without data.
+
+use crate::harness::{Image, scenario};
+
+const WEB: &str = "
+services:
+  web:
+    image: web:${TAG}
+    ports: [8080:80]
+    deploy:
+      replicas: ${REPLICAS:-2}
+      restart_policy: {delay: 1h}
+      update_config: {monitor: '${MONITOR:-10ms}'}
+      rollback_config: {monitor: 10ms}
+";
+
+const WITHOUT_RESTART: &str = "
+services:
+  web:
+    image: web:1
+    ports: [8080:80]
+    deploy:
+      update_config: {monitor: 1h}
+";
+
+#[test]
+fn first_release_completes() {
+    scenario("first_release", WEB, |shop| {
+        shop.push("web:1", Image::default().exposes(80));
+
+        shop.run("TAG=1 swarm up --dry-run");
+        shop.run("TAG=1 swarm up");
+        shop.show_status();
+        shop.run("TAG=1 swarm up --dry-run");
+        shop.run("TAG=1 swarm up");
+    });
+}
+
+#[test]
+fn second_release_replaces_the_tasks() {
+    scenario("second_release", WEB, |shop| {
+        shop.push("web:1", Image::default());
+        shop.push("web:2", Image::default().healthy());
+        shop.given("TAG=1 swarm up");
+
+        shop.run("TAG=2 swarm up --dry-run");
+        shop.run("TAG=2 swarm up");
+        shop.run("TAG=2 REPLICAS=3 swarm up");
+        shop.show_status();
+        shop.run("swarm stack status --all shop");
+    });
+}
+
+#[test]
+fn crashing_release_is_rolled_back() {
+    scenario("crashing_release", WEB, |shop| {
+        shop.push("web:1", Image::default());
+        shop.push("web:2", Image::default().prints("panic: DATABASE_URL is not set").exits(2));
+        shop.given("TAG=1 swarm up");
+
+        shop.run("TAG=2 MONITOR=1h swarm up");
+        shop.show_status();
+    });
+}
+
+#[test]
+fn unhealthy_release_is_rolled_back() {
+    scenario("unhealthy_release", WEB, |shop| {
+        shop.push("web:1", Image::default().healthy());
+        shop.push("web:2", Image::default().unhealthy("GET /health: 500"));
+        // `swarm up` would keep the unhealthy task until the progress deadline.
+        shop.given("TAG=1 swarm stack deploy -c compose.yaml shop");
+
+        shop.run("TAG=2 swarm stack deploy -c compose.yaml shop");
+        shop.show_status();
+    });
+}
+
+#[test]
+fn crashing_first_release_stays_in_place() {
+    scenario("crashing_first_release", WITHOUT_RESTART, |shop| {
+        shop.push("web:1", Image::default().prints("cannot read /etc/web.toml").exits(1));
+
+        shop.run("swarm up");
+        shop.show_status();
+    });
+}
+
+#[test]
+fn first_release_of_a_server_that_exits_with_zero() {
+    scenario("server_exits_with_zero", WITHOUT_RESTART, |shop| {
+        shop.push("web:1", Image::default().exposes(80).exits(0));
+
+        shop.run("swarm up");
+        shop.show_status();
+    });
+}

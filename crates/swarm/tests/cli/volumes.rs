@@ -1,0 +1,79 @@
+//! Releases of a service with data.
+
+use crate::harness::{Image, scenario};
+
+const DATABASE: &str = "
+services:
+  db:
+    image: db:${TAG}
+    volumes: [data:/data]
+    deploy:
+      restart_policy: {delay: 1h}
+      update_config: {monitor: '${MONITOR:-10ms}'}
+      rollback_config: {monitor: 10ms}
+volumes:
+  data:
+";
+
+const DATABASE_WITH_BACKUP: &str = "
+services:
+  db:
+    image: db:2
+    volumes: [data:/data]
+    deploy:
+      restart_policy: {delay: 1h}
+      update_config: {monitor: 10ms}
+      rollback_config: {monitor: 10ms}
+volumes:
+  data:
+    labels: {swarm.backup.schedule: 0 3 29 2 *}  # so rare that no backup starts
+";
+
+#[test]
+fn crashing_release_that_left_the_data_alone_is_rolled_back() {
+    scenario("crash_without_writes", DATABASE, |shop| {
+        shop.push("db:1", Image::default().writes("/data"));
+        shop.push("db:2", Image::default().exits(1));
+        shop.given("TAG=1 swarm up");
+
+        shop.run("TAG=2 MONITOR=1h swarm up");
+        shop.show_status();
+    });
+}
+
+#[test]
+fn crashing_release_that_changed_the_data_is_not_rolled_back() {
+    scenario("crash_after_writes", DATABASE, |shop| {
+        shop.push("db:1", Image::default().writes("/data"));
+        shop.push("db:2", Image::default().writes("/data").exits(1));
+        shop.given("TAG=1 swarm up");
+
+        shop.run("TAG=2 MONITOR=1h swarm up");
+        shop.show_status();
+    });
+}
+
+#[test]
+fn crashing_release_that_declares_another_volume() {
+    scenario("crash_with_another_volume", DATABASE, |shop| {
+        shop.push("db:1", Image::default().volume("/data").writes("/data"));
+        shop.push("db:2", Image::default().volume("/var/db").writes("/var/db").exits(1));
+        shop.given("TAG=1 swarm up");
+
+        shop.run("TAG=2 MONITOR=1h swarm up");
+        shop.show_status();
+    });
+}
+
+#[test]
+fn rollback_warns_that_it_drops_a_backup() {
+    scenario("rollback_drops_backup", DATABASE, |shop| {
+        shop.push("db:1", Image::default());
+        shop.push("db:2", Image::default());
+        shop.given("TAG=1 swarm up");
+        shop.edit(DATABASE_WITH_BACKUP);
+        shop.given("swarm up");
+
+        shop.run("swarm stack rollback shop");
+    });
+}
