@@ -1,7 +1,7 @@
 //! Figures of the simulator, one `name value unit` a line.
 //!
 //! `sim-bench [SEEDS [FIRST [MANAGERS]]]` plays that many histories; each that fails is named on
-//! stderr as the line to keep in `scenarios/`. Without managers, tasks move to nodes with fewer tasks in every
+//! stderr. Without managers, tasks move to nodes with fewer tasks in every
 //! second one.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "figures are its results")]

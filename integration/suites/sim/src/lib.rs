@@ -5,8 +5,8 @@
 //! A seed gives one history.
 //!
 //! What must hold ([`rules`]) is checked after every entry. At the end the faults stop, and
-//! everything has to come to rest by marks and wake-ups alone ([`end`]). A history that fails is
-//! kept as a file in `scenarios/` and played again by every test run.
+//! everything has to come to rest by marks and wake-ups alone ([`end`]). When a history fails, its case
+//! becomes a short scenario in `regressions/`.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a broken rule has to stop the simulation")]
 
@@ -16,6 +16,8 @@ mod end;
 mod feasibility;
 mod fleet;
 mod health;
+#[cfg(test)]
+mod regressions;
 mod rules;
 mod scenario;
 mod stacks;

@@ -295,7 +295,7 @@ fn is_away(view: &Snapshot, task: &Task) -> bool {
 }
 
 /// Tasks of the place of a task: of its slot, or of its node for global services.
-fn same_place<'a>(
+pub(crate) fn same_place<'a>(
     view: &'a Snapshot,
     task: &'a Task,
 ) -> impl DoubleEndedIterator<Item = &'a Arc<Task>> {

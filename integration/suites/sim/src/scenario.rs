@@ -1,4 +1,4 @@
-//! A history that can be played again, as a file keeps it: `seed 17 nodes 4 steps 250`, or
+//! A history that can be played again, as a failing test prints it: `seed 17 nodes 4 steps 250`, or
 //! `seed 17 managers 3 nodes 4 steps 250`; with `churn` behind it, nodes come and go. With `api`, the
 //! control API updates services. With `even`, the cluster moves tasks to nodes with fewer tasks.
 //! With `volumes`, services mount volumes, which users move, save and restore. With `stacks`, users deploy
@@ -22,7 +22,6 @@ pub struct Scenario {
     /// Things that happen before all is well again.
     pub steps: u64,
     /// Whether nodes are removed, join and get other labels, and go in the midst of updates.
-    /// Histories without it stay what they were when they were kept.
     pub churn: bool,
     /// Whether users update services by way of the control API, which keeps the spec to return to. Only for
     /// histories without managers, whose requests are never late.

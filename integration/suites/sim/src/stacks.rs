@@ -33,7 +33,7 @@ const SERVERS: [&str; 2] = ["agent", "app"];
 pub(crate) struct Releases {
     /// Chooses the update order, and the mode and restart policy of the migration.
     variant: u64,
-    version: u64,
+    pub(crate) version: u64,
     /// The run of the migration after each deployment that ordered one: spec version and iteration.
     ordered: BTreeMap<DeploymentId, (u64, Option<u64>)>,
     /// The deployments whose plans said that they run the migration.
@@ -177,35 +177,56 @@ impl Sim {
     /// A user deploys or rolls back. The request may be written late, or never.
     fn release(&mut self) {
         let Some(releases) = &mut self.releases else { return };
-        let origin = DeploymentOrigin {
-            id: self.cluster.ids.draw(),
-            principal: Principal::LocalAdmin,
-            caller: String::new(),
-        };
-        let id = origin.id;
-        let plan = if self.dice.roll(5) == 0 {
-            let target = RollbackTarget::Previous;
-            let deadline = defaults::PROGRESS_DEADLINE;
-            self.cluster
-                .admit(Submission::RollBackStack(STACK.into(), target, deadline, origin))
-                .unwrap_or_default()
+        let group = if self.dice.roll(5) == 0 {
+            self.plan_rollback()
         } else {
             releases.version += self.dice.roll(4).min(1);
-            let files =
-                releases.files(self.dice.pick(&["", "", "", "app", "agent", MIGRATION]).unwrap());
+            let bad = self.dice.pick(&["", "", "", "app", "agent", MIGRATION]).unwrap();
             let pauses = self.dice.roll(5) == 0;
             let failure_action =
                 if pauses { FailureAction::Pause } else { FailureAction::Rollback };
-            let options = DeployOptions { failure_action, ..DeployOptions::default() };
-            self.cluster.admit(Submission::Deploy(files, options, origin)).unwrap()
+            self.plan_deploy(bad, failure_action)
         };
-        let DeployPlan { expect, changes, objects, blocked_by: None, .. } = plan else { return };
-        releases.announced.extend(objects.iter().any(|it| it.runs_job).then_some(id));
-        let group = Group { request: self.cluster.ids.draw(), expect, changes };
+        let Some(group) = group else { return };
         match self.dice.roll(4) {
             0 => self.late.push(group),
             _ => _ = self.commit(vec![group]),
         }
+    }
+
+    /// The request to deploy the current version, in which the service `bad` crashes.
+    pub(crate) fn plan_deploy(
+        &mut self,
+        bad: &str,
+        failure_action: FailureAction,
+    ) -> Option<Group> {
+        let files = self.releases.as_ref()?.files(bad);
+        let options = DeployOptions { failure_action, ..DeployOptions::default() };
+        let id = self.cluster.ids.draw();
+        let plan = self.cluster.admit(Submission::Deploy(files, options, origin(id))).unwrap();
+        self.request(id, plan)
+    }
+
+    fn plan_rollback(&mut self) -> Option<Group> {
+        let id = self.cluster.ids.draw();
+        let submission = Submission::RollBackStack(
+            STACK.into(),
+            RollbackTarget::Previous,
+            defaults::PROGRESS_DEADLINE,
+            origin(id),
+        );
+        let plan = self.cluster.admit(submission).unwrap_or_default();
+        self.request(id, plan)
+    }
+
+    /// `None` if the deployment has to wait.
+    fn request(&mut self, id: DeploymentId, plan: DeployPlan) -> Option<Group> {
+        let DeployPlan { expect, changes, objects, blocked_by: None, .. } = plan else {
+            return None;
+        };
+        let runs_job = objects.iter().any(|it| it.runs_job);
+        self.releases.as_mut()?.announced.extend(runs_job.then_some(id));
+        Some(Group { request: self.cluster.ids.draw(), expect, changes })
     }
 
     /// Takes each task one step; with faults, only some. Returns whether any had a step left.
@@ -232,10 +253,14 @@ impl Sim {
     }
 }
 
-fn newest(view: &Snapshot) -> Option<&Deployment> {
+fn origin(id: DeploymentId) -> DeploymentOrigin {
+    DeploymentOrigin { id, principal: Principal::LocalAdmin, caller: String::new() }
+}
+
+pub(crate) fn newest(view: &Snapshot) -> Option<&Deployment> {
     view.deployments_of(STACK).last().map(AsRef::as_ref)
 }
 
-fn image_of(task: &Task) -> &str {
+pub(crate) fn image_of(task: &Task) -> &str {
     task.spec().container().map_or("", |container| &container.image)
 }

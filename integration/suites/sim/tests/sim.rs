@@ -1,9 +1,9 @@
-//! Plays histories: fresh ones, and every one that failed once.
+//! Plays random histories, and the operator's scripts. The cases that histories once found are in
+//! `src/regressions`.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::panic::catch_unwind;
-use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -71,8 +71,11 @@ fn play_all(scenarios: impl Iterator<Item = Scenario> + Send) -> usize {
         workers.into_iter().map(|worker| worker.join().unwrap()).sum()
     });
     let broken = broken.into_inner().unwrap();
-    let keep = "keep this line as a file in integration/suites/sim/scenarios";
-    assert!(broken.is_empty(), "one of {played} histories broke a rule; {keep}: {broken:?}");
+    assert!(
+        broken.is_empty(),
+        "one of {played} histories broke a rule: {broken:?}; repeat it with its seed in \
+         SWARM_SIM_FIRST, then add its case to integration/suites/sim/src/regressions"
+    );
     played
 }
 
@@ -179,17 +182,6 @@ fn past_failing_scripts_pass() {
     for (name, script) in scripts {
         println!("{name}: refused {:?}", Fleet::play_script(script));
     }
-}
-
-#[test]
-fn past_failing_scenarios_pass() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
-    let files: Vec<_> = std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().path()).collect();
-    let read = |file: &PathBuf| std::fs::read_to_string(file).unwrap().parse::<Scenario>().unwrap();
-
-    let played = play_all(files.iter().map(read));
-
-    assert!(played > 0, "there are none");
 }
 
 #[test]

@@ -12,11 +12,11 @@ use super::agent::Agent;
 use crate::cluster::KINDS;
 
 /// How far a clock that is wrong is wrong.
-const WRONG: Duration = Duration::from_secs(2 * 3600);
+pub(super) const WRONG: Duration = Duration::from_secs(2 * 3600);
 /// Services there are at most.
 const SERVICES: usize = 4;
 /// Steps in a minute.
-const MINUTE: u64 = 120;
+pub(super) const MINUTE: u64 = 120;
 
 impl Fleet {
     /// Of a cluster without faults, all nodes but one fall silent at once, and the leader falls:
@@ -27,8 +27,13 @@ impl Fleet {
     ///
     /// When it is another number of them.
     pub fn part(&mut self) {
-        self.agents.iter_mut().skip(1).for_each(|agent| agent.cut = true);
         let falls = self.dice.roll(MINUTE);
+        self.part_and_unseat(falls);
+    }
+
+    /// As [`Self::part`], with a leader that falls at the given step.
+    pub(super) fn part_and_unseat(&mut self, falls: u64) {
+        self.agents.iter_mut().skip(1).for_each(|agent| agent.cut = true);
         let mut down = 0;
         for step in 0..MINUTE {
             if step == falls {

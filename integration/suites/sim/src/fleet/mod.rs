@@ -12,6 +12,8 @@ mod guarantees;
 mod link;
 mod manager;
 mod operator;
+#[cfg(test)]
+mod regressions;
 mod truth;
 mod volumes;
 

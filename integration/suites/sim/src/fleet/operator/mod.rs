@@ -83,6 +83,13 @@ impl Fleet {
     /// When a guarantee is broken.
     #[must_use]
     pub fn play_script(script: &str) -> Vec<String> {
+        let mut fleet = Self::after_script(script);
+        fleet.heal();
+        fleet.guarantees.refusals
+    }
+
+    /// The cluster right after the script's last action.
+    pub(super) fn after_script(script: &str) -> Self {
         let mut fleet = Self::new(&"seed 0 managers 1 nodes 4 steps 0 stacks".parse().unwrap());
         fleet.faults = false;
         for line in ["wait 15"].into_iter().chain(script.split(';').map(str::trim)) {
@@ -90,8 +97,7 @@ impl Fleet {
             fleet.operator.queue.extend(seconds.is_none().then(|| line.to_owned()));
             (0..seconds.map_or(1, |it| 2 * it)).for_each(|_| fleet.step());
         }
-        fleet.heal();
-        fleet.guarantees.refusals
+        fleet
     }
 
     /// Whether a node, a manager or a task may fail now.

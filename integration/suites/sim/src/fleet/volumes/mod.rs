@@ -40,13 +40,18 @@ impl Fleet {
     /// A new service with one replica and volumes.
     pub(super) fn service_with_volumes(&mut self) -> Option<Change> {
         let kind = self.dice.pick(&[PLAIN, STARTS_FIRST, ROLLS_BACK])?;
+        let volumes = self.dice.pick(&MOUNTS)?;
+        Some(self.service_mounting(kind, volumes))
+    }
+
+    pub(super) fn service_mounting(&mut self, kind: u64, volumes: &[&str]) -> Change {
         let mut change = self.cluster.service(kind, 1);
         if let Change::CreateService(service) = &mut change
             && let TaskRuntime::Container(container) = &mut service.spec.task.runtime
         {
-            container.mounts = self.dice.pick(&MOUNTS)?.iter().copied().map(mount).collect();
+            container.mounts = volumes.iter().copied().map(mount).collect();
         }
-        Some(change)
+        change
     }
 
     /// A user may ask for something, and a node may lose its jobs or its disk.
