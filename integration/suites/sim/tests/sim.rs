@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
+use std::ops::Range;
 use std::panic::catch_unwind;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -17,9 +18,9 @@ const DRIVERS: u64 = 30;
 const VOLUMES: u64 = 6;
 /// Fresh histories with a stack, unless `SWARM_SIM_STACKS` has another number.
 const STACKS: u64 = 16;
-/// For how many seconds fresh histories of several managers are begun, one a seed from 0 on;
-/// `SWARM_SIM_SECONDS` and `SWARM_SIM_FIRST` say otherwise, `SWARM_SIM_MOST` how many at most.
-const SECONDS: u64 = 5;
+/// Fresh histories with several managers, unless `SWARM_SIM_MOST` has another number or
+/// `SWARM_SIM_SECONDS` sets a time limit instead. With both, the first limit reached applies.
+const FLEETS: u64 = 4;
 
 fn fresh(seed: u64, managers: usize) -> Scenario {
     let is_lone = managers == 0;
@@ -79,25 +80,31 @@ fn play_all(scenarios: impl Iterator<Item = Scenario> + Send) -> usize {
     played
 }
 
-fn setting(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |value| {
-        value.parse().unwrap_or_else(|why| panic!("{name} is {value}: {why}"))
-    })
+fn setting(name: &str) -> Option<u64> {
+    let value = std::env::var(name).ok()?;
+    Some(value.parse().unwrap_or_else(|why| panic!("{name} is {value}: {why}")))
+}
+
+/// That many seeds, from `SWARM_SIM_FIRST` or else from 0.
+fn seeds(count: u64) -> Range<u64> {
+    let first = setting("SWARM_SIM_FIRST").unwrap_or(0);
+    first..first.saturating_add(count)
 }
 
 #[test]
+#[ignore = "slow: scripts/test sim"]
 fn whatever_fails_the_cluster_keeps_its_word_and_comes_to_rest() {
     play_all((0..DRIVERS).map(|seed| fresh(seed, 0)));
 }
 
 #[test]
 fn whatever_fails_several_managers_speak_with_one_voice() {
-    let first = setting("SWARM_SIM_FIRST", 0);
-    let time = Duration::from_secs(setting("SWARM_SIM_SECONDS", SECONDS));
-    let last = first.saturating_add(setting("SWARM_SIM_MOST", u64::MAX));
-    println!("simulated histories from seed {first} on, for {time:?}");
+    let time_limit = setting("SWARM_SIM_SECONDS").map(Duration::from_secs);
+    let default_count = if time_limit.is_some() { u64::MAX } else { FLEETS };
+    let seeds = seeds(setting("SWARM_SIM_MOST").unwrap_or(default_count));
+    println!("simulated histories from seed {} on", seeds.start);
     let began = Instant::now();
-    let seeds = (first..last).take_while(|_| began.elapsed() < time);
+    let seeds = seeds.take_while(|_| time_limit.is_none_or(|limit| began.elapsed() < limit));
 
     let played = play_all(seeds.map(|seed| fresh(seed, if seed % 4 == 3 { 5 } else { 3 })));
 
@@ -106,12 +113,11 @@ fn whatever_fails_several_managers_speak_with_one_voice() {
 
 #[test]
 fn tasks_write_alone_on_the_current_copy_and_moves_lose_no_write() {
-    let first = setting("SWARM_SIM_FIRST", 0);
-
-    play_all((first..first + setting("SWARM_SIM_VOLUMES", VOLUMES)).map(with_volumes));
+    play_all(seeds(setting("SWARM_SIM_VOLUMES").unwrap_or(VOLUMES)).map(with_volumes));
 }
 
 #[test]
+#[ignore = "slow: scripts/test sim"]
 fn histories_with_volumes_complete_each_kind_of_operation() {
     use OperationKind::{Backup, Failover, Move, Restore, Standby};
     let mut missing = vec![Move, Standby, Failover, Backup, Restore];
@@ -128,12 +134,11 @@ fn histories_with_volumes_complete_each_kind_of_operation() {
 
 #[test]
 fn stack_runs_one_deployment_at_rest_and_migrations_run_alone_and_only_when_ordered() {
-    let first = setting("SWARM_SIM_FIRST", 0);
-
-    play_all((first..first + setting("SWARM_SIM_STACKS", STACKS)).map(with_stack));
+    play_all(seeds(setting("SWARM_SIM_STACKS").unwrap_or(STACKS)).map(with_stack));
 }
 
 #[test]
+#[ignore = "slow: scripts/test sim"]
 fn histories_with_a_stack_reach_each_end_of_a_deployment() {
     use DeploymentState::{Completed, Failed, RolledBack};
     let mut missing = vec![Completed, RolledBack, Failed];
@@ -150,11 +155,10 @@ fn histories_with_a_stack_reach_each_end_of_a_deployment() {
 
 #[test]
 fn random_edits_and_commands_break_no_guarantee() {
-    let first = setting("SWARM_SIM_FIRST", 0);
     // These histories have managers and agents, and cost more than the others with a stack.
-    let count = setting("SWARM_SIM_STACKS", STACKS).div_ceil(6);
+    let count = setting("SWARM_SIM_STACKS").unwrap_or(STACKS).div_ceil(6);
 
-    play_all((first..first + count).map(with_operator));
+    play_all(seeds(count).map(with_operator));
 }
 
 #[test]
