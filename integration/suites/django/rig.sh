@@ -1,29 +1,9 @@
 # The cluster, the images and the deployer's laptop; sourced by `test`, never run.
 
-NAME=django-test
 EXAMPLE=$ROOT/docs/examples/django
 
-end() {
-    [ $? = 0 ] || tail -n 20 "$dir/dockerd.log" "/var/lib/swarm-dev/$NAME"/*/daemon.log >&2 || true
-    jobs -pr | xargs -r kill -KILL
-    # Images may be made before the program is built.
-    [ ! -e "/var/lib/swarm-dev/$NAME" ] || "$PROGRAM" --quiet dev down --name "$NAME"
-    # A cgroup outlives the namespaces of its processes.
-    find /sys/fs/cgroup -depth -type d -path "*/swarm-$NAME*" -delete 2>/dev/null || true
-    rm -rf "$dir"
-}
-
-# eventually COMMAND...: repeats the command until it succeeds, for at most 90 s.
-eventually() {
-    local end=$((SECONDS + 90))
-    until ("$@") >"$dir/last" 2>&1; do
-        [ $SECONDS -lt $end ] || die "still fails after 90 s: $*: $(cat "$dir/last")"
-        sleep 0.2
-    done
-}
-
 # admin ARGUMENT...: runs `swarm` as root on the manager.
-admin() { SWARM_SOCKET=/var/lib/swarm-dev/$NAME/m1/run/swarm.sock "$PROGRAM" "$@"; }
+admin() { on m1 "$@"; }
 
 # start_docker: starts the Docker Engine that makes the stand-ins, in new namespaces, where it has no network.
 start_docker() {
@@ -32,10 +12,11 @@ start_docker() {
     ln -s "$TARGET/docker-cli/usr/libexec/docker/cli-plugins" "$DOCKER_CONFIG"
     # The default since Docker 29. The older image store cannot write a build to an archive.
     echo '{"features": {"containerd-snapshotter": true}}' >"$dir/daemon.json"
+    defer remove_cgroups "swarm-$$-images"
     PATH=$TARGET/dockerd/trixie/usr/sbin:$PATH unshare --net --mount-proc --pid --kill-child \
         sh -c 'mount -t tmpfs tmpfs /run && exec dockerd "$@"' - \
         --host "$DOCKER_HOST" --config-file "$dir/daemon.json" --data-root /run/data --iptables=false \
-        --userland-proxy=false --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "/swarm-$NAME" \
+        --userland-proxy=false --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "/swarm-$$-images" \
         >"$dir/dockerd.log" 2>&1 &
     eventually docker version
 }
@@ -66,11 +47,10 @@ make_images() {
 # stand_in TARGET NAME [OPTION...]
 stand_in() { docker build --quiet --target "$1" --tag "${@:2}" "$dir/stand-ins" >/dev/null; }
 
-# start_cluster: starts a manager and a worker. The worker copies all images from the manager.
-start_cluster() {
+# set_up_cluster: starts a manager and a worker. The worker copies all images from the manager.
+set_up_cluster() {
     local archive
-    "$PROGRAM" --quiet dev down --name "$NAME"
-    "$PROGRAM" --quiet dev up --name "$NAME" --managers 1 --workers 1 >/dev/null
+    start_cluster 1 1
     # On a busy machine, the default would declare the worker down.
     admin update --dispatcher-heartbeat 30s --proxy-constraint node.role==manager >/dev/null
     for archive in "$dir"/{postgres,python,traefik}.tar "$BUILDER_ARCHIVE"; do

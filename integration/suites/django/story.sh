@@ -8,27 +8,27 @@ PROMOTE='swarm up --env-file prod.env --images-from shop-staging'
 exits() {
     local code=0
     printf '$ %s\n' "$2"
-    timeout 900 bash -o pipefail -c "$2" </dev/null 2>&1 | tee "$dir/output" || code=$?
+    timeout --foreground 900 bash -o pipefail -c "$2" </dev/null 2>&1 | tee "$dir/output" || code=$?
     [ $code = "$1" ] || die "exit code $code, expected $1: $2"
 }
 
 run() { exits 0 "$1"; }
 
 # printed PATTERN: the output of the last command has such a line.
-printed() { grep -qE -- "$1" "$dir/output" || die "no line of the output matches: $1"; }
+printed() { assert_line "$dir/output" -E -- "$1"; }
 
 # serves HOST VERSION BANNER: asks twice, because production has two replicas.
 serves() {
     local expected="{\"version\": \"$2\", \"banner\": \"$3\"}"
     run "curl https://$1/"
-    [ "$(<"$dir/output") $(curl "https://$1/")" = "$expected $expected" ] || die "not all answers of $1 are $expected"
+    assert_equal "two answers of $1" "$(<"$dir/output") $(curl "https://$1/")" "$expected $expected"
 }
 
 # has_shipped HOST ITEM...: the database has exactly these orders, and a worker has shipped them.
 has_shipped() {
     local found
     found=$(curl "https://$1/orders" | jq -r '[.orders | reverse[] | .item + if .shipped then "" else "?" end] | join(" ")')
-    [ "$found" = "${*:2}" ] || die "$1 has the orders '$found', expected '${*:2}'"
+    assert_equal "the orders of $1" "$found" "${*:2}"
 }
 
 # order HOST ITEM...: orders the last item. The others are the earlier orders.
@@ -171,6 +171,7 @@ step_variables() {
 
 # Staging has version 1.1 and one order, and production has version 1.0 and five.
 step_folder() {
+    local port
     echo '$ export COMPOSE_ENV_FILES=staging.env'
     export COMPOSE_ENV_FILES=staging.env
     order $STAGING sample second
@@ -188,9 +189,9 @@ step_folder() {
     printed 'Test orders only'
 
     swarm port-forward db 0:5432 >"$dir/forward" 2>&1 &
-    eventually grep -oP '127\.0\.0\.1:\K\d+' "$dir/forward"
+    port=$(within 90 grep -oP '127\.0\.0\.1:\K\d+' "$dir/forward")
     # PostgreSQL answers its request for TLS with one letter.
-    exec 3<>"/dev/tcp/127.0.0.1/$(<"$dir/last")"
+    exec 3<>"/dev/tcp/127.0.0.1/$port"
     printf '\0\0\0\10\4\322\26\57' >&3
     [ "$(timeout 20 head -c 1 <&3)" = N ] || die "the forwarded port does not lead to PostgreSQL"
     exec 3>&-

@@ -11,7 +11,7 @@ from collections import deque
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from commands import Failure, require
+from scriptkit import Failure, require
 
 # Seconds. On slow hosts the client waits longer, but such a request still counts as an outage.
 TIMEOUT = 2

@@ -6,7 +6,7 @@ import secrets
 from collections import defaultdict
 
 from client import Client, Receiver
-from commands import ROOT, eventually, require, run
+from scriptkit import ROOT, eventually, require, run
 
 STACKS = ROOT / "integration/suites/host-loss/stacks"
 EXAMPLES = ROOT / "docs/examples"

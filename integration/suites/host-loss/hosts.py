@@ -3,7 +3,7 @@
 import os
 import shlex
 
-from commands import ROOT, run
+from scriptkit import ROOT, run
 
 
 class Namespaces:

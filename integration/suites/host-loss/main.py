@@ -12,10 +12,11 @@ from pathlib import Path
 from random import Random
 
 from cluster import MAX_LOSS, REPLICAS, Cluster
-from commands import Failure, log, recorded, require, run
 from hosts import Machines, Namespaces
 from procedures import PROCEDURES, remove_backup_schedules, set_up_backups
+from report import log, recorded
 from rounds import Round
+from scriptkit import Failure, require, run
 
 KINDS = ("power", "partition", "pause")
 TARGETS = ("primary", "notes", "address", "leader", "any")

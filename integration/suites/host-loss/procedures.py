@@ -3,8 +3,8 @@
 import secrets
 import time
 
-from commands import ROOT, require, run
 from rounds import visitors
+from scriptkit import ROOT, require, run
 
 GUIDE = ROOT / "docs/guides/replicated-databases.md"
 MEMBER_VOLUMES = [f"shop_{service}-{slot}" for service in ("etcd", "db") for slot in (3, 2, 1)]

@@ -6,7 +6,8 @@ from contextlib import contextmanager
 
 from client import Visitor
 from cluster import MAX_LOSS, REPLICAS
-from commands import eventually, log, recorded, require
+from report import log, recorded
+from scriptkit import eventually, require
 
 
 @contextmanager

@@ -6,7 +6,6 @@ from urllib.parse import urlsplit
 
 from harness import (
     PageTest,
-    cluster,
     create_pending,
     create_user,
     expect,
@@ -40,10 +39,6 @@ def ask_to_scale(page, service, replicas):
 
 
 class Access(PageTest):
-    @classmethod
-    def setUpClass(cls):
-        cluster()
-
     def service(self, name):
         create_pending(name, 1)
         self.addCleanup(swarm, "service", "rm", name)

@@ -3,7 +3,8 @@
 import os
 import statistics
 
-from harness import cluster, log_in, scratch, swarm, wait_until
+from harness import log_in, scratch, swarm
+from scriptkit import wait_for
 
 LOADS = 15
 FIRST_PAINT = """() => new Promise(seen => new PerformanceObserver(list => {
@@ -17,13 +18,12 @@ def report(name, values, unit):
 
 
 def main():
-    cluster()
     # The tasks wait for a node, so that they need no memory.
     service = "{image: 'web:1', deploy: {replicas: 50, placement: {constraints: [node.labels.disk == none]}}}"
     with open(f"{scratch.name}/many.yaml", "w") as file:
         file.write("services:\n" + "".join(f"  s{number}: {service}\n" for number in range(20)))
     swarm("stack", "deploy", "--detach", "--resolve-image", "never", "-c", file.name, "many")
-    wait_until(lambda: len(swarm("stack", "ps", "--quiet", "many").split()) == 1000, "all tasks exist")
+    wait_for("1,000 tasks", lambda: len(swarm("stack", "ps", "--quiet", "many").split()), lambda count: count == 1000)
     page = log_in()
     print(f"load_average {os.getloadavg()[0]:.1f}")
     # The login page reads nothing of the cluster: it shows what the browser needs by itself.

@@ -1,17 +1,16 @@
-"""What the tests of the web page share: a cluster, its users, and Chromium. `scripts/page` runs them."""
+"""What the tests of the web page share: commands, users, and Chromium. `test` starts their cluster and runs them."""
 
 import atexit
 import functools
 import os
 import re
-import subprocess
 import tempfile
-import time
 import unittest
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from playwright.sync_api import expect, sync_playwright
+from scriptkit import run
 
 SWARM = os.environ.get("SWARM", "swarm")
 DESKTOP = {"width": 1440, "height": 900}
@@ -30,35 +29,19 @@ def swarm(*arguments, user=None):
     if user:
         arguments = ("--context", user, *arguments)
         del environment["SWARM_SOCKET"]
-    done = subprocess.run([SWARM, *arguments], env=environment, capture_output=True, text=True, timeout=300)
-    assert done.returncode == 0, f"swarm {' '.join(arguments)}: {done.stderr}"
-    return done.stdout.strip()
+    return run(SWARM, *arguments, env=environment, timeout=300)
 
 
 def dev(command, *arguments):
     return swarm("dev", *command.split(), "--name", os.environ["CLUSTER"], *arguments)
 
 
-def wait_until(condition, what):
-    deadline = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out until {what}"
-        time.sleep(0.2)
-
-
-@functools.cache
-def cluster():
-    """Starts the nodes that `scripts/page` has chosen for this run."""
-    dev("up", *os.environ["NODES"].split())
-
-
 @functools.cache
 def shop():
     """Deploys shop.yaml."""
-    cluster()
     image = f"{scratch.name}/image"
     options = ["--name", "web:1", "--format", "docker-archive", "--package", "busybox-static"]
-    subprocess.run([os.environ["MKIMAGE"], *options, "--out", image], check=True)
+    run(os.environ["MKIMAGE"], *options, "--out", image)
     dev("image load", image)
     swarm("stack", "deploy", "--detach=false", "-c", str(Path(__file__).with_name("shop.yaml")), "shop")
 

@@ -4,7 +4,8 @@ import re
 import statistics
 from pathlib import Path
 
-from harness import PageTest, dev, expect, shop, swarm, wait_until
+from harness import PageTest, dev, expect, shop, swarm
+from scriptkit import wait_for
 
 COUNTER = "n=0; while :; do for i in 1 2 3; do n=$((n + 1)); echo line $n; done; sleep 0.2; done"
 # Scrolls in steps and in jumps, and returns the milliseconds of each frame.
@@ -49,7 +50,7 @@ class Logs(PageTest):
 
     def assert_no_gap(self, page, lines):
         """Waits for that many lines. The last one must have the number of lines as its number."""
-        wait_until(lambda: count(page) >= lines, f"the log has {lines} lines")
+        wait_for(f"{lines} lines in the log", lambda: count(page), lambda shown: shown >= lines)
         page.get_by_role("button", name="Pause").click()
         page.evaluate("new Promise(requestAnimationFrame)")
         self.assertEqual(page.locator("#log-rows > div").last.inner_text().split()[-1], str(count(page)))
@@ -79,7 +80,7 @@ class Logs(PageTest):
         page.evaluate("new Promise(requestAnimationFrame)")
         before = count(page)
 
-        wait_until(lambda: f"line {before + 30}\n" in swarm("logs", "paused"), "the task has written more")
+        wait_for("30 more lines", lambda: swarm("logs", "paused"), lambda log: f"line {before + 30}\n" in log)
 
         self.assertEqual(count(page), before)
         page.get_by_role("button", name="Resume").click()

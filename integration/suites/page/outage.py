@@ -4,7 +4,8 @@ import os
 from pathlib import Path
 
 import screenshots
-from harness import PageTest, dev, expect, scratch, shop, swarm, wait_until
+from harness import PageTest, dev, expect, scratch, shop, swarm
+from scriptkit import wait_for
 
 BLOG = """
 x-task: &task {image: "web:1", stop_grace_period: 1s}
@@ -41,7 +42,8 @@ class Outage(PageTest):
         cls.addClassCleanup(swarm, "stack", "rm", "blog")
 
     def write_on_the_worker(self, text):
-        wait_until(lambda: swarm("node", "inspect", "--format", "{{.Status.State}}", "w1") == "ready", "w1 is ready")
+        state = ("node", "inspect", "--format", "{{.Status.State}}", "w1")
+        wait_for("w1 to be ready", lambda: swarm(*state), lambda it: it == "ready")
         if swarm("service", "ps", "--filter", "desired-state=running", "--format", "{{.Node}}", "blog_db") != "w1":
             swarm("volume", "move", "blog_posts", "w1")
         swarm("exec", "blog_db.1", "sh", "-c", f"echo {text} >/data/post")
@@ -73,6 +75,6 @@ class Outage(PageTest):
     def test_standby_copy_takes_over(self):
         self.write_on_the_worker("copied")
         swarm("volume", "update", "--label-add", "swarm.volume.standby=1h", "blog_posts")
-        wait_until(lambda: "Problem" in volume("json .Cluster.Standby"), "the standby copy exists")
+        wait_for("the standby copy", lambda: volume("json .Cluster.Standby"), lambda standby: "Problem" in standby)
 
         self.assertEqual(self.cure_outage("Fail over"), "copied")

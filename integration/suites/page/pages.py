@@ -5,7 +5,8 @@ import re
 from urllib.parse import urlsplit
 
 import screenshots
-from harness import PageTest, create_user, expect, open_browser, shop, swarm, wait_until
+from harness import PageTest, create_user, expect, open_browser, shop, swarm
+from scriptkit import wait_for
 
 KINDS = """overview stacks stack stack-logs service service-logs task task-logs nodes node volumes volume
            jobs routes events""".split()
@@ -72,7 +73,7 @@ class Pages(PageTest):
                    for it in page.context.cookies()]
         other.context.add_cookies(cookies)
 
-        wait_until(lambda: other.goto("/stacks/shop").status == 200, "m2 accepts the session")
+        wait_for("m2 to accept the session", lambda: other.goto("/stacks/shop").status, lambda status: status == 200)
 
     def test_user_sees_no_other_stack(self):
         page = self.log_in(create_user("bea", "--role", "deployer", "--stack", "blog"))

@@ -18,9 +18,9 @@ import sys
 import tempfile
 import time
 from itertools import groupby
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[3]
+from scriptkit import ROOT, require, wait_for
+
 TUTORIAL = ROOT / "docs/tutorial.md"
 BLOCK = re.compile(r"^(?:<!-- test: ([^\n]*) -->\n)?```console\n(.*?)^```", re.MULTILINE | re.DOTALL)
 COMMAND = re.compile(r"^\$ ((?:.*\\\n)*.*)\n", re.MULTILINE)
@@ -56,15 +56,14 @@ class Shell:
         """The lines that a command prints. Ends the test if the command has another result."""
         print(f"$ {command}", flush=True)
         started = time.monotonic()
-        while True:
+        if until:
+            matches = re.compile(until).search
+            text = wait_for(f"`{until}`", lambda: self.run(command)[1], matches, seconds=COMMAND_TIMEOUT, pause=1)
+        else:
             code, text = self.run(command)
-            seconds = time.monotonic() - started
-            if re.search(until, text) if until else code == exit_code:
-                print(f"{text}[{seconds:.0f} s]", flush=True)
-                return [line.rstrip() for line in text.splitlines()]
-            if not until or seconds > COMMAND_TIMEOUT:
-                sys.exit(f"{text}docs/tutorial.md: exit code {code}, expected {until or exit_code}")
-            time.sleep(1)
+            require(code == exit_code, f"docs/tutorial.md: exit code {code}, expected {exit_code}:\n{text}")
+        print(f"{text}[{time.monotonic() - started:.0f} s]", flush=True)
+        return [line.rstrip() for line in text.splitlines()]
 
 
 def steps(block):

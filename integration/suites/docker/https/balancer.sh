@@ -123,12 +123,12 @@ case_silent_client() {
 case_ipv6() {
     local bridge link
     bridge=$(ip -o route get "${address[m1]}" | sed 's/.* dev \([^ ]*\).*/\1/')
-    link=$("$SWARM" dev exec --name "$NAME" m1 -- ip -o route get "$host_address" | sed 's/.* dev \([^ ]*\).*/\1/')
+    link=$(dev exec m1 -- ip -o route get "$host_address" | sed 's/.* dev \([^ ]*\).*/\1/')
     sysctl -qw "net.ipv6.conf.$bridge.disable_ipv6=0"
     ip address replace fd00:78::1/64 dev "$bridge" nodad
-    "$SWARM" dev exec --name "$NAME" m1 -- sysctl -qw "net.ipv6.conf.$link.disable_ipv6=0"
-    "$SWARM" dev exec --name "$NAME" m1 -- ip address replace fd00:78::11/64 dev "$link" nodad
-    "$SWARM" dev exec --name "$NAME" m3 -- sysctl -qw net.ipv6.conf.all.disable_ipv6=1
+    dev exec m1 -- sysctl -qw "net.ipv6.conf.$link.disable_ipv6=0"
+    dev exec m1 -- ip address replace fd00:78::11/64 dev "$link" nodad
+    dev exec m3 -- sysctl -qw net.ipv6.conf.all.disable_ipv6=1
     echo "fd00:78::11 six.example" >>"$dir/hosts"
     mirror six --label swarm.https.allow=fd00:78::/64
     replace_proxies update --proxy-ipv6 --acme-skip-check

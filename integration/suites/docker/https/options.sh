@@ -15,7 +15,7 @@ option() {
 # request URL OPTION...: prints head and body of the answer of $TO, by default m1. $FROM is the client's node.
 request() {
     local place=()
-    [ -z "${FROM:-}" ] || place=("$SWARM" dev exec --name "$NAME" "$FROM" --)
+    [ -z "${FROM:-}" ] || place=(dev exec "$FROM" --)
     "${place[@]}" curl -sSik --noproxy '*' --max-time 30 --connect-to "::${TO:-${address[m1]}:}" "$@" | tr -d '\r'
 }
 
@@ -110,7 +110,7 @@ case_responses() {
     served www.site.example m1
     shows '^location: https://site.internal/a%20b\?c=d$' 'https://www.site.example/a%20b?c=d'
     shows '^strict-transport-security: max-age=31536000$' $url -c "$dir/cookies"
-    grep -qxF "x-text: $hostile" "$dir/answer" || die "$(cat "$dir/answer")"
+    assert_line "$dir/answer" -xF "x-text: $hostile"
     answer_lacks '^server:'
     shows '^content-encoding: gzip' $url --compressed -H 'Accept-Encoding: gzip'
     [ "$(tasks_of $url) $(tasks_of $url -b "$dir/cookies")" = "2 1" ] || die "the session is not sticky"

@@ -33,7 +33,7 @@ END
 }
 
 released() { release "$@" || die "$(cat "$dir/output")"; }
-printed() { grep -qF "$1" "$dir/output" || die "expected '$1' in: $(cat "$dir/output")"; }
+printed() { assert_line "$dir/output" -F -- "$1"; }
 
 # visit NODE ADDRESS [OPTION...]: prints the status of each answer. The address may have ranges such as [1-9].
 visit() { curl -sk --max-time 20 --connect-to "::${address[$1]}:" -o /dev/null -w '%{http_code}\n' "${@:3}" "https://$2"; }
@@ -60,9 +60,9 @@ case_figures() {
     # A daemon that restarts must not report these requests again.
     visit m3 'site.internal/?[1-20]' >/dev/null
     eventually counted m1 'site.internal ready 20 0.0%'
-    echo 'metrics_addr = "0.0.0.0:9323"' >>"/var/lib/swarm-dev/$NAME/m3/daemon.toml"
-    "$SWARM" dev kill --name "$NAME" m3
-    NO_PROXY='*' "$SWARM" dev start --name "$NAME" m3
+    echo 'metrics_addr = "0.0.0.0:9323"' >>"$CLUSTER_DIR/m3/daemon.toml"
+    dev kill m3
+    dev start m3
     # The new route sorts first, which must not move any counts.
     released broken 500
     visit m2 'site.internal/?[1-18]' >/dev/null
@@ -110,7 +110,7 @@ serve_webhook() {
     exec busybox httpd -f -p "$host_address:14080" -h "$dir/www"
 }
 
-as_ann() { SWARM_CONFIG=$dir/ann SWARM_CONTEXT=test "$SWARM" "$@"; }
+as_ann() { SWARM_CONFIG=$dir/ann SWARM_CONTEXT=test "$PROGRAM" "$@"; }
 logged() { [ "$(as_ann route logs blog --format '{{.Node}} {{printf "%.9s" .Path}} {{.Status}}' | xargs)" = "$1" ]; }
 
 case_access_log() {
@@ -120,8 +120,8 @@ case_access_log() {
     released mute 200
     proxies_run
     token=$(on m1 user create ann --role viewer --stack blog 2>&1 | grep -o 'SWMUSR-[^ ]*' | sed -n 1p)
-    SWARM_CONFIG=$dir/ann "$SWARM" --quiet context create test --token "$token" "${address[m1]}:2377" >/dev/null
-    SWARM_CONFIG=$dir/ann SWARM_CONTEXT=test "$SWARM" route logs --follow blog >"$dir/followed" 2>&1 &
+    SWARM_CONFIG=$dir/ann "$PROGRAM" --quiet context create test --token "$token" "${address[m1]}:2377" >/dev/null
+    SWARM_CONFIG=$dir/ann SWARM_CONTEXT=test "$PROGRAM" route logs --follow blog >"$dir/followed" 2>&1 &
     follower=$!
     eventually grep 'No requests are logged' "$dir/followed"
 
@@ -179,10 +179,10 @@ case_watch_leader_killed() {
     release news 500 "$LIMIT: 5%" 'swarm.https.watch: 60s' &
     deploy=$!
     eventually status_has news 'watching requests'
-    "$SWARM" dev kill --name "$NAME" m3
+    dev kill m3
     start_visitor m2 news.internal/ 20/s
     eventually status_has news "$LIMIT=5% is exceeded"
-    NO_PROXY='*' "$SWARM" dev start --name "$NAME" m3
+    dev start m3
     ! wait "$deploy" || die "the release has completed"
     printed 'failed and was rolled back'
     stop_visitors

@@ -40,16 +40,16 @@ case_protocols() {
         [ "${answer#* }" = "$host_address HTTP/2" ] || die "expected the client's address and HTTP/2: $answer"
     done
     answer=$(curl -sS -o /dev/null -w '%{redirect_url}' --connect-to "::${address[m2]}:" 'http://echo.internal/a?b')
-    [ "$answer" = 'https://echo.internal/a?b' ] || die "HTTP redirects to '$answer'"
+    assert_equal "the redirect from HTTP" "$answer" 'https://echo.internal/a?b'
 
     began=$SECONDS
     client websocket echo.internal m2
     client grpc calls.internal m2
     on m1 --quiet service update --label-add swarm.https=echo.internal,more.internal echo >/dev/null
     served more.internal
-    "$SWARM" dev kill --name "$NAME" m2
+    dev kill m2
     has_page m2 more.internal
-    NO_PROXY='*' "$SWARM" dev start --name "$NAME" m2
+    dev start m2
     on m1 --quiet service update --label-add swarm.https=echo.internal,last.internal echo >/dev/null
     served last.internal
     # By default, Traefik ends the body of a request after 60 s.
@@ -84,7 +84,7 @@ has_one_task() { [ "$(on m1 service ps "$1" --format '{{.CurrentState}}' | grep 
 # rate HOST PORT: prints the requests per second of 16 connections to m1.
 rate() {
     h2load --h1 --clients 16 --duration 2 --connect-to "${address[m1]}:$2" "https://$1/health" >"$dir/rate"
-    grep -q ' 0 failed, 0 errored' "$dir/rate" || die "$(cat "$dir/rate")"
+    assert_line "$dir/rate" ' 0 failed, 0 errored'
     # h2load shows no bodies, but counts their bytes. Responses in flight at the end can add some.
     awk -v size="$(curl -sSfk --connect-to "::${address[m1]}:$2" "https://$1/health" | wc -c)" '
         /^requests:/ { succeeded = $8 }

@@ -17,6 +17,7 @@ import time
 from pathlib import Path
 
 from facts import CGROUP_FILES, facts_of, names_that_resolve
+from scriptkit import Failure, wait_for
 
 SWARM = os.environ["SWARM"]
 NAMES = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"]
@@ -26,27 +27,14 @@ TOOLS = "sh awk cat find md5sum mkdir nslookup readlink sed sleep stat timeout t
 TIMEOUT = 180
 
 
-class Failed(Exception):
-    """A command has failed, or a container has not reported."""
-
-
 def run(*words, data=None, check=True):
     try:
         ran = subprocess.run(words, input=data, capture_output=True, timeout=TIMEOUT)
     except subprocess.TimeoutExpired:
-        raise Failed(f"{' '.join(words)}: no end within {TIMEOUT} s") from None
+        raise Failure(f"{' '.join(words)}: no end within {TIMEOUT} s") from None
     if check and ran.returncode:
-        raise Failed(f"{' '.join(words)}: {ran.stderr.decode()[-600:].strip()}")
+        raise Failure(f"{' '.join(words)}: {ran.stderr.decode()[-600:].strip()}")
     return ran.stdout.decode(errors="replace")
-
-
-def until(look):
-    """Calls `look` until it returns no complaint."""
-    deadline = time.monotonic() + TIMEOUT
-    while complaint := look():
-        if time.monotonic() > deadline:
-            raise Failed(complaint)
-        time.sleep(0.3)
 
 
 def programs(services):
@@ -142,10 +130,10 @@ def collect(project, label):
         missing = sorted(wanted - set(found))
         tasks = run(SWARM, "stack", "ps", "--no-trunc", project["name"], check=False) if missing else ""
         if re.search(r"(?m)^.*\b(Rejected|Failed)\b", tasks):
-            raise Failed("\n".join(re.findall(r"(?m)^.*\b(?:Rejected|Failed)\b.*", tasks)[:3]))
+            raise Failure("\n".join(re.findall(r"(?m)^.*\b(?:Rejected|Failed)\b.*", tasks)[:3]))
         return missing and f"no report of {', '.join(missing)}\n{tasks}"
 
-    until(look)
+    wait_for("the containers' reports", look, lambda complaint: not complaint, seconds=TIMEOUT)
     facts = {name: facts_of(project["services"][name], *it, run) for name, it in found.items()}
     for name, lines in names_that_resolve(project, {name: it for name, (it, _) in found.items()}, run).items():
         facts[name] |= lines
@@ -170,11 +158,11 @@ def by_swarm(project, files):
         before = containers("--all"), run("docker", "network", "ls", "--quiet")
         run("docker", "compose", *files, "down", "--remove-orphans")
         if before != (containers("--all"), run("docker", "network", "ls", "--quiet")):
-            raise Failed("docker compose down has changed the stack")
+            raise Failure("docker compose down has changed the stack")
         return facts
     finally:
         run(SWARM, "stack", "rm", project["name"], check=False)
-        until(lambda: containers("--all") and "the stack's containers stay")
+        wait_for("the stack's removal", lambda: containers("--all"), lambda ids: not ids, seconds=TIMEOUT)
 
 
 def starts_without_volumes(project, files):
@@ -185,7 +173,7 @@ def starts_without_volumes(project, files):
         try:
             run(*words, "--detach")
             yield f"{words[0]} starts without its external volumes"
-        except Failed as error:
+        except Failure as error:
             if not any(re.search(rf"external volume \"?{re.escape(name)}\b", str(error)) for name in missing):
                 yield f"{words[0]} names no missing external volume: {error}"
 
@@ -217,7 +205,7 @@ def compare(folder, shows):
     for way, start in (("docker compose", by_compose), ("swarm up", by_swarm)):
         try:
             results[way] = start(project, [*files, "-f", str(OVERRIDE)])
-        except Failed as error:
+        except Failure as error:
             problems.append(f"{way} fails: {error}")
             continue
         problems += [f"{way} does not meet `{line}`" for line in unmet(folder, results[way])]
@@ -237,7 +225,7 @@ def main():
         start = time.monotonic()
         try:
             count, problems = compare(folder, "--show" in sys.argv)
-        except Failed as error:
+        except Failure as error:
             count, problems = 0, [str(error)]
         print(f"{folder.name}: {count} services, {'DIFFERENT' if problems else 'the same'} ({time.monotonic() - start:.0f} s)")
         print("".join(f"    {line}\n" for line in problems), end="")

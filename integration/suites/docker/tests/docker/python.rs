@@ -8,6 +8,7 @@ use docker_test::Docker;
 use node_test::{Node, Ran};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker");
+const SCRIPTKIT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/scriptkit");
 
 /// Programs of a Python that has these packages, made once below the target folder.
 pub(crate) fn programs(packages: &[&str]) -> PathBuf {
@@ -47,7 +48,10 @@ fn scripts_and_playbooks_drive_a_swarm() {
 
 fn docker_py(programs: &Path, docker: &Docker) {
     let script = format!("{FILES}/swarm.py");
-    let output = Command::new(programs.join("python")).args([&script, &docker.host()]).output();
+    let output = Command::new(programs.join("python"))
+        .env("PYTHONPATH", SCRIPTKIT)
+        .args(["-B", &script, &docker.host()])
+        .output();
     assert_eq!(Ran::new(script, &output.unwrap()).ok(), "ok");
 }
 

@@ -1,21 +1,10 @@
 """What scripts do with docker-py on a swarm. Arguments: the API's URL. Prints `ok` at the end."""
 
 import sys
-import time
 
 import docker
 from docker.types import EndpointSpec, ServiceMode, UpdateConfig
-
-
-def wait(what, look):
-    """Looks until it finds something; at most a minute."""
-    for _ in range(600):
-        found = look()
-        if found:
-            return found
-        time.sleep(0.1)
-    raise SystemExit(f"not within a minute: {what}")
-
+from scriptkit import wait_for
 
 client = docker.DockerClient(base_url=sys.argv[1])
 assert client.ping()
@@ -46,10 +35,10 @@ def running():
     return [it for it in tasks if it["Status"]["State"] == "running"]
 
 
-wait("two tasks run", lambda: len(running()) == 2)
+wait_for("two running tasks", running, lambda tasks: len(tasks) == 2)
 kept = {task["ID"] for task in running()}
 assert service.scale(3)
-wait("three tasks run", lambda: len(running()) == 3)
+wait_for("three running tasks", running, lambda tasks: len(tasks) == 3)
 assert kept < {task["ID"] for task in running()}
 assert b"begun" in b"".join(service.logs(stdout=True))
 
