@@ -211,9 +211,10 @@ need_prometheus() {
         dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin && rm prometheus_*.deb)
 }
 
-# need_nextest: installs the test runner from its site, or builds it where that is not reached.
+# need_nextest: installs the test runner from its site, or builds it where that is not reached. It also
+# replaces a version that is too old for .config/nextest.toml.
 need_nextest() {
-    cargo nextest --version >/dev/null 2>&1 && return
+    cargo nextest show-config version >/dev/null 2>&1 && return
     local bin=${CARGO_HOME:-$HOME/.cargo}/bin
     need_packages curl ca-certificates
     say "installing cargo-nextest"
