@@ -30,7 +30,8 @@ macro_rules! call {
     ($client:ident.$service:ident().$method:ident($request:expr)) => {{
         let request = $request;
         let attempt = || {
-            let (mut service, request) = ($client.$service(), $client.request(request.clone()));
+            let mut service = $client.$service();
+            let request = $client.request(request.clone());
             async move { service.$method(request).await }
         };
         $client.call(attempt).await

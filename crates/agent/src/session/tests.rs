@@ -415,7 +415,10 @@ async fn orders_of_a_manager_that_lags_are_not_obeyed() {
     let agent = Agent::start(&[&manager]);
     manager.until(|recorded| recorded.reports.contains(&(web.id, TaskState::Running))).await;
 
-    manager.change(|recorded| (recorded.index, recorded.tasks) = (9, Vec::new()));
+    manager.change(|recorded| {
+        recorded.index = 9;
+        recorded.tasks = Vec::new();
+    });
     manager.hang_up();
     manager.until(|recorded| recorded.sessions.len() >= 3).await;
 
@@ -448,7 +451,10 @@ async fn restarted_agent_reports_applied_epoch_and_rejects_older_assignments() {
     manager.until(|recorded| recorded.reports.contains(&(web.id, TaskState::Running))).await;
     let dir = agent.stop().await;
 
-    manager.change(|recorded| (recorded.index, recorded.tasks) = (9, Vec::new()));
+    manager.change(|recorded| {
+        recorded.index = 9;
+        recorded.tasks = Vec::new();
+    });
     let agent = Agent::start_in(dir, &[&manager]);
     agent.fake.set(&web, Container::Running);
     manager.until(|recorded| recorded.sessions.len() >= 3).await;

@@ -326,7 +326,10 @@ impl<E: Executor> Runner<E> {
                     None => self.release(task, exit).await,
                 },
                 Ok(Seen::Healthy) if self.status.state == TaskState::Running => {
-                    self.revised(|status| (status.unhealthy, status.err) = (false, String::new()))
+                    self.revised(|status| {
+                        status.unhealthy = false;
+                        status.err = String::new();
+                    })
                 }
                 Ok(Seen::Healthy) => self.apply_outcome(CallOutcome::Started, |_| {}),
                 Ok(Seen::Unhealthy { why }) if task.template.keeps_unhealthy() => {

@@ -59,7 +59,10 @@ fn service_returns_after_each_stop_and_keeps_its_attempts() {
     for mode in [ONE, ServiceMode::Global] {
         for (policy, attempts) in policies().into_iter().zip([1, 2]) {
             let mut world = World::new(1);
-            let web = world.service_of(1, |it| (it.mode, it.task.restart) = (mode, policy));
+            let web = world.service_of(1, |it| {
+                it.mode = mode;
+                it.task.restart = policy;
+            });
             world.run();
 
             [shutdown, drain].repeat(4).iter().for_each(|stop| stop(&mut world, web));
@@ -79,7 +82,10 @@ fn run_that_is_cut_off_is_repeated_only_if_its_policy_allows_a_retry() {
         for stop in [shutdown, drain] {
             for (policy, expected) in policies().into_iter().zip(results) {
                 let mut world = World::new(2);
-                let job = world.service_of(1, |it| (it.mode, it.task.restart) = (mode, policy));
+                let job = world.service_of(1, |it| {
+                    it.mode = mode;
+                    it.task.restart = policy;
+                });
                 world.run();
 
                 stop(&mut world, job);

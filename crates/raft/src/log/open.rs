@@ -199,7 +199,10 @@ fn skip_to_snapshot(manifest: &mut ManifestFile, state: &mut LogState) -> Result
     let behind = |upto: &LogId| state.last.is_none_or(|last| last.index < upto.index);
     let Some(upto) = reaches.filter(behind) else { return Ok(()) };
     let anchor = Some(Anchor { id: upto, tag: None });
-    manifest.update(|manifest| (manifest.floor, manifest.last) = (anchor, anchor))?;
+    manifest.update(|manifest| {
+        manifest.floor = anchor;
+        manifest.last = anchor;
+    })?;
     state.purge(upto);
     state.snapshot_taken(upto.index);
     Ok(())

@@ -287,7 +287,10 @@ impl Writer {
         self.check_free_space();
         self.tree.put(puts)?;
         let wal = self.wal.next();
-        self.manifest.update(|manifest| (manifest.last, manifest.wal) = (Some(last), wal))
+        self.manifest.update(|manifest| {
+            manifest.last = Some(last);
+            manifest.wal = wal;
+        })
     }
 
     /// The commit index must not exceed `written`: on startup, a missing committed entry counts as damage.

@@ -254,7 +254,10 @@ fn quota_counts_paths_host_names_and_redirects_as_routes() {
 #[test]
 fn quota_counts_unused_volumes_and_what_a_rollback_restores() {
     let mut rig = as_deployer(cluster());
-    set_cluster(&mut rig, |it| (it.stack_quota.volumes, it.stack_quota.tasks) = (1, 4));
+    set_cluster(&mut rig, |it| {
+        it.stack_quota.volumes = 1;
+        it.stack_quota.tasks = 4;
+    });
     let mount =
         |it: &mut ServiceSpec, name| container(it).mounts = vec![crate::volumes::mount(name)];
     rig.deploy(&web(|it| mount(it, "s_one")));
@@ -420,7 +423,10 @@ fn deployer_keeps_a_login_only_for_its_repository() {
 #[test]
 fn refusal_names_all_missing_grants_and_exceeded_limits() {
     let mut rig = as_deployer(cluster());
-    set_cluster(&mut rig, |it| (it.stack_quota.services, it.stack_quota.tasks) = (1, 3));
+    set_cluster(&mut rig, |it| {
+        it.stack_quota.services = 1;
+        it.stack_quota.tasks = 3;
+    });
     let mut web = service("s_web", "web:1");
     let mut agent = service("s_agent", "agent:1");
     web.spec.endpoint.ports =

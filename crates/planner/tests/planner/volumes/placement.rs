@@ -140,8 +140,10 @@ fn group_gets_the_node_that_suits_all_of_its_services() {
     ];
     for need in cases {
         let mut rig = Rig::new(3);
-        rig.world
-            .up_as(rig.nodes[2], |it| (it.hostname, it.memory_bytes) = ("n2".into(), 16 << 30));
+        rig.world.up_as(rig.nodes[2], |it| {
+            it.hostname = "n2".into();
+            it.memory_bytes = 16 << 30;
+        });
         rig.service("load", 4, &[], |spec| constrain(spec, 2));
         let a = rig.service("a", 1, &["v1"], |spec| {
             spec.task.resources.reservations.memory_bytes = 3 << 30;

@@ -41,7 +41,10 @@ pub(super) fn replace(
     kind: OperationKind,
     force: bool,
 ) -> Result<Vec<String>, String> {
-    rig.start(kind, "pg", Some(1), |it| (it.copy, it.force) = ("archive".into(), force))
+    rig.start(kind, "pg", Some(1), |it| {
+        it.copy = "archive".into();
+        it.force = force;
+    })
 }
 
 #[test]

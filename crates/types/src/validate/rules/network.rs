@@ -29,14 +29,20 @@ pub(super) const RULES: &[Rule<NetworkSpec>] = &[
         field: "Attachable",
         says: "the ingress network cannot be attachable",
         found: |spec| (spec.ingress && spec.attachable).then(|| "both".to_owned()),
-        breaks: |spec| (spec.ingress, spec.attachable) = (true, true),
+        breaks: |spec| {
+            spec.ingress = true;
+            spec.attachable = true;
+        },
     },
     Rule {
         id: "ingress-internal",
         field: "Internal",
         says: "the ingress network cannot be internal",
         found: |spec| (spec.ingress && spec.internal).then(|| "both".to_owned()),
-        breaks: |spec| (spec.ingress, spec.internal) = (true, true),
+        breaks: |spec| {
+            spec.ingress = true;
+            spec.internal = true;
+        },
     },
     Rule {
         id: "ingress-subnet",
