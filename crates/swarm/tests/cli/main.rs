@@ -14,6 +14,7 @@
 //!
 //! Copy a test, give it another snapshot name, and run the command above. [`harness::Scenario`] has
 //! the steps, and [`harness::Image`] says what an image declares and how its containers behave.
+//! The stack is always named `shop`. Push each image before a command uses it.
 //!
 //! The cluster runs in real time, so a scenario must not depend on which of two things is faster:
 //!
@@ -22,7 +23,8 @@
 //!   Otherwise it could complete before the node reports the exit. It still fails at once.
 //! - Each step waits until the cluster has settled, which a crash loop never does. Give a service
 //!   that keeps crashing a long `restart_policy.delay`.
-//! - The order in which services are scheduled is random. If a stack has several, pin them to nodes.
+//! - The order in which services are scheduled is random. If a stack has several, pin them to nodes:
+//!   `placement: {constraints: [node.hostname==w1]}`.
 //!
 //! # What a transcript leaves out
 //!
