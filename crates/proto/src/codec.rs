@@ -96,6 +96,44 @@ impl Time for ClusterTime {
     }
 }
 
+/// A typed fault that must be present.
+pub(crate) mod fault {
+    use swarm_types::fault::Fault;
+
+    use super::{DecodeError, Decoded, Why};
+    use crate::v1;
+
+    pub(crate) fn enc<T>(it: &T) -> Option<v1::Fault>
+    where
+        for<'a> &'a T: Into<Fault>,
+    {
+        Some(v1::Fault::from(&it.into()))
+    }
+
+    pub(crate) fn dec<T: From<Fault>>(it: Option<v1::Fault>, name: &str) -> Decoded<T> {
+        it.map(|it| Fault::from(it).into()).ok_or_else(|| DecodeError::new(name, Why::Missing))
+    }
+}
+
+/// A typed fault that may be absent.
+pub(crate) mod maybe_fault {
+    use swarm_types::fault::Fault;
+
+    use super::Decoded;
+    use crate::v1;
+
+    pub(crate) fn enc<T>(it: &Option<T>) -> Option<v1::Fault>
+    where
+        for<'a> &'a T: Into<Fault>,
+    {
+        it.as_ref().and_then(super::fault::enc::<T>)
+    }
+
+    pub(crate) fn dec<T: From<Fault>>(it: Option<v1::Fault>, _: &str) -> Decoded<Option<T>> {
+        Ok(it.map(|it| Fault::from(it).into()))
+    }
+}
+
 /// The same on both sides.
 pub(crate) mod same {
     use super::Decoded;

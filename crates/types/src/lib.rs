@@ -55,6 +55,7 @@ pub mod convergence;
 pub mod defaults;
 pub mod disruption;
 pub mod drill;
+pub mod fault;
 pub mod forecast;
 pub mod health;
 mod history;

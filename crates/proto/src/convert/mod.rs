@@ -12,6 +12,7 @@ mod common;
 mod container;
 mod convergence;
 mod deployment;
+mod fault;
 mod labels;
 mod mount;
 mod network;
