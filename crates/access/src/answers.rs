@@ -195,9 +195,7 @@ pub(crate) fn events(cx: &Context<'_>, answer: &mut v1::WatchResponse) -> bool {
     answer.events.retain_mut(|event| match event.kind() {
         Kind::Node => true,
         Kind::Service | Kind::Task | Kind::Network | Kind::Secret | Kind::Config => {
-            let redact = |it: &mut v1::ObjectEvent| {
-                it.attributes.values_mut().for_each(redact::health_output)
-            };
+            let redact = |it: &mut v1::ObjectEvent| redact::fault(&mut it.fault);
             show(cx, &event.stack.clone(), event, redact).is_ok()
         }
         _ => false,

@@ -97,11 +97,20 @@ pub(crate) fn task(task: &mut v1::Task) {
     if let Some(v1::task::Template::Own(own)) = &mut task.template {
         template(own);
     }
-    task.status.iter_mut().for_each(|it| health_output(&mut it.err));
+    task.status.iter_mut().for_each(|it| fault(&mut it.fault));
+}
+
+/// Removes what other programs printed. A health check, for example, may repeat a password.
+pub(crate) fn fault(fault: &mut Option<v1::Fault>) {
+    let mut next = fault.as_mut();
+    while let Some(fault) = next {
+        fault.output.clear();
+        next = fault.cause.as_deref_mut();
+    }
 }
 
 /// Cuts the output of a health check from a text that may quote a task's error.
-pub(crate) fn health_output(text: &mut String) {
+fn health_output(text: &mut String) {
     if let Some(start) = text.find(UNHEALTHY) {
         text.truncate(start + UNHEALTHY.len());
     }

@@ -16,6 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use swarm_types::archive::{self, Entry};
+use swarm_types::fault::TaskFault;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::secret::FileTarget;
@@ -82,7 +83,7 @@ impl Payloads {
     ///
     /// # Errors
     ///
-    /// [`ExecError::Later`] until the managers have sent all of them; [`ExecError::Spec`] for an
+    /// [`ExecError::Waits`] until the managers have sent all of them; [`ExecError::Spec`] for an
     /// invalid template or archive, and for more than 32 MiB.
     pub(crate) fn files(
         &self,
@@ -112,9 +113,8 @@ impl Payloads {
         let all = self.received();
         let find = |reference: &Reference<'_>| {
             all.get(&reference.id).ok_or_else(|| {
-                let kind = kind(reference.id);
-                let why = format!("{kind} {} has not come from a manager yet", reference.name);
-                ExecError::Later { verb: "prepare", source: why.into() }
+                let kind = kind(reference.id).to_string();
+                ExecError::Waits(TaskFault::AwaitsPayload { kind, name: reference.name.to_owned() })
             })
         };
         let payloads = references.iter().map(find).collect::<Result<Vec<_>, _>>()?;

@@ -65,12 +65,13 @@ pub(crate) type Batch = Vec<(TaskId, TaskStatus)>;
 impl Reporter {
     /// Stores a status for the next report. An older state than the stored one is ignored.
     pub(crate) fn observe(&self, task: TaskId, mut status: TaskStatus) {
-        for text in [&mut status.message, &mut status.err, &mut status.warning] {
+        for text in [&mut status.message, &mut status.warning] {
             let end = (0..=MAX_STATUS_TEXT_BYTES.min(text.len()))
                 .rev()
                 .find(|end| text.is_char_boundary(*end));
             text.truncate(end.unwrap_or(0));
         }
+        status.fault = status.fault.map(|fault| fault.to_fault().limited(|_| {}).into());
         let mut latest = self.latest();
         let now = Instant::now();
         match latest.get_mut(&task) {

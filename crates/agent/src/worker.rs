@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use swarm_types::fault::TaskFault;
 use swarm_types::{Task, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -340,7 +341,7 @@ impl<E: Executor> Worker<E> {
                 state: TaskState::Rejected,
                 at: Timestamp::now(),
                 message: TaskState::Rejected.to_string(),
-                err: refused.why,
+                fault: Some(TaskFault::Unreadable { reason: refused.why }),
                 ..TaskStatus::default()
             };
             self.reporter.observe(refused.task, status);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures::future::BoxFuture;
 use swarm_proto::v1;
 use swarm_types::Timestamp;
+use swarm_types::fault::Fault;
 use tonic::Streaming;
 
 use crate::{Client, ClientError};
@@ -34,7 +35,7 @@ pub struct ObjectEvent {
     pub id: String,
     /// Its name.
     pub name: String,
-    /// Details of the event, with Docker's keys.
+    /// Details of the event, with Docker's keys. A task's fault is in `error`, and its code in `fault`.
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -104,12 +105,17 @@ fn read(at: Timestamp, event: v1::ObjectEvent) -> Option<ObjectEvent> {
         Action::Unspecified => return None,
     };
     let kind = KINDS.iter().find(|(kind, _)| *kind == event.kind()).map(|(_, word)| *word)?;
+    let mut attributes = event.attributes;
+    if let Some(fault) = event.fault.map(Fault::from) {
+        attributes.insert("error".to_owned(), fault.with_advice());
+        attributes.insert("fault".to_owned(), fault.code);
+    }
     Some(ObjectEvent {
         at,
         kind,
         action,
         id: String::from_utf8(event.id).ok()?,
         name: event.name,
-        attributes: event.attributes.into_iter().collect(),
+        attributes,
     })
 }

@@ -51,7 +51,7 @@ struct Facts {
 async fn settled(seat: &Seat) -> Facts {
     let request = IdSource::system().draw();
     seat.control().create(request, create(spec("web", 1))).await.unwrap();
-    let waits = || seat.snapshot().tasks().any(|task| !task.status.err.is_empty()).then_some(());
+    let waits = || seat.snapshot().tasks().any(|task| task.status.fault.is_some()).then_some(());
     eventually("its task is told why it waits", waits).await;
     facts(seat)
 }

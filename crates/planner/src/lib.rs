@@ -123,7 +123,7 @@ pub use rollback_target::update_service;
 pub use round::{plan, round};
 pub use route_status::{add_requests, route_statuses};
 pub use schedule::constraint::met as meets_constraints;
-pub use schedule::{Evens, Filter, Move, NodeVerdict, Verdict, explain, moves};
+pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
 pub use sidecars::review_sidecars;
 pub use versions::{Rotation, Version, rotation};
 pub use volumes::members::{check_per_node, check_reset, lost_with};

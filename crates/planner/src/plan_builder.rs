@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{
     AssignTask, Change, ClusterTime, Expect, Expected, FreshId, Group, IdSource, Node, NodeId,
@@ -51,8 +52,8 @@ pub(crate) struct PendingTask {
     pub(crate) leaves: Option<NodeId>,
     /// When it started to wait.
     pub(crate) since: ClusterTime,
-    /// The last explanation stored with the task.
-    pub(crate) explanation: String,
+    /// The fault that is stored with the task.
+    pub(crate) fault: Option<TaskFault>,
     /// The group to which the scheduler adds its decision.
     pub(crate) group: TargetGroup,
 }
@@ -70,7 +71,7 @@ impl PendingTask {
             is_held: task.desired == TaskState::Ready,
             leaves: None,
             since: task.meta.created_at,
-            explanation: task.status.err.clone(),
+            fault: task.status.fault.clone(),
             group,
         }
     }
@@ -84,12 +85,16 @@ pub(crate) enum TargetGroup {
     Own(Expect),
 }
 
+/// Why an address or a port cannot be allocated. `None` if this plan provides the missing part, because that
+/// wait belongs to a normal start.
+pub(crate) type Missing = Option<TaskFault>;
+
 /// A dependency that is not ready.
 pub(crate) struct UnmetDependency {
     /// Name of the service to wait for.
     pub(crate) service: String,
-    /// The sentence for `service ps`.
-    pub(crate) explanation: String,
+    /// The fault for the tasks that wait.
+    pub(crate) fault: TaskFault,
 }
 
 /// A plan that is being built.
@@ -118,7 +123,7 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) new_volumes: BTreeSet<String>,
     /// The node of the last task that this plan has assigned with each volume.
     pub(crate) bindings: NewBindings,
-    short: BTreeMap<ObjectId, String>,
+    short: BTreeMap<ObjectId, Missing>,
     held_back: BTreeMap<ServiceId, UnmetDependency>,
     followed: BTreeSet<ServiceId>,
     spent: usize,
@@ -214,7 +219,7 @@ impl<'a> PlanBuilder<'a> {
 
     /// Records that a service, or a task without one, lacks an address or port. It is planned again
     /// when an object releases one.
-    pub(crate) fn lack(&mut self, object: ObjectId, missing: String) {
+    pub(crate) fn lack(&mut self, object: ObjectId, missing: Missing) {
         self.short.insert(object, missing);
     }
 
@@ -224,14 +229,13 @@ impl<'a> PlanBuilder<'a> {
         self.held_back.insert(service, unmet);
     }
 
-    /// The reason why the tasks of the service must wait for another service, for the user; `None`
-    /// if they may start.
-    pub(crate) fn held_back(&self, service: ServiceId) -> Option<&String> {
-        self.held_back.get(&service).map(|unmet| &unmet.explanation)
+    /// The reason why the tasks of the service must wait for another service; `None` if they may start.
+    pub(crate) fn held_back(&self, service: ServiceId) -> Option<&TaskFault> {
+        self.held_back.get(&service).map(|unmet| &unmet.fault)
     }
 
-    /// The missing address or port of the service, for the user.
-    pub(crate) fn lacks(&self, service: ServiceId) -> Option<&String> {
+    /// The missing address or port of the service.
+    pub(crate) fn lacks(&self, service: ServiceId) -> Option<&Missing> {
         self.short.get(&ObjectId::Service(service))
     }
 
@@ -416,10 +420,10 @@ impl<'a> PlanBuilder<'a> {
         self.left.insert(waiting.task);
     }
 
-    /// Stores in a waiting task why it waits, unless it already has this text.
-    pub(crate) fn explain(&mut self, waiting: &PendingTask, text: &str) {
-        if waiting.explanation != text {
-            let change = Change::ExplainTask(waiting.task, text.to_owned());
+    /// Stores in a waiting task why it waits, unless it already has this fault.
+    pub(crate) fn explain(&mut self, waiting: &PendingTask, fault: &TaskFault) {
+        if waiting.fault.as_ref() != Some(fault) {
+            let change = Change::ExplainTask(waiting.task, Some(fault.clone()));
             self.settle(waiting, Reason::NoNode, &[], change);
         }
     }

@@ -125,7 +125,7 @@ pub(crate) fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<
 fn rejection(view: &Snapshot, service: &Service) -> Option<String> {
     let statuses = view.tasks_of_service(&service.id).map(|task| &task.status);
     let last = statuses.filter(|status| status.state.is_terminal()).last()?;
-    (last.state == TaskState::Rejected).then(|| last.err.clone())
+    (last.state == TaskState::Rejected).then(|| last.error())
 }
 
 /// Whether the service has a healthy task.
@@ -140,10 +140,10 @@ fn proxy_blocker(view: &Snapshot) -> Option<Blocker> {
         return None;
     }
     let tasks = Vec::from_iter(service.into_iter().flat_map(|it| view.tasks_of_service(&it.id)));
-    let cause = match tasks.iter().rfind(|task| !task.status.err.is_empty()) {
-        Some(task) => Some(task.status.err.as_str()),
+    let cause = match tasks.iter().rfind(|task| task.status.fault.is_some()) {
+        Some(task) => Some(task.status.error()),
         None if service.is_some() && tasks.is_empty() => {
-            Some("it has no task yet, or no node meets --proxy-constraint")
+            Some("it has no task yet, or no node meets --proxy-constraint".to_owned())
         }
         None => None,
     };

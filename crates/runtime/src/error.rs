@@ -119,6 +119,9 @@ pub enum Error {
         /// Why the image or this host cannot satisfy it.
         why: String,
     },
+    /// The source of a bind mount does not exist on this host.
+    #[error("bind source path does not exist: {}", .0.display())]
+    BindSourceMissing(std::path::PathBuf),
     /// There is no such volume.
     #[error("no volume {name}")]
     VolumeMissing {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use crate::fault::TaskFault;
 use crate::object::alert::{Alert, Delivery, SentProblem};
 use crate::object::certificate::Certificate;
 use crate::object::cluster::{Cluster, ClusterBackupStatus};
@@ -242,8 +243,8 @@ pub enum Change {
     AssignTask(Box<AssignTask>),
     /// The allocator is done: the task becomes PENDING.
     SetTaskPending(TaskId, Vec<NetworkAttachment>),
-    /// The scheduler says why a task still waits.
-    ExplainTask(TaskId, String),
+    /// The planner says why a task still waits; `None` for a wait that is part of a normal start.
+    ExplainTask(TaskId, Option<TaskFault>),
     /// The planner raises the desired state of a task. Lowering it is refused.
     SetDesired {
         /// The task.

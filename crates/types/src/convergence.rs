@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::fault::TaskFault;
 use crate::object::service::UpdateStatus;
 use crate::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
 
@@ -129,10 +130,12 @@ impl SlotProgress {
     }
 }
 
-/// One sentence for each task that does not run. A new task shows how the previous one in its slot
+/// A fault for each task that does not run. A new task shows how the previous one in its slot
 /// ended, so `tasks` must contain the history.
 #[must_use]
-pub fn reasons<'t>(tasks: impl IntoIterator<Item = &'t Task> + Clone) -> BTreeMap<TaskId, String> {
+pub fn reasons<'t>(
+    tasks: impl IntoIterator<Item = &'t Task> + Clone,
+) -> BTreeMap<TaskId, TaskFault> {
     let slot = |it: &Task| (it.service(), it.slot, it.node.filter(|_| it.template.global));
     let mut failed = BTreeMap::new();
     for task in tasks.clone().into_iter().filter(|task| task.has_failed()) {
@@ -142,14 +145,15 @@ pub fn reasons<'t>(tasks: impl IntoIterator<Item = &'t Task> + Clone) -> BTreeMa
         }
     }
     let reason = |task: &Task| {
-        if !task.status.err.is_empty() {
-            return Some(task.status.err.replace(char::is_control, " "));
+        if task.status.fault.is_some() {
+            return task.status.fault.clone();
         }
         let last = failed.get(&slot(task))?;
         let is_next = task.status.state < TaskState::Running
             && last.meta.created_at < task.meta.created_at
             && last.spec() == task.spec();
-        is_next.then(|| format!("{LAST_TRY}{}", ending(last)))
+        let cause = last.status.fault.as_ref().filter(|_| is_next)?;
+        Some(TaskFault::LastTry { cause: Box::new(cause.clone()) })
     };
     tasks.into_iter().filter_map(|task| Some((task.id, reason(task)?))).collect()
 }
@@ -157,9 +161,9 @@ pub fn reasons<'t>(tasks: impl IntoIterator<Item = &'t Task> + Clone) -> BTreeMa
 /// Describes the end of a task that was not asked to stop.
 #[must_use]
 pub fn ending(task: &Task) -> String {
-    let error = task.status.err.replace(char::is_control, " ");
-    match task.status.state {
-        TaskState::Complete => "exit code 0".to_owned(),
-        _ => error.strip_prefix("task: ").unwrap_or(&error).to_owned(),
+    match &task.status.fault {
+        _ if task.status.state == TaskState::Complete => "exit code 0".to_owned(),
+        Some(fault) => fault.to_fault().with_advice(),
+        None => String::new(),
     }
 }

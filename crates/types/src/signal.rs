@@ -57,6 +57,12 @@ pub fn number(text: &str) -> Option<i32> {
     }
 }
 
+/// The name of a signal, without `SIG`; `None` for real-time signals and for other numbers.
+#[must_use]
+pub fn name(number: i32) -> Option<&'static str> {
+    NAMES.iter().find(|(_, known)| *known == number).map(|(name, _)| *name)
+}
+
 fn real_time(name: &str) -> Option<i32> {
     let (base, sign, offset) = match (name.strip_prefix("RTMIN+"), name.strip_prefix("RTMAX-")) {
         (Some(offset), _) => (RT_MIN, 1, offset),

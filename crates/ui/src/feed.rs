@@ -71,7 +71,7 @@ impl Feed {
         self.failed.truncate(MAX_FAILED);
         // SERVICE.SLOT.ID, or SERVICE.NODE.ID
         let object = event.name.rsplitn(3, '.').nth(2)?.to_owned();
-        let error = attribute("error").trim_start_matches("task: ").replace(&event.id, "…");
+        let error = attribute("error").replace(&event.id, "…");
         let text = format!("has a failed task: {error}");
         let equal = self.entries.iter().position(|it| it.object == object && it.text == text);
         let failures = equal.and_then(|at| self.entries.remove(at)).map_or(1, |it| it.failures + 1);
@@ -178,10 +178,10 @@ mod tests {
 
         for (id, state, error) in [
             ("A", "running", ""),
-            ("A", "failed", "task: non-zero exit (1)"),
-            ("A", "failed", "task: non-zero exit (1)"),
+            ("A", "failed", "non-zero exit (1)"),
+            ("A", "failed", "non-zero exit (1)"),
             ("B", "rejected", "no such image"),
-            ("C", "failed", "task: non-zero exit (1)"),
+            ("C", "failed", "non-zero exit (1)"),
         ] {
             let attributes = [("state", state), ("error", error)];
             let event = event("task", "update", &format!("my.web.1.{id}"), &attributes);

@@ -5,6 +5,7 @@ use swarm_access::{Caller, Context, Denied, Filter, call};
 use swarm_proto::records::encode_object;
 use swarm_proto::shared::{TemplateReader, TemplateWriter};
 use swarm_proto::{field, v1};
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::object::task::UNHEALTHY;
 use swarm_types::spec::{Driver, NAMESPACE_LABEL};
 use swarm_types::{Object, Role};
@@ -312,7 +313,10 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
     let config = world.0.config_by_name(config).unwrap();
     let error = format!("{UNHEALTHY}: {PASSWORD}");
     let mut task = world.task(name).clone();
-    task.status.err.clone_from(&error);
+    let sick = TaskFault::Unhealthy { exit_code: None, output: Output(PASSWORD.into()) };
+    let fault = TaskFault::LastTry { cause: Box::new(sick) };
+    task.status.fault = Some(fault.clone());
+    let fault = Some(v1::Fault::from(&fault.to_fault()));
     let service = || Some(v1::Service::from(stored.as_ref()));
     let one_task = || v1::Task::from(&task);
     let listed = || v1::ListedService { service: service(), ..Default::default() };
@@ -336,8 +340,7 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
     let view =
         v1::DeploymentView { stack: stack.into(), failures: vec![failure], ..Default::default() };
     let kind = v1::ObjectKind::Task.into();
-    let attributes = [("error".into(), error)].into();
-    let event = v1::ObjectEvent { kind, attributes, stack: stack.into(), ..Default::default() };
+    let event = v1::ObjectEvent { kind, fault, stack: stack.into(), ..Default::default() };
     let history = |object: Object| {
         let change = v1::PastChange { before: encode_object(&object), ..Default::default() };
         let entries =

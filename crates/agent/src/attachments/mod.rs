@@ -208,7 +208,7 @@ impl Attachments {
         match tasks.get(&task) {
             Some(local) if local.task.status.state == TaskState::Running => Ok(local.clone()),
             local => {
-                let why = local.map(|local| local.task.status.err.clone());
+                let why = local.map(|local| local.task.status.error());
                 Err(AttachError::Failed(why.unwrap_or_else(|| "its task was removed".to_owned())))
             }
         }

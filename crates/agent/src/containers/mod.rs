@@ -44,6 +44,7 @@ use swarm_proto::v1::{
 };
 use swarm_proto::{DecodeError, field};
 use swarm_runtime::{Events, Runtime, Signal, UnknownSignal};
+use swarm_types::fault::{Fault, Output, TaskFault};
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::text::causes;
 use swarm_types::{IdSource, TaskId, Timestamp};
@@ -56,7 +57,7 @@ use self::records::Records;
 use crate::events::container_event;
 use crate::executor::containerd::Containerd;
 use crate::executor::template::NodeFacts;
-use crate::executor::{ExecError, resolv};
+use crate::executor::{ExecError, START, resolv};
 use crate::network::{LocalNetworkError, Networks};
 use crate::payloads::Payloads;
 
@@ -184,7 +185,7 @@ pub enum ContainerError {
     #[error("cannot write the record of the container: {}{}", .0, remedy(.0))]
     Record(io::Error),
     /// The operation failed on this node.
-    #[error("{}", .0.in_full())]
+    #[error("{}", .0.fault().message())]
     Failed(ExecFailure),
 }
 
@@ -200,16 +201,26 @@ fn remedy(error: &io::Error) -> &'static str {
 pub struct ExecFailure(ExecError);
 
 impl ExecFailure {
-    /// The error with its causes. For a port that is in use, it ends with Docker's words and what to do.
-    fn in_full(&self) -> String {
-        let text = self.0.in_full();
+    fn fault(&self) -> TaskFault {
         let is_port = |error: &(dyn Error + 'static)| {
             matches!(error.downcast_ref(), Some(NetError::PortTaken { .. }))
         };
         if causes(&self.0).any(is_port) {
-            format!("{text}: port is already allocated; publish another one")
+            TaskFault::PortTaken { conflict: self.0.in_full() }
         } else {
-            text
+            self.0.fault()
+        }
+    }
+}
+
+impl ContainerError {
+    /// The error as the record of a container that did not start has it.
+    fn start_fault(&self) -> TaskFault {
+        match self {
+            Self::Failed(failure) => failure.fault(),
+            other => {
+                TaskFault::StepFailed { step: START.to_owned(), output: Output(other.to_string()) }
+            }
         }
     }
 }
@@ -473,7 +484,8 @@ impl Containers {
             let last = if seen.exits > before { seen.exit_code } else { 0 };
             let exit_code = status.container.and_then(|it| it.exit_code).or(Some(last));
             // As in Docker, the removal clears the error. `docker run --rm` would print it again.
-            let error = if condition == Condition::Removed { String::new() } else { status.err };
+            let fault = status.fault.filter(|_| condition != Condition::Removed);
+            let error = fault.map(|it| Fault::from(it).with_advice()).unwrap_or_default();
             WaitResponse { exit_code, error }
         })
     }

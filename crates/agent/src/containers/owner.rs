@@ -8,6 +8,7 @@ use swarm_proto::v1::change_container_request::Update;
 use swarm_proto::v1::local_container::Phase;
 use swarm_proto::v1::{ContainerEndpoint, ContainerNetwork, ContainerRecord, LocalContainer};
 use swarm_runtime::Signal;
+use swarm_types::fault::Fault;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::{ClusterTime, Task, TaskId, TaskState, Timestamp};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
@@ -366,13 +367,13 @@ impl Owner {
         };
         let at = [self.record.created_at_ns, started, self.record.finished_at_ns];
         task.status.at = Timestamp(at.into_iter().max().unwrap_or_default());
-        task.status.err.clone_from(&self.record.error);
+        task.status.fault = self.record.fault.clone().map(|it| Fault::from(it).into());
         task.status.ports.clone_from(&self.live.ports);
         task.ran_at = ClusterTime(started);
         if let Some(container) = &mut task.status.container {
             container.pid = self.live.pid;
             container.out_of_memory = self.record.out_of_memory;
-            let has_ended = self.record.finished_at_ns != 0 || !self.record.error.is_empty();
+            let has_ended = self.record.finished_at_ns != 0 || self.record.fault.is_some();
             let is_over = has_ended && !matches!(phase, Phase::Running | Phase::Paused);
             container.exit_code = is_over.then_some(self.record.exit_code);
         }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use swarm_proto::v1::ContainerRecord;
 use swarm_proto::v1::local_container::Phase;
 use swarm_runtime::{Signal, Status};
-use swarm_types::{StartFailure, Timestamp};
+use swarm_types::Timestamp;
+use swarm_types::fault::TaskFault;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -17,7 +18,7 @@ use super::{ContainerError, restart};
 use crate::events;
 use crate::executor::errors::read;
 use crate::executor::host_options::RUNC;
-use crate::executor::{ExecError, Executor, Exit};
+use crate::executor::{ExecError, Executor, Exit, START};
 
 /// Exit code of a container whose exit was not observed, as after a power loss.
 const LOST: i32 = 255;
@@ -55,12 +56,14 @@ impl Owner {
         };
         self.record = before;
         self.live.failed_starts += 1;
-        let why = error.to_string();
-        self.record.exit_code =
-            StartFailure::parse(&why).map_or(NOT_STARTED, |it| it.exit_code().into());
+        let fault = error.start_fault();
+        self.record.exit_code = match fault {
+            TaskFault::BadCommand { exit_code, .. } => exit_code.into(),
+            _ => NOT_STARTED,
+        };
         let never = self.record.started_at_ns == 0;
         self.record.set_phase(if never { Phase::Created } else { Phase::Exited });
-        self.record.error = why;
+        self.record.fault = Some((&fault.to_fault()).into());
         self.keep()?;
         Err(error)
     }
@@ -83,7 +86,7 @@ impl Owner {
         self.prepare_peers().await?;
         self.record.set_phase(Phase::Running);
         self.record.started_at_ns = Timestamp::now().0;
-        self.record.error.clear();
+        self.record.fault = None;
         self.record.out_of_memory = false;
         self.keep()?;
         // After a power loss, an older container may lack its files in `/etc` until it is connected.
@@ -128,7 +131,7 @@ impl Owner {
         let start = parts.executor.runtime.start_when(id.as_str(), permitted);
         let (started, connected) = tokio::join!(start, connect);
         connected?;
-        match started.map_err(|error| read("start", error)) {
+        match started.map_err(|error| read(START, error)) {
             Err(ExecError::Away(_)) => self.start_process().await,
             started => started.map(|pid| self.live.pid = pid),
         }

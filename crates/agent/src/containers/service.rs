@@ -17,6 +17,7 @@ use swarm_runtime::{
     Attached, ContainerInput, Error, LogLine, LogQuery, LogReader, LogStream, Signal, TerminalSize,
 };
 use swarm_types::TaskId;
+use swarm_types::fault::TaskFault;
 use tokio::sync::{OwnedRwLockReadGuard, watch};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
@@ -295,7 +296,11 @@ fn refused(error: ContainerError) -> Status {
         ContainerError::Record(_) => Status::internal(text),
         ContainerError::Failed(failure) => match failure.0 {
             ExecError::Away(_) => Status::unavailable(text),
-            ExecError::Spec { .. } | ExecError::Drill(_) => Status::invalid_argument(text),
+            ExecError::Spec { .. }
+            | ExecError::Drill(_)
+            | ExecError::Refused(TaskFault::BindSourceMissing { .. }) => {
+                Status::invalid_argument(text)
+            }
             ExecError::Unsupported { .. } => Status::unimplemented(text),
             _ => Status::internal(text),
         },

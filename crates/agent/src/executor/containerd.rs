@@ -23,7 +23,7 @@ use super::config::{self, NetworkMode};
 use super::errors::{local, read};
 use super::image::{fetch_image, refresh_image};
 use super::template::NodeFacts;
-use super::{ExecError, Executor, Exit, Found, Pid, Prepared};
+use super::{ExecError, Executor, Exit, Found, Pid, Prepared, START};
 use super::{files, resolv};
 use crate::assignment::{Extent, NetworkChanges, PayloadChanges};
 use crate::attachments::Records;
@@ -171,7 +171,7 @@ impl Containerd {
     pub(crate) async fn start_process(&self, task: TaskId) -> Result<Pid, ExecError> {
         match self.runtime.start(task.as_str()).await {
             Err(Error::AlreadyRan { .. }) => Ok(0),
-            started => started.map_err(|error| read("start", error)),
+            started => started.map_err(|error| read(START, error)),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Converts containerd errors and disk errors into executor errors.
 
 use swarm_runtime::Error;
+use swarm_types::fault::TaskFault;
 
 use super::ExecError;
 
@@ -8,6 +9,9 @@ pub(crate) fn read(verb: &'static str, error: Error) -> ExecError {
     match error {
         Error::Unavailable { .. } | Error::TimedOut { .. } => ExecError::Away(Box::new(error)),
         Error::NotFound { .. } | Error::NoProcess { .. } => ExecError::Gone,
+        Error::BindSourceMissing(path) => {
+            ExecError::Refused(TaskFault::BindSourceMissing { path: path.display().to_string() })
+        }
         error => ExecError::Failed { verb, source: Box::new(error) },
     }
 }

@@ -75,7 +75,6 @@ pub(crate) fn refusal(verb: &'static str, error: Error) -> ExecError {
         "resources.swappiness" => "--memory-swappiness",
         "capability_add" => "invalid CapAdd",
         "capability_drop" => "invalid CapDrop",
-        "mounts" if why.starts_with("bind source") => "invalid mount config for type \"bind\"",
         "devices" => "--device",
         "device_requests" => "cannot add devices",
         "sysctls" => "--sysctl",

@@ -2,8 +2,7 @@
 
 use swarm_runtime::{Auth, Error, RegistryError, Runtime};
 use swarm_types::Sensitive;
-use swarm_types::defaults::PEER_PORT;
-use swarm_types::image::ImageRef;
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::text::with_causes;
 use tracing::{info, warn};
 
@@ -40,12 +39,8 @@ pub(crate) async fn fetch_image(
     let Err(error) = runtime.pull(image, &auth, |_| {}).await else { return Ok(image.to_owned()) };
     Err(match (copied, error) {
         (Copied::Failed(why), error @ Error::Registry(_)) => {
-            let why = format!(
-                "the nodes that have it did not send it ({why}): open {PEER_PORT}/tcp between all nodes; \
-                 the registry: {}",
-                with_causes(&error)
-            );
-            ExecError::NoImage { image: image.to_owned(), source: why.into() }
+            let output = Output(format!("{why}; the registry: {}", with_causes(&error)));
+            ExecError::Refused(TaskFault::ImageNotCopied { image: image.to_owned(), output })
         }
         (_, error) => unpulled(image, !login.expose().is_empty(), error),
     })
@@ -86,23 +81,14 @@ pub(super) async fn refresh_image(
 pub(super) fn unpulled(image: &str, has_login: bool, error: Error) -> ExecError {
     match error {
         Error::Unavailable { .. } | Error::TimedOut { .. } => ExecError::Away(Box::new(error)),
-        Error::Registry(denied @ RegistryError::Denied { .. }) => ExecError::NoLogin {
-            image: image.to_owned(),
-            why: denied.to_string(),
-            remedy: login_advice(image, has_login),
-        },
+        Error::Registry(denied @ RegistryError::Denied { .. }) => {
+            let output = Output(denied.to_string());
+            ExecError::Refused(TaskFault::ImageDenied {
+                image: image.to_owned(),
+                has_login,
+                output,
+            })
+        }
         error => ExecError::NoImage { image: image.to_owned(), source: Box::new(error) },
     }
-}
-
-/// Names the registry, because `swarm login` alone logs in to Docker Hub.
-fn login_advice(image: &str, has_login: bool) -> String {
-    let image = image.parse::<ImageRef>().ok();
-    let registry = image.as_ref().map_or("REGISTRY", ImageRef::domain);
-    let cause = if has_login {
-        "the login of the service has expired or has no access:"
-    } else {
-        "if it is private,"
-    };
-    format!("{cause} run `swarm login {registry}`, then deploy with `--with-registry-auth`")
 }

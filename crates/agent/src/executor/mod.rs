@@ -19,6 +19,7 @@ mod sidecar;
 pub(crate) mod template;
 
 use std::error::Error;
+use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
@@ -26,10 +27,11 @@ pub(crate) use config::grace;
 pub use resolv::{bridge_resolv_conf, host_servers};
 use swarm_net::port_probe::PortState;
 use swarm_types::drill::Breach;
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::text::with_causes;
-use swarm_types::{Task, TaskId, Timestamp};
+use swarm_types::{StartFailure, Task, TaskId, Timestamp};
 
 use crate::assignment::{Extent, NetworkChanges, PayloadChanges};
 use crate::task::health::{Check, Probed};
@@ -154,10 +156,8 @@ pub struct Found {
 #[derive(Debug, thiserror::Error)]
 pub enum ExecError {
     /// The container runtime does not answer, or is busy. The same call may work later.
-    #[error("containerd does not answer")]
     Away(#[source] Cause),
     /// Another transient error, such as a full disk. The same call may work later.
-    #[error("{verb} the container")]
     Later {
         /// The failed action.
         verb: &'static str,
@@ -166,16 +166,12 @@ pub enum ExecError {
         source: Cause,
     },
     /// The task must wait for the managers or for another task. The same call may work later.
-    #[error("{0}")]
-    Waits(String),
-    /// A volume of the task has no current copy on this node.
-    #[error("{0}")]
-    Volume(String),
+    Waits(TaskFault),
+    /// The task cannot run on this node, for a reason that only its status needs to tell apart.
+    Refused(TaskFault),
     /// The container would get around the isolation of a drill.
-    #[error(transparent)]
     Drill(#[from] Breach),
     /// A field of the spec has a value that this node cannot use.
-    #[error("{field}: {why}")]
     Spec {
         /// The field.
         field: &'static str,
@@ -183,7 +179,6 @@ pub enum ExecError {
         why: String,
     },
     /// The node lacks the image and cannot pull it. Transient errors have already been retried.
-    #[error("no such image: {image}")]
     NoImage {
         /// The name in the spec.
         image: String,
@@ -191,33 +186,18 @@ pub enum ExecError {
         #[source]
         source: Cause,
     },
-    /// The registry requires a login for this image.
-    #[error("no such image: {image}: {why}: {remedy}")]
-    NoLogin {
-        /// The name in the spec.
-        image: String,
-        /// The registry's message.
-        why: String,
-        /// How to give the nodes a login.
-        remedy: String,
-    },
     /// The task asks for something this version cannot do.
-    #[error("not supported yet: {field}")]
     Unsupported {
         /// The field of the spec.
         field: &'static str,
     },
     /// The container of a started task no longer exists, so its exit code is unknown.
-    #[error("the container is gone")]
     Gone,
     /// A shutdown of the host has stopped the process, so its exit code says nothing about the task.
-    #[error("the host has shut down")]
     HostShutdown,
     /// The task needs a client, and has none.
-    #[error("the client of this task is gone")]
     Unattended,
     /// A permanent error: the same call would fail again.
-    #[error("{verb} the container")]
     Failed {
         /// The failed action.
         verb: &'static str,
@@ -226,6 +206,9 @@ pub enum ExecError {
         source: Cause,
     },
 }
+
+/// The step of [`Executor::start`], as `verb` names it.
+pub(crate) const START: &str = "start";
 
 /// An error from containerd or another part that runs containers.
 pub type Cause = Box<dyn Error + Send + Sync>;
@@ -236,8 +219,41 @@ impl ExecError {
         matches!(self, Self::Away(_) | Self::Later { .. } | Self::Waits(_))
     }
 
-    /// The error and its causes in one line, for the status of the task.
+    /// The error as the task's status records it.
+    pub(crate) fn fault(&self) -> TaskFault {
+        let output = Output(self.source().map(with_causes).unwrap_or_default());
+        match self {
+            Self::Away(_) => TaskFault::RuntimeAway { output },
+            Self::Later { verb, .. } => TaskFault::StepRetried { step: (*verb).to_owned(), output },
+            Self::Waits(fault) | Self::Refused(fault) => fault.clone(),
+            Self::Drill(breach) => TaskFault::DrillBreach { breach: breach.to_string() },
+            Self::Spec { field, why } => {
+                TaskFault::InvalidSetting { field: (*field).to_owned(), reason: why.clone() }
+            }
+            Self::NoImage { image, .. } => TaskFault::ImageMissing { image: image.clone(), output },
+            Self::Unsupported { field } => TaskFault::Unsupported { field: (*field).to_owned() },
+            Self::Gone => TaskFault::ContainerGone,
+            Self::HostShutdown => TaskFault::HostShutdown,
+            Self::Unattended => TaskFault::ClientGone,
+            Self::Failed { verb, .. } => match StartFailure::parse(&output.0) {
+                Some(failure) if *verb == START => {
+                    TaskFault::BadCommand { exit_code: failure.exit_code(), output }
+                }
+                _ => TaskFault::StepFailed { step: (*verb).to_owned(), output },
+            },
+        }
+    }
+
+    /// The error, its causes and the advice in one line.
     pub(crate) fn in_full(&self) -> String {
-        with_causes(self)
+        self.fault().message()
+    }
+}
+
+impl fmt::Display for ExecError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let fault = self.fault().to_fault();
+        // The output repeats the source.
+        f.write_str(&if self.source().is_some() { fault.text } else { fault.with_advice() })
     }
 }

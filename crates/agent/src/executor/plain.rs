@@ -12,7 +12,7 @@ use swarm_types::{Task, TaskId};
 use super::config::{self, NetworkMode};
 use super::containerd::{Containerd, exit};
 use super::errors::{local, read};
-use super::{ExecError, Exit, files, host_options, resolv};
+use super::{ExecError, Exit, START, files, host_options, resolv};
 use crate::network::Connected;
 
 /// A container whose network, host name and files in `/etc` another container shares.
@@ -121,6 +121,6 @@ impl Containerd {
     /// Lets a container that has ended start again.
     pub(crate) async fn allow_start(&self, task: TaskId) -> Result<(), ExecError> {
         let allowed = self.runtime.allow_start(task.as_str()).await;
-        allowed.map_err(|error| read("start", error))
+        allowed.map_err(|error| read(START, error))
     }
 }

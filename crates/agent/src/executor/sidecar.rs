@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use swarm_runtime::{ContainerConfig, Error, File, Status};
+use swarm_types::fault::TaskFault;
 use swarm_types::spec::sidecar::service_of;
 use swarm_types::{Task, TaskId};
 use tokio::time::{sleep, timeout};
@@ -153,5 +154,5 @@ fn primary_of(task: &Task) -> Result<Option<TaskId>, ExecError> {
 }
 
 fn waits_for(primary: TaskId) -> ExecError {
-    ExecError::Waits(format!("task {primary}, whose namespaces it shares, does not run"))
+    ExecError::Waits(TaskFault::PrimaryNotRunning { task: primary })
 }

@@ -6,6 +6,7 @@ use swarm_net::dns::{self, TaskResolver};
 use swarm_net::{AttachRequest, Attached, NetError, NetworkAttachment};
 use swarm_types::TaskId;
 use swarm_types::drill::Breach;
+use swarm_types::fault::TaskFault;
 use tokio::time::timeout;
 
 use super::model::ClusterNetworks;
@@ -17,7 +18,7 @@ impl Networks {
     ///
     /// # Errors
     ///
-    /// [`ExecError::Later`] while the kernel lacks a network of the task.
+    /// [`ExecError::Waits`] or [`ExecError::Later`] while the kernel lacks a network of the task.
     pub(crate) async fn attach(
         &self,
         task: TaskId,
@@ -106,8 +107,7 @@ impl Networks {
         let mut needed = request.networks.iter();
         // While managers consider this node down, they do not send the address.
         if !known && !needed.all(|it| applied.borrow().contains_key(&it.network)) {
-            let source = "its networks have not arrived on this node yet".into();
-            return Err(ExecError::Later { verb: "connect", source });
+            return Err(ExecError::Waits(TaskFault::AwaitsNetworks));
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::pin::pin;
 use nix::fcntl::{Flock, FlockArg};
 use proptest::prelude::*;
 use swarm_types::TaskState;
+use swarm_types::fault::TaskFault;
 use swarm_types::spec::task::TaskRuntime;
 use tokio::time::timeout;
 
@@ -20,7 +21,7 @@ fn remove(task: &Task) -> Change {
 }
 
 fn status(state: TaskState) -> TaskStatus {
-    TaskStatus { state, err: "why".to_owned(), ..TaskStatus::default() }
+    TaskStatus { state, fault: Some(TaskFault::ClientGone), ..TaskStatus::default() }
 }
 
 /// The content of a store in `dir` after `changes` and a restart.

@@ -1,78 +1,56 @@
-//! Describes how a task ended. Users read the text in `service ps`.
+//! The faults of a task whose process has run.
 
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::object::host_facts::OomCause;
-use swarm_types::object::task::UNHEALTHY;
-use swarm_types::text::{binary_size, ellipsis};
+use swarm_types::text::ellipsis;
 
 use crate::executor::Exit;
 
 /// Characters of a health check's output in the status. The status is replicated to all managers.
 const MAX_OUTPUT_CHARS: usize = 200;
-/// Exit codes above this are this number plus the number of a signal.
-const SIGNALED: i32 = 128;
 
-/// Why a process failed that ended by itself; empty for exit code 0. `memory_limit` is in bytes, 0
-/// for none.
-pub(super) fn describe(exit: Exit, memory_limit: u64) -> String {
-    let code = exit.code;
-    match cause(exit, memory_limit) {
-        _ if code == 0 => String::new(),
-        Some(cause) => format!("task: non-zero exit ({code}): {cause}"),
-        None => format!("task: non-zero exit ({code})"),
+/// The fault of a process that exited by itself; `None` for exit code 0. A `limit_bytes` of 0 means that its
+/// memory has no limit.
+pub(super) const fn exited(exit: Exit, limit_bytes: u64) -> Option<TaskFault> {
+    let exit_code = exit.code;
+    match exit.out_of_memory {
+        _ if exit_code == 0 => None,
+        Some(OomCause::Host) => Some(TaskFault::HostOutOfMemory { exit_code }),
+        Some(OomCause::Limit) => Some(TaskFault::OutOfMemory { exit_code, limit_bytes }),
+        None => Some(TaskFault::NonZeroExit { exit_code }),
     }
 }
 
-/// The error of a task whose health check fails. `code` is the exit code of the task, 0 while it
-/// runs. `why` is the message of the health check.
-pub(super) fn describe_unhealthy(code: i32, why: &str) -> String {
-    let mut text = match code {
-        0 => UNHEALTHY.to_owned(),
-        code => format!("task: non-zero exit ({code}): {UNHEALTHY}"),
-    };
-    let why = why.trim_end();
-    if !why.is_empty() {
-        text.push_str(": ");
-        text.push_str(&ellipsis(why, MAX_OUTPUT_CHARS));
+/// The fault of a task whose health check fails with `output`. `exit` is `None` while the task runs.
+pub(super) fn unhealthy(exit: Option<Exit>, output: &str) -> TaskFault {
+    TaskFault::Unhealthy {
+        exit_code: exit.map(|it| it.code).filter(|code| *code != 0),
+        output: Output(ellipsis(output.trim_end(), MAX_OUTPUT_CHARS)),
     }
-    text
-}
-
-fn cause(exit: Exit, memory_limit: u64) -> Option<String> {
-    if let Some(cause) = exit.out_of_memory {
-        return Some(match cause {
-            OomCause::Host => "out of memory: the host had none left".to_owned(),
-            OomCause::Limit => format!("out of memory: limit {}", binary_size(memory_limit)),
-        });
-    }
-    let signal = nix::sys::signal::Signal::try_from(exit.code.checked_sub(SIGNALED)?).ok()?;
-    Some(signal.as_str().to_owned())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const fn exit(code: i32, out_of_memory: Option<OomCause>) -> Exit {
+        Exit { code, at: None, out_of_memory }
+    }
+
     #[test]
     fn an_exit_names_its_cause() {
-        let exit = |code, out_of_memory| Exit { code, at: None, out_of_memory };
-        for (exit, limit, expected) in [
-            (exit(0, None), 0, ""),
-            (exit(0, Some(OomCause::Limit)), 20 << 20, ""),
-            (exit(3, None), 0, "task: non-zero exit (3)"),
-            (exit(139, None), 0, "task: non-zero exit (139): SIGSEGV"),
-            (exit(255, None), 0, "task: non-zero exit (255)"),
+        let limit_bytes = 20 << 20;
+        for (exit, expected) in [
+            (exit(0, None), None),
+            (exit(0, Some(OomCause::Limit)), None),
+            (exit(3, None), Some(TaskFault::NonZeroExit { exit_code: 3 })),
             (
                 exit(137, Some(OomCause::Limit)),
-                20 << 20,
-                "task: non-zero exit (137): out of memory: limit 20MiB",
+                Some(TaskFault::OutOfMemory { exit_code: 137, limit_bytes }),
             ),
-            (
-                exit(137, Some(OomCause::Host)),
-                20 << 20,
-                "task: non-zero exit (137): out of memory: the host had none left",
-            ),
+            (exit(137, Some(OomCause::Host)), Some(TaskFault::HostOutOfMemory { exit_code: 137 })),
         ] {
-            assert_eq!(describe(exit, limit), expected);
+            assert_eq!(exited(exit, limit_bytes), expected);
         }
     }
 
@@ -80,14 +58,11 @@ mod tests {
     fn unhealthy_task_status_has_check_output() {
         let long = "é".repeat(2 * MAX_OUTPUT_CHARS);
 
-        assert_eq!(describe_unhealthy(0, ""), UNHEALTHY);
+        assert_eq!(unhealthy(Some(exit(0, None)), "").message(), "dockerexec: unhealthy container");
         assert_eq!(
-            describe_unhealthy(143, "exit 1: refused\n"),
-            format!("task: non-zero exit (143): {UNHEALTHY}: exit 1: refused")
+            unhealthy(Some(exit(143, None)), "exit 1: refused\n").message(),
+            "task: non-zero exit (143): dockerexec: unhealthy container: exit 1: refused"
         );
-        assert_eq!(
-            describe_unhealthy(0, &long).chars().count(),
-            UNHEALTHY.len() + 2 + MAX_OUTPUT_CHARS
-        );
+        assert_eq!(unhealthy(None, &long).to_fault().output.chars().count(), MAX_OUTPUT_CHARS);
     }
 }

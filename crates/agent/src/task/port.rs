@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swarm_net::port_probe::PortState;
-use swarm_types::route::PORT_LABEL;
+use swarm_types::fault::TaskFault;
 use swarm_types::{Task, TaskState, TaskStatus};
 use tokio::time::sleep;
 
@@ -31,7 +31,7 @@ pub(super) fn awaited(task: &Task, status: &TaskStatus) -> Option<u16> {
     route.port_among(&container.exposed_ports).ok()
 }
 
-/// Waits until the container ends, the port accepts a connection, or `status` needs another error.
+/// Waits until the container ends, the port accepts a connection, or `status` needs another fault.
 pub(super) async fn until_changed<E: Executor>(
     executor: &E,
     task: &Task,
@@ -41,14 +41,14 @@ pub(super) async fn until_changed<E: Executor>(
 ) -> Result<Seen, ExecError> {
     let probing = async {
         loop {
-            let why = match executor.probe_port(task, port).await {
+            let fault = match executor.probe_port(task, port).await {
                 Ok(PortState::Open) => return Seen::Healthy,
-                Ok(PortState::Closed(listeners)) => describe(port, &listeners),
-                Err(error) => error.in_full(),
+                Ok(PortState::Closed(listeners)) => closed(port, &listeners),
+                Err(error) => TaskFault::PortNotProbed { port, cause: Box::new(error.fault()) },
             };
-            let err = format!("waiting for port {port}: {why}");
-            if age.now() >= REPORT_DELAY && status.revision < MAX_REVISION && err != status.err {
-                return Seen::PortClosed(err);
+            let is_new = status.fault.as_ref() != Some(&fault);
+            if age.now() >= REPORT_DELAY && status.revision < MAX_REVISION && is_new {
+                return Seen::PortClosed(fault);
             }
             sleep((age.now() / 8).clamp(MIN_PAUSE, MAX_PAUSE)).await;
         }
@@ -56,17 +56,9 @@ pub(super) async fn until_changed<E: Executor>(
     first(executor, task, probing).await
 }
 
-/// Where the task listens instead of on `port`, and what to do.
-fn describe(port: u16, listeners: &BTreeSet<SocketAddr>) -> String {
-    if listeners.is_empty() {
-        return "the task listens on no port".to_owned();
-    }
+fn closed(port: u16, listeners: &BTreeSet<SocketAddr>) -> TaskFault {
     let mut listed: Vec<_> = listeners.iter().take(MAX_LISTED).map(ToString::to_string).collect();
     listed.extend((listeners.len() > MAX_LISTED).then(|| "...".to_owned()));
-    let advice = if listeners.iter().any(|it| it.port() == port) {
-        String::new()
-    } else {
-        format!(", or set the label {PORT_LABEL}")
-    };
-    format!("the task listens on {}; let it listen on 0.0.0.0:{port}{advice}", listed.join(", "))
+    let on_other_address = listeners.iter().any(|it| it.port() == port);
+    TaskFault::PortClosed { port, listeners: listed, on_other_address }
 }

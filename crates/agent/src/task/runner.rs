@@ -16,7 +16,6 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swarm_types::object::host_facts::OomCause;
 use swarm_types::object::task::{ContainerStatus, Interruption};
 use swarm_types::{ClusterTime, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::watch;
@@ -313,7 +312,7 @@ impl<E: Executor> Runner<E> {
                 Err(error) => {
                     warn!(task = %self.task, error = error.in_full(), "task is rejected");
                     self.apply_outcome(CallOutcome::Impossible, |status| {
-                        status.err = error.in_full()
+                        status.fault = Some(error.fault());
                     })
                 }
             },
@@ -328,21 +327,21 @@ impl<E: Executor> Runner<E> {
                 Ok(Seen::Healthy) if self.status.state == TaskState::Running => {
                     self.revised(|status| {
                         status.unhealthy = false;
-                        status.err = String::new();
+                        status.fault = None;
                     })
                 }
                 Ok(Seen::Healthy) => self.apply_outcome(CallOutcome::Started, |_| {}),
                 Ok(Seen::Unhealthy { why }) if task.template.keeps_unhealthy() => {
                     self.revised(|status| {
                         status.unhealthy = true;
-                        status.err = ending::describe_unhealthy(0, &why);
+                        status.fault = Some(ending::unhealthy(None, &why));
                     })
                 }
                 Ok(Seen::Unhealthy { why }) => {
                     let restarted = self.restart_in_place(task, None).await;
                     restarted.unwrap_or(Done::Failing(FailureReason::Unhealthy { why }))
                 }
-                Ok(Seen::PortClosed(err)) => self.revised(|status| status.err = err),
+                Ok(Seen::PortClosed(fault)) => self.revised(|status| status.fault = Some(fault)),
                 Err(
                     error @ (ExecError::Gone | ExecError::Unattended | ExecError::HostShutdown),
                 ) => self.refused("wait for", error),
@@ -391,7 +390,7 @@ impl<E: Executor> Runner<E> {
         let pid = self.executor.start(task).await?;
         let note = |status: &mut TaskStatus| {
             status.container = Some(self.container(pid));
-            status.err.clear();
+            status.fault = None;
         };
         let has_check = self.executor.check(task).await?.is_some();
         Ok(if !has_check && port::awaited(task, &self.status).is_none() {
@@ -414,7 +413,7 @@ impl<E: Executor> Runner<E> {
     fn ended(&self, task: &Task, exit: Exit) -> Done {
         self.apply_outcome(CallOutcome::Exited { code: exit.code }, |status| {
             self.exited(status, Some(exit));
-            status.err = ending::describe(exit, memory_limit(task));
+            status.fault = ending::exited(exit, memory_limit(task));
         })
     }
 
@@ -424,22 +423,20 @@ impl<E: Executor> Runner<E> {
             Ok(exit) => exit,
             Err(error) => return Done::Again("end", error),
         };
-        let err = match failure {
-            FailureReason::Refused(why) => why.clone(),
+        let fault = match failure {
+            FailureReason::Refused(fault) => fault.clone(),
             FailureReason::Interrupted(interruption) => {
                 return self.apply_outcome(CallOutcome::Stopped, |status| {
                     self.exited(status, exit);
                     status.interruption = Some(*interruption);
-                    interruption.as_str().clone_into(&mut status.err);
+                    status.fault = Some((*interruption).into());
                 });
             }
-            FailureReason::Unhealthy { why } => {
-                ending::describe_unhealthy(exit.map_or(0, |exit| exit.code), why)
-            }
+            FailureReason::Unhealthy { why } => ending::unhealthy(exit, why),
         };
         self.apply_outcome(CallOutcome::Impossible, |status| {
             self.exited(status, exit);
-            status.err = err;
+            status.fault = Some(fault);
         })
     }
 
@@ -487,7 +484,7 @@ impl<E: Executor> Runner<E> {
         Done::Failing(match error {
             ExecError::HostShutdown => FailureReason::Interrupted(Interruption::Shutdown),
             ExecError::Gone => FailureReason::Interrupted(Interruption::Lost),
-            error => FailureReason::Refused(error.in_full()),
+            error => FailureReason::Refused(error.fault()),
         })
     }
 
@@ -496,7 +493,7 @@ impl<E: Executor> Runner<E> {
             state,
             at: Timestamp::now(),
             message: step::message(state).unwrap_or(&self.status.message).to_owned(),
-            err: String::new(),
+            fault: None,
             applied_at: ClusterTime::default(),
             stopping: false,
             unhealthy: false,
@@ -518,7 +515,7 @@ impl<E: Executor> Runner<E> {
     /// determine it again.
     async fn enter(&mut self, status: TaskStatus, passing: bool) -> Result<(), StoreError> {
         let status = self.with_readiness(status);
-        info!(task = %self.task, state = %status.state, err = status.err, "task");
+        info!(task = %self.task, state = %status.state, err = status.error(), "task");
         let change = vec![Change::Status(self.task, status.clone())];
         if passing {
             self.store.note(change).await?;
@@ -560,7 +557,6 @@ impl<E: Executor> Runner<E> {
             status.container = Some(ContainerStatus {
                 exit_code: Some(exit.code),
                 out_of_memory: exit.out_of_memory.is_some(),
-                host_out_of_memory: exit.out_of_memory == Some(OomCause::Host),
                 ..self.container(pid)
             });
             status.at = exit.at.unwrap_or(status.at);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_types::fault::TaskFault;
 use swarm_types::object::task::Interruption;
 use swarm_types::{Task, TaskState, Timestamp};
 
@@ -97,7 +98,7 @@ pub(super) enum FailureReason {
         /// Message of the last health check; empty if an earlier agent ran it.
         why: String,
     },
-    Refused(String),
+    Refused(TaskFault),
     /// The managers do not count this as a failure of the task.
     Interrupted(Interruption),
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_types::fault::TaskFault;
 use swarm_types::{Task, TaskId, Timestamp};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
@@ -22,8 +23,8 @@ pub(crate) enum Seen {
         /// Message of the last probe.
         why: String,
     },
-    /// The port of a starting task is closed, and the task's status does not say so in these words.
-    PortClosed(String),
+    /// The port of a starting task is closed, and the task's status does not have this fault yet.
+    PortClosed(TaskFault),
 }
 
 /// Age of a container. It keeps growing.

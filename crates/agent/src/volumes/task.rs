@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use swarm_proto::{field, v1};
 use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume, Status};
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::object::volume::{CurrentCopy, RequiredCopy, has_compose_rules};
 use swarm_types::{Task, TaskId};
 use tokio::time::timeout;
@@ -34,7 +35,7 @@ impl NodeVolumes {
     /// # Errors
     ///
     /// [`ExecError::Waits`] until the managers have recorded all copies and sent the task again.
-    /// [`ExecError::Volume`] if this node lacks a recorded copy.
+    /// [`ExecError::Refused`] if this node lacks a recorded copy.
     pub(crate) async fn prepare(
         &self,
         task: &Task,
@@ -54,9 +55,7 @@ impl NodeVolumes {
             unrecorded = Some(name);
         }
         let Some(name) = unrecorded else { return self.guard_image(task, None).await };
-        let error = self.report().await.err().map(|it| format!(": {}", it.message()));
-        let error = error.unwrap_or_default();
-        Err(ExecError::Waits(format!("the managers have not recorded volume {name} yet{error}")))
+        Err(awaits_record(name, self.report().await.err()))
     }
 
     async fn mount_image_volumes(
@@ -84,13 +83,12 @@ impl NodeVolumes {
             let request = v1::ReportImageVolumesRequest { session_id, epoch, task, paths };
             answer(client.report_image_volumes(request)).await
         };
-        let waits = format!("the managers have not recorded the volume at {first} yet");
         Err(match reported.await {
-            Ok(_) => ExecError::Waits(waits),
             Err(it) if matches!(it.code(), Code::FailedPrecondition | Code::InvalidArgument) => {
-                ExecError::Volume(it.message().to_owned())
+                let reason = it.message().to_owned();
+                ExecError::Refused(TaskFault::ImageVolumeRefused { path: first, reason })
             }
-            Err(status) => ExecError::Waits(format!("{waits}: {}", status.message())),
+            reported => awaits_record(&first, reported.err()),
         })
     }
 
@@ -198,7 +196,10 @@ impl NodeVolumes {
         match timeout(WRITER_TIMEOUT, self.runtime.wait(other.as_str())).await {
             Ok(Ok(_) | Err(Error::NotFound { .. } | Error::NoProcess { .. })) => Ok(()),
             Ok(Err(error)) => Err(failed(error)),
-            Err(_) => Err(ExecError::Waits(format!("task {other} still uses {data}"))),
+            Err(_) => Err(ExecError::Waits(TaskFault::AwaitsWriter {
+                task: other,
+                data: data.to_owned(),
+            })),
         }
     }
 
@@ -211,10 +212,7 @@ impl NodeVolumes {
         if let Err(status) = self.report().await {
             warn!(error = status.message(), "cannot report the volumes");
         }
-        Err(ExecError::Volume(format!(
-            "volume {name} is lost: this node has no copy of it, or an older one; `swarm volume \
-             inspect {name}` shows the ways out"
-        )))
+        Err(ExecError::Refused(TaskFault::VolumeCopyMissing { volume: name.to_owned() }))
     }
 
     fn started(&self) -> MutexGuard<'_, BTreeMap<TaskId, Copies>> {
@@ -269,6 +267,12 @@ fn image_mount(name: &str, target: String) -> Mount {
         labels: BTreeMap::new(),
         options: BTreeMap::new(),
     }
+}
+
+/// `error` is that of the report to the managers.
+fn awaits_record(volume: &str, error: Option<tonic::Status>) -> ExecError {
+    let output = Output(error.map(|it| it.message().to_owned()).unwrap_or_default());
+    ExecError::Waits(TaskFault::AwaitsVolumeRecord { volume: volume.to_owned(), output })
 }
 
 fn failed(error: Error) -> ExecError {

@@ -121,7 +121,10 @@ async fn assigned_task_runs_and_reports_exit() {
     assert_eq!(running.container.map(|container| container.pid), Some(PID));
     bench.fake.set(&task, Container::Ended(3));
     let failed = bench.reached(&task, TaskState::Complete).await;
-    assert_eq!((failed.state, failed.err.as_str()), (TaskState::Failed, "task: non-zero exit (3)"));
+    assert_eq!(
+        (failed.state, failed.error().as_str()),
+        (TaskState::Failed, "task: non-zero exit (3)")
+    );
     assert_eq!(failed.message, "started", "the last state it reached");
     assert_eq!(failed.container.and_then(|container| container.exit_code), Some(3));
     assert_eq!(bench.fake.count("start", &task), 1);
@@ -152,7 +155,7 @@ async fn a_task_that_needs_a_client_lives_as_long_as_it() {
 
     bench.fake.change(|world| _ = world.clients.remove(&served.id));
     let ended = bench.reached(&served, TaskState::Complete).await;
-    assert!(ended.err.contains("client of this task is gone"), "{}", ended.err);
+    assert!(ended.error().contains("client of this task is gone"), "{}", ended.error());
     assert_eq!(bench.fake.get(&served), Some(Container::Ended(143)));
 }
 
@@ -211,7 +214,7 @@ async fn a_task_without_image_is_rejected_with_the_reason() {
 
     let rejected = bench.reached(&task, TaskState::Complete).await;
     assert_eq!(rejected.state, TaskState::Rejected);
-    assert_eq!(rejected.err, "no such image: web:1: connection refused");
+    assert_eq!(rejected.error(), "no such image: web:1: connection refused");
 }
 
 #[tokio::test(start_paused = true)]
@@ -261,7 +264,7 @@ async fn containers_of_an_earlier_agent_are_adopted() {
     bench.assign(&[&as_known(&runs), &as_known(&ended), &early]).await;
 
     let failed = bench.reached(&ended, TaskState::Failed).await;
-    assert_eq!(failed.err, "task: non-zero exit (9)");
+    assert_eq!(failed.error(), "task: non-zero exit (9)");
     bench.reached(&early, TaskState::Running).await;
     bench.fake.until(|world| world.count("wait", runs.id) == 1).await;
     assert_eq!(bench.fake.count("start", &runs), 0);
@@ -276,8 +279,8 @@ async fn a_running_task_without_container_is_interrupted() {
     bench.assign(&[&observed(&task, TaskState::Running)]).await;
 
     let lost = bench.reached(&task, TaskState::Shutdown).await;
-    assert_eq!((lost.state, lost.container), (TaskState::Shutdown, None));
-    assert!(lost.interruption.is_some() && lost.err.contains("gone"), "{}", lost.err);
+    assert_eq!((lost.state, &lost.container), (TaskState::Shutdown, &None));
+    assert!(lost.interruption.is_some() && lost.error().contains("gone"), "{}", lost.error());
 }
 
 #[tokio::test]
@@ -418,7 +421,7 @@ async fn an_unreadable_task_is_rejected_unless_it_runs() {
     bench.sweep().await;
 
     let rejected = bench.reached(&other, TaskState::Rejected).await;
-    assert_eq!(rejected.err, "new");
+    assert_eq!(rejected.error(), "the node cannot read the task: new");
     bench.assign(&[&runs]).await;
     assert_eq!(bench.reporter.status(other.id), None);
     assert_eq!(bench.fake.get(&runs), Some(Container::Running));

@@ -155,6 +155,7 @@ fn leads_now(snapshot: &Snapshot, node: NodeId, leads: bool) -> Option<v1::Objec
         id: field::put_id(node),
         name,
         stack: String::new(),
+        fault: None,
         attributes: attributes.map(|(key, value)| (key.to_owned(), value.to_string())).into(),
     })
 }
@@ -210,7 +211,7 @@ fn to_object_event(event: &Event) -> Option<v1::ObjectEvent> {
     let action = action.into();
     let kind = kind.into();
     let stack = object.stack().to_owned();
-    Some(v1::ObjectEvent { action, kind, id, name, attributes, stack })
+    Some(v1::ObjectEvent { action, kind, id, name, attributes, stack, fault: fault(object) })
 }
 
 /// Adds who asked for the change. Managers and single calls have no command.
@@ -257,6 +258,11 @@ fn facts(object: &Object) -> Attributes {
     task_facts(task)
 }
 
+fn fault(object: &Object) -> Option<v1::Fault> {
+    let Object::Task(task) = object else { return None };
+    task.status.fault.as_ref().map(|it| v1::Fault::from(&it.to_fault()))
+}
+
 fn task_facts(task: &Task) -> Attributes {
     let mut facts = vec![
         ("slot", task.slot.to_string()),
@@ -267,8 +273,6 @@ fn task_facts(task: &Task) -> Attributes {
     facts.extend(task.node.map(|node| ("node", node.to_string())));
     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
     facts.extend(code.map(|code| ("exitCode", code.to_string())));
-    let error = &task.status.err;
-    facts.extend((!error.is_empty()).then(|| ("error", error.clone())));
     facts
 }
 

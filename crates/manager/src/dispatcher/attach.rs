@@ -136,8 +136,8 @@ fn share(network: &Network) -> u64 {
 
 /// Why the managers did not assign the task.
 fn unassigned(task: Option<&Task>) -> String {
-    let why = task.map(|task| task.status.err.as_str()).filter(|why| !why.is_empty());
-    let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+    let why = task.and_then(|task| task.status.fault.as_ref());
+    let why = why.map(|why| format!(": {}", why.message())).unwrap_or_default();
     format!(
         "the managers did not give the container an address within {} s{why}",
         DEADLINE.as_secs()

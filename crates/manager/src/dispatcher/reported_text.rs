@@ -4,6 +4,7 @@
 
 use swarm_types::TaskStatus;
 use swarm_types::cdi::CdiDevice;
+use swarm_types::fault::Fault;
 use swarm_types::object::node::{NodeDescription, TlsInfo};
 use swarm_types::spec::task::GenericResource;
 
@@ -28,10 +29,15 @@ pub(super) fn clean_name(name: &mut String) {
     clean(name, MAX_NAME_CHARS);
 }
 
+/// Bounds and cleans a fault with its causes, also one whose code this version doesn't know.
+pub(super) fn clean_fault<T: From<Fault>>(fault: impl Into<Fault>) -> T {
+    fault.into().limited(clean_text).into()
+}
+
 /// Cleans the texts in the status of a task.
 pub(super) fn clean_status(status: &mut TaskStatus) {
     clean(&mut status.message, MAX_TEXT_CHARS);
-    clean(&mut status.err, MAX_TEXT_CHARS);
+    status.fault = status.fault.as_ref().map(clean_fault);
     clean(&mut status.warning, MAX_TEXT_CHARS);
     shorten(&mut status.ports);
     if let Some(container) = &mut status.container {
@@ -138,6 +144,8 @@ fn is_obeyed(letter: char) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::fault::{Output, TaskFault};
+
     use super::*;
 
     #[test]
@@ -149,9 +157,47 @@ mod tests {
             ("a\u{202e}b", "a\\u{202e}b"),
             ("größe", "größe"),
         ] {
-            let mut status = TaskStatus { err: reported.to_owned(), ..TaskStatus::default() };
-            clean_status(&mut status);
-            assert_eq!(status.err, expected);
+            let text = || reported.to_owned();
+            let known = TaskFault::ImageMissing { image: text(), output: Output(text()) };
+            let unknown = Fault { code: text(), text: text(), advice: text(), ..Fault::default() };
+
+            assert_eq!(cleaned(known).message(), format!("no such image: {expected}: {expected}"));
+            let unknown = cleaned(unknown.into()).to_fault();
+            assert_eq!([unknown.code, unknown.text, unknown.advice], [expected; 3]);
+        }
+    }
+
+    fn cleaned(fault: TaskFault) -> TaskFault {
+        let mut status = TaskStatus { fault: Some(fault), ..TaskStatus::default() };
+        clean_status(&mut status);
+        status.fault.unwrap_or(TaskFault::ContainerGone)
+    }
+
+    #[test]
+    fn reported_fault_is_bounded_in_depth_and_size() {
+        let long = || "\u{fc}".repeat(2000);
+        let link = |cause: Option<Fault>, _| {
+            let details = (0..50).map(|n| (format!("{n}{}", long()), long())).collect();
+            let cause = cause.map(Box::new);
+            Some(Fault {
+                code: long(),
+                details,
+                text: long(),
+                advice: long(),
+                output: long(),
+                cause,
+            })
+        };
+        let unknown = TaskFault::from((0..90).fold(None, link).unwrap());
+        let listeners = vec![long(); 1000];
+        let wide = TaskFault::PortClosed { port: 80, listeners, on_other_address: false };
+        let deep = (0..90).fold(wide.clone(), |it, _| TaskFault::LastTry { cause: Box::new(it) });
+
+        for hostile in [unknown, wide, deep] {
+            let fault = cleaned(hostile).to_fault();
+
+            assert!(fault.chain().count() <= 4);
+            assert!(format!("{fault:?}").len() < 10_000, "{fault:?}");
         }
     }
 

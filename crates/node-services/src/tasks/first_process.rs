@@ -6,6 +6,7 @@ use std::pin::pin;
 use swarm_agent::LocalTask;
 use swarm_proto::v1;
 use swarm_runtime::{Attached, ContainerInput, Error, LogStream, Runtime, Signal, TerminalSize};
+use swarm_types::fault::TaskFault;
 use swarm_types::{StartFailure, TaskId, TaskStatus};
 use tokio::sync::watch;
 use tonic::{Status, Streaming};
@@ -135,11 +136,15 @@ fn exit(status: &TaskStatus) -> v1::ExecExit {
     if let Some(code) = exit_code(status) {
         return v1::ExecExit { code: code.unsigned_abs(), why: String::new() };
     }
-    let why = match status.err.as_str() {
-        "" => "the task was removed before it ran".to_owned(),
-        why => why.to_owned(),
+    let code = match status.fault {
+        Some(TaskFault::BadCommand { exit_code, .. }) => exit_code,
+        _ => StartFailure::NotExecutable.exit_code(),
     };
-    v1::ExecExit { code: StartFailure::of_process(&why).exit_code().into(), why }
+    let removed = || "the task was removed before it ran".to_owned();
+    v1::ExecExit {
+        code: code.into(),
+        why: status.fault.as_ref().map_or_else(removed, TaskFault::message),
+    }
 }
 
 #[cfg(test)]
@@ -151,12 +156,13 @@ mod tests {
     #[test]
     fn a_process_that_did_not_start_has_the_exit_code_of_a_shell() {
         let ran = ContainerStatus { exit_code: Some(3), ..ContainerStatus::default() };
-        let ran = TaskStatus { container: Some(ran), err: "x".into(), ..TaskStatus::default() };
-        let failed = |err: &str| exit(&TaskStatus { err: err.to_owned(), ..TaskStatus::default() });
+        let ran = TaskStatus { container: Some(ran), ..TaskStatus::default() };
+        let failed = |fault| exit(&TaskStatus { fault, ..TaskStatus::default() });
+        let missing = TaskFault::BadCommand { exit_code: 127, output: Default::default() };
 
         assert_eq!(exit(&ran), v1::ExecExit { code: 3, why: String::new() });
-        assert_eq!(failed("exec: \"x\": executable file not found in $PATH").code, 127);
-        assert_eq!(failed("exec: \"x\": permission denied").code, 126);
-        assert!(failed("").why.contains("removed"));
+        assert_eq!(failed(Some(missing)).code, 127);
+        assert_eq!(failed(Some(TaskFault::ContainerGone)).code, 126);
+        assert!(failed(None).why.contains("removed"));
     }
 }

@@ -7,33 +7,30 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
+use swarm_types::fault::TaskFault;
 use swarm_types::spec::network::IpamConfig;
 use swarm_types::spec::task::NetworkAttachmentConfig;
 use swarm_types::{Network, NetworkId};
 
-use crate::plan_builder::PlanBuilder;
+use crate::plan_builder::{Missing, PlanBuilder};
 
 /// The addresses of one link or service on a network, IPv4 first. Those that it `had` stay, unless
 /// `wanted` asks for others.
 ///
 /// # Errors
 ///
-/// A sentence for `service ps` about the address that cannot be had. It is empty if this plan gives the
-/// network its subnet, because that wait is part of a normal start.
+/// An address cannot be had, or this plan only gives the network its subnet.
 pub(super) fn take_all(
     builder: &mut PlanBuilder<'_>,
     network: &Network,
     wanted: Option<&NetworkAttachmentConfig>,
     had: &[IpNetwork],
-) -> Result<Vec<IpNetwork>, String> {
+) -> Result<Vec<IpNetwork>, Missing> {
     if builder.given.networks.contains(&network.id) {
-        return Err(String::new());
+        return Err(None);
     }
     if network.vnis.is_empty() {
-        return Err(format!(
-            "network {} has no subnet: the address pools are exhausted; remove unused networks",
-            network.spec.annotations.name
-        ));
+        return Err(Some(TaskFault::NoSubnet { network: name_of(network) }));
     }
     let of = |version: fn(&IpAddr) -> bool| {
         let asked = wanted.and_then(|it| it.address(version));
@@ -58,14 +55,13 @@ fn take_ipv6(
     builder: &mut PlanBuilder<'_>,
     network: &Network,
     wanted: Option<Ipv6Addr>,
-) -> Result<Option<IpNetwork>, String> {
+) -> Result<Option<IpNetwork>, TaskFault> {
     let id = network.id;
-    let name = &network.spec.annotations.name;
     let config = network.ipam.iter().find(|it| it.subnet.is_ipv6());
     if let Some(wanted) = wanted
         && config.is_none_or(|it| !it.subnet.contains(wanted.into()))
     {
-        return Err(format!("address {wanted} is in no subnet of network {name}"));
+        return Err(outside(network, wanted.into()));
     }
     let Some(config) = config else { return Ok(None) };
     // People choose low addresses, so the search starts far above them in a large subnet.
@@ -79,16 +75,11 @@ fn take_ipv6(
     let address = match wanted {
         Some(wanted) => Some(wanted)
             .filter(|it| config.admits_ipv6(*it) && is_unused(it))
-            .ok_or_else(|| format!("address {wanted} of network {name} is taken"))?,
+            .ok_or_else(|| taken(network, wanted.into()))?,
         None => config
             .ipv6_candidates(skipped)
             .find(|it| is_unused(it) && !is_fixed(builder, id, (*it).into()))
-            .ok_or_else(|| {
-                format!(
-                    "no address left in network {name} ({}): use a larger subnet",
-                    config.subnet
-                )
-            })?,
+            .ok_or_else(|| exhausted(network, [config]))?,
     };
     builder.given.addresses.insert((id, address.into()));
     Ok(IpNetwork::new(address.into(), config.subnet.prefix()).ok())
@@ -98,9 +89,11 @@ fn take_ipv6(
 ///
 /// # Errors
 ///
-/// A sentence for `service ps`: the network has no address left.
-pub(super) fn take(builder: &mut PlanBuilder<'_>, network: &Network) -> Result<IpNetwork, String> {
-    let name = &network.spec.annotations.name;
+/// The network has no address left.
+pub(super) fn take(
+    builder: &mut PlanBuilder<'_>,
+    network: &Network,
+) -> Result<IpNetwork, TaskFault> {
     for config in &network.ipam {
         let IpNetwork::V4(subnet) = config.subnet else { continue };
         let Some(address) = free(builder, network.id, subnet, config) else { continue };
@@ -109,37 +102,49 @@ pub(super) fn take(builder: &mut PlanBuilder<'_>, network: &Network) -> Result<I
             return Ok(IpNetwork::V4(address));
         }
     }
-    let subnets: Vec<String> = network.ipam.iter().map(|it| it.subnet.to_string()).collect();
-    Err(format!(
-        "no address left in network {name} ({}): remove services from it, or use a larger subnet",
-        subnets.join(", ")
-    ))
+    Err(exhausted(network, &network.ipam))
 }
 
 /// Takes the address that a spec asks for.
 ///
 /// # Errors
 ///
-/// A sentence for `service ps`: the address does not belong to the network, or is taken.
+/// The address does not belong to the network, or is taken.
 fn take_requested(
     builder: &mut PlanBuilder<'_>,
     network: &Network,
     wanted: Ipv4Addr,
-) -> Result<IpNetwork, String> {
-    let name = &network.spec.annotations.name;
+) -> Result<IpNetwork, TaskFault> {
     let mut configs = network.ipam.iter().filter_map(|config| match config.subnet {
         IpNetwork::V4(subnet) if subnet.contains(wanted) => Some((subnet, config)),
         _ => None,
     });
     let Some((subnet, config)) = configs.next() else {
-        return Err(format!("address {wanted} is in no subnet of network {name}"));
+        return Err(outside(network, wanted.into()));
     };
     if !is_free(builder, network.id, subnet, config, wanted) {
-        return Err(format!("address {wanted} of network {name} is taken"));
+        return Err(taken(network, wanted.into()));
     }
     builder.given.addresses.insert((network.id, IpAddr::V4(wanted)));
     let address = Ipv4Network::new(wanted, subnet.prefix());
-    address.map(IpNetwork::V4).map_err(|error| error.to_string())
+    address.map(IpNetwork::V4).map_err(|_| outside(network, wanted.into()))
+}
+
+fn name_of(network: &Network) -> String {
+    network.spec.annotations.name.clone()
+}
+
+fn exhausted<'n>(network: &Network, pools: impl IntoIterator<Item = &'n IpamConfig>) -> TaskFault {
+    let subnets = pools.into_iter().map(|it| it.subnet.to_string()).collect();
+    TaskFault::NoAddress { network: name_of(network), subnets }
+}
+
+fn outside(network: &Network, address: IpAddr) -> TaskFault {
+    TaskFault::AddressOutsideSubnet { address: address.to_string(), network: name_of(network) }
+}
+
+fn taken(network: &Network, address: IpAddr) -> TaskFault {
+    TaskFault::AddressTaken { address: address.to_string(), network: name_of(network) }
 }
 
 fn free(

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::object::service::{Endpoint, VirtualIp};
 use swarm_types::spec::service::{EndpointMode, PortConfig, Protocol, PublishMode};
 use swarm_types::spec::task::NetworkTarget;
@@ -10,7 +11,7 @@ use swarm_types::{Change, NetworkId, ObjectId, Reason, Service};
 
 use super::address::take_all;
 use super::task::holds;
-use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::plan_builder::{Missing, PlanBuilder, decided_service};
 
 /// Range of published ports for services that do not choose one.
 const CHOSEN_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
@@ -23,9 +24,8 @@ pub(crate) enum Allocated {
     /// This plan changes the endpoint. New tasks must have its new version, so they are planned in
     /// the next round.
     Changed,
-    /// A pool is exhausted or a port is in use, as this sentence says. New tasks stay in state NEW
-    /// and show it.
-    Missing(String),
+    /// A pool is exhausted or a port is in use. New tasks stay in state NEW and show the fault.
+    Missing(Missing),
 }
 
 /// Updates the endpoint of a service according to its spec.
@@ -43,7 +43,7 @@ pub(crate) fn service(builder: &mut PlanBuilder<'_>, service: &Service) -> Alloc
     Allocated::Changed
 }
 
-fn endpoint(builder: &mut PlanBuilder<'_>, service: &Service) -> Result<Endpoint, String> {
+fn endpoint(builder: &mut PlanBuilder<'_>, service: &Service) -> Result<Endpoint, Missing> {
     let mut ports: Vec<PortConfig> = Vec::new();
     // Each node handles its host-mode ports itself.
     let published = service.spec.endpoint.ports.iter();
@@ -82,7 +82,7 @@ fn port(
     service: &Service,
     wanted: &PortConfig,
     earlier: &[PortConfig],
-) -> Result<PortConfig, String> {
+) -> Result<PortConfig, TaskFault> {
     if wanted.published != 0 {
         return Ok(wanted.clone());
     }
@@ -107,7 +107,7 @@ fn free_port(
     builder: &mut PlanBuilder<'_>,
     protocol: Protocol,
     is_used: impl Fn(u16) -> bool,
-) -> Result<u16, String> {
+) -> Result<u16, TaskFault> {
     // Exclude the port of VXLAN, which can be in this range.
     let vxlan = builder.view.cluster().map(|cluster| (Protocol::Udp, cluster.data_path_port));
     let mut free = CHOSEN_PORTS.filter(|port| {
@@ -124,7 +124,7 @@ fn free_port(
     let free = free.clone().find(|port| !has_listener(port)).or_else(|| free.next());
     let port = free.ok_or_else(|| {
         let (first, last) = CHOSEN_PORTS.into_inner();
-        format!("all published ports from {first} to {last} are taken: publish a fixed port")
+        TaskFault::NoPublishedPort { first, last }
     })?;
     builder.given.ports.insert((protocol, port));
     Ok(port)
@@ -136,11 +136,11 @@ fn virtual_ips_on(
     builder: &mut PlanBuilder<'_>,
     service: &Service,
     id: NetworkId,
-) -> Result<Vec<VirtualIp>, String> {
+) -> Result<Vec<VirtualIp>, Missing> {
     let had = service.endpoint.virtual_ips.iter().filter(|it| it.network == id);
     let had: Vec<_> = had.map(|it| it.address).collect();
     let network = builder.view.network(&id).cloned();
-    let network = network.ok_or_else(|| format!("network {id} was removed"))?;
+    let network = network.ok_or_else(|| TaskFault::NetworkRemoved { network: id.to_string() })?;
     let mut wanted = service.spec.task.networks.iter();
     let wanted = wanted.find(|it| it.target == NetworkTarget::Network(id));
     let fixed = || service.spec.task.fixed_addresses().filter(|(network, _)| *network == id);

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::service::PublishMode;
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
@@ -12,7 +13,7 @@ use swarm_types::{
 };
 
 use super::address::take_all;
-use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup};
+use crate::plan_builder::{Missing, PendingTask, PlanBuilder, TargetGroup};
 use crate::schedule::constraint::has_node;
 use crate::volumes::folders::Home;
 
@@ -30,14 +31,14 @@ pub(crate) fn task(builder: &mut PlanBuilder<'_>, task: &Task) {
         return;
     }
     let waits = task.service().and_then(|service| builder.held_back(service)).cloned();
-    match waits.map_or_else(|| pending(builder, task.id, &task.template), Err) {
+    match waits.map_or_else(|| pending(builder, task.id, &task.template), |it| Err(Some(it))) {
         Ok(pending) => {
             let group = builder.decide_on(task, Reason::Allocated, Vec::new(), vec![pending]);
             if let Some(group) = group {
                 builder.wait(PendingTask::of(task, TargetGroup::Existing(group)));
             }
         }
-        Err(missing) if missing != task.status.err => {
+        Err(missing) if missing != task.status.fault => {
             let explanation = Change::ExplainTask(task.id, missing);
             builder.decide_on(task, Reason::NotAllocated, Vec::new(), vec![explanation]);
         }
@@ -49,13 +50,12 @@ pub(crate) fn task(builder: &mut PlanBuilder<'_>, task: &Task) {
 ///
 /// # Errors
 ///
-/// A sentence for `service ps` that names the missing part; empty if this plan provides that part. The task
-/// stays in state NEW.
+/// The missing part. The task stays in state NEW.
 pub(crate) fn pending(
     builder: &mut PlanBuilder<'_>,
     id: TaskId,
     template: &Template,
-) -> Result<Change, String> {
+) -> Result<Change, Missing> {
     let service = template.service;
     if let Some(missing) = service.and_then(|service| builder.lacks(service)) {
         return Err(missing.clone());
@@ -102,24 +102,25 @@ pub(super) fn holds(task: &Task, network: NetworkId, address: IpAddr) -> bool {
 fn attachments(
     builder: &mut PlanBuilder<'_>,
     template: &Template,
-) -> Result<Vec<NetworkAttachment>, String> {
+) -> Result<Vec<NetworkAttachment>, Missing> {
     let mut attachments = Vec::new();
     for wanted in &template.spec.networks {
-        let NetworkTarget::Network(network) = wanted.target else { continue };
-        let network = builder.view.network(&network).cloned();
-        let network = network.ok_or("a network of the service was removed")?;
+        let NetworkTarget::Network(id) = wanted.target else { continue };
+        let network = builder.view.network(&id).cloned();
+        let network =
+            network.ok_or_else(|| TaskFault::NetworkRemoved { network: id.to_string() })?;
         attachments.push(attach(builder, &network, wanted.aliases.clone(), Some(wanted))?);
     }
     // An unfinished update can leave a slot with a routed spec after the last route has gone.
     if template.is_routed() && builder.view.needs_proxy() {
         let network = builder.view.proxy_network().cloned();
         // This plan creates a missing network of the proxy.
-        let network = network.ok_or_else(String::new)?;
+        let Some(network) = network else { return Err(None) };
         attachments.push(attach(builder, &network, Vec::new(), None)?);
     }
     if template.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress) {
         let ingress = builder.view.ingress().cloned();
-        let ingress = ingress.ok_or("the ingress network was removed: create it again")?;
+        let ingress = ingress.ok_or(TaskFault::IngressRemoved)?;
         attachments.push(attach(builder, &ingress, Vec::new(), None)?);
     }
     Ok(attachments)
@@ -130,7 +131,7 @@ fn attach(
     network: &Network,
     aliases: Vec<String>,
     wanted: Option<&NetworkAttachmentConfig>,
-) -> Result<NetworkAttachment, String> {
+) -> Result<NetworkAttachment, Missing> {
     let addresses = take_all(builder, network, wanted, &[])?;
     Ok(NetworkAttachment { network: network.id, addresses, aliases })
 }

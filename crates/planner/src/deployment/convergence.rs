@@ -179,7 +179,8 @@ fn slots(health: &Health<'_>, over: Option<&OverBudget>) -> Vec<SlotProgress> {
         })?;
         let tries = tasks.filter(|it| it.id == task.id || health.has_present_labels(it));
         let waits = over.filter(|_| task.status.state == TaskState::Ready).map(OverBudget::status);
-        let error = waits.or_else(|| reasons(tries).remove(&task.id)).unwrap_or_default();
+        let error =
+            waits.or_else(|| Some(reasons(tries).get(&task.id)?.message())).unwrap_or_default();
         let node = task.node.filter(|_| task.template.global);
         Some(SlotProgress { number, node, state: task.status.state, error })
     });

@@ -317,7 +317,7 @@ impl<'v> Health<'v> {
             };
         }
         if let Some(unmet) = unmet_dependency(self.view, self.service) {
-            return unmet.explanation;
+            return unmet.fault.message();
         }
         if let Some(over) = blocked_update(self.view, self.service, self.view.at()) {
             return over.status();
@@ -427,8 +427,8 @@ impl<'v> Health<'v> {
     /// Why the new task of the slot is not ready; `None` if the slot has none.
     fn delay(&self, slot: &Slot<'_>) -> Option<String> {
         let new = slot.fresh.iter().rfind(|task| !task.status.state.is_terminal() && task.wanted());
-        if let Some(task) = new.filter(|task| !task.status.err.is_empty()) {
-            return Some(task.status.err.replace(char::is_control, " "));
+        if let Some(task) = new.filter(|task| task.status.fault.is_some()) {
+            return Some(task.status.error());
         }
         let failed =
             slot.fresh.iter().rfind(|task| task.ended_by_itself() && self.has_present_labels(task));

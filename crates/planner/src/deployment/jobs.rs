@@ -4,6 +4,7 @@
 //! undone deployment ordered. A deploy never stops a migration halfway.
 
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::object::deployment::Workload;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{ClusterTime, Expect, Expected, Node, ObjectId, Service, Task, TaskState};
@@ -50,10 +51,7 @@ pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDe
     let name = &service.spec.annotations.name;
     is_cancelled(view, service).then(|| UnmetDependency {
         service: name.clone(),
-        explanation: format!(
-            "not started, because stack {stack} was rolled back: deploy it again, or run `swarm \
-             service update --force {name}`"
-        ),
+        fault: TaskFault::RunCancelled { stack: stack.to_owned(), service: name.clone() },
     })
 }
 

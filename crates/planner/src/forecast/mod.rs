@@ -214,7 +214,7 @@ impl Loss<'_> {
         let why = match (self.volumes.get(&service.id).and_then(|it| it.first()), waiting.next()) {
             _ if service.spec.mode.is_global() => "it is global".to_owned(),
             (Some(volume), _) => format!("volume {} is there", volume.name()),
-            (None, Some(task)) => task.status.err.clone(),
+            (None, Some(task)) => task.status.error(),
             (None, None) => "its restart policy starts no other task".to_owned(),
         };
         match tasks.len() {

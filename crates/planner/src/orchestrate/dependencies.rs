@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode};
 use swarm_types::{Service, Task, TaskState};
@@ -43,13 +44,9 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
         DependencyCondition::Started | DependencyCondition::Healthy => started.is_empty(),
         DependencyCondition::Completed => awaits_run(it),
     })?;
-    let goal = match missing.condition {
-        DependencyCondition::Started => "run",
-        DependencyCondition::Healthy => "be healthy",
-        DependencyCondition::Completed => "complete",
-    };
-    let explanation = format!("waiting for service {} to {goal}", missing.service);
-    Some(UnmetDependency { service: missing.service.clone(), explanation })
+    let service = missing.service.clone();
+    let fault = TaskFault::AwaitsDependency { service, condition: missing.condition };
+    Some(UnmetDependency { service: missing.service.clone(), fault })
 }
 
 fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool {
@@ -106,10 +103,11 @@ fn rolled_back(service: &Service) -> bool {
 /// Holds a sidecar back while its primary has no task at all.
 pub(crate) fn missing_primary(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
     let name = service.spec.task.primary()?;
-    let explanation = match view.service_by_name(name) {
+    let service = name.to_owned();
+    let fault = match view.service_by_name(name) {
         Some(primary) if view.tasks_of_service(&primary.id).any(|it| is_live(it)) => return None,
-        Some(_) => format!("waiting for service {name} to run"),
-        None => format!("waiting for service {name}, which does not exist"),
+        Some(_) => TaskFault::AwaitsDependency { service, condition: DependencyCondition::Started },
+        None => TaskFault::PrimaryMissing { service },
     };
-    Some(UnmetDependency { service: name.to_owned(), explanation })
+    Some(UnmetDependency { service: name.to_owned(), fault })
 }

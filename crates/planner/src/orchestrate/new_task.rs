@@ -74,7 +74,8 @@ impl NewTask<'_> {
         })));
         // A task with the present spec of the slot does not wait for other services.
         let waits = builder.held_back(service.id).filter(|_| self.again.is_none()).cloned();
-        let pending = waits.map_or_else(|| allocate::pending(builder, id, template), Err);
+        let pending =
+            waits.map_or_else(|| allocate::pending(builder, id, template), |it| Err(Some(it)));
         let is_pending = pending.is_ok();
         // A task without an address stays in state NEW, and its status names the missing part.
         changes.push(pending.unwrap_or_else(|missing| Change::ExplainTask(id, missing)));
@@ -115,7 +116,7 @@ impl NewTask<'_> {
             is_held: desired == TaskState::Ready,
             leaves: self.slot.wanted().find(|task| task.may_run()).and_then(|task| task.node),
             since,
-            explanation: String::new(),
+            fault: None,
             group: TargetGroup::Existing(group),
         }
     }

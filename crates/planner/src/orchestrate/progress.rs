@@ -304,7 +304,7 @@ pub(super) fn is_busy(
     };
     let Some(old) = old else { return false };
     // A task that must leave does not wait for a successor without a node.
-    let is_homeless = new.status.state < TaskState::Assigned && !new.status.err.is_empty();
+    let is_homeless = new.status.state < TaskState::Assigned && new.status.fault.is_some();
     let limit = deadline(builder.view, new, builder.now);
     let missed = limit.is_some_and(|at| at <= builder.now);
     if missed || is_homeless && occupants.outgoing.is_some_and(|it| it.has_to_leave()) {

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use swarm_types::fault::TaskFault;
 use swarm_types::schedule::DEFAULT_ATTEMPTS;
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
 use swarm_types::{ClusterTime, Reason, Task, TaskState, Template};
@@ -171,7 +172,7 @@ pub(crate) fn stays_interrupted(task: &Task) -> bool {
 /// Whether the task uses no attempt because its host ran out of memory. It may be the one that leaks, so it
 /// has failed in every other respect. A scheduled run keeps its limit: see [`policy`].
 fn is_host_oom(task: &Task) -> bool {
-    let is_killed = task.status.container.as_ref().is_some_and(|it| it.host_out_of_memory);
+    let is_killed = matches!(task.status.fault, Some(TaskFault::HostOutOfMemory { .. }));
     is_killed && task.has_failed() && task.template.service_annotations.fields.schedule.is_none()
 }
 

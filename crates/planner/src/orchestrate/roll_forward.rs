@@ -20,7 +20,7 @@ pub(crate) fn awaited_order(view: &Snapshot, service: &Service) -> Option<String
     let (task, volume, record) = refused_task(view, service)?;
     let guard = task.volumes.iter().find_map(|it| it.image_guard.as_ref())?;
     let is_stuck = roll_forward(view, service, volume, record, view.at()).is_none();
-    is_stuck.then(|| guard.refusal(volume.name(), &record.image))
+    is_stuck.then(|| guard.refusal(volume.name(), &record.image).message())
 }
 
 /// `None` if the task must wait for a user. Its status then names the command.

@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use swarm_types::fault::TaskFault;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::{FailureAction, UpdateConfig};
@@ -169,7 +170,7 @@ impl Rollout {
         };
         let count = waiting.len() as u64;
         let all = self.slots.len();
-        (count, format!(", but {count} of {all} tasks cannot be placed: {}", task.status.err))
+        (count, format!(", but {count} of {all} tasks cannot be placed: {}", task.status.error()))
     }
 
     /// Decides for each slot whether its task is replaced now.
@@ -311,20 +312,20 @@ fn rollback(
 /// Why an update stops at a task, in Docker's words, with the error of the task.
 fn reason_of(builder: &PlanBuilder<'_>, task: TaskId) -> String {
     let why = format!("due to failure or early termination of task {task}");
-    let Some(task) = builder.view.task(&task).filter(|it| !it.status.err.is_empty()) else {
+    let Some(task) = builder.view.task(&task).filter(|it| it.status.fault.is_some()) else {
         return why;
     };
     let is_unplaced = task.status.state < TaskState::Assigned;
     match is_unplaced.then(|| unmet_constraints(builder.view, task.spec())).flatten() {
-        Some(unmet) => format!("{why}: {}; {unmet}", task.status.err),
-        None => format!("{why}: {}", task.status.err),
+        Some(unmet) => format!("{why}: {}; {unmet}", task.status.error()),
+        None => format!("{why}: {}", task.status.error()),
     }
 }
 
 /// The message of a running update.
 fn message(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>) -> String {
     let budget = || Some(blocked_update(builder.view, desired.service, builder.now)?.status());
-    let waits = builder.held_back(desired.service.id).cloned().or_else(budget);
+    let waits = builder.held_back(desired.service.id).map(TaskFault::message).or_else(budget);
     let waits = waits.map(|why| format!(": {why}"));
     format!("update in progress{}", waits.unwrap_or_default())
 }

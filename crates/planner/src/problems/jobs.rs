@@ -64,13 +64,13 @@ fn paused(job: &Service) -> Option<Problem> {
 fn unplaced(view: &Snapshot, job: &Service) -> Option<Problem> {
     let tasks = || view.tasks_of_service(&job.id).filter(|task| task.wanted());
     let task =
-        tasks().find(|it| it.status.state < TaskState::Assigned && !it.status.err.is_empty())?;
+        tasks().find(|it| it.status.state < TaskState::Assigned && it.status.fault.is_some())?;
     let is_held = unmet_dependency(view, job).is_some() || cancellation(view, job).is_some();
     if is_held || tasks().any(|task| task.may_run() && !view.is_lost(task)) {
         return None;
     }
     let name = &job.spec.annotations.name;
-    let text = format!("a run of job {name} cannot start: {}", task.status.err);
+    let text = format!("a run of job {name} cannot start: {}", task.status.error());
     let advice = format!("see `swarm service ps {name}`");
     let since = Some(task.meta.wall_created_at());
     Some(Problem { since, ..of_job(job, ProblemKind::JobOverdue, &text, advice) })

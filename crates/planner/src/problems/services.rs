@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::convergence::ending;
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::object::deployment::{DeploymentState, Workload};
-use swarm_types::object::task::UNHEALTHY;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::service::{DependencyCondition, ServiceMode};
 use swarm_types::{Deployment, NodeId, Service, Task, TaskState};
@@ -43,8 +43,8 @@ pub(super) fn add_problems(
     for service in view.services().filter(|service| service.job.is_none()) {
         match review.tasks(service) {
             Some(Verdict::Problem(mut problem)) => {
-                if let Some(advice) = folders::advice(view, service, &problem.text) {
-                    problem.text = problem.text.replace(&format!(": {advice}"), "");
+                if let Some(advice) = folders::advice(view, service) {
+                    problem.text = problem.text.replace(&format!("; {advice}"), "");
                     problem.advice = advice;
                 }
                 all.push(problem);
@@ -209,8 +209,11 @@ impl<'v> Review<'v> {
             0 => {}
             more => text += &format!(" (also {more} more)"),
         }
-        let output = task.status.err.strip_prefix(UNHEALTHY).filter(|it| it.starts_with(':'));
-        text += output.unwrap_or_default();
+        if let Some(TaskFault::Unhealthy { output: Output(output), .. }) = &task.status.fault
+            && !output.is_empty()
+        {
+            text += &format!(": {output}");
+        }
         Some(Problem {
             since: Some(self.observed.wall(task.status.applied_at)),
             advice: format!(
@@ -250,7 +253,7 @@ impl<'v> Review<'v> {
         }
         let is_late = self.observed.now.since(gap.since) >= start_timeout(service);
         if let Some(unmet) = unmet_dependency(view, service) {
-            let problem = short(&unmet.explanation, Some(service_key(&unmet.service)));
+            let problem = short(&unmet.fault.message(), Some(service_key(&unmet.service)));
             return Some(if is_late { Verdict::Problem(problem) } else { Verdict::Waits(problem) });
         }
         let problem = match self.volumes.get(name.as_str()) {
@@ -307,7 +310,7 @@ fn obstacle(task: &Task) -> Option<String> {
         return Some(ending(task));
     }
     let is_unplaced = task.wanted() && task.status.state < TaskState::Assigned;
-    (is_unplaced && !task.status.err.is_empty()).then(|| task.status.err.clone())
+    task.status.fault.as_ref().filter(|_| is_unplaced).map(TaskFault::message)
 }
 
 fn update_warning(service: &Service, text: &str, advice: String) -> Problem {

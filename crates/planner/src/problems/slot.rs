@@ -91,8 +91,8 @@ impl<'v> Slot<'v> {
         // A task that stops may hold the port or the memory that its successor needs.
         let is_stopping = |it: &&Task| it.may_run() && !view.is_lost(it);
         let is_refused = task.wanted() && status.state < TaskState::Assigned;
-        if is_refused && !status.err.is_empty() && !self.tasks.iter().any(is_stopping) {
-            return blocked(task.meta.created_at, status.err.clone());
+        if is_refused && status.fault.is_some() && !self.tasks.iter().any(is_stopping) {
+            return blocked(task.meta.created_at, status.error());
         }
         let last = self.attempts().next();
         // If the current task has run, an earlier failure is over.
@@ -122,8 +122,8 @@ impl<'v> Slot<'v> {
             task.meta.created_at.max(task.start_after)
         };
         let mut why = format!("a task stays in the state {}", status.state.as_str());
-        if status.state >= TaskState::Assigned && !status.unhealthy && !status.err.is_empty() {
-            why.extend([": ", &status.err]);
+        if status.state >= TaskState::Assigned && !status.unhealthy && status.fault.is_some() {
+            why.extend([": ", &status.error()]);
         }
         Some(Gap { since, why, is_starting: true })
     }

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::Filter;
 use swarm_types::object::host_facts::ENCRYPTION_REMEDY;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::task::{GenericResource, Platform, Reservations};
 use swarm_types::{ClusterTime, Node, NodeId, Task};
 
-use super::filter::{Filter, first_refusal, has_plugin, is_free, volume_refusal};
+use super::filter::{first_refusal, has_plugin, is_free, volume_refusal};
 use super::generic;
 use super::node_info::{NodeInfo, Port, host_ports};
 use super::requirements::Requirements;

@@ -25,6 +25,7 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use swarm_types::fault::{Filter, Refusals, TaskFault};
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{Node, NodeId, ServiceId, Task, TaskId, TaskState, Template};
 
@@ -32,7 +33,6 @@ pub(crate) use balance::{Balance, Goal};
 pub use balance::{Evens, Move, moves};
 pub use explain::{NodeVerdict, Verdict, explain};
 pub(crate) use failures::Failures;
-pub use filter::Filter;
 pub(crate) use generic::has_units;
 pub(crate) use in_place::has_capacity;
 pub(crate) use node_info::{NodeSet, waits};
@@ -45,7 +45,7 @@ use crate::volumes::operations::auto_failover::awaited_tasks;
 use crate::volumes::placement::{has_folders, may_have_volumes};
 use decision_tree::{Branch, Candidate, Level};
 use failures::Many;
-use filter::{Refusals, first_refusal, has_capacity as fits};
+use filter::{first_refusal, has_capacity as fits, unplaced};
 use in_place::InPlace;
 use node_info::{NodeInfo, Overlap, UNUSED, Use};
 use requirements::Requirements;
@@ -80,7 +80,7 @@ pub(crate) fn place(
 ) {
     waiting.retain(|task| {
         let Some(breach) = drill::breach(builder.view, &task.template.spec) else { return true };
-        builder.explain(task, &breach.to_string());
+        builder.explain(task, &TaskFault::DrillBreach { breach: breach.to_string() });
         false
     });
     let awaited =
@@ -257,8 +257,8 @@ fn confirm(
         }
     }
     if !take_over(builder, charges, requirements, waiting, CONFIRMED) {
-        let text = sidecars::explain(view, waiting, refusals.message(&volumes.rule));
-        builder.explain(waiting, &text);
+        let fault = sidecars::explain(view, waiting, unplaced(&volumes.rule, refusals));
+        builder.explain(waiting, &fault);
     }
 }
 
@@ -303,8 +303,8 @@ fn spread(
         .filter(|waiting| !take_over(builder, charges, requirements, waiting, ASSIGNED))
         .collect();
     if !left.is_empty() {
-        let text = refusals(builder, charges.node_set, requirements).message(&volumes.rule);
-        left.into_iter().for_each(|waiting| builder.explain(waiting, &text));
+        let fault = unplaced(&volumes.rule, refusals(builder, charges.node_set, requirements));
+        left.into_iter().for_each(|waiting| builder.explain(waiting, &fault));
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::{Change, Reason, Task, TaskState, Template};
@@ -88,14 +89,14 @@ pub(super) fn place_primary(
 }
 
 /// Extends the `refusal` of a sidecar's node with the reason why no other node is considered.
-pub(super) fn explain(view: &Snapshot, waiting: &PendingTask, refusal: String) -> String {
+pub(super) fn explain(view: &Snapshot, waiting: &PendingTask, refusal: TaskFault) -> TaskFault {
     let node = waiting.primary.and(waiting.node).and_then(|id| view.node(&id));
     let Some((node, primary)) = node.zip(waiting.template.spec.primary()) else { return refusal };
-    format!(
-        "must run beside service {primary} on {}: {refusal}; `swarm service update --force {primary}` \
-         places both again",
-        node.description.hostname
-    )
+    TaskFault::PrimaryNodeUnsuitable {
+        service: primary.to_owned(),
+        node: node.description.hostname.clone(),
+        cause: Box::new(refusal),
+    }
 }
 
 /// The task that a sidecar's task joins. A replicated job can join a task of any slot, unless it
@@ -103,12 +104,11 @@ pub(super) fn explain(view: &Snapshot, waiting: &PendingTask, refusal: String) -
 ///
 /// # Errors
 ///
-/// The sentence for `service ps` if the primary has no such task now.
-fn primary_task<'v>(view: &'v Snapshot, waiting: &PendingTask) -> Result<&'v Task, String> {
+/// The primary has no such task now.
+fn primary_task<'v>(view: &'v Snapshot, waiting: &PendingTask) -> Result<&'v Task, TaskFault> {
     let name = waiting.template.spec.primary().unwrap_or_default();
     let primary = view.service_by_name(name);
-    let primary =
-        primary.ok_or_else(|| format!("waiting for service {name}, which does not exist"))?;
+    let primary = primary.ok_or_else(|| TaskFault::PrimaryMissing { service: name.to_owned() })?;
     let tasks: Vec<_> = match (waiting.node, waiting.job_iteration) {
         (Some(node), _) => view.tasks_of_service_on_node(&primary.id, &node).collect(),
         (None, Some(_)) => view.tasks_of_service(&primary.id).collect(),
@@ -117,18 +117,18 @@ fn primary_task<'v>(view: &'v Snapshot, waiting: &PendingTask) -> Result<&'v Tas
     let mut live = tasks.into_iter().filter(|task| is_live(task));
     if let Some(target) = waiting.template.spec.container().and_then(|it| it.target_task) {
         let task = live.find(|task| task.id == target).map(AsRef::as_ref);
-        return task.ok_or_else(|| format!("task {target} of service {name} does not run"));
+        return task
+            .ok_or_else(|| TaskFault::TargetNotRunning { task: target, service: name.to_owned() });
     }
     // During an update of the primary, the task that serves comes before its successor.
     let best = live.max_by_key(|it| (!view.is_lost(it), it.slot == waiting.slot, it.desired));
-    let place = match (waiting.node, waiting.job_iteration) {
-        (Some(_), _) => " on this node".to_owned(),
-        (None, Some(_)) => String::new(),
-        (None, None) => format!(" in slot {}", waiting.slot),
-    };
-    let task = best.ok_or_else(|| format!("waiting for service {name} to run{place}"))?;
+    let on_node = waiting.node.is_some();
+    let slot = (!on_node && waiting.job_iteration.is_none()).then_some(waiting.slot);
+    let awaits =
+        |condition| TaskFault::AwaitsPrimary { service: name.to_owned(), condition, slot, on_node };
+    let task = best.ok_or_else(|| awaits(DependencyCondition::Started))?;
     if !is_healthy_for_sidecars(task) && needs_health(view, &waiting.template, name) {
-        return Err(format!("waiting for service {name} to be healthy{place}"));
+        return Err(awaits(DependencyCondition::Healthy));
     }
     Ok(task.as_ref())
 }

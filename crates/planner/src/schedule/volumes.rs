@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::Filter;
 use swarm_types::{
     Change, Expect, Expected, Node, NodeId, ObjectId, Reason, Service, ServiceId, Template,
 };
 
-use super::filter::{Filter, first_refusal};
+use super::filter::first_refusal;
 use super::node_info::{NodeSet, Use};
 use super::requirements::Requirements;
 use super::{ASSIGNED, Charges, Failures, confirm, given, spread};

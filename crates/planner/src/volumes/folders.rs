@@ -4,8 +4,10 @@
 //! the first node or a user's move, and `swarm-state` records the node that the scheduler has chosen.
 
 use std::fmt;
+use std::path::Path;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::{TaskFault, Tie};
 use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
@@ -33,7 +35,7 @@ pub(crate) struct Home<'v> {
 
 impl fmt::Display for Home<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the mount {} ties service {} to {}", self.mount, self.service, self.host)
+        fmt::Display::fmt(&self.tie(), f)
     }
 }
 
@@ -83,7 +85,7 @@ impl<'v> Home<'v> {
     }
 
     /// Why the node takes no task of the service, and what to do.
-    fn fault(&self, view: &Snapshot) -> Option<(&'static str, String)> {
+    fn fault(&self, view: &Snapshot) -> Option<TaskFault> {
         let host = &self.host;
         let replacement = || format!("join a host that has these files and the name {host}");
         let (cause, remedy) = match self.node {
@@ -102,24 +104,25 @@ impl<'v> Home<'v> {
                 _ => ("which is not connected", format!("start {host} again")),
             },
         };
-        Some((cause, format!("{remedy}, or, {}", self.way_out())))
+        let remedy = format!("{remedy}, or, {}", self.way_out());
+        Some(TaskFault::FolderNodeUnavailable { tie: self.tie(), reason: cause.to_owned(), remedy })
     }
 
-    fn problem(&self, view: &Snapshot) -> Option<String> {
-        self.fault(view).map(|(cause, advice)| format!("{self}, {cause}: {advice}"))
+    fn tie(&self) -> Box<Tie> {
+        Tie::folder(&self.mount.to_string(), &self.service, &self.host)
     }
 
     fn rule(&self, view: &Snapshot) -> VolumeRule {
-        let location = self.to_string();
-        let problem = self.problem(view);
         match self.node {
-            Some(node) => VolumeRule::Pinned { node: node.id, location, problem },
-            None => VolumeRule::Blocked(problem.unwrap_or(location)),
+            Some(node) => {
+                VolumeRule::Pinned { node: node.id, tie: self.tie(), problem: self.fault(view) }
+            }
+            None => self.fault(view).map_or(VolumeRule::Any, VolumeRule::Blocked),
         }
     }
 
-    /// The message for a volume of the slot whose data is on another node.
-    fn split(&self, view: &Snapshot, mounter: &Mounter<'_>, slot: u64) -> Option<String> {
+    /// The fault for a volume of the slot whose data is on another node.
+    fn split(&self, view: &Snapshot, mounter: &Mounter<'_>, slot: u64) -> Option<TaskFault> {
         mounter.in_slot(view, slot).iter().find_map(|mount| {
             let volume = view.volume_by_name(&mount.name).filter(|it| it.copy.has_data())?;
             let other = volume.node.filter(|it| !self.is(*it))?;
@@ -136,8 +139,12 @@ impl<'v> Home<'v> {
                 }
                 _ => String::new(),
             };
-            let other = node_name(view, other);
-            Some(format!("{self}, but volume {name} is on {other}: {remedy}{}", self.way_out()))
+            let other = Tie::volume(name, &node_name(view, other));
+            Some(TaskFault::FolderApart {
+                tie: self.tie(),
+                other,
+                remedy: remedy + &self.way_out(),
+            })
         })
     }
 }
@@ -184,16 +191,13 @@ pub(super) fn narrow(
     let Some(home) = use_of(view, template).and_then(|it| Home::of(view, &it)) else { return rule };
     match rule {
         VolumeRule::Blocked(reason) => VolumeRule::Blocked(reason),
-        VolumeRule::Pinned { node, location, .. } if !home.is(node) => {
+        VolumeRule::Pinned { node, tie: other, .. } if !home.is(node) => {
             let split = Mounter::of_template(template).and_then(|it| home.split(view, &it, slot));
-            VolumeRule::Blocked(
-                split.unwrap_or_else(|| format!("{home}, but {location}: {}", home.way_out())),
-            )
+            let apart = TaskFault::FolderApart { tie: home.tie(), other, remedy: home.way_out() };
+            VolumeRule::Blocked(split.unwrap_or(apart))
         }
         VolumeRule::Among { volume, nodes } if !nodes.iter().any(|it| home.is(*it)) => {
-            VolumeRule::Blocked(format!(
-                "{home}, but volume {volume} was created only on other nodes"
-            ))
+            VolumeRule::Blocked(TaskFault::FolderWithoutVolume { tie: home.tie(), volume })
         }
         _ => home.rule(view),
     }
@@ -276,11 +280,12 @@ pub(crate) fn review(
                 home.way_out()
             )
         });
-        let excluded = home.problem(view).filter(|_| home.is_excluded);
+        let excluded = home.fault(view).filter(|_| home.is_excluded);
         // Both specs use one slot, or a scale-down would make an old fault look new.
         let count = concurrency(&new.spec).unwrap_or(1).max(1);
         let slot = *slot_numbers(view, new.id, &new.spec, count).first()?;
-        excluded.or_else(|| home.split(view, &Mounter::of_spec(new.id, spec), slot)).or(apart)
+        let found = excluded.or_else(|| home.split(view, &Mounter::of_spec(new.id, spec), slot));
+        found.as_ref().map(TaskFault::message).or(apart)
     };
     match fault(&new.spec) {
         Some(found) if old.and_then(fault).as_ref() != Some(&found) => Err(found),
@@ -323,15 +328,17 @@ pub(crate) fn check_move(
     ))
 }
 
-/// What to do about a tied service whose problem has this text; `None` if its folders are not the cause.
-pub(crate) fn advice(view: &Snapshot, service: &Service, text: &str) -> Option<String> {
+/// What to do about a tied service that has a problem; `None` if its folders are not the cause.
+pub(crate) fn advice(view: &Snapshot, service: &Service) -> Option<String> {
     let home = Home::of_spec(view, &service.spec)?;
-    if let Some((_, advice)) = home.fault(view) {
-        return Some(advice);
+    if let Some(fault) = home.fault(view) {
+        return Some(fault.to_fault().advice);
     }
-    let last = view.tasks_of_service(&service.id).max_by_key(|it| it.meta.created_at)?;
-    let missing =
-        HostFolder::all(last.spec()).find(|it| last.needs_folders && text.contains(&it.path))?;
+    let tasks = view.tasks_of_service(&service.id);
+    let last = tasks.filter(|it| it.status.fault.is_some() || it.ran_at != ClusterTime::default());
+    let last = last.max_by_key(|it| it.meta.created_at).filter(|it| it.needs_folders)?;
+    let Some(TaskFault::BindSourceMissing { path }) = &last.status.fault else { return None };
+    let missing = HostFolder::all(last.spec()).find(|it| Path::new(&it.path) == Path::new(path))?;
     let Home { host, service, .. } = home;
     Some(format!(
         "{host} has replaced the node that had the mount {missing}: restore its files there and run `swarm \

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::iter::successors;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Service, ServiceId, Task};
@@ -38,9 +39,8 @@ pub(crate) fn former_writer(view: &Snapshot, service: &Service) -> Option<UnmetD
             let task = view.tasks_of_service(&id).find(|it| is_former_writer(view, it, &name))?;
             Some(task.template.service_annotations.name.clone())
         })?;
-        let explanation =
-            format!("waiting for the old tasks of service {other} to leave volume {name}");
-        Some(UnmetDependency { service: other, explanation })
+        let fault = TaskFault::AwaitsHandover { service: other.clone(), volume: name };
+        Some(UnmetDependency { service: other, fault })
     })
 }
 

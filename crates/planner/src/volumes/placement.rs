@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
+use swarm_types::fault::{Fault, TaskFault, Tie};
 use swarm_types::labels::Kind;
 use swarm_types::object::folder::HostFolder;
 use swarm_types::object::node::NodeState;
@@ -39,17 +40,16 @@ pub(crate) enum VolumeRule {
     /// Only the node that has the data.
     Pinned {
         node: NodeId,
-        /// "volume pg is on w1".
-        location: String,
-        /// Why that node takes no tasks, and what to do.
-        problem: Option<String>,
+        tie: Box<Tie>,
+        /// Why that node takes no tasks.
+        problem: Option<TaskFault>,
     },
     /// The nodes on which a user has created the volume with options. For a new member: the nodes without members.
     Among { volume: String, nodes: BTreeSet<NodeId> },
     /// The nodes that can run the whole group, because its volumes have no node yet.
     Group(Group),
     /// No node, for that reason.
-    Blocked(String),
+    Blocked(TaskFault),
 }
 
 /// Requirements of all services that share the volumes of a task.
@@ -122,7 +122,7 @@ fn rule(
     slot: u64,
     mounts: &[TrackedMount],
     new: &NewBindings,
-) -> Result<VolumeRule, String> {
+) -> Result<VolumeRule, TaskFault> {
     let volumes = || mounts.iter().filter_map(|mount| view.volume_by_name(&mount.name));
     let singles: Vec<&Volume> = volumes().map(AsRef::as_ref).filter(|it| is_single(it)).collect();
     let constraints = Constraints::read(&template.spec.placement.constraints);
@@ -159,19 +159,18 @@ fn pinned(
     volumes: &[&Volume],
     suitable: impl Fn(&Node) -> bool,
     new: &NewBindings,
-) -> Result<Option<VolumeRule>, String> {
+) -> Result<Option<VolumeRule>, TaskFault> {
     let mut found: Option<(&Volume, &Node)> = None;
     for volume in volumes {
         if let Some(operation) = volume.blocking_operation() {
-            return Err(format!(
-                "waits for the {} of volume {}",
-                operation.kind.as_str(),
-                volume.name()
-            ));
+            return Err(TaskFault::AwaitsVolumeOperation {
+                volume: volume.name().to_owned(),
+                operation: operation.kind.as_str().to_owned(),
+            });
         }
         let node = match new.get(volume.name()) {
             Some(node) => view.node(node).map(AsRef::as_ref),
-            None => locate(view, volume, &suitable).map_err(|fault| fault.message)?,
+            None => locate(view, volume, &suitable).map_err(|it| unusable(volume, it.message))?,
         };
         match (found, node) {
             (None, Some(node)) => found = Some((volume, node)),
@@ -183,27 +182,21 @@ fn pinned(
     }
     Ok(found.map(|(volume, node)| VolumeRule::Pinned {
         node: node.id,
-        location: format!("volume {} is on {}", volume.name(), hostname(node)),
-        problem: unavailable(view, volume, node).map(|fault| fault.message),
+        tie: Tie::volume(volume.name(), hostname(node)),
+        problem: unavailable(view, volume, node).map(|it| unusable(volume, it.message)),
     }))
 }
 
-/// The message for two volumes that one group needs.
-pub(crate) fn on_different_nodes(first: (&str, &Node), second: (&str, &Node)) -> String {
-    // A move needs both nodes.
+fn unusable(volume: &Volume, text: String) -> TaskFault {
+    let cause = Box::new(Fault { text, ..Fault::default() });
+    TaskFault::VolumeUnusable { volume: volume.name().to_owned(), cause }
+}
+
+/// The fault for two volumes that one group needs.
+pub(crate) fn on_different_nodes(first: (&str, &Node), second: (&str, &Node)) -> TaskFault {
+    let tie = |(name, node): (&str, &Node)| Tie::volume(name, hostname(node));
     let absent = [second, first].into_iter().find(|(_, it)| it.status.state != NodeState::Ready);
-    let [(first, at), (second, other)] = [first, second].map(|(name, node)| (name, hostname(node)));
-    let remedy = match absent {
-        None => format!("run `swarm volume move {second} {at}`"),
-        Some((name, node)) => format!(
-            "{} does not answer; start it again, or see `swarm volume inspect {name}` for other copies",
-            hostname(node)
-        ),
-    };
-    format!(
-        "volume {first} is on {at} and volume {second} is on {other}, but one node must have both: \
-         {remedy}"
-    )
+    TaskFault::VolumesApart { first: tie(first), second: tie(second), absent: absent.map(tie) }
 }
 
 /// The rule for a task that has sidecars, or whose `single` volumes or host folders have no node yet.
@@ -213,7 +206,7 @@ fn group(
     slot: u64,
     own: Vec<&Volume>,
     new: &NewBindings,
-) -> Result<VolumeRule, String> {
+) -> Result<VolumeRule, TaskFault> {
     let shared = if !own.is_empty() {
         "volumes"
     } else if is_primary(view, &template.service_annotations) {

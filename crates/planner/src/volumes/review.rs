@@ -107,7 +107,7 @@ fn changed_scopes<'v>(
 
 /// As [`on_different_nodes`]. The managers cannot move a volume that no service has mounted yet.
 fn split_group(view: &Snapshot, first: (&str, &Node), second: (&str, &Node)) -> String {
-    let problem = on_different_nodes(first, second);
+    let problem = on_different_nodes(first, second).message();
     let name = second.0;
     match view.volume_by_name(name) {
         Some(_) => problem,

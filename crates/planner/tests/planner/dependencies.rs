@@ -28,7 +28,7 @@ fn cluster() -> World {
 /// State and error of the service's only task.
 fn state(world: &World, service: ServiceId) -> (TaskState, String) {
     let task = world.wanted_in(service, 1);
-    (task.status.state, task.status.err.clone())
+    (task.status.state, task.status.error())
 }
 
 #[test]

@@ -146,7 +146,7 @@ fn shrunk_node_keeps_oldest_tasks_that_fit() {
     let (run, wait): (Vec<_>, Vec<_>) = wanted.iter().partition(|it| it.node.is_some());
     assert_eq!((run.len(), wait.len()), (2, 2));
     assert!(run.iter().all(|it| it.replaces.is_none()), "nothing was moved to no end");
-    assert!(wait.iter().all(|it| it.status.err.contains("insufficient resources")));
+    assert!(wait.iter().all(|it| it.status.error().contains("insufficient resources")));
     assert!(world.plan(Scope::All).groups.is_empty());
 }
 

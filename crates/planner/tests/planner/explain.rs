@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use swarm_planner::{Filter, NodeVerdict, Verdict, explain};
+use swarm_planner::{NodeVerdict, Verdict, explain};
+use swarm_types::fault::Filter;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::task::{GenericResource, Platform};
 use swarm_types::{Change, NodeId, TaskId};

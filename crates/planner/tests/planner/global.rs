@@ -172,7 +172,7 @@ fn task_without_capacity_waits_for_its_node_with_reason() {
 
     let task = world.wanted(web).remove(0);
     assert_eq!((task.node, task.status.state), (Some(node), TaskState::Pending));
-    assert_eq!(task.status.err, "no suitable node (insufficient resources on 1 node)");
+    assert_eq!(task.status.error(), "no suitable node (insufficient resources on 1 node)");
     assert_eq!(world.settle(), 0);
 }
 

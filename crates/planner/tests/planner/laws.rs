@@ -274,7 +274,7 @@ proptest! {
             let tasks = world.tasks(service.id);
             let status = service.update_status.as_ref().map(|status| status.state);
             let moves = matches!(status, Some(UpdateState::Updating | UpdateState::RollbackStarted));
-            let waits = tasks.iter().any(|it| it.status.err.contains("no suitable node ("));
+            let waits = tasks.iter().any(|it| it.status.error().contains("no suitable node ("));
             prop_assert!(!moves || waits, "{:?}: {:?}", service.update_status, tasks);
             let ServiceMode::Replicated { replicas } = service.spec.mode else {
                 everywhere(&world, service)?;
@@ -287,7 +287,7 @@ proptest! {
             let service = task.service().expect("all have one");
             prop_assert!(view.service(&service).is_some(), "the service of {:?} is gone", task);
             let place = task.status.state == TaskState::Running || !task.wanted();
-            let has_to_wait = task.status.err.contains("no suitable node (");
+            let has_to_wait = task.status.error().contains("no suitable node (");
             prop_assert!(place || has_to_wait, "{:?}", task);
         }
     }

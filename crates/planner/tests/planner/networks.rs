@@ -204,7 +204,7 @@ fn services_and_tasks_get_an_address_of_each_ip_version() {
     assert_ne!(of_tasks[1], of_tasks[3]);
     for (other, expected) in others.into_iter().zip(["is taken", "is taken", "in no subnet"]) {
         let task = world.wanted_in(other, 1);
-        assert!(task.status.err.contains(expected), "{:?}", task.status);
+        assert!(task.status.error().contains(expected), "{:?}", task.status);
     }
 }
 
@@ -230,7 +230,7 @@ fn service_with_several_tasks_has_its_fixed_address_as_virtual_address() {
     assert_eq!(address.to_string(), "10.5.0.53/24");
     for (other, expected) in others.into_iter().zip(["is taken", "in no subnet of network"]) {
         let task = world.wanted_in(other, 1);
-        assert!(task.status.err.contains(expected), "{:?}", task.status);
+        assert!(task.status.error().contains(expected), "{:?}", task.status);
     }
 }
 
@@ -277,7 +277,11 @@ fn full_network_reports_exhaustion_and_reuses_freed_address() {
     let short: Vec<_> =
         world.wanted(web).into_iter().filter(|it| it.status.state == TaskState::New).collect();
     assert_eq!(short.len(), 2);
-    assert!(short[0].status.err.contains("no address left in network"), "{:?}", short[0].status);
+    assert!(
+        short[0].status.error().contains("no address left in network"),
+        "{:?}",
+        short[0].status
+    );
 
     world.scale(web, 4);
     world.run();
@@ -398,7 +402,7 @@ fn task_reports_a_missing_subnet_only_if_the_pools_are_exhausted() {
 
         world.step();
 
-        let error = world.wanted_in(web, 1).status.err.clone();
+        let error = world.wanted_in(web, 1).status.error();
         assert_eq!(error.contains("pools are exhausted"), is_exhausted, "{error}");
         assert_eq!(error.is_empty(), !is_exhausted, "{error}");
         world.settle();
@@ -484,7 +488,11 @@ fn a_container_that_never_got_an_address_leaves_nothing_behind() {
     let network = world.network(subnet("10.5.0.0/24"));
     let outside = attach(&mut world, node, network, "192.0.2.1");
     world.run();
-    assert!(world.task(outside).status.err.contains("in no subnet"), "{:?}", world.task(outside));
+    assert!(
+        world.task(outside).status.error().contains("in no subnet"),
+        "{:?}",
+        world.task(outside)
+    );
 
     let reason = Reason::AttachTimeout;
     world.change(Change::SetDesired { task: outside, desired: TaskState::Remove, reason });
@@ -505,7 +513,7 @@ fn tasks_of_encrypted_networks_run_where_the_kernel_can_encrypt() {
     let view = world.view();
     let mtu = view.network(&secure).expect("one").driver_options.values().next().cloned();
     assert_eq!(mtu.as_deref(), Some("1416"));
-    let waits = world.wanted_in(web, 1).status.err.clone();
+    let waits = world.wanted_in(web, 1).status.error();
     assert_eq!(waits, "no suitable node (the kernel cannot encrypt networks on 1 node)");
 
     let able = world.node_of(&[], encrypts);

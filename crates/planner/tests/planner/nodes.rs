@@ -378,7 +378,10 @@ fn task_with_a_newer_field_waits_for_a_node_that_knows_it() {
 
     assert_eq!((world.count_on(plain, older), world.count_on(newer, older)), (1, 0));
     let waiting = world.wanted_in(newer, 1);
-    assert_eq!(waiting.status.err, "no suitable node (the version of Swarm is too old on 1 node)");
+    assert_eq!(
+        waiting.status.error(),
+        "no suitable node (the version of Swarm is too old on 1 node)"
+    );
     let verdicts = swarm_planner::explain(&world.view(), &waiting, world.now);
     assert!(verdicts[0].detail.contains("(level 1) would ignore a setting of level 2"));
 

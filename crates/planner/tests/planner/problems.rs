@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use swarm_planner::{Observations, problems};
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::object::host_facts::DiskUse;
 use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
 use swarm_types::object::node::NodeDescription;
-use swarm_types::object::task::UNHEALTHY;
 use swarm_types::problem::ProblemKind::{self, *};
 use swarm_types::problem::Severity::{self, Fault, Warning};
 use swarm_types::schedule::SCHEDULE_LABEL;
@@ -42,17 +42,25 @@ fn exclude_all_nodes(spec: &mut ServiceSpec) {
 }
 
 /// Ends the task of the service after a second, and lets the planner replace it.
-fn end(world: &mut World, service: ServiceId, state: TaskState, err: &str) {
+fn end(world: &mut World, service: ServiceId, state: TaskState, fault: Option<TaskFault>) {
     world.pass(SECOND);
     let task = world.wanted(service)[0].id;
-    let status = TaskStatus { state, err: err.to_owned(), ..TaskStatus::default() };
+    let status = TaskStatus { state, fault, ..TaskStatus::default() };
     world.observe(task, status).expect("the report is taken");
     world.settle();
 }
 
+const fn exit(exit_code: i32) -> Option<TaskFault> {
+    Some(TaskFault::NonZeroExit { exit_code })
+}
+
+fn no_image(image: &str) -> Option<TaskFault> {
+    Some(TaskFault::ImageMissing { image: image.to_owned(), output: Output::default() })
+}
+
 fn crash(world: &mut World, service: ServiceId, times: usize) {
     for _ in 0..times {
-        end(world, service, TaskState::Failed, "task: non-zero exit (3)");
+        end(world, service, TaskState::Failed, exit(3));
         world.run();
     }
 }
@@ -86,14 +94,16 @@ fn tasks_of_a_service_make_one_problem() {
         (
             "global without its image",
             |spec| spec.mode = ServiceMode::Global,
-            |world, web| end(world, web, Rejected, "no such image"),
+            |world, web| end(world, web, Rejected, no_image("web")),
             short("runs 0 of 1 tasks: last try: no such image"),
         ),
         (
             "digest",
             |_| {},
-            |world, web| end(world, web, Rejected, &format!("no web@sha256:{}!", "a".repeat(64))),
-            short("no web@sha256:aaaaaaaaaaaa!"),
+            |world, web| {
+                end(world, web, Rejected, no_image(&format!("web@sha256:{}!", "a".repeat(64))))
+            },
+            short("no such image: web@sha256:aaaaaaaaaaaa!"),
         ),
         (
             "update under way",
@@ -141,29 +151,30 @@ fn tasks_of_a_service_make_one_problem() {
             },
             None,
         ),
-        ("work that is done", never_restarts, |world, web| end(world, web, Complete, ""), None),
+        ("work that is done", never_restarts, |world, web| end(world, web, Complete, None), None),
         (
             "server that has ended",
             |spec| {
                 never_restarts(spec);
                 spec.endpoint = host_port(8080);
             },
-            |world, web| end(world, web, Complete, ""),
+            |world, web| end(world, web, Complete, None),
             short("starts no other task after: exit code 0"),
         ),
         (
             "no further attempt",
             never_restarts,
-            |world, web| end(world, web, Failed, "killed"),
-            short("starts no other task after: killed"),
+            |world, web| end(world, web, Failed, exit(137)),
+            short("starts no other task after: non-zero exit (137)"),
         ),
         (
             "unhealthy",
             |_| {},
             |world, web| {
                 let task = world.wanted(web)[0].id;
-                let err = format!("{UNHEALTHY}: exit 1");
-                let status = TaskStatus { state: Running, err, ..TaskStatus::default() };
+                let fault =
+                    Some(TaskFault::Unhealthy { exit_code: None, output: Output("exit 1".into()) });
+                let status = TaskStatus { state: Running, fault, ..TaskStatus::default() };
                 let status = TaskStatus { unhealthy: true, revision: 1, ..status };
                 world.observe(task, status).expect("the report is taken");
             },
@@ -252,13 +263,13 @@ fn dependency_without_a_task_is_the_cause_of_an_unhealthy_service() {
     };
 
     let task = world.wanted(api)[0].id;
-    let err = format!("{UNHEALTHY}: exit 1");
-    let status = TaskStatus { state: TaskState::Running, err, ..TaskStatus::default() };
+    let fault = Some(TaskFault::Unhealthy { exit_code: None, output: Output("exit 1".into()) });
+    let status = TaskStatus { state: TaskState::Running, fault, ..TaskStatus::default() };
     let status = TaskStatus { unhealthy: true, revision: 1, ..status };
     world.observe(task, status).expect("the report is taken");
     assert_eq!(cause(&world), Some(None));
 
-    end(&mut world, db, TaskState::Failed, "killed");
+    end(&mut world, db, TaskState::Failed, exit(137));
     assert_eq!(cause(&world), Some(Some("service/db".to_owned())));
 }
 

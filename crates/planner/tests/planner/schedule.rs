@@ -25,7 +25,7 @@ fn counts(world: &World, service: ServiceId) -> Vec<usize> {
 fn pending_reason(world: &World, service: ServiceId, slot: u64) -> String {
     let task = world.wanted_in(service, slot);
     assert_eq!((task.status.state, task.node), (TaskState::Pending, None));
-    task.status.err.clone()
+    task.status.error()
 }
 
 #[test]
@@ -405,7 +405,7 @@ fn task_with_preset_node_waits_for_capacity_and_has_priority() {
     world.run();
     let full = "no suitable node (insufficient resources on 1 node)";
     let waits = world.wanted(preset).remove(0);
-    assert_eq!((waits.status.state, waits.status.err.as_str()), (TaskState::Pending, full));
+    assert_eq!((waits.status.state, waits.status.error().as_str()), (TaskState::Pending, full));
     assert_eq!(pending_reason(&world, open, 1), full);
 
     world.change(Change::RemoveService(first));

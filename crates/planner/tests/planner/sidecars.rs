@@ -219,7 +219,7 @@ fn sidecar_says_why_it_waits() {
         pair.run();
 
         let status = pair.world.wanted_in(pair.app, 1).status.clone();
-        assert!(status.err.starts_with(expected), "{expected}: {status:?}");
+        assert!(status.error().starts_with(expected), "{expected}: {status:?}");
         assert!(pair.world.tasks(pair.app).iter().all(|it| !it.may_run()), "{expected}");
     }
 }
@@ -241,7 +241,7 @@ fn sidecar_that_depends_on_health_waits_for_each_new_primary() {
     pair.world.report(old, TaskState::Failed);
     pair.world.settle();
 
-    let error = pair.world.wanted_in(pair.app, 1).status.err.clone();
+    let error = pair.world.wanted_in(pair.app, 1).status.error();
     assert_eq!(error, "waiting for service vpn to be healthy in slot 1");
     pair.run();
     assert_eq!(pair.joined(), 1);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_types::fault::TaskFault;
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::task::ContainerStatus;
 use swarm_types::problem::ProblemKind;
@@ -152,12 +153,9 @@ fn kill_by_a_host_without_memory_is_a_crash_but_uses_no_attempt() {
     let mut world = World::new(1);
     let web = world.service_of(1, |it| [_, it.task.restart] = policies());
     world.run();
-    let container = Some(ContainerStatus {
-        out_of_memory: true,
-        host_out_of_memory: true,
-        ..ContainerStatus::default()
-    });
-    let killed = TaskStatus { state: TaskState::Failed, container, ..TaskStatus::default() };
+    let container = Some(ContainerStatus { out_of_memory: true, ..ContainerStatus::default() });
+    let fault = Some(TaskFault::HostOutOfMemory { exit_code: 137 });
+    let killed = TaskStatus { state: TaskState::Failed, container, fault, ..TaskStatus::default() };
 
     for _ in 0..4 {
         let task = world.wanted(web)[0].id;

@@ -112,7 +112,7 @@ changes! {
     parts {
         SetTaskPending SetTaskPending "set_task_pending" { task: id, networks: list }
         RemovePageSession RemovePageSession "remove_page_session" { token_hash: same }
-        ExplainTask ExplainTask "explain_task" { task: id, message: same }
+        ExplainTask ExplainTask "explain_task" { task: id, fault: maybe_fault }
         SetUpdateStatus SetUpdateStatus "set_update_status" { service: id, status: boxed }
         SetJobStatus SetJobStatus "set_job_status" { service: id, status: need }
         UseVersion UseVersion "use_version" { service: id, version: need }

@@ -40,7 +40,7 @@ mirror!(Template {
 mirror!(TaskStatus {
     state: word,
     message: same,
-    err: same,
+    fault: maybe_fault,
     container: maybe,
     ports: list,
     stopping: same,
@@ -58,7 +58,6 @@ mirror!(ContainerStatus {
     pid: same,
     exit_code: same,
     out_of_memory: same,
-    host_out_of_memory: same,
     image_id: same,
     exposed_ports: smalls,
     has_image_volumes: same,

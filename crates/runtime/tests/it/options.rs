@@ -25,7 +25,10 @@ async fn ran(world: &World, config: ContainerConfig) -> String {
 async fn refused(world: &World, config: ContainerConfig) -> String {
     let before = world.holdings();
     let refused = world.runtime.create(&config).await.unwrap_err();
-    assert!(matches!(refused, Error::BadConfig { .. }), "{refused:?}");
+    assert!(
+        matches!(refused, Error::BadConfig { .. } | Error::BindSourceMissing(_)),
+        "{refused:?}"
+    );
     assert_eq!(world.holdings(), before);
     refused.to_string()
 }

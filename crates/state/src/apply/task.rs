@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use swarm_types::fault::TaskFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::{
@@ -18,7 +19,7 @@ impl Txn {
             Change::CreateTask(new) => self.create_task(new),
             Change::AssignTask(assign) => self.assign_task(assign),
             Change::SetTaskPending(id, networks) => self.set_task_pending(*id, networks),
-            Change::ExplainTask(id, why) => self.explain_task(*id, why),
+            Change::ExplainTask(id, fault) => self.explain_task(*id, fault.as_ref()),
             Change::SetDesired { task, desired, reason } => {
                 self.set_desired(*task, *desired, *reason)
             }
@@ -65,12 +66,12 @@ impl Txn {
         self.rewrite(task, Writer::Planner)
     }
 
-    fn explain_task(&mut self, id: TaskId, why: &str) -> Result<(), Refusal> {
+    fn explain_task(&mut self, id: TaskId, fault: Option<&TaskFault>) -> Result<(), Refusal> {
         let mut task = Task::clone(self.unassigned(id)?);
-        if task.status.err == why {
+        if task.status.fault.as_ref() == fault {
             return Ok(());
         }
-        why.clone_into(&mut task.status.err);
+        task.status.fault = fault.cloned();
         task.status.at = self.wall;
         task.status.applied_at = self.at;
         self.rewrite(task, Writer::Planner)

@@ -115,7 +115,7 @@ fn a_group_refused_at_its_end_leaves_nothing_of_any_kind() {
         Change::RemoveNode { node, refuse_until: Timestamp(9) },
         Change::RemoveNetwork(net),
     ];
-    let good = world.group(vec![], vec![Change::ExplainTask(task, String::new())]);
+    let good = world.group(vec![], vec![Change::ExplainTask(task, None)]);
     let bad = world.group(vec![], changes);
     let late = world.group(vec![], vec![desire(task, TaskState::Shutdown)]);
 

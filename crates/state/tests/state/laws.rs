@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use swarm_state::{Batch, Event, Snapshot, State};
+use swarm_types::fault::TaskFault;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::*;
 
@@ -192,7 +193,7 @@ fn life_of_two(world: &mut World, dice: &[u8]) -> Vec<Change> {
             4 => desire(task, [TaskState::Shutdown, TaskState::Remove][usize::from(die / 128)]),
             5 => end(task, TaskState::Shutdown),
             6 => Change::RemoveTask(task),
-            _ => Change::ExplainTask(task, "no suitable node".to_owned()),
+            _ => Change::ExplainTask(task, Some(TaskFault::IngressRemoved)),
         }
     });
     [Change::CreateTask(Box::new(new))].into_iter().chain(life).collect()

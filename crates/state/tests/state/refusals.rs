@@ -279,7 +279,7 @@ fn wanted_and_observed_states_only_grow() {
     let (task, node, _) = world.assigned();
     refuse(&mut world, assign(task, node), "is assigned already");
     refuse(&mut world, Change::SetTaskPending(task, vec![]), "is assigned already");
-    refuse(&mut world, Change::ExplainTask(task, "no".to_owned()), "is assigned already");
+    refuse(&mut world, Change::ExplainTask(task, None), "is assigned already");
     world.must(desire(task, TaskState::Shutdown));
     refuse(&mut world, desire(task, TaskState::Running), "has the desired state shutdown");
     refuse(&mut world, desire(task, TaskState::Failed), "cannot have the desired state");

@@ -166,7 +166,8 @@ mod tests {
             (TaskState::Failed, false),
         ] {
             it.status.state = state;
-            it.status.err = "no suitable node".into();
+            it.status.fault =
+                Some(swarm_types::fault::TaskFault::NoSuitableNode { refused: Default::default() });
             let refusal = can_take(&it).map_err(|error| error.to_string());
             assert_eq!(refusal.is_ok(), takes, "{state:?}");
             for part in ["web.1 (", "is not running", state.as_str(), "no suitable node"] {

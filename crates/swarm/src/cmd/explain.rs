@@ -76,9 +76,9 @@ pub(crate) async fn run(args: Explain, client: &Client, out: &mut Printer) -> an
         None => String::new(),
     };
     if let Some(reason) = reasons(&history).get(&task.id) {
-        out.warn(format_args!("{reference} waits: {reason}{output}"));
+        out.warn(format_args!("{reference} waits: {}{output}", reason.message()));
     } else if let Some(before) = before {
-        out.warn(format_args!("the task before it failed: {}{output}", before.status.err));
+        out.warn(format_args!("the task before it failed: {}{output}", before.status.error()));
     }
     out.list(&list(verdicts))
 }

@@ -106,7 +106,7 @@ pub(crate) async fn show(
     print(display, tasks, &nodes, out)
 }
 
-/// Returns the tasks, each with the reason for its state as its error, and all nodes.
+/// Returns the tasks, each with the reason for its state as its fault, and all nodes.
 async fn read(
     display: &DisplayArgs,
     wanted: &TaskFilter,
@@ -120,7 +120,7 @@ async fn read(
     let mut reasons = reasons(&tasks);
     reasons.extend(drain::blocked(&tasks, &nodes));
     for task in &mut tasks {
-        task.status.err = reasons.remove(&task.id).unwrap_or_default();
+        task.status.fault = reasons.remove(&task.id);
     }
     Ok((tasks, nodes))
 }

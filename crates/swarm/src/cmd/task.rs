@@ -8,6 +8,7 @@ use anyhow::Context;
 use swarm_client::{
     Client, ClientError, Consistency, LocalTask, Prefer, ServiceOrTask, TaskFilter, pick_container,
 };
+use swarm_types::fault::TaskFault;
 use swarm_types::{Service, Task, Timestamp};
 
 use crate::output::Printer;
@@ -143,7 +144,7 @@ pub(super) fn named(task: &Task) -> String {
 /// Returns state, age and reason: `pending 2 minutes ago: no suitable node`.
 pub(super) fn standing(task: &Task, now: Timestamp) -> String {
     let status = &task.status;
-    let why = if status.err.is_empty() { &status.message } else { &status.err };
+    let why = status.fault.as_ref().map_or_else(|| status.message.clone(), TaskFault::message);
     let why = if why.is_empty() { String::new() } else { format!(": {why}") };
     format!("{} {}{why}", status.state.as_str(), ago(status.at, now))
 }
@@ -160,13 +161,13 @@ mod tests {
         let mut task = fixture::task(&fixture::service("web", 1), 1, 1);
         task.status.state = TaskState::Failed;
         task.status.message = "started".into();
-        task.status.err = "task: non-zero exit (1)".into();
+        task.status.fault = Some(TaskFault::NonZeroExit { exit_code: 1 });
 
         let short = fixture::short_id::<swarm_types::TaskId>(1);
         assert_eq!(named(&task), format!("web.1 ({short})"));
         let summary = standing(&task, fixture::at(120));
         assert_eq!(summary, "failed 2 minutes ago: task: non-zero exit (1)");
-        task.status.err.clear();
+        task.status.fault = None;
         assert_eq!(standing(&task, fixture::at(120)), "failed 2 minutes ago: started");
     }
 }

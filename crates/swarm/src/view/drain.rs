@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use swarm_types::fault::TaskFault;
 use swarm_types::spec::node::Availability;
 use swarm_types::{Node, Task, TaskId, TaskState};
 
-use super::task_table::{DRAIN_WAITS, host};
+use super::task_table::host;
 
 /// The tasks that serve on a drained node although a replacement has failed, each with that failure.
 /// `tasks` must contain the history.
-pub(crate) fn blocked(tasks: &[Task], nodes: &[Node]) -> BTreeMap<TaskId, String> {
+pub(crate) fn blocked(tasks: &[Task], nodes: &[Node]) -> BTreeMap<TaskId, TaskFault> {
     let node_of = |task: &Task| nodes.iter().find(|node| Some(node.id) == task.node);
     let reason = |old: &Task| {
         let serves = old.wanted() && old.status.state == TaskState::Running && !old.template.global;
@@ -22,9 +23,9 @@ pub(crate) fn blocked(tasks: &[Task], nodes: &[Node]) -> BTreeMap<TaskId, String
             is_successor && new.has_failed() && new.meta.spec_version > since
         });
         let last = failed.max_by_key(|new| new.meta.spec_version)?;
-        let place = node_of(last).map_or("a removed node", host);
-        let error = last.status.err.replace(char::is_control, " ");
-        Some((old.id, format!("{DRAIN_WAITS}: the last one failed on {place}: {error}")))
+        let node = node_of(last).map_or("a removed node", host).to_owned();
+        let cause = Box::new(last.status.fault.clone()?);
+        Some((old.id, TaskFault::DrainBlocked { node, cause }))
     };
     tasks.iter().filter_map(reason).collect()
 }
@@ -56,10 +57,11 @@ mod tests {
             new.node = Some(w2.id);
             new.meta.spec_version = 5;
             new.status.state = TaskState::Rejected;
-            new.status.err = "no such image".into();
+            new.status.fault = Some(TaskFault::ContainerGone);
             edit(&mut w1, &mut old, &mut new);
 
-            let reason = format!("{DRAIN_WAITS}: the last one failed on w2: no such image");
+            let cause = Box::new(TaskFault::ContainerGone);
+            let reason = TaskFault::DrainBlocked { node: "w2".into(), cause };
             let expected = BTreeMap::from_iter(is_blocked.then_some((old.id, reason)));
             assert_eq!(blocked(&[old, new], &[w1, w2]), expected, "{number}");
         }

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use swarm_types::fault::TaskFault;
 use swarm_types::text::{ellipsis, natural_cmp, short_id};
 use swarm_types::{Node, NodeId, Reason, Task, TaskState, Timestamp};
 
 use super::{ago, capitalized, familiar, ports};
 use crate::output::{List, ListKind, Row};
-
-/// Begins the error of a task that holds up the drain of its node.
-pub(crate) const DRAIN_WAITS: &str = "the drain waits for a replacement";
 
 /// Maximum width of the error column.
 const ERROR_WIDTH: usize = 30;
@@ -90,7 +88,7 @@ pub(crate) fn list(mut tasks: Vec<Task>, nodes: &[Node], width: Width, now: Time
             ("Node", node.unwrap_or_default()),
             ("DesiredState", capitalized(task.desired.as_str())),
             ("CurrentState", current_state(task, now)),
-            ("Error", format_error(&error(task), width)),
+            ("Error", format_error(&error(task), task.status.fault.as_ref(), width)),
             ("Ports", ports::of_task(&task.status.ports)),
             ("Run", task.job_iteration.map(|run| run.to_string()).unwrap_or_default()),
         ]);
@@ -104,10 +102,10 @@ pub(crate) fn list(mut tasks: Vec<Task>, nodes: &[Node], width: Width, now: Time
 
 fn error(task: &Task) -> String {
     match task.desired_reason {
-        Some(reason @ Reason::RunTimedOut) if task.status.err.is_empty() => reason.to_string(),
+        Some(reason @ Reason::RunTimedOut) if task.status.fault.is_none() => reason.to_string(),
         _ if task.status.is_healthy() && task.status.restarts > 0 => task.status.message.clone(),
-        _ if task.status.err.is_empty() && task.wanted() => task.status.warning.clone(),
-        _ => task.status.err.clone(),
+        _ if task.status.fault.is_none() && task.wanted() => task.status.warning.clone(),
+        _ => task.status.error(),
     }
 }
 
@@ -150,20 +148,29 @@ fn current_state(task: &Task, now: Timestamp) -> String {
 }
 
 /// Docker truncates the text first and adds quotes afterwards.
-fn format_error(text: &str, width: Width) -> String {
+fn format_error(text: &str, fault: Option<&TaskFault>, width: Width) -> String {
     if text.is_empty() {
         return String::new();
     }
     let line = text.replace(['\n', '\t'], " ");
-    let line = if width.no_trunc { line } else { ellipsis(&line, error_width(&line)) };
+    let line = if width.no_trunc { line } else { ellipsis(&line, error_width(fault)) };
     format!("\"{line}\"")
 }
 
-/// An error about a volume or a drain keeps its cause, which ends at the first colon.
-fn error_width(error: &str) -> usize {
-    let keeps_cause = error.starts_with("volume ") || error.starts_with(DRAIN_WAITS);
-    let cause = error.find(": ").filter(|_| keeps_cause);
-    cause.map_or(ERROR_WIDTH, |length| (length + 1).clamp(ERROR_WIDTH, VOLUME_ERROR_WIDTH))
+/// A fault about a volume or a drain keeps its first sentence, which names the obstacle.
+fn error_width(fault: Option<&TaskFault>) -> usize {
+    let Some(
+        fault @ (TaskFault::VolumeUnusable { .. }
+        | TaskFault::VolumeCopyMissing { .. }
+        | TaskFault::VolumesApart { .. }
+        | TaskFault::DataNodeUnsuitable { .. }
+        | TaskFault::DrainBlocked { .. }),
+    ) = fault
+    else {
+        return ERROR_WIDTH;
+    };
+    let length = fault.to_fault().chain().map(|it| it.text.len()).find(|length| *length > 0);
+    length.map_or(ERROR_WIDTH, |length| (length + 1).clamp(ERROR_WIDTH, VOLUME_ERROR_WIDTH))
 }
 
 #[cfg(test)]
@@ -171,6 +178,7 @@ mod tests {
     use std::time::Duration;
 
     use swarm_types::TaskState;
+    use swarm_types::fault::Fault;
 
     use super::*;
     use crate::output::tests::render_list;
@@ -183,16 +191,20 @@ mod tests {
     fn an_error_is_cut_to_thirty_columns_and_quoted_whole() {
         let text = "no suitable node (insufficient resources on 1 node)";
 
-        assert_eq!(format_error(text, SHORT), "\"no suitable node (insufficien…\"");
-        assert_eq!(format_error(text, FULL), format!("\"{text}\""));
-        assert_eq!(format_error("", SHORT), "");
+        assert_eq!(format_error(text, None, SHORT), "\"no suitable node (insufficien…\"");
+        assert_eq!(format_error(text, None, FULL), format!("\"{text}\""));
+        assert_eq!(format_error("", None, SHORT), "");
     }
 
     #[test]
     fn error_about_a_volume_keeps_its_cause() {
-        let text = "volume shop_pg is on w1, which is down: start w1 again";
+        let text = "volume shop_pg is on w1, which is down".to_owned();
+        let cause = Box::new(Fault { text, advice: "start w1 again".into(), ..Fault::default() });
+        let fault = TaskFault::VolumeUnusable { volume: "shop_pg".into(), cause };
 
-        assert_eq!(format_error(text, SHORT), "\"volume shop_pg is on w1, which is down…\"");
+        let cell = format_error(&fault.message(), Some(&fault), SHORT);
+
+        assert_eq!(cell, "\"volume shop_pg is on w1, which is down…\"");
     }
 
     #[test]
@@ -204,7 +216,7 @@ mod tests {
         old.node = Some(node.id);
         old.desired = TaskState::Shutdown;
         old.status.state = TaskState::Failed;
-        old.status.err = "task: non-zero exit (1)".into();
+        old.status.fault = Some(TaskFault::NonZeroExit { exit_code: 1 });
         let mut new = fixture::task(&service, 1, 2);
         new.node = Some(node.id);
         new.meta.created_at = fixture::cluster_time(60);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Fault;
+use crate::spec::service::DependencyCondition;
 use crate::text::{format_duration, parse_duration};
 use crate::{NodeId, TaskId};
 
@@ -54,7 +55,7 @@ macro_rules! stored_as_text {
     )*};
 }
 
-stored_as_text!(String, bool, i32, u16, u32, u64, NodeId, TaskId);
+stored_as_text!(String, bool, i32, u8, u16, u32, u64, NodeId, TaskId);
 
 impl Detail for Duration {
     fn write(&self, name: &str, fault: &mut Fault) {
@@ -63,6 +64,18 @@ impl Detail for Duration {
 
     fn read(name: &str, fault: &Fault) -> Option<Self> {
         parse_duration(fault.details.get(name)?).ok()
+    }
+}
+
+/// Stored as the word of a compose file.
+impl Detail for DependencyCondition {
+    fn write(&self, name: &str, fault: &mut Fault) {
+        fault.details.insert(name.to_owned(), self.as_str().to_owned());
+    }
+
+    fn read(name: &str, fault: &Fault) -> Option<Self> {
+        let word = fault.details.get(name)?;
+        [Self::Started, Self::Healthy, Self::Completed].into_iter().find(|it| it.as_str() == word)
     }
 }
 

@@ -7,13 +7,24 @@
 //! Text from another program is either classified once, by that program's adapter, or passed on as [`Output`].
 
 mod detail;
+mod placement;
 mod table;
+mod task;
 
 use std::collections::BTreeMap;
 use std::{fmt, iter};
 
 pub use detail::{Detail, Output};
+pub use placement::{Filter, Refusals, Tie};
 pub use table::Entry;
+pub use task::TaskFault;
+
+/// Limits for a fault that a node reports: its length with all causes, and the details of each.
+const MAX_REPORTED_CHAIN: usize = 4;
+const MAX_REPORTED_DETAILS: usize = 32;
+/// Maximum size of one of its texts, and of all texts together, in bytes.
+const MAX_REPORTED_TEXT_BYTES: usize = 1024;
+const MAX_REPORTED_BYTES: usize = 4096;
 
 /// A fault of any subject, as it is stored and sent.
 ///
@@ -53,6 +64,34 @@ impl Fault {
             "" => self.to_string(),
             advice => format!("{self}; {advice}"),
         }
+    }
+
+    /// Cuts the fault to the size that a node may report, and applies `clean` to each of its texts first.
+    #[must_use]
+    pub fn limited(&self, clean: impl Fn(&mut String)) -> Self {
+        let mut left = MAX_REPORTED_BYTES;
+        let mut limit = |text: &String| {
+            let mut text = text.clone();
+            clean(&mut text);
+            let most = text.len().min(MAX_REPORTED_TEXT_BYTES).min(left);
+            let end = (0..=most).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+            left -= end;
+            text[..end].to_owned()
+        };
+        let mut chain = Vec::new();
+        for fault in self.chain().take(MAX_REPORTED_CHAIN) {
+            let details = fault.details.iter().take(MAX_REPORTED_DETAILS);
+            chain.push(Self {
+                code: limit(&fault.code),
+                text: limit(&fault.text),
+                details: details.map(|(name, value)| (limit(name), limit(value))).collect(),
+                advice: limit(&fault.advice),
+                output: limit(&fault.output),
+                cause: None,
+            });
+        }
+        let link = |cause, fault| Self { cause: Some(Box::new(cause)), ..fault };
+        chain.into_iter().rev().reduce(link).unwrap_or_default()
     }
 }
 

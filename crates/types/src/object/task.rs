@@ -9,6 +9,7 @@ use ipnetwork::IpNetwork;
 use super::Meta;
 use super::volume::{TaskVolume, is_volume_option};
 use crate::compose_labels;
+use crate::fault::TaskFault;
 use crate::labels::LabelFields;
 use crate::readiness::ReadinessStatus;
 use crate::spec::Annotations;
@@ -19,7 +20,7 @@ use crate::{
     ClusterTime, NetworkId, NodeId, Reason, Service, ServiceId, TaskId, TaskState, Timestamp,
 };
 
-/// Part of [`TaskStatus::err`] after a failed health check, as in Docker. The output of the check
+/// Part of [`TaskStatus::error`] after a failed health check, as in Docker. The output of the check
 /// follows it.
 pub const UNHEALTHY: &str = "dockerexec: unhealthy container";
 
@@ -349,9 +350,9 @@ pub struct TaskStatus {
     pub at: Timestamp,
     /// Last event, for people.
     pub message: String,
-    /// Why the task failed or cannot proceed; empty otherwise. Before the assignment, the planner
-    /// explains here what the task is waiting for.
-    pub err: String,
+    /// Why the task failed or cannot proceed. Before the assignment, the planner records here what the task
+    /// is waiting for.
+    pub fault: Option<TaskFault>,
     /// Its container, once there is one.
     pub container: Option<ContainerStatus>,
     /// Host-mode ports as they were bound.
@@ -360,7 +361,7 @@ pub struct TaskStatus {
     pub applied_at: ClusterTime,
     /// True while its node stops it after a failure. It must not be sent new connections.
     pub stopping: bool,
-    /// True while its health check fails and its node lets it run, see [`crate::health`]. `err` has the
+    /// True while its health check fails and its node lets it run, see [`crate::health`]. `fault` has the
     /// output of the check. A task that has never passed its check is still STARTING.
     pub unhealthy: bool,
     /// The result of its readiness check. A change leaves `applied_at` and `revision` as they are.
@@ -389,19 +390,13 @@ pub enum Interruption {
     Lost,
 }
 
-impl Interruption {
-    /// The sentence for [`TaskStatus::err`].
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Shutdown => "interrupted: the host shut down",
-            Self::Lease => "stopped after a disconnect: no manager answered within its lease",
-            Self::Lost => "interrupted: the process is gone, as after a power cut",
-        }
-    }
-}
-
 impl TaskStatus {
+    /// The message of its fault, for display; empty without a fault.
+    #[must_use]
+    pub fn error(&self) -> String {
+        self.fault.as_ref().map(TaskFault::message).unwrap_or_default()
+    }
+
     /// Order of the statuses of one task: a later report never goes back.
     #[must_use]
     pub const fn progress(&self) -> (TaskState, bool, u64, u64) {
@@ -445,8 +440,6 @@ pub struct ContainerStatus {
     pub exit_code: Option<i32>,
     /// True when the kernel killed one of its processes for lack of memory.
     pub out_of_memory: bool,
-    /// True when that memory was the host's, and the container had not reached its own limit.
-    pub host_out_of_memory: bool,
     /// Digest of the image that it was made from; empty if unknown.
     pub image_id: String,
     /// The TCP ports that the image exposes, sorted.

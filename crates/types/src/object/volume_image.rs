@@ -3,7 +3,7 @@
 //! A copy has an [`ImageRecord`] for each service that writes to it. The node applies the
 //! [`ImageGuard`] of a task to these records. Managers only read the records that the node reports.
 
-use crate::image::familiar;
+use crate::fault::TaskFault;
 
 /// Maximum number of records of a copy.
 pub const MAX_RECORDS: usize = 32;
@@ -173,17 +173,15 @@ impl ImageGuard {
         records.push(ImageRecord { service, image, checkpoint, ..ImageRecord::default() });
     }
 
-    /// Why the task waits, for the user. `newer` is the result of [`Self::check`].
+    /// Why the task waits. `newer` is the result of [`Self::check`].
     #[must_use]
-    pub fn refusal(&self, volume: &str, newer: &str) -> String {
-        let service = &self.service;
-        let image = &self.image;
-        let older = familiar(&self.image);
-        format!(
-            "an older image does not start by itself: volume {volume} may have changed since \
-             {older} ran; run `swarm service update --image {image} {service}` to start it anyway, or name \
-             {newer} to keep that image"
-        )
+    pub fn refusal(&self, volume: &str, newer: &str) -> TaskFault {
+        TaskFault::OlderImage {
+            volume: volume.to_owned(),
+            service: self.service.clone(),
+            image: self.image.clone(),
+            newer: newer.to_owned(),
+        }
     }
 }
 

@@ -177,6 +177,18 @@ pub enum DependencyCondition {
     Completed,
 }
 
+impl DependencyCondition {
+    /// Its name in a compose file.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Started => "service_started",
+            Self::Healthy => "service_healthy",
+            Self::Completed => "service_completed_successfully",
+        }
+    }
+}
+
 /// How many tasks a service has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ServiceMode {

@@ -89,7 +89,7 @@ pub(super) fn table(cluster: &Cluster, tasks: &[&Task]) -> Markup {
                 td { a href=(Address::Task(task.id)) { (name(task)) } }
                 td.text {
                     (state_badge(cluster, task))
-                    @if let Some(reason) = reasons.get(&task.id) { p.dim.clamp { (message(reason)) } }
+                    @if let Some(reason) = reasons.get(&task.id) { p.dim.clamp { (message(&reason.message())) } }
                 }
                 td data-label="on" { (node_link(cluster, task.node)) }
                 td.mono.text { (familiar(image_of(task))) }
@@ -131,7 +131,7 @@ pub(super) fn page(scene: &Scene<'_>, id: TaskId) -> Option<Page> {
     let reasons = reasons(of_slot.iter().copied());
     let body = html! {
         @if let Some(reason) = reasons.get(&id) {
-            p class={ "note " (tone.class()) } id="reason" { (message(reason)) }
+            p class={ "note " (tone.class()) } id="reason" { (message(&reason.message())) }
         }
         @if !task.status.warning.is_empty() { p.note.warn { (message(&task.status.warning)) } }
         @if let Some(successor) = successor {

@@ -1,5 +1,6 @@
 use swarm_client::ServiceRow;
 use swarm_docker_json::view::fixture;
+use swarm_types::fault::Fault;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{IdSource, Rights, Role, Stacks, Task, TaskState};
@@ -29,7 +30,8 @@ fn cluster(tasks: &[(u64, &str)]) -> Cluster {
     let task = |(slot, error): &(u64, &str)| {
         let state = if error.is_empty() { TaskState::Running } else { TaskState::Failed };
         let mut task = Task { id: ids.draw(), slot: *slot, ..fixture::task(state) };
-        task.status.err = error.replace("ID", task.id.as_str());
+        let fault = Fault { text: error.replace("ID", task.id.as_str()), ..Fault::default() };
+        task.status.fault = (!error.is_empty()).then(|| fault.into());
         task
     };
     let tasks = tasks.iter().map(task).collect();
@@ -142,7 +144,7 @@ async fn overview_begins_with_the_problems_and_folds_their_effects() {
 
 #[tokio::test]
 async fn equal_errors_are_one_row_and_solved_ones_are_folded() {
-    let exit = "task: container ID ended";
+    let exit = "container ID ended";
     let pull = "no such image";
     let mut cluster = cluster(&[(1, exit), (1, exit), (2, ""), (2, pull), (2, exit)]);
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use swarm_planner::{Scope, plan};
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
@@ -99,7 +100,7 @@ pub(crate) fn waits_rightly(view: &Snapshot, task: &Task) -> bool {
 
 /// The task names a tie whose node cannot run it, or lacks the volume that the task names too.
 fn waits_for_folder(view: &Snapshot, task: &Task) -> bool {
-    let reason = &task.status.err;
+    let reason = task.status.error();
     let ties = view.folder_ties(task.template.service_annotations.stack());
     let mut nodes = ties.iter().map(|tie| view.tied_node(tie));
     task.status.state == TaskState::Pending
@@ -114,7 +115,7 @@ fn waits_for_folder(view: &Snapshot, task: &Task) -> bool {
 
 fn waits_for_volume(view: &Snapshot, task: &Task) -> bool {
     task.status.state == TaskState::Pending
-        && task.status.err.contains("volume")
+        && task.status.error().contains("volume")
         && !feasibility::has_volumes(view, task)
 }
 
@@ -123,6 +124,6 @@ fn waits_for_room(view: &Snapshot, task: &Task) -> bool {
     let mut own = view.nodes().filter(|node| task.node.is_none_or(|own| own == node.id));
     let fits = own.any(|node| feasibility::takes(view, node, task));
     task.status.state == TaskState::Pending
-        && task.status.err.starts_with("no suitable node (")
+        && matches!(task.status.fault, Some(TaskFault::NoSuitableNode { refused }) if !refused.is_empty())
         && !fits
 }

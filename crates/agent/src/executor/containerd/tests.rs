@@ -29,7 +29,7 @@ fn denied_pull_names_registry_auth_flag() {
     };
     let message = |has_login| unpulled("r.example/web:1", has_login, denied()).in_full();
 
-    let start = "no such image: r.example/web:1: https://r.example denies manifest 1: 401: ";
+    let start = "no such image: r.example/web:1: https://r.example denies manifest 1: 401; ";
     let advice = "if it is private, run `swarm login r.example`";
     assert!(message(false).starts_with(&format!("{start}{advice}")));
     assert!(
@@ -203,16 +203,20 @@ async fn exits_are_reported_with_reasons() {
     let end = |task: &Task| reporter.reached(task.id, TaskState::Complete);
     let failed = end(&fails).await;
     assert_eq!((failed.state, code(&failed)), (TaskState::Failed, Some(3)));
-    assert_eq!(failed.err, "task: non-zero exit (3)");
+    assert_eq!(failed.error(), "task: non-zero exit (3)");
     assert_eq!(end(&done).await.state, TaskState::Complete);
     assert_eq!(end(&odd).await.state, TaskState::Complete);
     let rejected = end(&nowhere).await;
     assert_eq!(rejected.state, TaskState::Rejected);
-    assert!(rejected.err.starts_with("no such image: localhost:1/web:1: "), "{}", rejected.err);
-    assert!(rejected.err.contains("refused"), "{}", rejected.err);
+    assert!(
+        rejected.error().starts_with("no such image: localhost:1/web:1: "),
+        "{}",
+        rejected.error()
+    );
+    assert!(rejected.error().contains("refused"), "{}", rejected.error());
     let failed = end(&missing).await;
     assert_eq!(failed.state, TaskState::Failed);
-    assert!(failed.err.contains("not-there"), "{}", failed.err);
+    assert!(failed.error().contains("not-there"), "{}", failed.error());
     worker.stop().await;
 }
 
@@ -256,7 +260,7 @@ async fn a_task_lost_in_a_reboot_is_interrupted() {
 
     let lost = reporter.reached(web.id, TaskState::Complete).await;
     assert_eq!((lost.state, code(&lost)), (TaskState::Shutdown, None));
-    assert!(lost.interruption.is_some() && lost.err.contains("gone"), "{lost:?}");
+    assert!(lost.interruption.is_some() && lost.error().contains("gone"), "{lost:?}");
     assert_eq!(world.status(&web).await, Some(Status::Lost));
     worker.stop().await;
 }

@@ -23,6 +23,7 @@ use swarm_crypto::https::generate_fallback;
 use swarm_net::port_probe::{self, PortState};
 use swarm_net::{ClusterNetwork, HostPort, NetError};
 use swarm_proto::v1;
+use swarm_types::fault::TaskFault;
 use swarm_types::object::certificate::KeyPair;
 use swarm_types::proxy::{FOLDER, NAME};
 use swarm_types::{Task, Timestamp};
@@ -143,12 +144,11 @@ impl Networks {
     ///
     /// # Errors
     ///
-    /// [`ExecError::Later`] until a manager has sent the routes.
+    /// [`ExecError::Waits`] until a manager has sent the routes.
     pub(crate) fn proxy_folder(&self) -> Result<swarm_runtime::File, ExecError> {
         let source = ramfs(&self.shared.run_dir).join(WATCHED);
         if !source.join(FILE).exists() {
-            let source = "the routes have not come from a manager yet".into();
-            return Err(ExecError::Later { verb: "prepare", source });
+            return Err(ExecError::Waits(TaskFault::AwaitsRoutes));
         }
         Ok(swarm_runtime::File { source, target: FOLDER.to_owned() })
     }
@@ -194,7 +194,7 @@ impl Networks {
     fn routed_address(&self, task: &Task) -> Result<Option<IpAddr>, ExecError> {
         let applied = self.shared.applied.borrow();
         for attachment in &task.networks {
-            let unknown = || ExecError::Waits("its networks have not arrived on this node".into());
+            let unknown = || ExecError::Waits(TaskFault::AwaitsNetworks);
             if applied.get(attachment.network.as_str()).ok_or_else(unknown)?.is_proxy() {
                 return Ok(attachment.addresses.iter().map(|it| it.ip()).find(IpAddr::is_ipv4));
             }

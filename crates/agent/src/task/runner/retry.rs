@@ -46,16 +46,16 @@ impl<E: Executor> Runner<E> {
             )
         );
         let retry = &mut self.life.retry;
-        let err = error.in_full();
+        let fault = Some(error.fault());
         let is_due = retry.first_failure.get_or_insert_with(Instant::now).elapsed() >= REPORT_DELAY;
-        if !is_shown || !is_due || retry.reports >= MAX_REPORTS || err == self.status.err {
+        if !is_shown || !is_due || retry.reports >= MAX_REPORTS || fault == self.status.fault {
             return Ok(());
         }
         retry.reports += 1;
         let revision = self.status.revision.saturating_add(1);
         // Later reports of a starting task count on from this revision, so it must survive a crash.
         let passing = self.status.state != TaskState::Starting;
-        self.enter(TaskStatus { err, revision, ..self.status.clone() }, passing).await
+        self.enter(TaskStatus { fault, revision, ..self.status.clone() }, passing).await
     }
 
     /// Waits before the next try, or for a new target. Logs each reason once, not at each try.

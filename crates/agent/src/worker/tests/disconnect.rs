@@ -49,7 +49,7 @@ async fn task_is_killed_within_the_limit_also_during_a_long_grace_period() {
                 (status.state, status.interruption),
                 (TaskState::Shutdown, Some(Interruption::Lease))
             );
-            assert!(status.err.starts_with("stopped after a disconnect"), "{}", status.err);
+            assert!(status.error().starts_with("stopped after a disconnect"), "{}", status.error());
         }
     }
 }

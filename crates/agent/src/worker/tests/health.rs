@@ -40,7 +40,7 @@ async fn an_unhealthy_task_is_ended_and_has_failed() {
     let failed = bench.reached(&task, TaskState::Complete).await;
     assert_eq!(failed.state, TaskState::Failed);
     assert_eq!(
-        failed.err,
+        failed.error(),
         "task: non-zero exit (143): dockerexec: unhealthy container: exit 1: no"
     );
     assert_eq!(bench.fake.get(&task), Some(Container::Ended(143)));
@@ -153,9 +153,9 @@ async fn kept_task_survives_a_slow_start_failed_checks_and_agent_restarts() {
     let well = probe_until(&bench, &task, passed(), (TaskState::Running, false)).await;
 
     assert!(slow.has_process());
-    assert_eq!(sick.err, "dockerexec: unhealthy container: exit 1: no");
+    assert_eq!(sick.error(), "dockerexec: unhealthy container: exit 1: no");
     assert_eq!(adopted, sick);
-    assert_eq!((well.err.as_str(), well.at), ("", started.at));
+    assert_eq!((well.error().as_str(), well.at), ("", started.at));
     assert!([slow, started, sick, well].is_sorted_by(|a, b| a.progress() < b.progress()));
     assert_eq!((bench.fake.count("start", &task), bench.fake.count("stop", &task)), (1, 0));
 }

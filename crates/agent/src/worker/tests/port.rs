@@ -38,12 +38,12 @@ async fn routed_task_names_its_ports_and_runs_when_its_port_opens_also_after_a_r
     bench.fake.change(|world| world.listeners = ["0.0.0.0:80".parse().unwrap()].into());
     let running = bench.reached(&task, TaskState::Running).await;
 
-    assert_eq!(silent.err, "waiting for port 80: the task listens on no port");
-    assert!(local.err.ends_with("on 127.0.0.1:80; let it listen on 0.0.0.0:80"), "{local:?}");
-    assert!(other.err.contains("on 0.0.0.0:81, [::]:82;"), "{other:?}");
-    assert!(other.err.ends_with("or set the label swarm.https.port"), "{other:?}");
+    assert_eq!(silent.error(), "waiting for port 80: the task listens on no port");
+    assert!(local.error().ends_with("on 127.0.0.1:80; let it listen on 0.0.0.0:80"), "{local:?}");
+    assert!(other.error().contains("on 0.0.0.0:81, [::]:82;"), "{other:?}");
+    assert!(other.error().ends_with("or set the label swarm.https.port"), "{other:?}");
     assert!(other.state == TaskState::Starting && other.has_process(), "{other:?}");
-    assert_eq!((running.state, running.err.as_str()), (TaskState::Running, ""));
+    assert_eq!((running.state, running.error().as_str()), (TaskState::Running, ""));
     assert_eq!(bench.fake.count("start", &task), 1);
 }
 
@@ -70,7 +70,7 @@ async fn routed_task_that_exits_with_a_closed_port_has_failed() {
 
     bench.fake.set(&task, Container::Ended(3));
 
-    assert_eq!(bench.reached(&task, TaskState::Complete).await.err, "task: non-zero exit (3)");
+    assert_eq!(bench.reached(&task, TaskState::Complete).await.error(), "task: non-zero exit (3)");
 }
 
 #[tokio::test(start_paused = true)]

@@ -89,7 +89,7 @@ async fn failed_start_is_reported_when_no_process_runs() {
 
     let failed = bench.reached(&task, TaskState::Complete).await;
     assert_eq!(failed.state, TaskState::Failed);
-    assert!(failed.err.contains("no such command"), "{}", failed.err);
+    assert!(failed.error().contains("no such command"), "{}", failed.error());
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,5 +181,8 @@ async fn reassigned_ended_task_reports_its_exit() {
     bench.assign(&[&observed(&task, TaskState::Running)]).await;
 
     let ended = bench.reached(&task, TaskState::Complete).await;
-    assert_eq!((ended.state, ended.err.as_str()), (TaskState::Failed, "task: non-zero exit (3)"));
+    assert_eq!(
+        (ended.state, ended.error().as_str()),
+        (TaskState::Failed, "task: non-zero exit (3)")
+    );
 }

@@ -114,7 +114,7 @@ fn state(local: &LocalTask) -> State {
         dead: false,
         pid: process.pid,
         exit_code: exit_code(task),
-        error: task.status.err.clone(),
+        error: task.status.error(),
         started_at: or_never(started_at),
         finished_at: or_never(finished_at),
         health: health(local).map(|status| Health { status, failing_streak, log }),

@@ -12,7 +12,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::{Object, Timestamp};
 use v1::object_event::Action;
 
-use super::{facts, identity, name_origin, to_object_event};
+use super::{facts, fault, identity, name_origin, to_object_event};
 
 /// Events of the requested kinds since that time, oldest first.
 pub(super) fn events(
@@ -57,7 +57,7 @@ fn update(
     let action = Action::Update.into();
     let kind = kind.into();
     let stack = object.stack().to_owned();
-    Some((at, v1::ObjectEvent { action, kind, id, name, attributes, stack }))
+    Some((at, v1::ObjectEvent { action, kind, id, name, attributes, stack, fault: fault(object) }))
 }
 
 /// `None` for an object that this version cannot read.

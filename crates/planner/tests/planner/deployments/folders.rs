@@ -79,7 +79,7 @@ fn service_returns_to_its_folder() {
 
             let reason = "the mount /srv/pg:/data ties service";
             assert!(
-                rig.world.view().tasks().any(|it| it.status.err.contains(reason)),
+                rig.world.view().tasks().any(|it| it.status.error().contains(reason)),
                 "{case} {host}"
             );
             rig.world.set_availability(home, Availability::Active);
@@ -152,7 +152,7 @@ fn host_with_a_new_node_id_must_have_the_folder() {
     assert!(!task(&rig, "db").needs_folders);
     rig.world.change(Change::RemoveNode { node: nodes[1], refuse_until: Default::default() });
     rig.pass(20);
-    assert!(task(&rig, "db").status.err.contains("n1, which was removed"));
+    assert!(task(&rig, "db").status.error().contains("n1, which was removed"));
 
     let successor = join(&mut rig, "n1");
     rig.pass(20);

@@ -69,6 +69,6 @@ fn restored_cluster_does_not_advise_to_start_the_lost_host() {
     rig.run();
     rig.wait(HOUR);
 
-    let expected = format!("{TIE}, which has not connected since the restore: join a host");
+    let expected = format!("{TIE}, which has not connected since the restore; join a host");
     assert_has(&rig.reason(db), &expected);
 }

@@ -115,7 +115,7 @@ fn advice_for_a_lost_member_follows_the_health_of_the_others() {
         rig.world.settle();
 
         let waiting = rig.world.wanted(db).into_iter().find(|it| !it.may_run());
-        let advice = waiting.expect("the lost member has a successor").status.err.clone();
+        let advice = waiting.expect("the lost member has a successor").status.error();
         assert_eq!(advice.contains("replace the member"), !is_unhealthy, "{advice}");
     }
 }
@@ -147,7 +147,7 @@ proptest! {
         let view = rig.world.view();
         for task in view.tasks().filter(|it| it.wanted() && it.status.state != TaskState::Running) {
             // Two services can take their volumes to different nodes before a third one links them.
-            prop_assert!(task.status.err.contains("one node must have both"), "{task:?}");
+            prop_assert!(task.status.error().contains("one node must have both"), "{task:?}");
         }
     }
 
@@ -186,7 +186,7 @@ proptest! {
         for task in view.tasks().filter(|it| it.wanted() && it.status.state != TaskState::Running) {
             // A restore can take one volume of a group to another node, or fail on a new volume.
             let reasons = ["one node must have both", "has no data, because its restore failed"];
-            let error = &task.status.err;
+            let error = task.status.error();
             prop_assert!(reasons.iter().any(|it| error.contains(it)), "{:?}", task.status);
         }
         for service in view.services() {

@@ -145,7 +145,7 @@ impl Rig {
     fn reason(&self, service: ServiceId) -> String {
         let task = self.world.wanted(service).pop().expect("a task is wanted");
         assert_eq!(task.status.state, TaskState::Pending, "{task:?}");
-        task.status.err.clone()
+        task.status.error()
     }
 
     #[track_caller]

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use swarm_planner::{Filter, Verdict, VolumeState, explain, image_volumes, moves, scope_change};
+use swarm_planner::{Verdict, VolumeState, explain, image_volumes, moves, scope_change};
+use swarm_types::fault::Filter;
 use swarm_types::object::service::UpdateStatus;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::Driver;
@@ -95,7 +96,7 @@ fn task_waits_for_an_unavailable_node_and_runs_when_it_is_back() {
         }
 
         let reason = rig.reason(db);
-        assert!(reason.starts_with(&format!("volume pg is on n{home}, {cause}: ")), "{reason}");
+        assert!(reason.starts_with(&format!("volume pg is on n{home}, {cause}; ")), "{reason}");
         assert!(reason.contains(way_out) && !reason.contains("reset"), "{reason}");
         assert_eq!((rig.nodes_of(db), rig.status("pg").state), (vec![], VolumeState::Unavailable));
         let waiting = rig.world.wanted(db).pop().expect("a task waits");

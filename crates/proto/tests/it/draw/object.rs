@@ -2,6 +2,7 @@
 
 use swarm_types::cdi::CdiDevice;
 use swarm_types::convergence::FailedTasks;
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::object::alert::*;
 use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
@@ -108,12 +109,11 @@ fields! {
     }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
     TaskStatus {
-        state, at, message, err, container, ports, applied_at, stopping, unhealthy, revision, warning,
+        state, at, message, fault, container, ports, applied_at, stopping, unhealthy, revision, warning,
         interruption, lease_index, restarts, readiness
     }
     ContainerStatus {
-        id, pid, exit_code, out_of_memory, image_id, exposed_ports, has_image_volumes, has_health_check,
-        host_out_of_memory
+        id, pid, exit_code, out_of_memory, image_id, exposed_ports, has_image_volumes, has_health_check
     }
     NetworkAttachment { network, addresses, aliases }
     Network { id, meta, spec, ipam, vnis, driver_options }
@@ -185,6 +185,12 @@ cases! {
         |_| Reason::Restarted, |_| Reason::AttachTimeout, |_| Reason::VolumeOperation,
         |_| Reason::PrimaryEnded, |_| Reason::Proxy, |_| Reason::DependencyAway, |_| Reason::Drained,
         |_| Reason::RunEnded, |_| Reason::RunTimedOut,
+    ]
+    TaskFault [
+        |from| TaskFault::NonZeroExit { exit_code: from.draw() },
+        |from| TaskFault::Unhealthy { exit_code: from.draw(), output: Output(from.draw()) },
+        |from| TaskFault::PortNotProbed { port: from.draw(), cause: from.draw() },
+        |from| TaskFault::NoAddress { network: from.draw(), subnets: from.draw() },
     ]
     Interruption [|_| Interruption::Shutdown, |_| Interruption::Lease, |_| Interruption::Lost]
     RunOutcome [

@@ -242,9 +242,7 @@ fn source(path: &Path, missing: Missing) -> Result<(), Error> {
         Missing::Made => std::fs::create_dir_all(path)
             .or_else(|why| if path.exists() { Ok(()) } else { Err(why) })
             .map_err(|why| bad(format!("make {}: {why}", path.display()))),
-        Missing::Refused if !path.exists() => {
-            Err(bad(format!("bind source path does not exist: {}", path.display())))
-        }
+        Missing::Refused if !path.exists() => Err(Error::BindSourceMissing(path.to_owned())),
         Missing::Refused => Ok(()),
     }
 }

@@ -48,6 +48,7 @@ pub(super) async fn wait(id: NodeId, client: &Client, out: &mut Printer) -> anyh
         let tasks = list(TaskFilter { services, ..TaskFilter::default() }).await?;
         let blocked = drain::blocked(&tasks, &nodes.value);
         if let Some((task, why)) = left.iter().find_map(|it| Some((it, blocked.get(&it.id)?))) {
+            let why = why.message();
             bail!(
                 "task {} still serves on {host}, and {why}; fix that, and see `swarm service ps \
                  {service}` for the next attempt; if the restart policy allows none, run `swarm service \

@@ -123,7 +123,7 @@ async fn late_services(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> 
         let missing = Vec::from_iter(present.filter(|it| it.wanted() && !runs(it)));
         let lacks_nodes = has_node
             && !missing.is_empty()
-            && missing.iter().all(|it| it.node.is_none() && !it.status.err.is_empty());
+            && missing.iter().all(|it| it.node.is_none() && it.status.fault.is_some());
         late.push(match (blocker, problem) {
             (Some(it), _) => {
                 (Delay::Blocked, format!("service {name} waits for volume {}", it.volume.name()))

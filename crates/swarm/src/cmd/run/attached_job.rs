@@ -95,7 +95,7 @@ async fn ready(
             Err(error) if error.may_pass() => None,
             Err(error) => return Err(error.into()),
         };
-        let why = task.as_ref().map(|task| task.status.err.clone()).unwrap_or_default();
+        let why = task.as_ref().map(|task| task.status.error()).unwrap_or_default();
         match task.map(|task: Task| (task.id, task.status.state)) {
             Some((id, state)) if (TaskState::Ready..=TaskState::Running).contains(&state) => {
                 return Ok(id);

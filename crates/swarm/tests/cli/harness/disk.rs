@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use swarm_types::IdSource;
+use swarm_types::fault::TaskFault;
 use swarm_types::object::volume::{CopyMark, ReportedVolume, RequiredCopy};
 use swarm_types::object::volume_image::{ImageGuard, ImageRecord};
 
@@ -37,7 +38,7 @@ impl Disk {
     }
 
     /// Returns why the guarded image must not start on the volume.
-    pub(super) fn refusal(&mut self, name: &str, guard: &ImageGuard) -> Option<String> {
+    pub(super) fn refusal(&mut self, name: &str, guard: &ImageGuard) -> Option<TaskFault> {
         let Volume { images, version, .. } = self.volume(name);
         let newer = guard.check(images, |checkpoint| checkpoint != *version)?;
         Some(guard.refusal(name, &newer))

@@ -12,6 +12,7 @@ use swarm_agent::simulation::{
 };
 use swarm_net::port_probe::PortState;
 use swarm_proto::{field, v1};
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::object::volume::{CurrentCopy, has_compose_rules};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec_warnings::unmounted_volumes;
@@ -72,7 +73,7 @@ impl Host {
     }
 
     fn session(&self) -> Result<SessionClient, ExecError> {
-        self.link.session().ok_or_else(|| ExecError::Waits("no manager answers".to_owned()))
+        self.link.session().ok_or_else(|| unrecorded("no manager answers"))
     }
 
     /// Asks the managers for volumes at these `VOLUME` paths. They then assign the task again.
@@ -100,7 +101,7 @@ impl Host {
         let mut copies = task.volumes.iter().filter_map(|volume| volume.copy.as_ref());
         if copies.any(|required| !matches!(required.copy, CurrentCopy::Recorded { .. })) {
             self.report(&disk).await?;
-            return Err(unrecorded());
+            return Err(unrecorded(""));
         }
         self.guard_image(task, &mut disk).await
     }
@@ -140,7 +141,7 @@ impl Executor for Host {
         unmounted.retain(|path| task.volumes.iter().all(|volume| volume.mount.target != *path));
         if !unmounted.is_empty() && has_compose_rules(&task.template.service_annotations) {
             self.request_volumes(task.id, unmounted).await?;
-            return Err(unrecorded());
+            return Err(unrecorded(""));
         }
         self.provide_volumes(task).await?;
         let prepared = Prepared {
@@ -280,10 +281,11 @@ fn exit(code: i32) -> Exit {
     Exit { code, at: None, out_of_memory: None }
 }
 
-fn unrecorded() -> ExecError {
-    ExecError::Waits("the managers have not recorded a volume yet".to_owned())
+fn unrecorded(why: &str) -> ExecError {
+    let output = Output(why.to_owned());
+    ExecError::Waits(TaskFault::AwaitsVolumeRecord { volume: "of the task".to_owned(), output })
 }
 
 fn retry(status: tonic::Status) -> ExecError {
-    ExecError::Waits(status.message().to_owned())
+    unrecorded(status.message())
 }

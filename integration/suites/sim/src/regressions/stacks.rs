@@ -91,7 +91,7 @@ fn outdated_migration_gets_no_node() {
     }
     stage.deploy(2, "");
     let outdated = stage.await_task(|_, task| {
-        is_second_migration(task) && task.node.is_none() && !task.status.err.is_empty()
+        is_second_migration(task) && task.node.is_none() && task.status.fault.is_some()
     });
 
     stage.deploy(3, "");

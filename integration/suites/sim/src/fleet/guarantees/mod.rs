@@ -130,7 +130,7 @@ fn describe(view: &Snapshot, service: &Service) -> impl Debug + use<> {
         let status = &it.status;
         let desired = it.desired;
         let reason = it.desired_reason;
-        format!("{slot} {image} {desired} {reason:?} {} {}", status.state, status.err)
+        format!("{slot} {image} {desired} {reason:?} {} {}", status.state, status.error())
     });
     let name = &service.spec.annotations.name;
     let image = service.spec.image();
