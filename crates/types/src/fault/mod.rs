@@ -8,6 +8,8 @@
 
 mod detail;
 mod placement;
+#[cfg(test)]
+mod reference;
 mod table;
 mod task;
 
@@ -18,6 +20,9 @@ pub use detail::{Detail, Output};
 pub use placement::{Filter, Refusals, Tie};
 pub use table::Entry;
 pub use task::TaskFault;
+
+/// All tables of faults, each with its heading in `docs/reference/faults.md`.
+pub const TABLES: &[(&str, &[Entry])] = &[("Tasks", TaskFault::ENTRIES)];
 
 /// Limits for a fault that a node reports: its length with all causes, and the details of each.
 const MAX_REPORTED_CHAIN: usize = 4;
