@@ -156,6 +156,17 @@ impl ClientError {
         if let Self::Refused(status) = self { RefusalCode::of(status) } else { None }
     }
 
+    /// The message without the name of the node that a manager passed the call to.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        match self {
+            Self::Refused(status) if !status.details().is_empty() => {
+                String::from_utf8_lossy(status.details()).into_owned()
+            }
+            other => other.to_string(),
+        }
+    }
+
     /// True if the request may succeed later, because there is no leader, or because a daemon is
     /// starting.
     #[must_use]

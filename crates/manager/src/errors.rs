@@ -7,7 +7,7 @@ use swarm_planner::{DeployError, Rejection};
 use swarm_proto::RefusalCode;
 use swarm_raft::{MembershipError, ProposeError, ReadError, StopReason};
 use swarm_state::Snapshot;
-use swarm_types::{Node, Refusal};
+use swarm_types::Refusal;
 use tonic::{Code, Status};
 
 /// Trailer with the time after which the caller should try again, in milliseconds.
@@ -19,33 +19,37 @@ const ELECTION_RETRY_AFTER: Duration = Duration::from_millis(600);
 /// Managers that send no message for this long may be lost, and not only slow.
 const LOST_AFTER: Duration = Duration::from_secs(30);
 
+/// The words of a message, any of which may be an id.
+fn words(status: &Status) -> impl Iterator<Item = &str> {
+    status.message().split(|letter: char| !letter.is_ascii_alphanumeric())
+}
+
 /// Replaces the ids of nodes in a message by their host names. Raft knows only ids.
 pub(crate) fn with_hostnames(status: &Status, snapshot: &Snapshot) -> Status {
     let nodes = || snapshot.nodes().map(AsRef::as_ref);
-    let named = nodes().filter(|node: &&Node| status.message().contains(node.id.as_str()));
+    let named = words(status).filter_map(|word| snapshot.node(&word.parse().ok()?));
     let text = named.fold(status.message().to_owned(), |text, node| {
         text.replace(node.id.as_str(), &node.reference(nodes()))
     });
     Status::with_metadata(status.code(), text, status.metadata().clone())
 }
 
-/// Replaces the id by the name in a message that begins with `KIND ID`, if the caller may read that object.
+/// Replaces the id of the object that a message is about by its name, if the caller may read that object.
+/// Such a message begins with `KIND ID`. Further ids stay, as in Docker.
 pub(crate) fn with_subject_name(
     status: &Status,
     snapshot: &Snapshot,
     caller: &Caller,
 ) -> Option<Status> {
-    let (kind, rest) = status.message().split_once(' ')?;
-    let (id, rest) = rest.split_once(' ')?;
-    let subject = match kind {
-        "service" => &snapshot.service(&id.parse().ok()?)?.spec.annotations,
-        "network" => &snapshot.network(&id.parse().ok()?)?.spec.annotations,
-        "secret" => &snapshot.secret(&id.parse().ok()?).filter(|it| !it.internal)?.spec.annotations,
-        "config" => &snapshot.config(&id.parse().ok()?)?.spec.annotations,
-        _ => return None,
-    };
+    let id = words(status).nth(1)?;
+    let service = || Some(&snapshot.service(&id.parse().ok()?)?.spec.annotations);
+    let network = || Some(&snapshot.network(&id.parse().ok()?)?.spec.annotations);
+    let secret =
+        || Some(&snapshot.secret(&id.parse().ok()?).filter(|it| !it.internal)?.spec.annotations);
+    let config = || Some(&snapshot.config(&id.parse().ok()?)?.spec.annotations);
+    let subject = service().or_else(network).or_else(secret).or_else(config)?;
     authorize(caller, Action::Read(subject.stack())).ok()?;
-    let text = format!("{kind} {} {rest}", subject.name);
+    let text = status.message().replacen(id, &subject.name, 1);
     Some(Status::with_metadata(status.code(), text, status.metadata().clone()))
 }
 
@@ -63,9 +67,8 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
     let status = Status::new(code, refusal.to_string());
     match refusal {
         Refusal::Stale { .. } => RefusalCode::OutOfSequence.on(status),
-        Refusal::InUse { user, .. } if user.starts_with("task ") => {
-            RefusalCode::TasksEnd.on(status)
-        }
+        Refusal::InUse { by_task: true, .. } => RefusalCode::TasksEnd.on(status),
+        Refusal::NameTaken { kind, .. } if kind != "network" => RefusalCode::NameTaken.on(status),
         _ => status,
     }
 }
@@ -208,6 +211,7 @@ mod tests {
             assert_eq!(status.code(), code, "{error}");
             let expected = match error {
                 ProposeError::Refused(Refusal::Stale { .. }) => Some(RefusalCode::OutOfSequence),
+                ProposeError::Refused(Refusal::NameTaken { .. }) => Some(RefusalCode::NameTaken),
                 ProposeError::DiskFull { .. } => Some(RefusalCode::DiskFull),
                 _ => None,
             };

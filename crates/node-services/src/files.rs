@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use swarm_manager::Audit;
-use swarm_proto::field;
 use swarm_proto::v1::read_files_response::Part;
 use swarm_proto::v1::write_files_request::{Header, Part as Sent};
 use swarm_proto::v1::{self, files_server};
+use swarm_proto::{RefusalCode, field};
 use swarm_runtime::{Change, Commit, Error, FileArchive, FileStat, Unpacking};
 use swarm_types::TaskId;
 use swarm_types::text::with_causes;
@@ -270,5 +270,9 @@ fn refused(error: &Error) -> Status {
         },
         _ => Code::Internal,
     };
-    Status::new(code, with_causes(error))
+    let status = Status::new(code, with_causes(error));
+    match error {
+        Error::FileMissing { .. } => RefusalCode::FileMissing.on(status),
+        _ => status,
+    }
 }

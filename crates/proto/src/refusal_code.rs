@@ -1,6 +1,6 @@
 //! Codes of refusals that callers react to. The text of a refusal is for people and may change.
 
-use swarm_types::AbortReason;
+use swarm_types::{AbortReason, StartFailure};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -36,9 +36,18 @@ pub enum RefusalCode {
     DiskFull,
     /// A migration or a rollout must end before the stack can be deployed.
     Blocked,
+    /// Another object of the kind has the name. Networks have no code, because Docker words that refusal
+    /// differently.
+    NameTaken,
+    /// The container has no such file.
+    FileMissing,
+    /// The container's command does not exist.
+    CommandNotFound,
+    /// The container's command cannot be executed.
+    CommandNotExecutable,
 }
 
-const WORDS: [(RefusalCode, &str); 12] = [
+const WORDS: [(RefusalCode, &str); 16] = [
     (RefusalCode::OutOfSequence, "out-of-sequence"),
     (RefusalCode::TasksEnd, "tasks-end"),
     (RefusalCode::BudgetExceeded, "budget-exceeded"),
@@ -51,6 +60,10 @@ const WORDS: [(RefusalCode, &str); 12] = [
     (RefusalCode::Locked, "locked"),
     (RefusalCode::DiskFull, "disk-full"),
     (RefusalCode::Blocked, "blocked"),
+    (RefusalCode::NameTaken, "name-taken"),
+    (RefusalCode::FileMissing, "file-missing"),
+    (RefusalCode::CommandNotFound, "command-not-found"),
+    (RefusalCode::CommandNotExecutable, "command-not-executable"),
 ];
 
 impl RefusalCode {
@@ -61,6 +74,16 @@ impl RefusalCode {
             status.metadata_mut().insert(TRAILER, MetadataValue::from_static(word));
         }
         status
+    }
+
+    /// Why a container's command did not start, if the code says so.
+    #[must_use]
+    pub const fn start_failure(self) -> Option<StartFailure> {
+        match self {
+            Self::CommandNotFound => Some(StartFailure::NotFound),
+            Self::CommandNotExecutable => Some(StartFailure::NotExecutable),
+            _ => None,
+        }
     }
 
     /// The code of a refusal; `None` if it has none, or one of a newer version.

@@ -94,7 +94,7 @@ impl<'s> Referrer<'s> {
     }
 
     pub(crate) fn refusal(self, object: ObjectId) -> Refusal {
-        Refusal::InUse { object, user: self.to_string() }
+        Refusal::InUse { object, user: self.to_string(), by_task: matches!(self, Self::Task(_)) }
     }
 }
 
@@ -178,7 +178,7 @@ impl Tables {
         // A rollback gives the names of secrets and configs back to their earlier versions.
         let mut deployments = self.deployments.into_iter().map(|(_, deployment)| deployment);
         if let Some(it) = deployments.find(|it| it.versions.iter().any(|it| it.before == object)) {
-            return Err(Refusal::InUse { object, user: describe_revision(it) });
+            return Err(Refusal::InUse { object, user: describe_revision(it), by_task: false });
         }
         // Attachments of plain containers have no service, and name only networks.
         let tasks = matches!(object, ObjectId::Network(_)).then(|| self.tasks.oldest_first());

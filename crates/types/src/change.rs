@@ -494,7 +494,7 @@ pub enum Refusal {
     #[error("{0} already exists")]
     Exists(ObjectId),
     /// Another object of the kind has that name.
-    #[error("name conflicts with an existing object: {kind} {name} already exists")]
+    #[error("{} {name} already exists", name_conflict(kind))]
     NameTaken {
         /// Kind of the objects.
         kind: String,
@@ -508,6 +508,8 @@ pub enum Refusal {
         object: ObjectId,
         /// The object that refers to it, for people.
         user: String,
+        /// True if that object is a task, so that the refusal ends with it.
+        by_task: bool,
     },
     /// The report comes from a session that a newer one replaced.
     #[error("session {0} was superseded")]
@@ -525,6 +527,15 @@ pub enum Refusal {
     /// A [`Change::Abort`] has ended the request.
     #[error("{}", .0.message)]
     Aborted(Box<AbortReason>),
+}
+
+/// Docker's words before a name that is taken. They differ by the kind of object.
+fn name_conflict(kind: &str) -> &str {
+    match kind {
+        "service" => "name conflicts with an existing object: service",
+        "network" => "network with name",
+        other => other,
+    }
 }
 
 /// The error that a manager has given for a request. Every retry gets it too.

@@ -7,7 +7,6 @@ use swarm_proto::v1::ContainerRecord;
 use swarm_proto::v1::local_container::Phase;
 use swarm_runtime::{Signal, Status};
 use swarm_types::Timestamp;
-use swarm_types::fault::TaskFault;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -57,10 +56,8 @@ impl Owner {
         self.record = before;
         self.live.failed_starts += 1;
         let fault = error.start_fault();
-        self.record.exit_code = match fault {
-            TaskFault::BadCommand { exit_code, .. } => exit_code.into(),
-            _ => NOT_STARTED,
-        };
+        self.record.exit_code =
+            fault.start_failure().map_or(NOT_STARTED, |it| it.exit_code().into());
         let never = self.record.started_at_ns == 0;
         self.record.set_phase(if never { Phase::Created } else { Phase::Exited });
         self.record.fault = Some((&fault.to_fault()).into());

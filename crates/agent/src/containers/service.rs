@@ -12,7 +12,7 @@ use swarm_proto::v1::attach_response::{Attached as AttachedEvent, Part};
 use swarm_proto::v1::change_container_request::{Change, Stop};
 use swarm_proto::v1::containers_server;
 use swarm_proto::v1::local_container::Phase;
-use swarm_proto::{field, v1};
+use swarm_proto::{RefusalCode, field, v1};
 use swarm_runtime::{
     Attached, ContainerInput, Error, LogLine, LogQuery, LogReader, LogStream, Signal, TerminalSize,
 };
@@ -65,7 +65,14 @@ impl containers_server::Containers for Containers {
             Change::Restart(stop) => Command::Restart(stopping(&stop)?),
             Change::Pause(_) => Command::Pause,
             Change::Resume(_) => Command::Resume,
-            Change::Rename(name) => Command::Rename(self.reserve(&name, id).map_err(refused)?),
+            Change::Rename(name) => {
+                let reserved = self.reserve(&name, id).map_err(|error| match error {
+                    // Here Docker shows the name with its slash.
+                    ContainerError::BadName(name) => ContainerError::BadName(format!("/{name}")),
+                    error => error,
+                });
+                Command::Rename(reserved.map_err(refused)?)
+            }
             Change::Connect(network) => Command::Connect(network),
             Change::Disconnect(network) => Command::Disconnect(network),
             Change::Unlink(alias) => Command::Unlink(alias),
@@ -302,7 +309,15 @@ fn refused(error: ContainerError) -> Status {
                 Status::invalid_argument(text)
             }
             ExecError::Unsupported { .. } => Status::unimplemented(text),
-            _ => Status::internal(text),
+            _ => match failure.fault() {
+                TaskFault::CommandNotFound { .. } => {
+                    RefusalCode::CommandNotFound.on(Status::internal(text))
+                }
+                TaskFault::CommandNotExecutable { .. } => {
+                    RefusalCode::CommandNotExecutable.on(Status::internal(text))
+                }
+                _ => Status::internal(text),
+            },
         },
     }
 }

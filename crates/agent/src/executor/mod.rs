@@ -235,12 +235,13 @@ impl ExecError {
             Self::Gone => TaskFault::ContainerGone,
             Self::HostShutdown => TaskFault::HostShutdown,
             Self::Unattended => TaskFault::ClientGone,
-            Self::Failed { verb, .. } => match StartFailure::parse(&output.0) {
-                Some(failure) if *verb == START => {
-                    TaskFault::BadCommand { exit_code: failure.exit_code(), output }
+            Self::Failed { verb, .. } => {
+                match StartFailure::parse(&output.0).filter(|_| *verb == START) {
+                    Some(StartFailure::NotFound) => TaskFault::CommandNotFound { output },
+                    Some(StartFailure::NotExecutable) => TaskFault::CommandNotExecutable { output },
+                    None => TaskFault::StepFailed { step: (*verb).to_owned(), output },
                 }
-                _ => TaskFault::StepFailed { step: (*verb).to_owned(), output },
-            },
+            }
         }
     }
 

@@ -232,10 +232,9 @@ async fn issue(
 /// The innermost cause of a failed connection, with advice if the manager is not trusted.
 fn explained(error: &(dyn std::error::Error + 'static)) -> String {
     let innermost = std::iter::successors(Some(error), |it| it.source()).last().unwrap_or(error);
-    let is_untrusted = innermost.downcast_ref::<io::Error>();
-    let is_untrusted = is_untrusted.is_some_and(|it| it.kind() == io::ErrorKind::InvalidData);
+    let is_untrusted = innermost.downcast_ref::<io::Error>().is_some_and(tls::is_untrusted);
     match innermost.to_string() {
-        why if is_untrusted && !why.contains("clock") => format!(
+        why if is_untrusted => format!(
             "{why} (this is another cluster, or its root was rotated since: ask an admin for a new \
              token or digest)"
         ),

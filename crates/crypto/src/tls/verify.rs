@@ -37,6 +37,18 @@ enum Refused {
     OtherRoot,
 }
 
+/// The peer's certificate has expired, or is not valid yet.
+#[derive(Debug, thiserror::Error)]
+#[error("the certificate {0} by this host's clock: check the clocks of both hosts")]
+struct InvalidDates(&'static str);
+
+/// Whether a handshake failed because of the peer's identity, and not because of a wrong clock or the network.
+#[must_use]
+pub fn is_untrusted(error: &io::Error) -> bool {
+    let has_invalid_dates = error.get_ref().is_some_and(|inner| inner.is::<InvalidDates>());
+    error.kind() == io::ErrorKind::InvalidData && !has_invalid_dates
+}
+
 impl From<Refused> for Error {
     fn from(refused: Refused) -> Self {
         Self::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(refused))))
@@ -46,23 +58,21 @@ impl From<Refused> for Error {
 /// Replaces the debug output of rustls for a refusal with our own message. For invalid dates, it points to
 /// the clocks, because nodes renew their certificates in time.
 pub(super) fn plain(error: io::Error) -> io::Error {
-    let clocks = |flaw: &str| {
-        format!("the certificate {flaw} by this host's clock: check the clocks of both hosts")
-    };
-    let why = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+    let kind = error.kind();
+    let clocks = |flaw| io::Error::new(kind, InvalidDates(flaw));
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(refused)) => match refused {
-            CertificateError::Other(OtherError(why)) => why.to_string(),
+            CertificateError::Other(OtherError(why)) => io::Error::new(kind, why.to_string()),
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
                 clocks("has expired")
             }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
                 clocks("is not valid yet")
             }
-            _ => return error,
+            _ => error,
         },
-        _ => return error,
-    };
-    io::Error::new(error.kind(), why)
+        _ => error,
+    }
 }
 
 fn of_cluster(

@@ -21,12 +21,14 @@ const OUT_OF_SEQUENCE: &str = "rpc error: code = Unknown desc = update out of se
 pub struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) message: String,
+    /// The code of the refusal that this error reports.
+    pub(crate) cause: Option<RefusalCode>,
 }
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
         // `docker` prints the message as it is, and it may quote the spec of another user.
-        Self { status, message: printable(&message.into()) }
+        Self { status, message: printable(&message.into()), cause: None }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -76,7 +78,9 @@ impl From<ClientError> for ApiError {
             ClientError::Ambiguous { kind, name, count } => {
                 Self::invalid(format!("{kind} {name} is ambiguous ({count} matches found)"))
             }
-            ClientError::Refused(status) => refused(status),
+            ClientError::Refused(status) => {
+                Self { cause: RefusalCode::of(status), ..refused(status) }
+            }
             ClientError::Archive(_) | ClientError::Backup(_) => Self::invalid(error.to_string()),
             ClientError::Unreachable { .. }
             | ClientError::Forbidden { .. }
@@ -122,7 +126,11 @@ const fn dockers_text(code: RefusalCode) -> Option<&'static str> {
         | RefusalCode::TasksEnd
         | RefusalCode::BudgetExceeded
         | RefusalCode::Blocked
-        | RefusalCode::DiskFull => {
+        | RefusalCode::DiskFull
+        | RefusalCode::NameTaken
+        | RefusalCode::FileMissing
+        | RefusalCode::CommandNotFound
+        | RefusalCode::CommandNotExecutable => {
             return None;
         }
     })
@@ -142,9 +150,11 @@ fn refused(status: &Status) -> ApiError {
             StatusCode::BAD_REQUEST
         }
         Code::NotFound => StatusCode::NOT_FOUND,
-        Code::AlreadyExists => {
-            return ApiError::new(StatusCode::CONFLICT, exists(message));
+        Code::AlreadyExists if cause == Some(RefusalCode::NameTaken) => {
+            let message = format!("rpc error: code = AlreadyExists desc = {message}");
+            return ApiError::new(StatusCode::CONFLICT, message);
         }
+        Code::AlreadyExists => StatusCode::CONFLICT,
         Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
@@ -154,19 +164,10 @@ fn refused(status: &Status) -> ApiError {
     ApiError::new(code, message)
 }
 
-/// Docker names only services with the start of the managers' text. The texts of a node are Docker's already.
-fn exists(message: &str) -> String {
-    const CONFLICT: &str = "name conflicts with an existing object: ";
-    let Some(what) = message.strip_prefix(CONFLICT) else { return message.to_owned() };
-    match what.split_once(' ') {
-        Some(("service", _)) => format!("rpc error: code = AlreadyExists desc = {message}"),
-        Some(("network", rest)) => format!("network with name {rest}"),
-        _ => format!("rpc error: code = AlreadyExists desc = {what}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use swarm_types::Refusal;
+
     use super::*;
 
     #[test]
@@ -186,9 +187,11 @@ mod tests {
         let text = |code, text: &str| {
             ApiError::from(ClientError::Refused(Box::new(Status::new(code, text)))).message
         };
-        let conflict = |name: &str| {
-            let ours = format!("name conflicts with an existing object: {name} already exists");
-            text(Code::AlreadyExists, &ours)
+        let conflict = |kind: &str, code: Option<RefusalCode>| {
+            let refusal = Refusal::NameTaken { kind: kind.to_owned(), name: "x".to_owned() };
+            let status = Status::already_exists(refusal.to_string());
+            let status = code.into_iter().fold(status, |status, code| code.on(status));
+            ApiError::from(ClientError::Refused(Box::new(status))).message
         };
 
         let known = |code: RefusalCode| {
@@ -203,11 +206,14 @@ mod tests {
         assert!(status == 500 && docker.ends_with("update out of sequence"), "{docker}");
         assert_eq!(known(RefusalCode::TasksEnd), (400, "ours".to_owned()));
         assert_eq!(
-            conflict("secret key"),
-            "rpc error: code = AlreadyExists desc = secret key already exists"
+            conflict("secret", Some(RefusalCode::NameTaken)),
+            "rpc error: code = AlreadyExists desc = secret x already exists"
         );
-        assert!(conflict("service web").contains("name conflicts with an existing object"));
-        assert_eq!(conflict("network back"), "network with name back already exists");
+        assert!(
+            conflict("service", Some(RefusalCode::NameTaken))
+                .contains("name conflicts with an existing object")
+        );
+        assert_eq!(conflict("network", None), "network with name x already exists");
         let of_a_node = "network with name own already exists";
         assert_eq!(text(Code::AlreadyExists, of_a_node), of_a_node);
     }

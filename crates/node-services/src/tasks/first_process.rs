@@ -136,10 +136,8 @@ fn exit(status: &TaskStatus) -> v1::ExecExit {
     if let Some(code) = exit_code(status) {
         return v1::ExecExit { code: code.unsigned_abs(), why: String::new() };
     }
-    let code = match status.fault {
-        Some(TaskFault::BadCommand { exit_code, .. }) => exit_code,
-        _ => StartFailure::NotExecutable.exit_code(),
-    };
+    let failure = status.fault.as_ref().and_then(TaskFault::start_failure);
+    let code = failure.unwrap_or(StartFailure::NotExecutable).exit_code();
     let removed = || "the task was removed before it ran".to_owned();
     v1::ExecExit {
         code: code.into(),
@@ -158,7 +156,7 @@ mod tests {
         let ran = ContainerStatus { exit_code: Some(3), ..ContainerStatus::default() };
         let ran = TaskStatus { container: Some(ran), ..TaskStatus::default() };
         let failed = |fault| exit(&TaskStatus { fault, ..TaskStatus::default() });
-        let missing = TaskFault::BadCommand { exit_code: 127, output: Default::default() };
+        let missing = TaskFault::CommandNotFound { output: Default::default() };
 
         assert_eq!(exit(&ran), v1::ExecExit { code: 3, why: String::new() });
         assert_eq!(failed(Some(missing)).code, 127);

@@ -295,13 +295,14 @@ pub(super) fn name(raft: &Raft, node: NodeId) -> String {
     name.filter(|name| !name.is_empty()).unwrap_or_else(|| node.to_string())
 }
 
+/// The details have the reason alone, for clients that name the node themselves.
 fn named(name: &str, status: &Status) -> Status {
     let why = match std::error::Error::source(status) {
         // The error arose locally, and its text is a transport detail.
         Some(_) => "the connection to it broke",
         None => status.message(),
     };
-    Status::new(status.code(), format!("node {name}: {why}"))
+    Status::with_details(status.code(), format!("node {name}: {why}"), why.to_owned().into())
 }
 
 /// The node's session; `None` if the node is down or removed.

@@ -110,12 +110,18 @@ async fn paths(daemon: &Daemon) -> Result<Vec<NodePath>, String> {
 
 /// Connects to a manager. Returns it if that fails.
 async fn connect(address: String) -> Option<Silent> {
-    let why = match timeout(RESPONSE_TIMEOUT, TcpStream::connect(&address)).await {
-        Ok(Ok(_)) => return None,
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "no answer".to_owned(),
-    };
-    Some(Silent { address, why })
+    match timeout(RESPONSE_TIMEOUT, TcpStream::connect(&address)).await {
+        Ok(Ok(_)) => None,
+        Ok(Err(error)) => Some(silent(address, Some(&error))),
+        Err(_) => Some(silent(address, None)),
+    }
+}
+
+/// `error` is `None` after a timeout.
+fn silent(address: String, error: Option<&io::Error>) -> Silent {
+    let why = error.map_or_else(|| "no answer".to_owned(), ToString::to_string);
+    let is_refused = error.is_some_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
+    Silent { address, why, is_refused }
 }
 
 /// Queries a name server, and returns it if it does not answer. A host with no route to the server is assumed
@@ -131,13 +137,12 @@ async fn ask(server: IpAddr, port: u16) -> Option<Silent> {
         socket.send(&QUESTION).await?;
         socket.recv(&mut [0; 512]).await
     };
-    let why = match timeout(RESPONSE_TIMEOUT, answered).await {
-        Ok(Ok(_)) => return None,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::NetworkUnreachable => return None,
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "no answer".to_owned(),
-    };
-    Some(Silent { address: server.to_string(), why })
+    match timeout(RESPONSE_TIMEOUT, answered).await {
+        Ok(Ok(_)) => None,
+        Ok(Err(error)) if error.kind() == io::ErrorKind::NetworkUnreachable => None,
+        Ok(Err(error)) => Some(silent(server.to_string(), Some(&error))),
+        Err(_) => Some(silent(server.to_string(), None)),
+    }
 }
 
 fn now() -> i64 {

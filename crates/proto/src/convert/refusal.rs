@@ -23,9 +23,11 @@ impl From<&Refusal> for v1::Refusal {
             Refusal::NameTaken { kind, name } => {
                 Wire::NameTaken(wire::NameTaken { kind: kind.clone(), name: name.clone() })
             }
-            Refusal::InUse { object, user } => {
-                Wire::InUse(wire::InUse { object: need::enc(object), user: user.clone() })
-            }
+            Refusal::InUse { object, user, by_task } => Wire::InUse(wire::InUse {
+                object: need::enc(object),
+                user: user.clone(),
+                by_task: *by_task,
+            }),
             Refusal::Superseded(session) => Wire::Superseded(id::enc(session)),
             Refusal::Taken(text) => Wire::Taken(text.clone()),
             Refusal::Invalid(text) => Wire::Invalid(text.clone()),
@@ -49,9 +51,11 @@ impl TryFrom<v1::Refusal> for Refusal {
             Wire::NotFound(it) => Self::NotFound(need::dec(Some(it), "not_found")?),
             Wire::Exists(it) => Self::Exists(need::dec(Some(it), "exists")?),
             Wire::NameTaken(it) => Self::NameTaken { kind: it.kind, name: it.name },
-            Wire::InUse(it) => {
-                Self::InUse { object: need::dec(it.object, "in_use.object")?, user: it.user }
-            }
+            Wire::InUse(it) => Self::InUse {
+                object: need::dec(it.object, "in_use.object")?,
+                user: it.user,
+                by_task: it.by_task,
+            },
             Wire::Superseded(it) => Self::Superseded(id::dec(it, "superseded")?),
             Wire::Taken(text) => Self::Taken(text),
             Wire::Invalid(text) => Self::Invalid(text),

@@ -50,7 +50,9 @@ impl Txn {
         let rows = self.tables.in_slots(id, 0, u64::MAX);
         let mut tasks = self.tables.tasks.at_rows(rows);
         match tasks.find(|task| task.may_have_process()) {
-            Some(task) => Err(Refusal::InUse { object, user: format!("task {}", task.name()) }),
+            Some(task) => {
+                Err(Refusal::InUse { object, user: format!("task {}", task.name()), by_task: true })
+            }
             None => Ok(()),
         }
     }

@@ -84,7 +84,7 @@ impl Txn {
 
     fn need_no_address(&self, id: NetworkId) -> Result<(), Refusal> {
         let user = self.tables.address_holder(id);
-        user.map_or(Ok(()), |user| in_use(id, self.describe(user)))
+        user.map_or(Ok(()), |user| self.network_in_use(id, user))
     }
 
     /// Ports that are not allocated yet count too, because they cannot be allocated without the routing mesh.
@@ -93,10 +93,11 @@ impl Txn {
             let mut ports = service.spec.endpoint.ports.iter().chain(&service.endpoint.ports);
             ports.any(|port| port.mode == PublishMode::Ingress)
         });
-        user.map_or(Ok(()), |(user, _)| in_use(id, self.describe(ObjectId::Service(*user))))
+        user.map_or(Ok(()), |(user, _)| self.network_in_use(id, ObjectId::Service(*user)))
     }
-}
 
-fn in_use(id: NetworkId, user: String) -> Result<(), Refusal> {
-    Err(Refusal::InUse { object: ObjectId::Network(id), user })
+    fn network_in_use(&self, id: NetworkId, user: ObjectId) -> Result<(), Refusal> {
+        let by_task = matches!(user, ObjectId::Task(_));
+        Err(Refusal::InUse { object: ObjectId::Network(id), user: self.describe(user), by_task })
+    }
 }

@@ -259,5 +259,9 @@ impl Txn {
 }
 
 fn in_use(id: VolumeId, task: &Task) -> Refusal {
-    Refusal::InUse { object: ObjectId::Volume(id), user: format!("task {}", task.name()) }
+    Refusal::InUse {
+        object: ObjectId::Volume(id),
+        user: format!("task {}", task.name()),
+        by_task: true,
+    }
 }

@@ -142,7 +142,7 @@ async fn gather(client: &Client, out: &mut Printer) -> Result<Facts, ClientError
             "" => node.id.to_string(),
             hostname => hostname.to_owned(),
         };
-        NodeFacts { name, node: Some(node), check: check.map_err(|error| error.to_string()) }
+        NodeFacts { name, node: Some(node), check: check.map_err(|error| error.reason()) }
     });
     let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
     Ok(Facts { problems: client.problems().await?, nodes, images, managers })

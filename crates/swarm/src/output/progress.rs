@@ -50,10 +50,10 @@ impl Progress {
     }
 }
 
-/// The rows of a line on a terminal. A reason about a volume is wrapped, because it ends with the
-/// commands that the user needs. Other lines get one row.
+/// The rows of a line on a terminal. A line with a command in backticks is wrapped, because the user
+/// needs that command. Other lines get one row.
 fn rows(line: &str, width: usize) -> Vec<String> {
-    if !line.contains(": volume ") {
+    if !line.contains('`') {
         return vec![line.to_owned()];
     }
     let mut rows: Vec<String> = Vec::new();
@@ -84,8 +84,8 @@ mod tests {
     }
 
     #[test]
-    fn reason_about_a_volume_is_wrapped_instead_of_cut() {
-        assert_eq!(rows("1/1: volume pg is on w1", 14), ["1/1: volume pg", "is on w1"]);
+    fn line_with_a_command_is_wrapped_instead_of_cut() {
+        assert_eq!(rows("1/1: lost; run `swarm up`", 15), ["1/1: lost; run", "`swarm up`"]);
         assert_eq!(rows("1/1: no suitable node", 14), ["1/1: no suitable node"]);
     }
 

@@ -55,7 +55,7 @@ macro_rules! stored_as_text {
     )*};
 }
 
-stored_as_text!(String, bool, i32, u8, u16, u32, u64, NodeId, TaskId);
+stored_as_text!(String, bool, i32, u16, u32, u64, NodeId, TaskId);
 
 impl Detail for Duration {
     fn write(&self, name: &str, fault: &mut Fault) {

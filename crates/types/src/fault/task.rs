@@ -6,12 +6,12 @@ mod wording;
 
 use super::table::faults;
 use super::{Fault, Output, Refusals, Tie};
-use crate::TaskId;
 use crate::defaults::PEER_PORT;
 use crate::image::familiar;
 use crate::object::task::Interruption;
 use crate::spec::service::DependencyCondition;
 use crate::text::binary_size;
+use crate::{StartFailure, TaskId};
 
 faults! {
     /// Why a task has failed, or what it waits for.
@@ -61,8 +61,10 @@ faults! {
         ImageNotCopied "image_not_copied" { image: String, output: Output }
             => format!("no such image: {image}: the nodes that have it did not send it"),
             format!("open {PEER_PORT}/tcp between all nodes");
-        /// The container's command doesn't exist (exit code 127), or cannot be executed (126).
-        BadCommand "bad_command" { exit_code: u8, output: Output } => "start the container";
+        /// The container's command doesn't exist in the image.
+        CommandNotFound "command_not_found" { output: Output } => "start the container";
+        /// The container's command is a directory, or lacks the permission to execute it.
+        CommandNotExecutable "command_not_executable" { output: Output } => "start the container";
         /// The source of a bind mount doesn't exist on the node. Create it there, or constrain the service to
         /// nodes that have it.
         BindSourceMissing "bind_source_missing" { path: String }
@@ -226,6 +228,16 @@ impl TaskFault {
         );
         let message = self.to_fault().with_advice();
         if has_exited { format!("task: {message}") } else { message }
+    }
+
+    /// Why the container's command did not start; `None` for all other faults.
+    #[must_use]
+    pub const fn start_failure(&self) -> Option<StartFailure> {
+        match self {
+            Self::CommandNotFound { .. } => Some(StartFailure::NotFound),
+            Self::CommandNotExecutable { .. } => Some(StartFailure::NotExecutable),
+            _ => None,
+        }
     }
 }
 

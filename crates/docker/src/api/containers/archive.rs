@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use swarm_client::{ClientError, LocalTask};
+use swarm_client::{ClientError, LocalTask, RefusalCode};
 use swarm_proto::field;
 use swarm_proto::v1::FileStat;
 use swarm_proto::v1::file_change::Kind;
@@ -32,7 +32,7 @@ pub(crate) async fn stat(
 ) -> Outcome {
     let task = here(&api, &name).await?.task;
     let path = path(&query)?;
-    let stat = api.client.file_stat(task.id, path).await.map_err(in_container(&name))?;
+    let stat = api.client.file_stat(task.id, path).await.map_err(in_container(&name, path))?;
     with_stat(reply::done()?, &stat)
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn read(
     let task = here(&api, &name).await?.task;
     let path = path(&query)?;
     let (stat, tar) =
-        api.client.read_files(task.id, Some(path)).await.map_err(in_container(&name))?;
+        api.client.read_files(task.id, Some(path)).await.map_err(in_container(&name, path))?;
     with_stat(stream::tar(tar), &stat)
 }
 
@@ -65,7 +65,7 @@ pub(crate) async fn write(
         for_user: query.flag("copyUIDGID"),
     };
     let mut tar = body::reader(body);
-    api.client.write_files(to, &mut tar).await.map_err(in_container(&name))?;
+    api.client.write_files(to, &mut tar).await.map_err(in_container(&name, path))?;
     reply::done()
 }
 
@@ -105,13 +105,13 @@ pub(super) async fn here(api: &Api, wanted: &str) -> Result<LocalTask, ApiError>
 }
 
 /// Puts the caller's name for the container into a missing-file error. The node only knows the id.
-fn in_container(name: &str) -> impl FnOnce(ClientError) -> ApiError {
-    move |error| {
-        let error = ApiError::from(error);
-        match error.message.strip_suffix(" in the container") {
-            Some(start) => ApiError::new(error.status, format!("{start} in container {name}")),
-            None => error,
-        }
+fn in_container(name: &str, path: &str) -> impl FnOnce(ClientError) -> ApiError {
+    move |error| match error.refusal_code() {
+        Some(RefusalCode::FileMissing) => ApiError::new(
+            StatusCode::NOT_FOUND,
+            format!("Could not find the file {path} in container {name}"),
+        ),
+        _ => error.into(),
     }
 }
 

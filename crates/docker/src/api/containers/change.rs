@@ -2,8 +2,8 @@
 
 use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
-use swarm_client::{ContainerChange, TerminalSize};
-use swarm_types::{StartFailure, TaskId};
+use swarm_client::{ContainerChange, RefusalCode, TerminalSize};
+use swarm_types::TaskId;
 
 use super::super::{Api, Shared};
 use super::{find_local, of_service, running};
@@ -42,8 +42,7 @@ pub(crate) async fn change(api: &Api, name: &str, change: ContainerChange) -> Ou
 pub(crate) async fn start(Extension(api): Shared, Path(name): Path<String>) -> Outcome {
     change(&api, &name, ContainerChange::Start).await.map_err(|error| {
         // A command that cannot be executed is the caller's mistake.
-        let is_command = error.status == StatusCode::INTERNAL_SERVER_ERROR
-            && StartFailure::parse(&error.message).is_some();
+        let is_command = error.cause.and_then(RefusalCode::start_failure).is_some();
         if is_command { ApiError::invalid(error.message) } else { error }
     })
 }
@@ -85,9 +84,7 @@ pub(crate) async fn rename(
     let renamed = change(&api, &name, ContainerChange::Rename(new.to_owned())).await;
     renamed.map_err(|error| match error.status {
         StatusCode::CONFLICT | StatusCode::BAD_REQUEST => {
-            // Here Docker shows the name with its slash.
-            let why = error.message.replace(&format!("name ({new})"), &format!("name (/{new})"));
-            ApiError::new(error.status, format!("Error when allocating new name: {why}"))
+            ApiError::new(error.status, format!("Error when allocating new name: {error}"))
         }
         _ => error,
     })

@@ -106,8 +106,11 @@ fn is_repository(image: &str, tag: &str) -> bool {
 
 /// Scripts search for the beginning of this text.
 fn invalid_name(why: &InvalidImage) -> ApiError {
-    const PREFIX: &str = "invalid reference format: ";
-    ApiError::invalid(format!("{PREFIX}{}", why.to_string().trim_start_matches(PREFIX)))
+    use InvalidImage::{Digest, Domain, Empty, LooksLikeId, Path, Tag, TooLong, UpperCase};
+    ApiError::invalid(match why {
+        Domain | UpperCase(_) | Path | Tag => why.to_string(),
+        Empty | LooksLikeId | TooLong | Digest => format!("invalid reference format: {why}"),
+    })
 }
 
 /// The image with this name or digest prefix.

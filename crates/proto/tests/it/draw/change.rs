@@ -71,7 +71,7 @@ cases! {
         |from| Refusal::NotFound(from.draw()),
         |from| Refusal::Exists(from.draw()),
         |from| Refusal::NameTaken { kind: from.draw(), name: from.draw() },
-        |from| Refusal::InUse { object: from.draw(), user: from.draw() },
+        |from| Refusal::InUse { object: from.draw(), user: from.draw(), by_task: from.draw() },
         |from| Refusal::Superseded(from.draw()),
         |from| Refusal::Taken(from.draw()),
         |from| Refusal::Invalid(from.draw()),

@@ -13,6 +13,7 @@ use std::io::IsTerminal;
 
 use anyhow::Context;
 use swarm_client::{Attaching, Client, ContainerChange, WaitCondition};
+use swarm_proto::RefusalCode;
 use swarm_proto::v1::ContainerSettings;
 use swarm_types::{StartFailure, TaskId};
 
@@ -138,14 +139,13 @@ async fn create(
 async fn start(client: &Client, id: TaskId) -> anyhow::Result<()> {
     let started = client.change_container(id, ContainerChange::Start).await;
     started.map(drop).map_err(|error| {
-        let why = error.to_string();
-        Exit { code: code_of(&why), why }.into()
+        Exit { code: code_of(error.refusal_code()), why: error.to_string() }.into()
     })
 }
 
-/// The exit code for a container that did not start, from the text of the OCI runtime.
-fn code_of(why: &str) -> u8 {
-    StartFailure::parse(why).map_or(NOT_MADE, StartFailure::exit_code)
+/// The exit code for a container that did not start.
+fn code_of(cause: Option<RefusalCode>) -> u8 {
+    cause.and_then(RefusalCode::start_failure).map_or(NOT_MADE, StartFailure::exit_code)
 }
 
 #[cfg(test)]
@@ -154,10 +154,9 @@ mod tests {
 
     #[test]
     fn a_command_that_does_not_start_has_the_exit_code_of_a_shell() {
-        let runc = |why: &str| code_of(&format!("start the container: exec: \"x\": {why}"));
-
-        assert_eq!(runc("executable file not found in $PATH: unknown"), 127);
-        assert_eq!(runc("permission denied: unknown"), 126);
-        assert_eq!(code_of("port 80 is in use"), 125);
+        assert_eq!(code_of(Some(RefusalCode::CommandNotFound)), 127);
+        assert_eq!(code_of(Some(RefusalCode::CommandNotExecutable)), 126);
+        assert_eq!(code_of(Some(RefusalCode::DiskFull)), 125);
+        assert_eq!(code_of(None), 125);
     }
 }

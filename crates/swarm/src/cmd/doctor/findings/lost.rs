@@ -41,7 +41,6 @@ pub(super) fn answer<'f>(of: &'f NodeFacts, facts: &Facts, add: Add<'_>) -> Opti
         return None;
     }
     if let Err(why) = &of.check {
-        let why = why.strip_prefix(&format!("node {}: ", of.name)).unwrap_or(why);
         let fix = "start its daemon with `systemctl start swarm`, and see `journalctl --unit swarm` on it; \
                    if the daemon runs, check the network and firewalls between it and the managers";
         add(true, format!("the node did not check itself: {why}"), fix);

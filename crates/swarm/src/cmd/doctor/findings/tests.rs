@@ -29,7 +29,7 @@ fn check(facts: &mut Facts, node: usize) -> &mut NodeCheck {
 }
 
 fn silent(address: &str) -> Silent {
-    Silent { address: address.to_owned(), why: "no answer".to_owned() }
+    Silent { address: address.to_owned(), why: "no answer".to_owned(), is_refused: false }
 }
 
 /// Sets the way in both directions.
@@ -78,7 +78,7 @@ fn each_fault_has_one_finding_with_fix() {
                 it.managers.leader = Some(leader);
                 it.managers.addrs = [(lost, "192.0.2.3:2377".to_owned())].into();
                 it.nodes[2].node.as_mut().unwrap().role = NodeRole::Manager;
-                it.nodes[2].check = Err("node n3: it does not answer in time".into());
+                it.nodes[2].check = Err("it does not answer in time".into());
                 check(it, 0).found.silent_managers = vec![silent("192.0.2.3:2377")];
             },
             "fault n3",

@@ -7,6 +7,7 @@ use anyhow::{Context, ensure};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use swarm_client::{Client, ClientError, Consistency};
+use swarm_proto::v1::check_node_response::Silent;
 use swarm_types::Node;
 use swarm_types::defaults::PEER_PORT;
 use swarm_types::object::node::NodeState;
@@ -21,8 +22,6 @@ const CONVERGE_DEADLINE: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT_CHECKS: usize = 16;
 /// Maximum number of addresses that a node tests in one call.
 const MAX_TARGETS: usize = 64;
-/// Linux's ECONNREFUSED in the text of an error: the host answers, and no program listens.
-const REFUSED: &str = "(os error 111)";
 
 /// The best address of the first manager that all other hosts reach. No daemon listens yet.
 pub(super) async fn first_address(first: &Host, hosts: &[Host]) -> anyhow::Result<Ipv4Addr> {
@@ -36,8 +35,8 @@ pub(super) async fn first_address(first: &Host, hosts: &[Host]) -> anyhow::Resul
         .with_context(|| format!("{first}: cannot choose an address: give --advertise-addr"))?;
     let mut closed = Vec::new();
     for candidate in candidates {
-        let mut failed = connect(&others, format!("{candidate}:{PEER_PORT}")).await?;
-        failed.retain(|why| !why.ends_with(REFUSED));
+        let address = format!("{candidate}:{PEER_PORT}");
+        let failed = connect(&others, address, |it| !it.is_refused).await?;
         if failed.is_empty() {
             return Ok(candidate);
         }
@@ -54,7 +53,7 @@ pub(super) async fn manager(
     hosts: &[Host],
     client: &Client,
 ) -> anyhow::Result<()> {
-    let closed = connect(new, address.to_owned()).await?;
+    let closed = connect(new, address.to_owned(), |_| true).await?;
     if closed.is_empty() {
         return Ok(());
     }
@@ -66,12 +65,17 @@ pub(super) async fn manager(
     Err(refusal(&closed, &peers, client.cluster().await?.data_path_port))
 }
 
-/// A line for each host that cannot connect to the address.
-async fn connect(hosts: &[&Host], address: String) -> anyhow::Result<Vec<String>> {
+/// A line for each host that cannot connect to the address, for a reason that `counts`.
+async fn connect(
+    hosts: &[&Host],
+    address: String,
+    counts: fn(&Silent) -> bool,
+) -> anyhow::Result<Vec<String>> {
     let targets = &[address];
     let tests = hosts.iter().map(|host| async move {
         let silent = host.client.check_node(None, targets).await?.found.silent_managers;
-        anyhow::Ok(silent.first().map(|it| format!("{host} to {}/tcp: {}", it.address, it.why)))
+        let silent = silent.into_iter().find(counts);
+        anyhow::Ok(silent.map(|it| format!("{host} to {}/tcp: {}", it.address, it.why)))
     });
     Ok(try_join_all(tests).await?.into_iter().flatten().collect())
 }
