@@ -144,7 +144,12 @@ pub(crate) fn network(cx: &Context<'_>, it: &mut v1::Network) -> Checked {
 }
 
 pub(crate) fn volume(cx: &Context<'_>, it: &mut v1::ListedVolume) -> Checked {
-    cx.authorize(Action::Read(it.volume.as_ref().map_or("", |it| &it.stack)))
+    let stack = it.volume.as_ref().map(|it| it.stack.clone()).unwrap_or_default();
+    show(cx, &stack, it, redact::volume)
+}
+
+pub(crate) fn route(cx: &Context<'_>, it: &mut v1::RouteStatus) -> Checked {
+    show(cx, &it.stack.clone(), it, |it| redact::fault(&mut it.faults))
 }
 
 pub(crate) fn snapshot(cx: &Context<'_>, it: &mut v1::VolumeSnapshot) -> Checked {

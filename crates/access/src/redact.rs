@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use swarm_proto::v1;
+use swarm_types::fault::Fault;
 use swarm_types::object::task::UNHEALTHY;
 use swarm_types::readiness;
 
@@ -101,11 +102,19 @@ pub(crate) fn task(task: &mut v1::Task) {
 }
 
 /// Removes what other programs printed. A health check, for example, may repeat a password.
-pub(crate) fn fault(fault: &mut Option<v1::Fault>) {
-    let mut next = fault.as_mut();
-    while let Some(fault) = next {
+pub(crate) fn fault<'a>(faults: impl IntoIterator<Item = &'a mut v1::Fault>) {
+    for fault in faults {
         fault.output.clear();
-        next = fault.cause.as_deref_mut();
+        self::fault(fault.cause.as_deref_mut());
+    }
+}
+
+/// The command before a backup, like a health check, may print a password.
+pub(crate) fn volume(listed: &mut v1::ListedVolume) {
+    fault(listed.faults.iter_mut().chain(&mut listed.problem).chain(&mut listed.standby_problem));
+    let activity = listed.volume.as_mut().and_then(|it| it.activity.as_mut());
+    for outcome in activity.into_iter().flat_map(|it| &mut it.outcomes) {
+        fault(outcome.fault.iter_mut().chain(&mut outcome.warnings));
     }
 }
 
@@ -127,9 +136,26 @@ pub(crate) fn deployment(view: &mut v1::DeploymentView) {
 
 /// In the text about an unhealthy task, the output of its check follows the first colon.
 pub(crate) fn problem(problem: &mut v1::Problem) {
+    quoted_fault(problem);
     let output = problem.text.find(':').filter(|_| problem.kind() == v1::ProblemKind::Unhealthy);
     problem.text.truncate(output.unwrap_or(usize::MAX));
     health_output(&mut problem.text);
+}
+
+/// Removes the output from a problem's fault, and from the text that quotes it.
+fn quoted_fault(problem: &mut v1::Problem) {
+    let Some(whole) = problem.fault.clone().map(Fault::from) else { return };
+    fault(&mut problem.fault);
+    for output in whole.chain().map(|it| &it.output).filter(|it| !it.is_empty()) {
+        problem.text = match problem.text.split_once(&format!(": {output}")) {
+            Some((before, after)) => format!("{before}{after}"),
+            // The text has a shortened form of the output, so none of it is safe.
+            None => {
+                let redacted = problem.fault.clone().map(Fault::from).unwrap_or_default();
+                format!("{}: {redacted}", problem.object)
+            }
+        };
+    }
 }
 
 pub(crate) fn progress(answer: &mut v1::GetServiceResponse) {

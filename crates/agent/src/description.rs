@@ -9,6 +9,7 @@ use std::thread;
 use swarm_crypto::tls::Credentials;
 use swarm_net::Net;
 use swarm_runtime::{JOURNAL, Runtime};
+use swarm_types::fault::HostFault;
 use swarm_types::host::total_memory;
 use swarm_types::object::host_facts::{DiskUse, HostFacts, NEARLY_FULL_PERCENT};
 use swarm_types::object::node::{NodeDescription, Plugin, TlsInfo};
@@ -46,7 +47,7 @@ pub(crate) struct Identity {
     /// Reports full disks and CDI devices.
     pub(crate) runtime: Option<Runtime>,
     /// A warning about images that fill the disk.
-    pub(crate) image_warning: Option<watch::Receiver<Option<String>>>,
+    pub(crate) image_warning: Option<watch::Receiver<Option<HostFault>>>,
     /// Has the node's present certificate.
     pub(crate) credentials: Option<Credentials>,
 }
@@ -115,7 +116,7 @@ fn plugins(identity: &Identity) -> Vec<Plugin> {
     all.map(|(kind, name)| plugin(kind, name)).collect()
 }
 
-fn warnings(identity: &Identity) -> Vec<String> {
+fn warnings(identity: &Identity) -> Vec<HostFault> {
     let mut warnings = identity.net.as_ref().map(Net::warnings).unwrap_or_default();
     warnings.extend(identity.runtime.iter().flat_map(Runtime::disk_warnings));
     warnings.extend(identity.image_warning.as_ref().and_then(|it| it.borrow().clone()));

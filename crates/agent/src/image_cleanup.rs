@@ -18,6 +18,7 @@ use swarm_proto::v1;
 use swarm_proto::v1::dispatcher_client::DispatcherClient;
 use swarm_runtime::{Runtime, Spare, UnusedImage};
 use swarm_types::Timestamp;
+use swarm_types::fault::HostFault;
 use swarm_types::image::NAMELESS;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -45,7 +46,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) struct ImageCleanup {
     runtime: Runtime,
     peer_images: PeerImages,
-    warning: watch::Sender<Option<String>>,
+    warning: watch::Sender<Option<HostFault>>,
 }
 
 impl ImageCleanup {
@@ -53,7 +54,7 @@ impl ImageCleanup {
     pub(crate) fn new(
         runtime: Runtime,
         peer_images: PeerImages,
-    ) -> (Self, watch::Receiver<Option<String>>) {
+    ) -> (Self, watch::Receiver<Option<HostFault>>) {
         let (warning, warnings) = watch::channel(None);
         (Self { runtime, peer_images, warning }, warnings)
     }
@@ -104,8 +105,8 @@ impl ImageCleanup {
         Ok(())
     }
 
-    fn warn(&self, text: Option<String>) {
-        self.warning.send_if_modified(|before| std::mem::replace(before, text.clone()) != text);
+    fn warn(&self, fault: Option<HostFault>) {
+        self.warning.send_if_modified(|before| std::mem::replace(before, fault.clone()) != fault);
     }
 }
 
@@ -138,19 +139,11 @@ fn needless(
     needless.partition(|image| image.repo_digest.is_some() || is_copy(&image.name))
 }
 
-fn warning(own: &[UnusedImage]) -> Option<String> {
-    let names: Vec<&str> = own.iter().take(MAX_NAMED).map(|image| image.name.as_str()).collect();
-    let more = match own.len().saturating_sub(MAX_NAMED) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    (!own.is_empty()).then(|| {
-        format!(
-            "the disk for images is more than {IMAGE_GC_THRESHOLD_PERCENT} % full, and nothing \
-             uses {}{more}: remove what you can load or build again with \
-             `swarm image rm`",
-            names.join(", ")
-        )
+fn warning(own: &[UnusedImage]) -> Option<HostFault> {
+    (!own.is_empty()).then(|| HostFault::UnusedImages {
+        percent: IMAGE_GC_THRESHOLD_PERCENT,
+        images: own.iter().take(MAX_NAMED).map(|image| image.name.clone()).collect(),
+        more: own.len().saturating_sub(MAX_NAMED) as u64,
     })
 }
 
@@ -178,8 +171,8 @@ mod tests {
         let (pulled, own) = needless(all, &used);
 
         assert_eq!((pulled, &own), (vec![image("old", true)], &vec![image("built", false)]));
-        let warning = warning(&own).unwrap();
-        assert!(warning.contains("nothing uses built:1: remove"), "{warning}");
+        let warning = warning(&own).unwrap().with_advice();
+        assert!(warning.contains("nothing uses built:1; remove"), "{warning}");
     }
 
     #[test]

@@ -20,7 +20,7 @@ const UNLOCK_DEADLINE: Duration = Duration::from_secs(60);
 const TAKE_OVER_DEADLINE: Duration = Duration::from_secs(180);
 
 /// A cluster without its secrets.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct ClusterSettings {
     /// The cluster's id, which is also the organization in its certificates.
     pub id: ClusterId,

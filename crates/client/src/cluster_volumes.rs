@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use swarm_proto::{DecodeError, field, v1};
+use swarm_types::fault::{FailoverFault, ProtectionFault, VolumeFault};
 use swarm_types::object::volume::{CopyMark, CopyRole, ReportedVolume, VolumeScope};
 use swarm_types::{Node, NodeId, Volume, VolumeId};
 
@@ -22,16 +23,16 @@ pub struct ClusterVolume {
     pub node: Option<NodeId>,
     /// Host name of that node, also if it was removed.
     pub hostname: String,
-    /// Why tasks cannot use the volume, and what to do; empty if they can.
-    pub problem: String,
+    /// Why tasks cannot use the volume; `None` if they can.
+    pub problem: Option<VolumeFault>,
     /// Names of the services whose present spec mounts it, sorted.
     pub services: Vec<String>,
     /// All nodes that report a volume of its name.
     pub copies: Vec<NodeId>,
-    /// Failed and overdue backups and standby copies, for the user.
-    pub faults: Vec<String>,
-    /// Why a failover cannot use its standby copy; empty if it can, or if there is none.
-    pub standby_problem: String,
+    /// Failed and overdue backups and standby copies.
+    pub faults: Vec<ProtectionFault>,
+    /// Why a failover cannot use its standby copy; `None` if it can, or if there is none.
+    pub standby_problem: Option<FailoverFault>,
     /// While no task can reach the data: the node of a usable standby copy.
     pub failover_node: Option<NodeId>,
     /// While no task can reach the data: a node that can restore the last backup and run the services.
@@ -69,10 +70,10 @@ impl TryFrom<v1::ListedVolume> for ClusterVolume {
             volume: field::part(it.volume, "volume")?,
             node: it.node.map(|id| field::id(&id, "node")).transpose()?,
             hostname: it.hostname,
-            problem: it.problem,
+            problem: it.problem.map(field::fault),
             services: it.services,
-            faults: it.faults,
-            standby_problem: it.standby_problem,
+            faults: it.faults.into_iter().map(field::fault).collect(),
+            standby_problem: it.standby_problem.map(field::fault),
             failover_node: it
                 .failover_node
                 .map(|id| field::id(&id, "failover_node"))

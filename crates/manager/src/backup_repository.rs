@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use swarm_planner::NO_REPOSITORY;
 use swarm_state::Snapshot;
 use swarm_transfer::restic::Root;
+use swarm_types::fault::CopyFault;
 use swarm_types::object::cluster::RepositoryState;
 use swarm_types::object::volume_job::BackupRepository;
 use swarm_types::spec::cluster::BackupConfig;
@@ -20,10 +20,10 @@ const PROBE_DEADLINE: Duration = Duration::from_secs(20);
 ///
 /// # Errors
 ///
-/// A message for the user if the cluster has no repository, or if its secret is missing or invalid.
-pub fn backup_root(snapshot: &Snapshot) -> Result<Root, String> {
-    let cluster = snapshot.cluster().ok_or(NO_REPOSITORY)?;
-    let root = root_of(snapshot, cluster.spec.backup.as_ref().ok_or(NO_REPOSITORY)?)?;
+/// The cluster has no repository, or its secret is missing or invalid.
+pub fn backup_root(snapshot: &Snapshot) -> Result<Root, CopyFault> {
+    let cluster = snapshot.cluster().ok_or(CopyFault::NoRepository)?;
+    let root = root_of(snapshot, cluster.spec.backup.as_ref().ok_or(CopyFault::NoRepository)?)?;
     Ok(if cluster.is_drill { root } else { root.writing_as(&cluster.repository_owner) })
 }
 
@@ -35,13 +35,11 @@ pub fn disown_repository(cluster: &mut Cluster) {
 }
 
 /// As [`backup_root`], for settings that are not stored yet.
-pub(crate) fn root_of(snapshot: &Snapshot, config: &BackupConfig) -> Result<Root, String> {
+pub(crate) fn root_of(snapshot: &Snapshot, config: &BackupConfig) -> Result<Root, CopyFault> {
     let name = &config.secret;
     let secret = snapshot.secret_by_name(name).filter(|secret| !secret.internal);
-    let secret = secret.ok_or_else(|| {
-        format!("backup secret {name} not found: create it with `swarm secret create {name} FILE`")
-    })?;
-    Root::parse(&config.repository, secret.spec.data.expose()).map_err(|error| error.to_string())
+    let secret = secret.ok_or_else(|| CopyFault::NoSecret { secret: name.clone() })?;
+    Root::parse(&config.repository, secret.spec.data.expose()).map_err(CopyFault::from)
 }
 
 /// The repository of the volume with that name, as a node gets it.
@@ -49,7 +47,7 @@ pub(crate) fn root_of(snapshot: &Snapshot, config: &BackupConfig) -> Result<Root
 /// # Errors
 ///
 /// As [`backup_root`].
-pub fn volume_repository(snapshot: &Snapshot, volume: &str) -> Result<BackupRepository, String> {
+pub fn volume_repository(snapshot: &Snapshot, volume: &str) -> Result<BackupRepository, CopyFault> {
     Ok(BackupRepository::from(&backup_root(snapshot)?.volume(volume)))
 }
 

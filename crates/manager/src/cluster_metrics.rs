@@ -241,6 +241,7 @@ fn volumes(snapshot: &Snapshot) -> Vec<MetricFamily> {
 mod tests {
     use prometheus::TextEncoder;
     use swarm_types::Change;
+    use swarm_types::fault::NodeFault;
 
     use super::*;
     use crate::access::Access;
@@ -256,8 +257,13 @@ mod tests {
         "host \"b\"".clone_into(&mut down.description.hostname);
         let id = down.id;
         world.change(Change::CreateNode(Box::new(down))).await;
-        let message = "silent".to_owned();
-        world.change(Change::NodeDown { node: id, session: None, message }).await;
+        world
+            .change(Change::NodeDown {
+                node: id,
+                session: None,
+                fault: NodeFault::HeartbeatFailure,
+            })
+            .await;
 
         let mut families = gather(&world.core);
         families.retain(|family| !family.get_metric().is_empty());

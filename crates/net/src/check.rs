@@ -6,6 +6,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::Path;
+use swarm_types::fault::HostFault;
 
 use nix::sched::{CloneFlags, unshare};
 
@@ -41,7 +42,9 @@ pub async fn check_firewall(options: &Options) -> Vec<Lack> {
     let read = on_thread(move || {
         let failed = |source| NetError::kernel("list the chains of the firewall", source);
         let mut socket = Socket::open().map_err(failed)?;
-        let mut found = firewall::closed(&mut socket, &bridge).map_err(failed)?;
+        let closed = firewall::closed(&mut socket, &bridge).map_err(failed)?;
+        let closed = closed.iter().map(HostFault::to_fault);
+        let mut found = Vec::from_iter(closed.map(|it| Lack { what: it.text, fix: it.advice }));
         found.extend(firewall::doubtful(&mut socket, &bridge).map_err(failed)?);
         Ok(found)
     });

@@ -14,6 +14,7 @@ pub(crate) mod user_chain;
 use std::io;
 
 use swarm_types::defaults::{DATA_PATH_PORT, PEER_PORT};
+use swarm_types::fault::{HostFault, Remedy};
 
 use crate::error::Lack;
 use crate::names::INGRESS_LINK;
@@ -30,16 +31,16 @@ pub(crate) fn is_iptables(family: Family, chain: &FoundChain) -> bool {
 
 /// Chains that drop forwarded packets and have no rule for the bridge, with the commands that open
 /// them.
-pub(crate) fn closed(socket: &mut Socket, bridge: &str) -> io::Result<Vec<Lack>> {
-    let mut lacks = Vec::new();
+pub(crate) fn closed(socket: &mut Socket, bridge: &str) -> io::Result<Vec<HostFault>> {
+    let mut faults = Vec::new();
     for (family, chain) in dropping(socket, Hook::Forward)? {
         if !is_iptables(family, &chain) && !nft::names_link(socket, family, &chain.table, bridge)? {
             let chain = name(family, &chain);
-            let what = format!("firewall chain {chain} drops what tasks send and receive");
-            lacks.push(Lack { what, fix: commands(&chain, bridge) });
+            let remedy = Remedy(format!("open it: {}", commands(&chain, bridge)));
+            faults.push(HostFault::FirewallDrops { chain, remedy });
         }
     }
-    Ok(lacks)
+    Ok(faults)
 }
 
 /// Other firewall chains that may block traffic of tasks. Their rules may already let it through.

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use swarm_types::fault::HostFault;
 
 use ipnetwork::Ipv4Network;
 use tracing::{info, warn};
@@ -20,7 +21,7 @@ use crate::attach::{AttachRequest, Attached, Mode, Options};
 use crate::cluster::{ClusterNetwork, FIRST_LOCAL, MeshPort, NetworkAttachment};
 use crate::diff::{self, DesiredHost, DesiredTask, Ending};
 use crate::encryption::Encryption;
-use crate::error::{Lack, NetError};
+use crate::error::NetError;
 use crate::host_port::HostPort;
 use crate::lease::{Ipam, Lease};
 use crate::listening_ports::ListeningPorts;
@@ -226,7 +227,7 @@ impl HostNetwork {
     }
 
     /// Firewall chains of this host that block traffic between tasks and other hosts.
-    pub(crate) fn closed(&self) -> Result<Vec<Lack>, NetError> {
+    pub(crate) fn closed(&self) -> Result<Vec<HostFault>, NetError> {
         let failed = |source| NetError::kernel("list other tables' chains", source);
         self.with(|kernel| firewall::closed(&mut kernel.nft, &self.bridge).map_err(failed))
     }

@@ -6,12 +6,13 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use ipnetwork::Ipv4Network;
+use swarm_types::fault::HostFault;
 use swarm_types::spec::network::underlay_mtu;
 use tokio::time::sleep;
 use tracing::warn;
 
 use crate::cluster::ClusterNetwork;
-use crate::error::{Lack, NetError};
+use crate::error::NetError;
 use crate::firewall::legacy;
 use crate::host::HostNetwork;
 use crate::mesh;
@@ -64,7 +65,7 @@ pub(crate) async fn look(shared: &Arc<Shared>) -> Result<bool, NetError> {
     let seen = on_thread(move || see(&host.host)).await?;
     let mut last = shared.seen.lock().unwrap_or_else(PoisonError::into_inner);
     let new = seen.warnings.iter().filter(|one| !last.warnings.contains(one));
-    new.for_each(|warning| warn!("{warning}"));
+    new.for_each(|warning| warn!("{}", warning.with_advice()));
     *last = seen;
     // 0 means that there is no overlay yet. The MTU is read again before the first one is created.
     Ok(before != 0 && mtu() != before)
@@ -75,11 +76,10 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
     let bridge = host.bridge();
     let subnet = host.subnet();
     let mut warnings = Vec::new();
-    warnings.extend(host.clash()?.map(|route| {
-        format!(
-            "the route {route} of this host leads into the subnet of {bridge}, {subnet}: tasks do \
-             not reach those hosts; start the daemon with another --gateway-subnet"
-        )
+    warnings.extend(host.clash()?.map(|route| HostFault::GatewayOverlap {
+        route: route.to_string(),
+        bridge: bridge.to_owned(),
+        subnet: subnet.to_string(),
     }));
     let uplinks = host.read_uplinks()?;
     warnings.extend(uplinks.iter().filter_map(|uplink| mesh::address_clash(uplink.address)));
@@ -87,14 +87,10 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
     warnings.extend(legacy::warnings(bridge));
     let closed = host.closed()?;
     facts.drops_forwarded = !closed.is_empty();
-    warnings.extend(closed.into_iter().map(|Lack { what, fix }| format!("{what}; open it: {fix}")));
-    warnings.extend(host.shadowed().into_iter().map(|port| {
-        let protocol = port.protocol.as_str();
-        let port = port.published;
-        format!(
-            "port {port}/{protocol} is published by a service: connections no longer reach the \
-             process or container of this host that uses it; move one of them to another port"
-        )
+    warnings.extend(closed);
+    warnings.extend(host.shadowed().into_iter().map(|port| HostFault::PortShadowed {
+        port: port.published,
+        protocol: port.protocol.as_str().to_owned(),
     }));
     let mut networks = host.networks.all();
     networks.retain(|network| network.macvlan.is_none());
@@ -106,40 +102,29 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
 }
 
 /// Warns about networks that overlap a subnet of the host.
-fn overlapped(used: Ipv4Network, networks: &[Arc<ClusterNetwork>]) -> Option<String> {
-    let names = names(networks.iter().filter(|network| network.subnet.overlaps(used)))?;
-    Some(format!(
-        "this host uses {used}, which overlaps {names}: tasks there do not reach other hosts with \
-         those addresses; create the network again with another --subnet"
-    ))
+fn overlapped(used: Ipv4Network, networks: &[Arc<ClusterNetwork>]) -> Option<HostFault> {
+    let (names, more) = names(networks.iter().filter(|network| network.subnet.overlaps(used)))?;
+    Some(HostFault::NetworkOverlap { subnet: used.to_string(), networks: names, more })
 }
 
 /// Warns about networks whose packets are too large for the underlay.
-fn too_large(mtu: u32, networks: &[Arc<ClusterNetwork>]) -> Option<String> {
+fn too_large(mtu: u32, networks: &[Arc<ClusterNetwork>]) -> Option<HostFault> {
     let needs = |network: &Arc<ClusterNetwork>| underlay_mtu(network.mtu, network.encrypted);
     let is_larger = |network: &&Arc<ClusterNetwork>| needs(network) > mtu;
-    let names = names(networks.iter().filter(is_larger))?;
-    let wanted = networks.iter().map(needs).max()?;
-    Some(format!(
-        "the MTU between this host and the other nodes is {mtu}, too small for {names}: TCP uses \
-         smaller segments, large UDP packets may be lost; set the MTU to {wanted}, or create the \
-         network again"
-    ))
+    let (names, more) = names(networks.iter().filter(is_larger))?;
+    let needed = networks.iter().map(needs).max()?;
+    Some(HostFault::MtuTooSmall { mtu, needed, networks: names, more })
 }
 
-/// `the network a` or `the networks a, b, c and 4 more`; `None` without networks.
-fn names<'a>(networks: impl Iterator<Item = &'a Arc<ClusterNetwork>>) -> Option<String> {
-    let mut names: Vec<&str> = networks.map(|network| network.name.as_str()).collect();
+/// The first names, and how many more there are; `None` without networks.
+fn names<'a>(
+    networks: impl Iterator<Item = &'a Arc<ClusterNetwork>>,
+) -> Option<(Vec<String>, u64)> {
+    let mut names: Vec<String> = networks.map(|network| network.name.clone()).collect();
     names.sort_unstable();
-    let more = names.len().saturating_sub(NAMED);
+    let more = names.len().saturating_sub(NAMED) as u64;
     names.truncate(NAMED);
-    let listed = names.join(", ");
-    match (names.len(), more) {
-        (0, _) => None,
-        (1, 0) => Some(format!("the network {listed}")),
-        (_, 0) => Some(format!("the networks {listed}")),
-        (_, more) => Some(format!("the networks {listed} and {more} more")),
-    }
+    (!names.is_empty()).then_some((names, more))
 }
 
 #[cfg(test)]
@@ -154,13 +139,15 @@ mod tests {
             .zip(1..)
             .map(|(name, number)| Arc::new(network(name, number)))
             .collect();
-        let message = |mtu, count| too_large(mtu, &networks[..count]);
+        let message = |mtu, count| too_large(mtu, &networks[..count]).map(|it| it.to_string());
 
         assert_eq!(message(1500, 5), None);
         assert!(message(1400, 1).unwrap().contains("1400, too small for the network a: "));
         assert!(message(1400, 5).unwrap().contains("the networks a, b, c and 2 more: "));
         let used = networks[1].subnet;
-        assert!(overlapped(used, &networks).unwrap().contains("overlaps the network b: "));
+        assert!(
+            overlapped(used, &networks).unwrap().to_string().contains("overlaps the network b: ")
+        );
         assert_eq!(overlapped("192.0.2.0/24".parse().unwrap(), &networks), None);
     }
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use ipnetwork::Ipv4Network;
+use swarm_types::fault::HostFault;
 use swarm_types::object::cluster::DataPathKey;
 use swarm_types::object::host_facts::HostFacts;
 use tokio::time::sleep;
@@ -164,7 +165,7 @@ impl Net {
     /// Problems that other programs of this host cause for tasks and published ports, one sentence
     /// each. Updated every 5 s.
     #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<HostFault> {
         self.seen().warnings
     }
 

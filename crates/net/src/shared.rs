@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use swarm_types::fault::HostFault;
 use swarm_types::object::host_facts::HostFacts;
 use tokio::sync::{Notify, OwnedRwLockReadGuard, OwnedSemaphorePermit, RwLock, Semaphore};
 
@@ -36,7 +37,7 @@ pub(crate) struct Shared {
 pub(crate) struct Seen {
     pub(crate) facts: HostFacts,
     /// One sentence each.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Vec<HostFault>,
 }
 
 /// A guard that permits work on one task.

@@ -543,7 +543,7 @@ fn fitness(node: &Node) -> (NodeState, &str, [bool; 2], NodeRole, &NodeSpec, &No
         addr,
         hostname_taken,
         host_stops,
-        message: _,
+        fault: _,
         stopped_at: _,
         down_at: _,
         returned_at: _,

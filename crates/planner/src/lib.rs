@@ -129,9 +129,9 @@ pub use versions::{Rotation, Version, rotation};
 pub use volumes::members::{check_per_node, check_reset, lost_with};
 pub use volumes::operations::auto_failover::delay_failovers;
 pub use volumes::{
-    JobReport, NO_REPOSITORY, OperationRequest, VolumeDecision, VolumeReview, VolumeState,
-    VolumeStatus, adopted_copies, cancel_operation, check_orphaned_writer, check_volume_writers,
-    forget_volume, image_volumes, missing_repository, moved_copies, recovery_advice,
-    release_volume, report_job, repository_refusal, review_volumes, scope_change, start_operation,
-    tied_services, update_labels, volume_jobs, volume_statuses,
+    JobReport, OperationRequest, VolumeDecision, VolumeReview, VolumeState, VolumeStatus,
+    adopted_copies, cancel_operation, check_orphaned_writer, check_volume_writers, forget_volume,
+    image_volumes, missing_repository, moved_copies, recovery_advice, release_volume, report_job,
+    repository_refusal, review_volumes, scope_change, start_operation, tied_services,
+    update_labels, volume_jobs, volume_statuses,
 };

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::route::{Route, RouteStatus, UnknownPort};
-use swarm_types::{ClusterTime, Service, TaskState, Timestamp, proxy};
+use swarm_types::fault::RouteFault;
+use swarm_types::route::{Route, RouteNeed, RouteStatus, UnknownPort};
+use swarm_types::{ClusterTime, Service, TaskState, Timestamp};
 
 use crate::RequestHistory;
 
@@ -15,16 +16,16 @@ const MAX_RETRY_WAIT: Duration = Duration::from_secs(120);
 /// Something that keeps the proxy from serving a route.
 #[derive(Clone)]
 struct Blocker {
-    waits_for: &'static str,
-    error: String,
+    need: RouteNeed,
+    fault: Option<RouteFault>,
     is_stuck: bool,
 }
 
 /// The part of the status that all routes of a service share. Computing it reads every task and user.
 struct ServiceStatus {
-    port: Result<u16, UnknownPort>,
+    port: Result<u16, RouteFault>,
     runs: bool,
-    rejection: Option<String>,
+    rejection: Option<RouteFault>,
     login: Option<Blocker>,
 }
 
@@ -42,33 +43,33 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
         });
         let certificate = view.certificate_by_name(route.host.as_str());
         let issued = certificate.and_then(|it| it.issued.as_ref());
-        let last_error = certificate.and_then(|it| it.error()).unwrap_or_default().to_owned();
+        let last_fault =
+            certificate.and_then(|it| it.fault()).cloned().map(RouteFault::Certificate);
         let attempts = certificate.and_then(|it| it.attempts.as_ref());
         let is_retried_late =
             attempts.is_some_and(|it| it.retry_at.is_none_or(|at| at > now.after(MAX_RETRY_WAIT)));
         let uncertified = certificate.and_then(|it| it.valid(now)).is_none().then(|| Blocker {
-            waits_for: "the certificate",
-            error: last_error.clone(),
-            is_stuck: is_retried_late && !last_error.is_empty(),
+            need: RouteNeed::Certificate,
+            fault: last_fault.clone(),
+            is_stuck: is_retried_late && last_fault.is_some(),
         });
         let port = shared.port.clone();
-        let no_port = port.as_ref().err().map(|error| Blocker {
-            waits_for: "a port",
-            error: error.to_string(),
+        let no_port = port.as_ref().err().map(|fault| Blocker {
+            need: RouteNeed::Port,
+            fault: Some(fault.clone()),
             is_stuck: true,
         });
         let idle = (!shared.runs).then(|| Blocker {
-            waits_for: RouteStatus::NO_TASK,
-            error: last_error.clone(),
+            need: RouteNeed::Task,
+            fault: last_fault.clone(),
             is_stuck: false,
         });
         let rejected = idle.clone().zip(shared.rejection.clone());
-        let rejected = rejected.map(|(idle, error)| Blocker { error, ..idle });
+        let rejected = rejected.map(|(idle, fault)| Blocker { fault: Some(fault), ..idle });
         let login = shared.login.clone().filter(|_| route.redirect_to.is_none());
         let blocker =
             no_port.or(login).or(rejected).or_else(|| proxy.clone()).or(uncertified).or(idle);
-        let Blocker { waits_for, error, is_stuck } =
-            blocker.unwrap_or(Blocker { waits_for: "", error: last_error, is_stuck: false });
+
         RouteStatus {
             address: route.address(),
             service: service.id,
@@ -77,9 +78,9 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
             port: port.unwrap_or_default(),
             issuer: issued.map(|it| it.source),
             expires_at: issued.map(|it| it.not_after),
-            waits_for: waits_for.to_owned(),
-            error,
-            is_stuck,
+            waits_for: blocker.as_ref().map(|it| it.need),
+            is_stuck: blocker.as_ref().is_some_and(|it| it.is_stuck),
+            faults: Vec::from_iter(blocker.map_or(last_fault, |it| it.fault)),
             requests: Default::default(),
             is_failing: false,
         }
@@ -89,43 +90,49 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
 
 /// `None` unless a login keeps all clients from the service.
 fn login_blocker(view: &Snapshot, service: &Service) -> Option<Blocker> {
-    let (error, is_stuck) = match view.route_auth(&service.spec) {
-        Err(closed) => (closed.to_string(), true),
+    let (fault, is_stuck) = match view.route_auth(&service.spec) {
+        Err(closed) => (closed, true),
         Ok(auth) => {
             let idle =
                 view.service(&auth.service?).filter(|it| !runs(view, it) && runs(view, service))?;
-            (format!("auth service {} has no healthy task", idle.spec.annotations.name), false)
+            (RouteFault::AuthDown { service: idle.spec.annotations.name.clone() }, false)
         }
     };
-    Some(Blocker { waits_for: "its login", error, is_stuck })
+    Some(Blocker { need: RouteNeed::Login, fault: Some(fault), is_stuck })
 }
 
 /// Adds the route's request counts to its status.
 pub fn add_requests(route: &mut RouteStatus, history: &RequestHistory, now: ClusterTime) {
     let key = (route.service, route.address.clone());
     route.requests = history.last_minute(&key, now);
-    if let Some(tally) = history.failing(&key, now).filter(|_| route.waits_for.is_empty()) {
-        let separator = if route.error.is_empty() { "" } else { "; " };
-        route.error = format!("{tally} got a 5xx or no answer{separator}{}", route.error);
+    if let Some(tally) = history.failing(&key, now).filter(|_| route.waits_for.is_none()) {
+        route
+            .faults
+            .insert(0, RouteFault::RequestsFail { errors: tally.errors, requests: tally.requests });
         route.is_failing = true;
     }
 }
 
 /// The port of the service's tasks; 0 while no task has reported one. Fails if any task has none.
-pub(crate) fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<u16, UnknownPort> {
+pub(crate) fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<u16, RouteFault> {
     if let Some(port) = route.port {
         return Ok(port);
     }
-    let tasks = view.tasks_of_service(&service.id).filter(|task| task.wanted());
-    let ports = tasks.map(|task| route.port_of(task));
-    ports.filter(|port| *port != Err(UnknownPort::NotReported)).try_fold(0, |_, port| port)
+    let mut tasks = view.tasks_of_service(&service.id).filter(|task| task.wanted());
+    tasks.try_fold(0, |known, task| match route.port_of(task) {
+        Ok(port) => Ok(port),
+        Err(UnknownPort::NotReported) => Ok(known),
+        Err(UnknownPort::NoneExposed) => Err(RouteFault::UnknownPort { exposed: Vec::new() }),
+        Err(UnknownPort::Several(exposed)) => Err(RouteFault::UnknownPort { exposed }),
+    })
 }
 
 /// Why a node rejected the last task that has ended, such as an image without a single port.
-fn rejection(view: &Snapshot, service: &Service) -> Option<String> {
+fn rejection(view: &Snapshot, service: &Service) -> Option<RouteFault> {
     let statuses = view.tasks_of_service(&service.id).map(|task| &task.status);
     let last = statuses.filter(|status| status.state.is_terminal()).last()?;
-    (last.state == TaskState::Rejected).then(|| last.error())
+    let fault = last.fault.as_ref().filter(|_| last.state == TaskState::Rejected)?;
+    Some(RouteFault::TaskRejected { cause: Box::new(fault.to_fault()) })
 }
 
 /// Whether the service has a healthy task.
@@ -140,15 +147,9 @@ fn proxy_blocker(view: &Snapshot) -> Option<Blocker> {
         return None;
     }
     let tasks = Vec::from_iter(service.into_iter().flat_map(|it| view.tasks_of_service(&it.id)));
-    let cause = match tasks.iter().rfind(|task| task.status.fault.is_some()) {
-        Some(task) => Some(task.status.error()),
-        None if service.is_some() && tasks.is_empty() => {
-            Some("it has no task yet, or no node meets --proxy-constraint".to_owned())
-        }
-        None => None,
+    let fault = match tasks.iter().rev().find_map(|task| task.status.fault.as_ref()) {
+        Some(fault) => Some(RouteFault::ProxyFails { cause: Box::new(fault.to_fault()) }),
+        None => (service.is_some() && tasks.is_empty()).then_some(RouteFault::ProxyWithoutTask),
     };
-    let error = cause.map(|cause| {
-        format!("the proxy does not run: {cause}; see `swarm service ps {}`", proxy::NAME)
-    });
-    Some(Blocker { waits_for: "the proxy", error: error.unwrap_or_default(), is_stuck: false })
+    Some(Blocker { need: RouteNeed::Proxy, fault, is_stuck: false })
 }

@@ -134,6 +134,25 @@ pub(crate) mod maybe_fault {
     }
 }
 
+/// A list of typed faults.
+pub(crate) mod faults {
+    use swarm_types::fault::Fault;
+
+    use super::Decoded;
+    use crate::v1;
+
+    pub(crate) fn enc<T>(it: &[T]) -> Vec<v1::Fault>
+    where
+        for<'a> &'a T: Into<Fault>,
+    {
+        it.iter().map(crate::field::put_fault).collect()
+    }
+
+    pub(crate) fn dec<T: From<Fault>>(it: Vec<v1::Fault>, _: &str) -> Decoded<Vec<T>> {
+        Ok(it.into_iter().map(crate::field::fault).collect())
+    }
+}
+
 /// The same on both sides.
 pub(crate) mod same {
     use super::Decoded;

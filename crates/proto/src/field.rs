@@ -6,10 +6,11 @@ use std::str::FromStr;
 
 use prost::Message;
 use swarm_types::ID_LEN;
+use swarm_types::fault::Fault;
 
-use crate::DecodeError;
 pub use crate::codec::Word;
 use crate::codec::{self, need};
+use crate::{DecodeError, v1};
 
 /// An id as requests carry it.
 #[must_use]
@@ -66,4 +67,16 @@ pub fn put_word<T: Word>(word: T) -> i32 {
 /// [`crate::Why::UnknownNumber`] for 0 and for a number this version does not know.
 pub fn word<T: Word>(number: i32, name: &str) -> Result<T, DecodeError> {
     codec::word::dec(number, name)
+}
+
+/// A fault of any subject, as requests and answers carry it.
+#[must_use]
+pub fn put_fault(fault: impl Into<Fault>) -> v1::Fault {
+    v1::Fault::from(&fault.into())
+}
+
+/// Reads a fault. One with an unknown code keeps its message.
+#[must_use]
+pub fn fault<T: From<Fault>>(fault: v1::Fault) -> T {
+    Fault::from(fault).into()
 }

@@ -114,6 +114,7 @@ fn older(level: u32) -> Option<&'static Schema> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::fault::NodeFault;
     use swarm_types::object::node::NodeDescription;
     use swarm_types::{IdSource, NodeId, OpenSession, StopNotice};
 
@@ -171,7 +172,7 @@ mod tests {
         let node = NodeId::MIN;
         let session = IdSource::seeded(3).draw();
         let stop = group(Change::StopNode { node, session, notice: StopNotice::Daemon });
-        let down = Change::NodeDown { node, session: None, message: "silent".to_owned() };
+        let down = Change::NodeDown { node, session: None, fault: NodeFault::HeartbeatFailure };
         let down = group(down);
 
         let from = Change::Origin(Box::default());

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use swarm_disk::{Ballast, Space};
-use swarm_types::object::host_facts::FULL_DISK;
+use swarm_types::fault::HostFault;
 
 use crate::error::DiskFull;
 use crate::free_space::FreeSpace;
@@ -56,19 +56,16 @@ impl Runtime {
         [Some(state), layers].into_iter().flatten().collect()
     }
 
-    /// A warning for each disk of this node that has less than the reserve left. The texts change
+    /// A warning for each disk of this node that has less than the reserve left. They change
     /// only when a disk fills up or has room again.
     #[must_use]
-    pub fn disk_warnings(&self) -> Vec<String> {
+    pub fn disk_warnings(&self) -> Vec<HostFault> {
         let reserve = self.options.disk_reserve;
         let full = |dir: &Path| FreeSpace::of(dir, reserve).check("").err();
         let full = self.disk_dirs().into_iter().filter_map(full);
-        full.map(|DiskFull { limit, dir, .. }| {
-            format!(
-                "{FULL_DISK}: less than {limit} are free in {}; remove images (`swarm image \
-                 prune --all`), volumes or services, or use a larger disk",
-                dir.display()
-            )
+        full.map(|DiskFull { limit, dir, .. }| HostFault::DiskFull {
+            dir: dir.display().to_string(),
+            reserve: limit,
         })
         .collect()
     }

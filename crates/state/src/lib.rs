@@ -90,6 +90,6 @@ pub use history::{HISTORY_AGE, HISTORY_MEMORY, HISTORY_MIN_ENTRIES};
 pub use references::{Referrer, Removal};
 pub use request::{REQUEST_LIMIT, REQUEST_MEMORY, REQUEST_MIN_ENTRIES};
 pub use restore::RestoreError;
-pub use route_auth::{RouteAuth, RouteClosed};
+pub use route_auth::RouteAuth;
 pub use snapshot::Snapshot;
 pub use state::{Accepted, Applied, CHECK_EVERY, Halt, State};

@@ -78,7 +78,7 @@ pub async fn import(folder: &Path, mut input: impl AsyncRead + Send + Unpin) -> 
     let mut magic = Vec::new();
     within(STALL_TIMEOUT, READ_INPUT, (&mut input).take(4).read_to_end(&mut magic)).await?;
     let compression = match magic[..] {
-        [] => return Err(Error::invalid("archive", "the input is empty; send a tar archive")),
+        [] => return Err(Error::invalid("archive", "the input is empty", "send a tar archive")),
         [0x1f, 0x8b, ..] => Some(sandbox::find("gzip").map(|_| "--gzip")?),
         [0x28, 0xb5, 0x2f, 0xfd] => Some(sandbox::find("zstd").map(|_| "--zstd")?),
         _ => None,
@@ -113,7 +113,7 @@ pub(crate) async fn require_empty(folder: &Path) -> Result<(), Error> {
     let first = async { tokio::fs::read_dir(folder).await?.next_entry().await };
     match within(STALL_TIMEOUT, "open the target folder", first).await? {
         None => Ok(()),
-        Some(_) => Err(Error::invalid("target", "the folder is not empty; use a new volume")),
+        Some(_) => Err(Error::invalid("target", "the folder is not empty", "use a new volume")),
     }
 }
 
@@ -142,7 +142,7 @@ async fn feed(
 /// line says whether it found the end marker, also in a compressed archive.
 fn check_end(last_line: &str) -> Result<(), Error> {
     if last_line.starts_with("block 0:") {
-        return Err(Error::invalid("archive", "the input has no files; send a tar archive"));
+        return Err(Error::invalid("archive", "the input has no files", "send a tar archive"));
     }
     if !last_line.ends_with("** Block of NULs **") {
         return Err(missing_end());
@@ -187,7 +187,7 @@ fn is_lost_attribute(line: &str) -> bool {
 }
 
 fn missing_end() -> Error {
-    Error::invalid("archive", "the end is missing; send the whole archive")
+    Error::invalid("archive", "the end is missing", "send the whole archive")
 }
 
 async fn within<T>(

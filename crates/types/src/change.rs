@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::fault::TaskFault;
+use crate::fault::{NodeFault, TaskFault};
 use crate::object::alert::{Alert, Delivery, SentProblem};
 use crate::object::certificate::Certificate;
 use crate::object::cluster::{Cluster, ClusterBackupStatus};
@@ -196,8 +196,8 @@ pub enum Change {
         node: NodeId,
         /// The session that went silent; `None` for a node that never opened one.
         session: Option<SessionId>,
-        /// Why, for people.
-        message: String,
+        /// Why.
+        fault: NodeFault,
     },
     /// A node announces its stop. A newer session takes precedence.
     StopNode {

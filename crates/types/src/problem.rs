@@ -1,6 +1,7 @@
 //! Something that is wrong in the cluster. `swarm_planner::problems` lists all problems; `swarm doctor`,
 //! the page, metrics and alerts only show that list.
 
+use crate::fault::Fault;
 use crate::{NodeId, Timestamp};
 
 /// Something that does not work, or may not work later.
@@ -26,6 +27,20 @@ pub struct Problem {
     pub advice: String,
     /// Key of the problem that causes this one, such as a node that is down. That problem has no cause.
     pub cause: Option<String>,
+    /// The reported fault that `text` quotes, with its causes; `None` if `kind` says it all.
+    pub fault: Option<Fault>,
+}
+
+impl Problem {
+    /// Attaches the fault behind this problem. Its advice, if it has any, replaces the problem's.
+    #[must_use]
+    pub fn with_fault(mut self, fault: impl Into<Fault>) -> Self {
+        let fault = fault.into();
+        if !fault.best_advice().is_empty() {
+            fault.best_advice().clone_into(&mut self.advice);
+        }
+        Self { fault: Some(fault), ..self }
+    }
 }
 
 /// How urgent a problem is. The most urgent comes first.

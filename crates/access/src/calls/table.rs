@@ -87,7 +87,7 @@ pub static CALLS: &[Call] = &[
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListProblemsResponse| answers::problems(cx, it))),
     Call::new("Control/ListRoutes", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListRoutesResponse| {
-            list(cx, &mut it.routes, |cx, route| cx.authorize(Read(&route.stack)))
+            list(cx, &mut it.routes, answers::route)
         })),
     // Secrets, configs and networks.
     Call::new("Control/CreateSecret", Deployer)

@@ -2,8 +2,10 @@
 
 use prost::Message;
 use swarm_access::{Context, call};
+use swarm_proto::field;
 use swarm_proto::v1::{self, ProblemKind};
 use swarm_types::Role;
+use swarm_types::fault::{JobFault, OperationFault, Output, ProtectionFault};
 use swarm_types::object::task::UNHEALTHY;
 
 use crate::world::{PASSWORD, user};
@@ -41,5 +43,55 @@ fn problems_lack_other_stacks_and_for_viewers_the_output_of_health_checks() {
         );
         let text = format!("{left:?}");
         assert!(!text.contains("blog") && text.matches(PASSWORD).count() == outputs, "{text}");
+    }
+}
+
+/// What a caller of the stack `shop` gets of an answer.
+fn answer<T: Message + Default>(name: &str, role: Role, whole: &T) -> T {
+    let caller = user(role, &["shop"]);
+    let context = Context { caller: &caller, state: None, local_task: &|_| None };
+    let filter = call(&format!("/swarm.v1.Control/{name}")).answer.expect("it is filtered");
+    let passed = filter(&context, &whole.encode_to_vec()).expect("it is allowed");
+    T::decode(passed.expect("it is passed on").as_slice()).expect("it is valid")
+}
+
+#[test]
+fn viewers_get_the_code_of_a_failed_backup_hook_but_not_its_output() {
+    let output = Output(format!("login {PASSWORD} refused"));
+    let hook =
+        OperationFault::from(JobFault::HookFailed { volume: "pg".into(), exit_code: 1, output });
+    let failed = ProtectionFault::Failed {
+        volume: "pg".into(),
+        operation: "backup".into(),
+        age: std::time::Duration::ZERO,
+        cause: Box::new(hook.clone()),
+    };
+    let problem = |text: String| v1::Problem {
+        kind: ProblemKind::Backup.into(),
+        stack: "shop".into(),
+        text,
+        fault: Some(field::put_fault(&failed)),
+        ..v1::Problem::default()
+    };
+    let problems = vec![problem(format!("{failed}; overdue")), problem(format!("cut {PASSWORD}"))];
+    let problems = v1::ListProblemsResponse { problems };
+    let outcome =
+        v1::OperationOutcome { fault: Some(field::put_fault(&hook)), ..Default::default() };
+    let activity = v1::VolumeActivity { outcomes: vec![outcome], ..Default::default() };
+    let volume =
+        v1::Volume { stack: "shop".into(), activity: Some(activity), ..Default::default() };
+    let faults = vec![field::put_fault(&failed)];
+    let listed = v1::ListedVolume { volume: Some(volume), faults, ..Default::default() };
+    let volumes = v1::ListVolumesResponse { volumes: vec![listed], ..Default::default() };
+
+    for (role, sees_output) in [(Role::Viewer, false), (Role::Deployer, true)] {
+        let problems = answer("ListProblems", role, &problems);
+        let volumes = answer("ListVolumes", role, &volumes);
+
+        for text in [format!("{problems:?}"), format!("{volumes:?}")] {
+            assert!(text.contains("backup_hook_failed"), "{text}");
+            assert_eq!(text.contains(PASSWORD), sees_output, "{text}");
+        }
+        assert!(problems.problems[0].text.ends_with("; overdue"));
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_runtime::{NewVolume, Runtime};
 use swarm_transfer::archive;
+use swarm_types::fault::JobFault;
 use swarm_types::object::volume::CopyMark;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::volume_names::copy_name;
@@ -31,11 +32,9 @@ pub fn export_volume<'a>(
 ) -> BoxFuture<'a, Result<(), CopyFailure>> {
     Box::pin(async move {
         let volume = runtime.volume(name).await?;
-        let volume = volume.ok_or_else(|| CopyFailure(format!("no such volume: {name}")))?;
+        let volume = volume.ok_or_else(|| JobFault::NoVolume { volume: name.to_owned() })?;
         if !volume.options.is_empty() {
-            return Err(CopyFailure(format!(
-                "volume {name} is a folder of the host, a share or tmpfs: copy its files at their source"
-            )));
+            return Err(JobFault::NotOwnFiles { volume: name.to_owned() }.into());
         }
         let mounters = Mounters::of(runtime, vec![volume.name.clone()]).await?;
         if mounters.running().next().is_none() {
@@ -47,8 +46,7 @@ pub fn export_volume<'a>(
         let staging = runtime.staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
         let volumes = [(volume.name, volume.mountpoint)];
         let snapshot = LocalSnapshot::take(runtime, &volumes, &staging, max_pause).await?;
-        let folder =
-            snapshot.folders.first().ok_or_else(|| CopyFailure("no snapshot".to_owned()))?;
+        let folder = snapshot.folders.first().ok_or_else(|| CopyFailure::bug("no snapshot"))?;
         Ok(archive::export(folder, output).await?)
     })
 }

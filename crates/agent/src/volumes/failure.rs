@@ -1,47 +1,60 @@
 //! Why work on a volume has failed.
 
+use swarm_types::fault::{CopyFault, JobFault, OperationFault, Output};
 use swarm_types::text::with_causes;
-use swarm_types::volume_policy::{BACKUP_PATH_LABEL, MAX_PAUSE_LABEL};
 
 use crate::executor::ExecError;
 
-/// The cause of a failed copy and the remedies, for the user. The current copy is unchanged.
+/// The fault of a failed copy, which the errors of this node's libraries convert to. The current copy is
+/// unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct CopyFailure(pub(super) String);
+#[error("{}", .0.with_advice())]
+pub struct CopyFailure(pub(super) OperationFault);
 
 impl CopyFailure {
     /// A failure of a consistent copy while the writers run.
     pub(super) fn of_snapshot(error: swarm_transfer::Error) -> Self {
-        use swarm_transfer::Error::{NoInodes, NoSpace, PauseExceeded};
-        let remedy = match error {
-            PauseExceeded { .. } => {
-                format!("allow a longer pause with the label {MAX_PAUSE_LABEL}")
+        match CopyFault::from(error) {
+            cause @ (CopyFault::NoSpace { .. } | CopyFault::NoInodes { .. }) => {
+                JobFault::NoRoomForSnapshot { cause: Box::new(cause) }.into()
             }
-            NoSpace { .. } | NoInodes { .. } => "free space for a second local copy".to_owned(),
-            error => return error.into(),
-        };
-        Self(format!(
-            "{error}; {remedy}, keep the volumes on xfs or btrfs, or back up a dump with the label \
-             {BACKUP_PATH_LABEL}"
-        ))
+            other => other.into(),
+        }
+    }
+
+    /// A state that no input should lead to.
+    pub(super) fn bug(what: &str) -> Self {
+        JobFault::Bug { output: Output(what.to_owned()) }.into()
+    }
+}
+
+impl From<JobFault> for CopyFailure {
+    fn from(fault: JobFault) -> Self {
+        Self(fault.into())
+    }
+}
+
+impl From<CopyFault> for CopyFailure {
+    fn from(fault: CopyFault) -> Self {
+        Self(fault.into())
     }
 }
 
 impl From<swarm_transfer::Error> for CopyFailure {
     fn from(error: swarm_transfer::Error) -> Self {
-        Self(error.to_string())
+        CopyFault::from(error).into()
     }
 }
 
+/// A job uses the executor only to fetch images.
 impl From<ExecError> for CopyFailure {
     fn from(error: ExecError) -> Self {
-        Self(error.in_full())
+        JobFault::ImageUnavailable { cause: Box::new(error.fault()) }.into()
     }
 }
 
 impl From<swarm_runtime::Error> for CopyFailure {
     fn from(error: swarm_runtime::Error) -> Self {
-        Self(with_causes(&error))
+        JobFault::Runtime { output: Output(with_causes(&error)) }.into()
     }
 }

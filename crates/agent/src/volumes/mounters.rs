@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use swarm_runtime::{Error, Runtime, StagingDir, Status};
 use swarm_transfer::{FreezeGate, Progress, Turn, Writers};
+use swarm_types::fault::JobFault;
 
 use super::CopyFailure;
 
 /// Maximum number of attempts at a copy while containers keep starting on its volumes.
 const MAX_ATTEMPTS: u32 = 3;
-const STARTED: &str = "a container started on the volume during the copy: try again";
 
 /// The containers that mount some volumes, at one moment.
 pub(super) struct Mounters {
@@ -54,7 +54,7 @@ impl Mounters {
 
     /// Fails if a container has started since this value was read, because it may have written.
     pub(super) async fn check_no_start(&self) -> Result<(), CopyFailure> {
-        if self.has_new_start().await? { Err(CopyFailure(STARTED.to_owned())) } else { Ok(()) }
+        if self.has_new_start().await? { Err(JobFault::WriterStarted.into()) } else { Ok(()) }
     }
 
     /// True if a copy must be made again, because a container has started that was not frozen. Fails
@@ -63,7 +63,7 @@ impl Mounters {
         *attempts += 1;
         let has_new_start = self.has_new_start().await?;
         if has_new_start && *attempts >= MAX_ATTEMPTS {
-            return Err(CopyFailure(STARTED.to_owned()));
+            return Err(JobFault::WriterStarted.into());
         }
         Ok(has_new_start)
     }

@@ -8,6 +8,7 @@ use swarm_crypto::backup::generate_passphrase;
 use swarm_proto::v1;
 use swarm_state::Snapshot;
 use swarm_transfer::restic::Root;
+use swarm_types::fault::CopyFault;
 use swarm_types::object::cluster::RepositoryState;
 use swarm_types::spec::cluster::BackupConfig;
 use swarm_types::spec::secret::SecretSpec;
@@ -87,7 +88,7 @@ impl Control {
             // The claim would hide a deletion of the repository that the leader has not seen yet.
             self.refresh_repository().await?;
         }
-        let root = backup_root(&self.core.raft.snapshot()).map_err(Status::failed_precondition)?;
+        let root = backup_root(&self.core.raft.snapshot()).map_err(|it| refused(&it))?;
         root.claim().await.map_err(|error| Status::failed_precondition(error.to_string()))?;
         match self.refresh_repository().await? {
             RepositoryState::Owned => Ok(v1::TakeOverRepositoryResponse {}),
@@ -101,14 +102,19 @@ impl Control {
     async fn examined_cluster(&self) -> Result<Cluster, Status> {
         loop {
             let found = cluster(&self.view(false).await?.snapshot)?.clone();
-            let refusal = match found.repository.state {
-                _ if found.is_drill => "a drill never takes the backup repository over",
-                _ if found.spec.backup.is_none() => swarm_planner::NO_REPOSITORY,
-                RepositoryState::Unclaimed => found.repository.error.as_str(),
-                _ => return Ok(found),
-            };
-            if !refusal.is_empty() {
-                return Err(Status::failed_precondition(refusal));
+            if found.is_drill {
+                return Err(Status::failed_precondition(
+                    "a drill never takes the backup repository over",
+                ));
+            }
+            if found.spec.backup.is_none() {
+                return Err(refused(&CopyFault::NoRepository));
+            }
+            if found.repository.state != RepositoryState::Unclaimed {
+                return Ok(found);
+            }
+            if let Some(fault) = &found.repository.fault {
+                return Err(refused(fault));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -130,14 +136,14 @@ pub(super) async fn check_settings(
 ) -> Result<(), Status> {
     let old = cluster(snapshot)?;
     let Some(new) = new.filter(|_| new != old.spec.backup.as_ref()) else { return Ok(()) };
-    probe(&root_of(snapshot, new).map_err(invalid)?).await.map_err(invalid)
+    probe(&root_of(snapshot, new).map_err(|it| invalid(it.with_advice()))?).await.map_err(invalid)
 }
 
 /// Generates the key and the owner's id at the first setup. `next` has the new spec.
 pub(super) fn apply_settings(next: &mut Cluster, old: Option<&BackupConfig>) {
     if next.spec.backup.as_ref() != old {
         next.backup_key.get_or_insert_with(generate_passphrase);
-        next.repository.error.clear();
+        next.repository.fault = None;
     }
     if next.spec.backup.as_ref().map(|it| &it.repository) != old.map(|it| &it.repository) {
         if next.repository_owner.is_empty() {
@@ -165,5 +171,9 @@ fn response(snapshot: &Snapshot) -> Result<v1::BackupKeyResponse, Status> {
 
 fn stored_key(cluster: &Cluster) -> Result<&Sensitive, Status> {
     let key = cluster.backup_key.as_ref();
-    key.ok_or_else(|| Status::failed_precondition(swarm_planner::NO_REPOSITORY))
+    key.ok_or_else(|| refused(&CopyFault::NoRepository))
+}
+
+fn refused(fault: &CopyFault) -> Status {
+    Status::failed_precondition(fault.with_advice())
 }

@@ -99,6 +99,7 @@ fn left_user(snapshot: &Snapshot, id: NetworkId) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::fault::NodeFault;
     use swarm_types::object::task::NetworkAttachment;
     use swarm_types::spec::Annotations;
     use swarm_types::spec::network::NetworkSpec;
@@ -158,8 +159,14 @@ mod tests {
         assert_eq!(held(&world), None, "the task is about to end");
 
         let session = snapshot.node(&world.node).unwrap().session.as_ref().map(|it| it.id);
-        let message = String::new();
-        world.change(Change::NodeDown { node: world.node, session, message }).await;
+
+        world
+            .change(Change::NodeDown {
+                node: world.node,
+                session,
+                fault: NodeFault::HeartbeatFailure,
+            })
+            .await;
 
         let refused =
             control.remove_network(world.request(), network, Removal::Named).await.unwrap_err();

@@ -169,15 +169,15 @@ fn listed(snapshot: &Snapshot, status: VolumeStatus, clock: ClockReading) -> v1:
         VolumeState::Restoring => State::Restoring,
     };
     v1::ListedVolume {
-        faults,
+        faults: faults.iter().map(field::put_fault).collect(),
         failover_node: failover.map(field::put_id),
         restore_node: restore.map(field::put_id),
-        standby_problem: standby_problem.unwrap_or_default(),
+        standby_problem: standby_problem.as_ref().map(field::put_fault),
         volume: Some(volume.as_ref().into()),
         state: state.into(),
         node: node.map(field::put_id),
         hostname: node.map(|node| hostname(snapshot, &volume, node)).unwrap_or_default(),
-        problem,
+        problem: problem.as_ref().map(field::put_fault),
         services,
         copies: copies.into_iter().map(field::put_id).collect(),
     }
@@ -239,7 +239,7 @@ fn stop_writers(
         ));
     }
     if !force {
-        check_orphaned_writer(snapshot, volume, now)?;
+        check_orphaned_writer(snapshot, volume, now).map_err(|it| it.with_advice())?;
     }
     let mut changes = Vec::new();
     for task in snapshot.tasks_mounting(name).filter(|task| !stays(task)) {

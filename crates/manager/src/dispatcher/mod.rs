@@ -17,7 +17,7 @@ mod pacer;
 mod payloads;
 mod proxy;
 mod report_rate_limit;
-mod reported_text;
+pub(crate) mod reported_text;
 mod session;
 pub(crate) mod session_check;
 mod session_rate_limit;

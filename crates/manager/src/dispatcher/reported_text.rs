@@ -4,7 +4,7 @@
 
 use swarm_types::TaskStatus;
 use swarm_types::cdi::CdiDevice;
-use swarm_types::fault::Fault;
+use swarm_types::fault::{Fault, HostFault};
 use swarm_types::object::node::{NodeDescription, TlsInfo};
 use swarm_types::spec::task::GenericResource;
 
@@ -12,8 +12,10 @@ use swarm_types::spec::task::GenericResource;
 const MAX_TEXT_CHARS: usize = 1024;
 /// Maximum number of characters in a name, and in the key or value of a label.
 const MAX_NAME_CHARS: usize = 256;
-/// Maximum number of labels, plug-ins, resources and warnings of a node, and of ports of a task.
+/// Maximum number of labels, plug-ins and resources of a node, and of ports of a task.
 const MAX_ITEMS: usize = 256;
+/// Maximum number of warnings of a node or of a volume operation.
+const MAX_FAULTS: usize = 64;
 /// Maximum number of names of CDI devices and of their units, together.
 const MAX_DEVICE_NAMES: usize = 1024;
 /// Maximum size of the root certificate in PEM, and of its subject and key, in bytes.
@@ -30,8 +32,16 @@ pub(super) fn clean_name(name: &mut String) {
 }
 
 /// Bounds and cleans a fault with its causes, also one whose code this version doesn't know.
-pub(super) fn clean_fault<T: From<Fault>>(fault: impl Into<Fault>) -> T {
+pub(crate) fn clean_fault<T: From<Fault>>(fault: impl Into<Fault>) -> T {
     fault.into().limited(clean_text).into()
+}
+
+/// Bounds and cleans a list of faults.
+pub(super) fn clean_faults<T: From<Fault>>(faults: &mut Vec<T>)
+where
+    for<'a> &'a T: Into<Fault>,
+{
+    *faults = faults.iter().take(MAX_FAULTS).map(clean_fault).collect();
 }
 
 /// Cleans the texts in the status of a task.
@@ -76,10 +86,7 @@ pub(super) fn clean_description(description: &mut NodeDescription) {
         }
     }
     clean_devices(&mut description.devices);
-    shorten(&mut description.warnings);
-    for warning in &mut description.warnings {
-        clean(warning, MAX_TEXT_CHARS);
-    }
+    clean_faults::<HostFault>(&mut description.warnings);
     clean_certificate(&mut description.tls);
     description.host.limit();
     description.host.nearly_full_disks.iter_mut().for_each(|disk| clean_name(&mut disk.dir));
@@ -199,6 +206,17 @@ mod tests {
             assert!(fault.chain().count() <= 4);
             assert!(format!("{fault:?}").len() < 10_000, "{fault:?}");
         }
+    }
+
+    #[test]
+    fn warnings_of_a_host_are_bounded_and_keep_their_type() {
+        let full = |dir: &str| HostFault::DiskFull { dir: dir.into(), reserve: "1 GiB".into() };
+        let warnings = vec![full("/\u{1b}[2J"); 1000];
+        let mut description = NodeDescription { warnings, ..NodeDescription::default() };
+
+        clean_description(&mut description);
+
+        assert_eq!(description.warnings, vec![full("/\\u{1b}[2J"); MAX_FAULTS]);
     }
 
     #[test]

@@ -4,12 +4,13 @@ use swarm_planner::{JobReport, adopted_copies, moved_copies, report_job, volume_
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
+use swarm_types::fault::{Fault, OperationWarning};
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::{OperationKind, PhaseResult};
 use swarm_types::{IdSource, NodeId, OperationId, Volume};
 use tonic::Status;
 
-use super::reported_text::{clean_name, clean_text};
+use super::reported_text::{clean_fault, clean_faults, clean_name};
 use super::{Dispatcher, check_epoch};
 use crate::backup_repository::volume_repository;
 use crate::errors::invalid;
@@ -23,7 +24,7 @@ pub(super) fn of_node(snapshot: &Snapshot, node: NodeId) -> v1::VolumeJobs {
         v1::VolumeJob::from(&match repositories.collect() {
             Ok(repositories) => VolumeJob { repositories, ..job },
             // The node fails the job with this reason.
-            Err(repository_error) => VolumeJob { repository_error, ..job },
+            Err(fault) => VolumeJob { repository_fault: Some(fault), ..job },
         })
     };
     v1::VolumeJobs {
@@ -76,15 +77,10 @@ fn decode(report: Report) -> Result<JobReport, Status> {
         Report::Progress(progress) => JobReport::Progress(progress.try_into().map_err(invalid)?),
         Report::Done(result) => {
             let mut result: PhaseResult = result.try_into().map_err(invalid)?;
-            clean_text(&mut result.warning);
+            clean_faults::<OperationWarning>(&mut result.warnings);
             result.snapshots.iter_mut().for_each(clean_name);
             JobReport::Done(result)
         }
-        // An empty error would be recorded as a success.
-        Report::Failed(error) if error.is_empty() => return Err(invalid("an error is missing")),
-        Report::Failed(mut error) => {
-            clean_text(&mut error);
-            JobReport::Failed(error)
-        }
+        Report::Failed(fault) => JobReport::Failed(clean_fault(Fault::from(fault))),
     })
 }

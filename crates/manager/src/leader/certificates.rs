@@ -184,13 +184,13 @@ impl<'a> Leader<'a> {
     }
 
     async fn record(self, before: Certificate, wanted: Wanted, result: Result<Issued, Failure>) {
-        let old_error = before.error().map(str::to_owned);
+        let old_fault = before.fault().cloned();
         let after = schedule::with_result(before, &wanted, result, Timestamp::now());
         let host = after.host();
         let source = wanted.source.as_str();
-        match after.error() {
+        match after.fault() {
             None => tracing::info!(%host, %source, "got a certificate"),
-            Some(error) if Some(error) == old_error.as_deref() => {}
+            Some(error) if Some(error) == old_fault.as_ref() => {}
             Some(error) => tracing::warn!(%host, %source, %error, "got no certificate"),
         }
         self.store(after).await;

@@ -21,6 +21,7 @@ use swarm_proto::records::RecordEncoder;
 use swarm_raft::{Lane, Leadership, WatchError};
 use swarm_state::Snapshot;
 use swarm_transfer::restic::{Catalog, Repository};
+use swarm_types::fault::{ClusterBackupFault, CopyFault, Output};
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus, SavedBackup};
 use swarm_types::volume_policy::Retention;
 use swarm_types::{Change, ClockReading, Cluster, Expect, Expected, Group, IdSource, ObjectId};
@@ -108,12 +109,12 @@ async fn run_due_job(core: &Core, recorder: &Recorder) {
     let (Some((job, _)), Some(cluster)) = (due, state.cluster()) else { return };
     let hashes = Hashes::of(&state);
     let mut status = state.backup_status();
-    let ended = |result: Result<(), String>| {
-        let error = result.err().unwrap_or_default();
-        if !error.is_empty() {
+    let ended = |result: Result<(), ClusterBackupFault>| {
+        let fault = result.err();
+        if let Some(error) = &fault {
             tracing::warn!(%error, "a job on the cluster's backup repository failed");
         }
-        Some(Attempt { ended_at: core.raft.now(), error, keys_hash: hashes.keys })
+        Some(Attempt { ended_at: core.raft.now(), fault, keys_hash: hashes.keys })
     };
     match job {
         Job::Backup => {
@@ -122,7 +123,7 @@ async fn run_due_job(core: &Core, recorder: &Recorder) {
             status.check = status.check.or_else(|| status.last.as_ref().and(ended(Ok(()))));
         }
         Job::Check => {
-            let failed = |error| format!("the check of the cluster's backups failed: {error}");
+            let failed = |cause| ClusterBackupFault::CheckFailed { cause: Box::new(cause) };
             status.check = ended(check(&state).await.map_err(failed));
         }
     }
@@ -170,9 +171,9 @@ async fn back_up(
     state: &Snapshot,
     hashes: Hashes,
     last: &mut Option<SavedBackup>,
-) -> Result<(), String> {
+) -> Result<(), ClusterBackupFault> {
     let ClockReading { now: taken_at, ahead: clock_ahead } = core.raft.clock();
-    let failed = |error| format!("the backup of the cluster failed: {error}");
+    let failed = |cause| ClusterBackupFault::Failed { cause: Box::new(cause) };
     let repository = backup_root(state).map_err(failed)?.cluster();
     let snapshot = save(&repository, state.clone()).await.map_err(failed)?;
     tracing::info!(%snapshot, "saved a backup of the cluster");
@@ -187,19 +188,19 @@ async fn back_up(
     match repository.forget(&KEEP, cache()?.path()).await {
         // A later backup removes them, when the lock of a former owner has expired.
         Ok(()) | Err(swarm_transfer::Error::Locked { .. }) => Ok(()),
-        Err(error) => Err(format!("old backups of the cluster were not removed: {error}")),
+        Err(error) => Err(ClusterBackupFault::NotPruned { cause: Box::new(error.into()) }),
     }
 }
 
 /// Returns the id of restic's snapshot.
-async fn save(repository: &Repository, state: Snapshot) -> Result<String, String> {
+async fn save(repository: &Repository, state: Snapshot) -> Result<String, CopyFault> {
     let volumes = state.volumes().map(|it| (it.name().to_owned(), it.id.to_string())).collect();
     let images = images::needed(&state).iter().map(|it| it.canonical()).collect();
     let catalog = Catalog { volumes, images };
     let sealed = tokio::task::spawn_blocking(move || seal(&state)).await;
     let file = sealed.unwrap_or_else(|panic| Err(io::Error::other(panic))).map_err(no_temporary)?;
     let saved = repository.save_state(FILE_IN_REPOSITORY, file.path(), &catalog).await;
-    saved.map(|snapshot| snapshot.id).map_err(|error| error.to_string())
+    saved.map(|snapshot| snapshot.id).map_err(CopyFault::from)
 }
 
 /// Writes the encrypted state to a temporary file. No record reaches the disk in clear.
@@ -221,19 +222,19 @@ fn seal(state: &Snapshot) -> io::Result<NamedTempFile> {
     writer.finish()?.into_inner().map_err(io::IntoInnerError::into_error)
 }
 
-async fn check(state: &Snapshot) -> Result<(), String> {
+async fn check(state: &Snapshot) -> Result<(), CopyFault> {
     let repository = backup_root(state)?.cluster();
-    repository.check(cache()?.path()).await.map_err(|error| error.to_string())
+    repository.check(cache()?.path()).await.map_err(CopyFault::from)
 }
 
-fn cache() -> Result<TempDir, String> {
+fn cache() -> Result<TempDir, CopyFault> {
     TempDir::with_prefix("swarm-restic-").map_err(no_temporary)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "an argument of `map_err`")]
-fn no_temporary(error: io::Error) -> String {
-    let folder = std::env::temp_dir();
-    format!("cannot write a temporary file: {error}; free space in {}", folder.display())
+fn no_temporary(error: io::Error) -> CopyFault {
+    let folder = std::env::temp_dir().display().to_string();
+    CopyFault::TemporaryFile { folder, output: Output(error.to_string()) }
 }
 
 /// The change that stores `status`; `None` if the backup settings differ from those in `before`.

@@ -119,7 +119,7 @@ fn judge(core: &Core, limiter: &mut EvictionLimiter, began: Duration) -> Vec<(No
 
 async fn give_up(core: &Core, led: Leadership, node: NodeId, change: Change) {
     let message = match &change {
-        Change::NodeDown { message, .. } => message.clone(),
+        Change::NodeDown { fault, .. } => fault.to_string(),
         _ => "its host was shut down, and it keeps its tasks since it is paused".to_owned(),
     };
     let request = IdSource::system().draw();

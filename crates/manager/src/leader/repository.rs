@@ -10,6 +10,7 @@ use swarm_raft::Lane;
 use swarm_state::Snapshot;
 use swarm_transfer::Error;
 use swarm_transfer::restic::Root;
+use swarm_types::fault::{ClusterBackupFault, CopyFault};
 use swarm_types::object::cluster::{Attempt, RepositoryState, RepositoryStatus};
 use swarm_types::object::volume_operation::{BackupRecord, OperationKind, OperationOutcome};
 use swarm_types::{
@@ -77,12 +78,12 @@ async fn examine(core: &Core, round: usize) -> Result<(), String> {
 /// Reads the owner from the repository, and records the result.
 pub(crate) async fn refresh(core: &Core) -> Result<RepositoryState, String> {
     let state = read(core).await?;
-    let cluster = state.cluster().ok_or(swarm_planner::NO_REPOSITORY)?;
+    let cluster = state.cluster().ok_or_else(|| CopyFault::NoRepository.with_advice())?;
     let old = &cluster.repository;
     let is_split = state.unreported_nodes().next().is_some();
     let found = match backup_root(&state) {
-        Ok(root) => observe(&root, cluster).await.map_err(|error| error.to_string()),
-        Err(error) => Err(error),
+        Ok(root) => observe(&root, cluster).await.map_err(CopyFault::from),
+        Err(fault) => Err(fault),
     };
     let repository = match found.clone() {
         Ok(RepositoryState::Owned) if old.state == RepositoryState::Forced && is_split => {
@@ -90,8 +91,8 @@ pub(crate) async fn refresh(core: &Core) -> Result<RepositoryState, String> {
         }
         Ok(new) => new.into(),
         // Both are faults already. The text of an error can differ in each round.
-        Err(_) if old.state == RepositoryState::Foreign || !old.error.is_empty() => old.clone(),
-        Err(error) => RepositoryStatus { state: old.state, error },
+        Err(_) if old.state == RepositoryState::Foreign || old.fault.is_some() => old.clone(),
+        Err(fault) => RepositoryStatus { state: old.state, fault: Some(fault) },
     };
     if (old.state, repository.state) == (RepositoryState::Missing, RepositoryState::Owned) {
         recover_last_backups(core, &mut BTreeSet::new()).await;
@@ -101,7 +102,7 @@ pub(crate) async fn refresh(core: &Core) -> Result<RepositoryState, String> {
             Change::SetCluster(Box::new(Cluster { repository, ..Cluster::clone(cluster) }));
         commit(core, ObjectId::Cluster(cluster.id), cluster.meta, change).await?;
     }
-    found
+    found.map_err(|fault| fault.with_advice())
 }
 
 /// Records the backups that only the repository knows: it was unmounted, or a restored state was
@@ -160,12 +161,13 @@ async fn examine_cluster(core: &Core) -> Result<(), String> {
     let state = read(core).await?;
     let mut status = state.backup_status();
     let (Some(cluster), Some(last)) = (state.cluster(), status.last.take()) else { return Ok(()) };
-    let snapshots = backup_root(&state)?.cluster().snapshots().await;
+    let snapshots =
+        backup_root(&state).map_err(|fault| fault.to_string())?.cluster().snapshots().await;
     if !snapshots.map_err(|error| error.to_string())?.is_empty() {
         return Ok(());
     }
-    let error = "earlier backups of the cluster were deleted from the repository".to_owned();
-    status.check = Some(Attempt { ended_at: core.raft.now(), error, keys_hash: last.keys_hash });
+    let fault = Some(ClusterBackupFault::Deleted);
+    status.check = Some(Attempt { ended_at: core.raft.now(), fault, keys_hash: last.keys_hash });
     let change = Change::SetBackupStatus(Box::new(status));
     commit(core, ObjectId::Cluster(cluster.id), cluster.meta, change).await
 }
@@ -176,22 +178,23 @@ async fn examine_volume(core: &Core, round: usize) -> Result<(), String> {
     let saved = Vec::from_iter(state.volumes().filter(|it| it.activity.last_backup.is_some()));
     let volume = saved.get(round % saved.len().max(1)).filter(|it| it.operation().is_none());
     let Some(volume) = volume else { return Ok(()) };
-    let error = match backup_root(&state)?.volume(volume.name()).snapshots().await {
-        Ok(snapshots) if snapshots.is_empty() => format!(
-            "its snapshots were deleted from the repository; run `swarm volume backup {}`",
-            volume.name()
-        ),
-        Err(error @ (Error::Damaged { .. } | Error::WrongPassword { .. })) => error.to_string(),
+    let root = backup_root(&state).map_err(|fault| fault.to_string())?;
+    let fault = match root.volume(volume.name()).snapshots().await {
+        Ok(snapshots) if snapshots.is_empty() => {
+            CopyFault::SnapshotsDeleted { volume: volume.name().to_owned() }
+        }
+        Err(error @ (Error::Damaged { .. } | Error::WrongPassword { .. })) => error.into(),
         listed => return listed.map(drop).map_err(|error| error.to_string()),
     };
     let id = IdSource::system().draw();
     let kind = OperationKind::Backup;
     let ended_at = core.raft.now();
-    let (warning, pause) = Default::default();
+    let fault = Some(fault.into());
+    let (warnings, pause) = Default::default();
     let mut activity = volume.activity.clone();
     activity.last_backup = None;
     activity.outcomes.retain(|it| it.kind != kind);
-    activity.outcomes.push(OperationOutcome { id, kind, ended_at, error, warning, pause });
+    activity.outcomes.push(OperationOutcome { id, kind, ended_at, fault, warnings, pause });
     let change = Change::SetVolumeActivity(volume.id, Box::new(activity));
     commit(core, ObjectId::Volume(volume.id), volume.meta, change).await
 }

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use swarm_types::fault::NodeFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
 use swarm_types::{Change, ClusterTime, Node, NodeId, StopNotice};
@@ -26,13 +27,13 @@ pub(crate) fn overdue<'a>(
         if !is_off || !is_over || node.spec.availability == Availability::Pause {
             return None;
         }
-        let message = if node.status.host_stops {
-            node.status.message.clone()
+        let fault = if node.status.host_stops {
+            NodeFault::HostStopped
         } else {
-            format!("the daemon was stopped for more than {} s", grace.as_secs())
+            NodeFault::DaemonStoppedTooLong { grace }
         };
         let session = node.session.as_ref().map(|session| session.id);
-        Some((node.id, Change::NodeDown { node: node.id, session, message }))
+        Some((node.id, Change::NodeDown { node: node.id, session, fault }))
     })
 }
 
@@ -49,7 +50,7 @@ pub(crate) fn give_up_silent(node: Option<&Node>, silent: &Silent) -> Change {
         None => Change::NodeDown {
             node: silent.node,
             session: silent.session,
-            message: "heartbeat failure".to_owned(),
+            fault: NodeFault::HeartbeatFailure,
         },
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use swarm_types::fault::HostFault;
 
 use crate::names::INGRESS_LINK;
 
@@ -29,15 +30,11 @@ pub(super) fn table_with_user_rules(family: &str) -> Option<String> {
 }
 
 /// Warns about rules in `DOCKER-USER` that clients of published ports do not pass.
-pub(crate) fn warnings(bridge: &str) -> Vec<String> {
+pub(crate) fn warnings(bridge: &str) -> Vec<HostFault> {
     let warning = |family: &str| {
         let table = table_with_user_rules(family)?;
-        (!calls_user_chain(&table, bridge)).then(|| {
-            format!(
-                "the rules in DOCKER-USER of legacy {family}tables do not protect published ports; \
-                 run `{family}tables-legacy -I FORWARD -j DOCKER-USER`, and save that rule"
-            )
-        })
+        (!calls_user_chain(&table, bridge))
+            .then(|| HostFault::UserChainBypassed { program: format!("{family}tables") })
     };
     ["ip", "ip6"].into_iter().filter_map(warning).collect()
 }

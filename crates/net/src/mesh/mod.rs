@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnetwork::Ipv4Network;
+use swarm_types::fault::HostFault;
 use swarm_types::spec::service::Protocol;
 
 use crate::cluster::{ClusterNetwork, Endpoint};
@@ -52,13 +53,10 @@ pub(crate) const INNER: Ipv4Addr = Ipv4Addr::new(192, 168, 247, 218);
 const PREFIX: u8 = 30;
 
 /// Warns if an address of the host is in the subnet of that link. Every node routes it to its own link.
-pub(crate) fn address_clash(address: Ipv4Addr) -> Option<String> {
+pub(crate) fn address_clash(address: Ipv4Addr) -> Option<HostFault> {
     let link = Ipv4Network::new(OUTER, PREFIX).ok().filter(|link| link.contains(address))?;
-    Some(format!(
-        "the address {address} of this host is in {}/{PREFIX}, which the routing mesh uses inside \
-         each node; give the host another address",
-        link.network()
-    ))
+    let subnet = format!("{}/{PREFIX}", link.network());
+    Some(HostFault::MeshOverlap { address: address.to_string(), subnet })
 }
 
 /// Upper half of all marks and routing tables of Swarm. The lower half is the number of a node.

@@ -132,11 +132,14 @@ fn a_firewall_that_drops_is_named_with_the_commands_that_open_it() {
              jump zones; reject with icmpx admin-prohibited; }}; }}"
         ));
         let all = found();
-        let named = |name: &str| all.iter().find(|it| it.what.contains(name)).unwrap();
+        let commands = |name: &str| {
+            let fault = all.iter().find(|it| it.instance() == name).unwrap().to_fault();
+            fault.advice.strip_prefix("open it: ").unwrap().to_owned()
+        };
 
         assert_eq!(all.len(), 2, "{all:?}");
-        assert!(named("inet firewalld filter_FORWARD").fix.starts_with("firewall-cmd --permanent"));
-        let commands = &named("inet fw forward").fix;
+        assert!(commands("inet firewalld filter_FORWARD").starts_with("firewall-cmd --permanent"));
+        let commands = commands("inet fw forward");
         let commands = commands.split(" && ").map(|it| it.trim_start_matches("nft "));
         commands.for_each(|it| nft_command(it.split(',').next().unwrap()));
         nft_command("add rule inet firewalld zones iifname swarm0 accept");

@@ -116,7 +116,7 @@ pub(super) async fn add_repository(
     let repository = swarm_manager::volume_repository(&snapshot, &request.volume);
     let volume = snapshot.volume_by_name(&request.volume);
     request.stack = volume.map(|it| it.stack.clone()).unwrap_or_default();
-    request.repository = Some((&repository.map_err(Status::failed_precondition)?).into());
+    request.repository = Some((&repository.map_err(failed)?).into());
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! Names the routes that a change opens, or closes because their login cannot be set up.
 
-use swarm_state::{RouteClosed, Snapshot};
+use swarm_state::Snapshot;
+use swarm_types::fault::RouteFault;
 use swarm_types::spec::service::ServiceSpec;
 
 /// The name of each service whose routes the change closes, with a warning or a refusal.
@@ -19,12 +20,13 @@ pub fn closed_routes<'s>(
         }
         let name = service.spec.annotations.name.as_str();
         let is_refused = match why {
-            RouteClosed::Users(..) => true,
-            RouteClosed::Foreign(_) => old != Some(&service.spec),
-            RouteClosed::NoService(_) | RouteClosed::NotRouted(_) => false,
+            RouteFault::InvalidUsers { .. } => true,
+            RouteFault::AuthForeign { .. } => old != Some(&service.spec),
+            _ => false,
         };
+        let why = why.with_advice();
         let warning = format!("the routes of service {name} are closed: {why}");
-        Some((name, if is_refused { Err(why.to_string()) } else { Ok(warning) }))
+        Some((name, if is_refused { Err(why) } else { Ok(warning) }))
     })
 }
 

@@ -92,7 +92,7 @@ impl Look<'_> {
     fn login_fault(&self) -> Option<String> {
         let auth = match self.view.route_auth(&self.service.spec) {
             Ok(auth) => self.view.service(&auth.service?)?,
-            Err(closed) => return Some(closed.to_string()),
+            Err(closed) => return Some(closed.with_advice()),
         };
         (Health::of(self.view, auth).serving() == 0)
             .then(|| format!("auth service {} has no running task", auth.spec.annotations.name))

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::disruption::BUDGET_EXCEEDED;
+use swarm_types::fault::{OperationFault, Remedy};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{
     Change, ClusterTime, Expect, NodeId, Reason, Service, ServiceId, Task, TaskState, Volume,
@@ -63,8 +64,14 @@ impl OverBudget {
     /// The error for a user. `remedy` says how to force the request.
     #[must_use]
     pub fn refusal(&self, remedy: &str) -> String {
+        self.fault(remedy).with_advice()
+    }
+
+    /// [`Self::refusal`] as the fault of a volume operation.
+    pub(crate) fn fault(&self, remedy: &str) -> OperationFault {
         let wait = if self.outlook == Outlook::Lasting { "" } else { "try again shortly, or " };
-        format!("{BUDGET_EXCEEDED}: {self}; {wait}to risk an outage of the service, {remedy}")
+        let remedy = Remedy(format!("{wait}to risk an outage of the service, {remedy}"));
+        OperationFault::OverBudget { budget: self.text.clone(), remedy }
     }
 
     /// The warning for a user who has forced the request.

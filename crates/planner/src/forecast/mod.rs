@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::FailoverFault;
 use swarm_types::forecast::{Forecast, LossEffect, ServiceForecast};
 use swarm_types::text::human_duration;
 use swarm_types::{ClusterTime, Node, NodeId, Service, ServiceId, Task, Volume};
@@ -160,7 +161,7 @@ impl Loss<'_> {
     }
 
     /// Why the first of the volumes with automatic failover would stay on the node.
-    fn failover_blocker(&self, volumes: &[&Volume]) -> Option<String> {
+    fn failover_blocker(&self, volumes: &[&Volume]) -> Option<FailoverFault> {
         let mut labeled = volumes.iter().filter(|it| it.policy().auto_failover.is_some());
         labeled.find_map(|it| blocker(self.before, it, self.observed.now))
     }

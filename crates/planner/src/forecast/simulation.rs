@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::{Snapshot, State};
+use swarm_types::fault::NodeFault;
 use swarm_types::{
     Change, ClusterTime, Entry, Group, IdSource, Node, ObserveTask, Task, TaskState, TaskStatus,
 };
@@ -20,7 +21,7 @@ pub(super) fn without(view: &Snapshot, node: &Node, now: ClusterTime) -> Snapsho
     let ids = IdSource::seeded(!view.applied());
     let mut copy = Simulation { state, dirty: Dirty::default(), ids, now };
     let session = node.session.as_ref().map(|it| it.id);
-    copy.change([Change::NodeDown { node: node.id, session, message: String::new() }]);
+    copy.change([Change::NodeDown { node: node.id, session, fault: NodeFault::HeartbeatFailure }]);
     copy.dirty.mark(Scope::Node(node.id));
     for _ in 0..MAX_ROUNDS {
         if !copy.step(view) {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::{CertificateFault, RouteFault};
 use swarm_types::object::certificate::{Certificate, CertificateSource};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Timestamp, proxy};
 
-use super::{fault, in_words, service_key};
+use super::{fault, service_key};
 
 /// How long the first order may take without an error.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
@@ -29,7 +30,7 @@ pub(super) fn problems(view: &Snapshot, now: Timestamp) -> Vec<Problem> {
     for (host, stack) in hosts {
         let Some(certificate) = view.certificate_by_name(host.as_str()) else { continue };
         let Some(problem) = problem(certificate, now) else { continue };
-        let cause = match certificate.error().map(|error| error.replace(host.as_str(), "")) {
+        let cause = match certificate.fault().map(without_host) {
             // Equal errors have one cause, such as an authority that is down.
             Some(error) => first_with_error.entry(error).or_insert(problem.key.clone()).clone(),
             // An order waits for the proxy.
@@ -41,44 +42,47 @@ pub(super) fn problems(view: &Snapshot, now: Timestamp) -> Vec<Problem> {
     all
 }
 
+/// The code and the details, which are equal for host names that fail in the same way.
+fn without_host(fault: &CertificateFault) -> (String, BTreeMap<String, String>) {
+    let mut fault = fault.to_fault();
+    fault.details.remove("host");
+    (fault.code, fault.details)
+}
+
 fn problem(certificate: &Certificate, now: Timestamp) -> Option<Problem> {
-    let host = certificate.host();
-    let error = certificate.error();
-    let (severity, since, text) = match &certificate.issued {
+    let name = certificate.host();
+    let host = name.to_owned();
+    let cause = certificate.fault().cloned().map(Box::new);
+    let (severity, since, why) = match &certificate.issued {
         None => {
             let since = certificate.meta.wall_created_at();
-            let timeout = if error.is_some() { FIRST_RETRY } else { ORDER_TIMEOUT };
+            let timeout = if cause.is_some() { FIRST_RETRY } else { ORDER_TIMEOUT };
             if now.since(since) < timeout {
                 return None;
             }
-            (Severity::Fault, Some(since), format!("{host} has no certificate"))
+            (Severity::Fault, Some(since), RouteFault::NoCertificate { host, cause })
         }
         Some(issued) if issued.not_after < now => {
-            let text = format!("the certificate of {host} has expired");
-            (Severity::Fault, Some(issued.not_after), text)
+            (Severity::Fault, Some(issued.not_after), RouteFault::Expired { host, cause })
         }
         Some(issued) => {
             let left = issued.not_after.since(now);
             let notice = NOTICE.min(issued.not_after.since(issued.renew_at()) / 2);
-            if error.is_none() && left > notice {
+            if cause.is_none() && left > notice {
                 return None;
             }
-            let text = format!(
-                "the certificate of {host} is not renewed, and expires in {}",
-                in_words(left)
-            );
-            (Severity::Warning, None, text)
+            (Severity::Warning, None, RouteFault::NotRenewed { host, left, cause })
         }
     };
-    let text = error.map_or(text.clone(), |error| format!("{text}: {error}"));
+
     let advice = match certificate.issued.as_ref().map(|it| it.source) {
         Some(CertificateSource::Secret) => {
             "give its secrets a new certificate: `swarm secret rotate`"
         }
         _ => "see `swarm route ls`",
     };
-    let fault = fault(format!("host/{host}"), ProblemKind::Certificate, host, &text);
-    Some(Problem { severity, since, advice: advice.to_owned(), ..fault })
+    let fault = fault(format!("host/{name}"), ProblemKind::Certificate, name, &why.to_string());
+    Some(Problem { severity, since, advice: advice.to_owned(), ..fault }.with_fault(&why))
 }
 
 #[cfg(test)]
@@ -93,15 +97,26 @@ mod tests {
     fn missing_expired_and_unrenewed_certificates_are_problems() {
         use Severity::{Fault, Warning};
         let day = |number: u64| Timestamp(0).after(Duration::from_secs(number * 24 * 3600));
-        for (is_issued, error, today, expected) in [
-            (false, "", 0, None),
-            (false, "", 1, Some((Fault, "a.example has no certificate"))),
-            (false, "no such name", 0, None),
-            (false, "no such name", 1, Some((Fault, "has no certificate: no such name"))),
-            (true, "", 61, None),
-            (true, "refused", 60, Some((Warning, "expires in 4 weeks: refused"))),
-            (true, "", 80, Some((Warning, "expires in 10 days"))),
-            (true, "", 91, Some((Fault, "has expired"))),
+        let unresolved = Some(CertificateFault::Unresolved { host: "a.example".into() });
+        for (is_issued, fault, today, expected) in [
+            (false, None, 0, None),
+            (false, None, 1, Some((Fault, "a.example has no certificate"))),
+            (false, unresolved.clone(), 0, None),
+            (
+                false,
+                unresolved.clone(),
+                1,
+                Some((Fault, "has no certificate: a.example does not resolve")),
+            ),
+            (true, None, 61, None),
+            (
+                true,
+                Some(CertificateFault::NoEmail),
+                60,
+                Some((Warning, "expires in 4 weeks: no email address for ACME is set")),
+            ),
+            (true, None, 80, Some((Warning, "expires in 10 days"))),
+            (true, None, 91, Some((Fault, "has expired"))),
         ] {
             let issued = Issued {
                 pair: KeyPair::default(),
@@ -116,7 +131,7 @@ mod tests {
                 meta: Meta::default(),
                 annotations: Annotations { name: "a.example".into(), ..Annotations::default() },
                 issued: is_issued.then_some(issued),
-                attempts: Some(Attempts { error: error.into(), ..Attempts::default() }),
+                attempts: Some(Attempts { fault, ..Attempts::default() }),
                 unused_since: None,
             };
 

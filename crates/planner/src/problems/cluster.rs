@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::object::cluster::{ClusterBackupStatus, RepositoryState};
+use swarm_types::fault::{ClusterBackupFault, CopyFault, Fault};
+use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::text::format_duration;
 use swarm_types::{ClusterTime, NodeId};
 
-use super::{Observations, fault, in_words, nodes, split_advice};
+use super::{Observations, fault, in_words, nodes, of_faults};
 use crate::node_names::node_name;
 use crate::volumes::repository_refusal;
 
@@ -79,41 +80,33 @@ fn root(observed: &Observations) -> Option<Problem> {
 }
 
 fn backup(view: &Snapshot, observed: &Observations) -> Option<Problem> {
-    let faults = cluster_backup_faults(view, observed.now).join("; ");
-    let (text, advice) = split_advice(&faults);
-    (!text.is_empty())
-        .then(|| of_cluster(ProblemKind::ClusterBackup, Severity::Fault, text, advice))
+    let kind = ProblemKind::ClusterBackup;
+    let faults = cluster_backup_faults(view, observed.now);
+    of_faults(format!("cluster/{}", kind.as_str()), kind, "cluster", faults.iter().map(Fault::from))
 }
 
-/// The failed, overdue and paused backups of the cluster, for people. `now` is the cluster's time.
+/// The failed, overdue and paused backups of the cluster. `now` is the cluster's time.
 #[must_use]
-pub fn cluster_backup_faults(view: &Snapshot, now: ClusterTime) -> Vec<String> {
+pub fn cluster_backup_faults(view: &Snapshot, now: ClusterTime) -> Vec<ClusterBackupFault> {
     let Some(cluster) = view.cluster().filter(|it| it.spec.backup.is_some() && !it.is_drill) else {
         return Vec::new();
     };
-    let mut faults =
-        Vec::from_iter(Some(cluster.repository.error.clone()).filter(|it| !it.is_empty()));
+    let mut faults = Vec::from_iter(cluster.repository.fault.clone().map(ClusterBackupFault::Copy));
     match repository_refusal(view) {
-        Some(_) if cluster.repository.state == RepositoryState::Unclaimed => {}
-        Some(refusal) => faults.push(refusal.to_owned()),
+        Some(CopyFault::Unclaimed) => {}
+        Some(refusal) => faults.push(refusal.into()),
         None => faults.extend(backup_faults(&view.backup_status(), now)),
     }
     faults
 }
 
-fn backup_faults(status: &ClusterBackupStatus, now: ClusterTime) -> Vec<String> {
-    let errors = status.attempt.iter().chain(&status.check).map(|it| it.error.clone());
-    let errors = errors.chain(status.images.iter().map(|it| it.error.clone()));
-    let mut faults: Vec<String> = errors.filter(|error| !error.is_empty()).collect();
+fn backup_faults(status: &ClusterBackupStatus, now: ClusterTime) -> Vec<ClusterBackupFault> {
+    let attempts = status.attempt.iter().chain(&status.check).map(|it| &it.fault);
+    let failed = attempts.chain(status.images.iter().map(|it| &it.fault)).flatten().cloned();
     let age = status.last.as_ref().map(|last| now.since(last.taken_at));
-    faults.extend(age.filter(|age| *age > MAX_BACKUP_AGE).map(|age| {
-        format!(
-            "the backup of the cluster is overdue: the last one was taken {} ago; read the log of \
-             the leader, and run `swarm backup FILE` meanwhile",
-            in_words(age)
-        )
-    }));
-    faults
+    let overdue =
+        age.filter(|age| *age > MAX_BACKUP_AGE).map(|age| ClusterBackupFault::Overdue { age });
+    failed.chain(overdue).collect()
 }
 
 #[cfg(test)]
@@ -133,16 +126,22 @@ mod tests {
             content_hash: 1,
             keys_hash: 1,
         };
-        let attempt = |error: &str| Attempt { ended_at: start, error: error.into(), keys_hash: 1 };
+        let attempt = |fault| Attempt { ended_at: start, fault, keys_hash: 1 };
         let saved = ClusterBackupStatus {
             last: Some(last),
-            attempt: Some(attempt("")),
+            attempt: Some(attempt(None)),
             ..Default::default()
         };
-        let failed = ClusterBackupStatus { check: Some(attempt("damaged")), ..saved.clone() };
+        let failed = ClusterBackupStatus {
+            check: Some(attempt(Some(ClusterBackupFault::Deleted))),
+            ..saved.clone()
+        };
 
         assert!(backup_faults(&saved, start.after(day)).is_empty());
-        assert_eq!(backup_faults(&failed, start), ["damaged"]);
-        assert!(backup_faults(&saved, start.after(2 * day))[0].contains("overdue"));
+        assert_eq!(backup_faults(&failed, start), [ClusterBackupFault::Deleted]);
+        assert_eq!(
+            backup_faults(&saved, start.after(2 * day)),
+            [ClusterBackupFault::Overdue { age: 2 * day }]
+        );
     }
 }

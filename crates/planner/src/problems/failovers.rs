@@ -2,6 +2,7 @@
 //! stopped by an expired lease.
 
 use swarm_state::Snapshot;
+use swarm_types::fault::ProtectionFault;
 use swarm_types::object::old_copy::OldCopy;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClusterTime, Service, Volume};
@@ -64,9 +65,10 @@ fn unprotected(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Opti
     if volume.policy().auto_failover.is_none() || !is_used || view.is_drill() {
         return None;
     }
-    let why = blocker(view, volume, now).or_else(|| few_managers(view))?;
-    let text = format!("volume {} may not fail over: {why}", volume.name());
-    Some(of_volume(volume, format!("{}/no_failover", key(volume)), ProblemKind::Standby, &text, ""))
+    let cause = Box::new(blocker(view, volume, now).or_else(|| few_managers(view))?);
+    let fault = ProtectionFault::FailoverAtRisk { volume: volume.name().to_owned(), cause };
+    let key = format!("{}/no_failover", key(volume));
+    Some(of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "").with_fault(&fault))
 }
 
 /// The watchdog kills a task whose daemon stays stopped, and no agent reports that.

@@ -97,7 +97,7 @@ pub(super) fn explain_delay(
         || [kind, OperationKind::Check]
             .into_iter()
             .filter_map(|it| activity.outcome(it))
-            .any(|it| !it.error.is_empty());
+            .any(|it| it.fault.is_some());
     match blocked_copy(view, volume, kind, observed.now) {
         Some((service, over)) if !has_failed && problem.cause.is_none() => Problem {
             text: format!("{}; {}", problem.text, over.status()),

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::Fault;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::text::human_duration;
 use swarm_types::{ClusterTime, NodeId, Service, Timestamp};
@@ -122,6 +123,7 @@ fn fault(key: String, kind: ProblemKind, object: &str, text: &str) -> Problem {
         text: short_digests(&text.replace(char::is_control, " ")),
         advice: String::new(),
         cause: None,
+        fault: None,
     }
 }
 
@@ -137,10 +139,20 @@ fn service_fault(service: &Service, kind: ProblemKind, text: &str) -> Problem {
     Problem { stack: annotations.stack().to_owned(), ..fault }
 }
 
-/// Splits `what failed; what to do`. The output of other programs also has semicolons, so the advice
-/// must name a command.
-fn split_advice(text: &str) -> (&str, &str) {
-    text.rsplit_once("; ").filter(|(_, advice)| advice.contains('`')).unwrap_or((text, ""))
+/// A problem for the first of an object's `faults`; `None` without any. The text also names the others, but
+/// without their causes.
+fn of_faults(
+    key: String,
+    kind: ProblemKind,
+    object: &str,
+    faults: impl IntoIterator<Item = Fault>,
+) -> Option<Problem> {
+    let mut faults = faults.into_iter();
+    let first = faults.next()?;
+    let others = Vec::from_iter(faults);
+    let text = others.iter().fold(first.to_string(), |text, it| format!("{text}; {}", it.text));
+    let advice = others.iter().map(Fault::best_advice).find(|it| !it.is_empty()).unwrap_or("");
+    Some(Problem { advice: advice.to_owned(), ..fault(key, kind, object, &text) }.with_fault(first))
 }
 
 /// A duration inside of a sentence, such as `3 days`.

@@ -1,11 +1,12 @@
 //! Problems of nodes: they are down, or report problems on their hosts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
 use swarm_types::constraint::WAIVER_LABEL;
-use swarm_types::object::host_facts::{ExposedPort, FULL_DISK};
+use swarm_types::fault::{Fault, HostFault, NodeFault};
+use swarm_types::object::host_facts::ExposedPort;
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Node, NodeId};
@@ -27,8 +28,12 @@ pub(super) fn cause(view: &Snapshot, id: NodeId) -> Option<String> {
     if node.status.state != NodeState::Ready {
         return Some(key(id));
     }
-    let is_full = node.description.warnings.iter().any(|it| it.starts_with(FULL_DISK));
+    let is_full = node.description.warnings.iter().any(is_full_disk);
     is_full.then(|| format!("{}/disk", key(id)))
+}
+
+const fn is_full_disk(fault: &HostFault) -> bool {
+    matches!(fault, HostFault::DiskFull { .. })
 }
 
 pub(super) fn problems(
@@ -78,12 +83,16 @@ pub(super) fn of_node(
     Problem { node: Some(node.id), advice: advice.to_owned(), ..fault }
 }
 
+fn of_reported(node: &Node, suffix: &str, kind: ProblemKind, fault: Fault) -> Problem {
+    of_node(node, suffix, kind, &format!(": {fault}"), "").with_fault(fault)
+}
+
 /// `volumes` are the names of those whose data is on the node.
 fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str]) -> Problem {
     let status = &node.status;
-    let text = match status.message.as_str() {
-        "" => format!(" is {}", status.state.as_str()),
-        message => format!(" is {} ({message})", status.state.as_str()),
+    let text = match &status.fault {
+        None => format!(" is {}", status.state.as_str()),
+        Some(fault) => format!(" is {} ({fault})", status.state.as_str()),
     };
     let command = node.removal_command(view.namesakes(node), volumes.len());
     let loss = match volumes {
@@ -122,7 +131,8 @@ fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str])
         None => format!("{revive}; if it is gone permanently{loss}: `{command}`"),
     };
     let since = status.down_at.or(status.stopped_at).map(|at| observed.wall(at));
-    Problem { since, ..of_node(node, "", ProblemKind::NodeDown, &text, &advice) }
+    let fault = status.fault.as_ref().map(Fault::from);
+    Problem { since, fault, ..of_node(node, "", ProblemKind::NodeDown, &text, &advice) }
 }
 
 /// A user restores a cluster because hosts are lost, so the advice omits starting them.
@@ -171,23 +181,21 @@ fn unreachable(node: &Node, observed: &Observations) -> Option<Problem> {
 
 fn reported_by_host(node: &Node, observed: &Observations) -> Vec<Problem> {
     let mut all = Vec::new();
-    let mut counts = BTreeMap::<&str, usize>::new();
-    for warning in node.description.warnings.iter().filter(|it| !it.starts_with(FULL_DISK)) {
-        let (text, advice) = warning.rsplit_once("; ").unwrap_or((warning.as_str(), ""));
-        // The details after the first phrase change while the problem lasts.
-        let phrase = text.split([':', ',']).next().unwrap_or_default();
-        let count = counts.entry(phrase).or_default();
-        *count += 1;
-        let suffix = format!("/host/{count}/{phrase:.80}");
-        all.push(of_node(node, &suffix, ProblemKind::Host, &format!(": {text}"), advice));
+    let mut suffixes = BTreeSet::new();
+    for warning in node.description.warnings.iter().filter(|it| !is_full_disk(it)) {
+        let fault = warning.to_fault();
+        let suffix = format!("/host/{}/{}", fault.code, warning.instance());
+        // Keys must be unique, whatever the node reports.
+        if suffixes.insert(suffix.clone()) {
+            all.push(of_reported(node, &suffix, ProblemKind::Host, fault));
+        }
     }
     if observed.behind.contains(&node.id) {
         let text = " has not applied network changes for more than 10 s";
         all.push(of_node(node, "/networks", ProblemKind::Host, text, SEE_JOURNAL));
     }
-    if node.status.hostname_taken {
-        let text = format!(": {}", node.message());
-        let taken = of_node(node, "/hostname", ProblemKind::Host, &text, "");
+    if let Some(fault @ NodeFault::HostnameTaken { .. }) = node.fault() {
+        let taken = of_reported(node, "/hostname", ProblemKind::Host, fault.to_fault());
         all.push(Problem { severity: Severity::Warning, ..taken });
     }
     all
@@ -213,9 +221,8 @@ fn exposed(node: &Node, ExposedPort { port, protocol, is_ipv6 }: ExposedPort) ->
 /// A disk that fills up keeps its key, and becomes a fault.
 fn disk(node: &Node) -> Option<Problem> {
     let description = &node.description;
-    if let Some(warning) = description.warnings.iter().find(|it| it.starts_with(FULL_DISK)) {
-        let (text, advice) = warning.rsplit_once("; ").unwrap_or((warning.as_str(), ""));
-        return Some(of_node(node, "/disk", ProblemKind::Disk, &format!(": {text}"), advice));
+    if let Some(warning) = description.warnings.iter().find(|it| is_full_disk(it)) {
+        return Some(of_reported(node, "/disk", ProblemKind::Disk, warning.to_fault()));
     }
     let disks = description.host.nearly_full_disks.iter();
     let disks: Vec<String> =

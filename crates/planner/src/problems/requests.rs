@@ -1,6 +1,7 @@
 //! Routes whose visitors mostly get errors.
 
 use swarm_state::Snapshot;
+use swarm_types::fault::RouteFault;
 use swarm_types::problem::{Problem, ProblemKind};
 use swarm_types::spec::service::ServiceMode;
 
@@ -13,9 +14,9 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
         let address = route.address();
         let name = &service.spec.annotations.name;
         let tally = observed.requests.failing(&(service.id, address.clone()), observed.now)?;
-        let text =
-            format!("https://{address} of service {name} fails: {tally} got a 5xx or no answer");
-        let fault = service_fault(service, ProblemKind::RouteFailing, &text);
+        let why = RouteFault::RequestsFail { errors: tally.errors, requests: tally.requests };
+        let text = format!("https://{address} of service {name} fails: {why}");
+        let fault = service_fault(service, ProblemKind::RouteFailing, &text).with_fault(&why);
         let problem = Problem {
             key: format!("route/{address}"),
             advice: format!("see `swarm service logs {name}`"),

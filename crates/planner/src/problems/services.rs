@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::convergence::ending;
-use swarm_types::fault::{Output, TaskFault};
+use swarm_types::fault::{Output, RouteFault, TaskFault};
 use swarm_types::object::deployment::{DeploymentState, Workload};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::service::{DependencyCondition, ServiceMode};
@@ -260,7 +260,7 @@ impl<'v> Review<'v> {
             Some(status) => {
                 let why = format!("waiting for volume {}", status.volume.name());
                 // A move or a restore stops the tasks for a while, which is not a problem in itself.
-                let is_due = is_late || !status.problem.is_empty();
+                let is_due = is_late || status.problem.is_some();
                 is_due.then(|| short(&why, Some(volumes::key(&status.volume))))
             }
             None => (is_late || !gap.is_starting)
@@ -330,24 +330,23 @@ fn route_without_port(view: &Snapshot, service: &Service) -> Option<Problem> {
     let text =
         format!("the route of service {} has no port: {error}", service.spec.annotations.name);
     let fault = service_fault(service, ProblemKind::Route, &text);
-    Some(Problem { key: format!("{}/route", fault.key), ..fault })
+    Some(Problem { key: format!("{}/route", fault.key), ..fault }.with_fault(&error))
 }
 
 pub(super) fn closed_route(view: &Snapshot, service: &Service) -> Option<Problem> {
     let why = match view.route_auth(&service.spec) {
-        Err(closed) => closed.to_string(),
+        Err(closed) => closed,
         // An auth service that lacks wanted tasks has a problem of its own.
         Ok(auth) => {
             let is_stopped = |it: &Service| it.spec.mode == ServiceMode::Replicated { replicas: 0 };
             let auth =
                 view.service(&auth.service?).filter(|it| is_stopped(it) && !is_stopped(service))?;
-            let name = &auth.spec.annotations.name;
-            format!("auth service {name} has no replicas; run `swarm service scale {name}=1`")
+            RouteFault::AuthStopped { service: auth.spec.annotations.name.clone() }
         }
     };
     let text = format!("the routes of service {} are closed: {why}", service.spec.annotations.name);
     let fault = service_fault(service, ProblemKind::Route, &text);
-    Some(Problem { key: format!("{}/login", fault.key), ..fault })
+    Some(Problem { key: format!("{}/login", fault.key), ..fault }.with_fault(&why))
 }
 
 /// A fault while the service that failed still has a problem. `keys` are those of the other problems.

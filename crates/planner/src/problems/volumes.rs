@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::{Fault, ProtectionFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClockReading, Volume, VolumeId};
 
-use super::{Observations, failovers, fault, in_words, members, nodes, split_advice};
+use super::{Observations, failovers, fault, in_words, members, nodes, of_faults};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::standby::{MAX_FIRST_DELAY, first_round_delayed_until};
 use crate::{VolumeState, VolumeStatus, missing_repository};
@@ -40,7 +41,8 @@ pub(super) fn problems(
         backup.extend(missing_repository(view, volume.name(), volume.policy()));
         // A drill saves nothing, so its backups cannot be late. But it must show damage.
         backup.retain(|_| !view.is_drill());
-        backup.extend(damage(volume));
+        // The damage explains any failed check, and its advice is the most complete.
+        let backup = Vec::from_iter(damage(volume).into_iter().chain(backup));
         let standby = status.standby_faults(clock.now);
         let with_outlook = |it| failovers::with_outlook(view, volume, observed.now, it);
         let faults = [
@@ -71,23 +73,17 @@ pub(super) fn of_volume(
 
 /// A fault only while a service mounts the volume.
 fn unavailable(status: &VolumeStatus) -> Option<Problem> {
-    if status.problem.is_empty() || status.services.is_empty() {
-        return None;
-    }
-    // The advice follows the last semicolon, or else the first colon.
-    let message = status.problem.as_str();
-    let parts = message.rsplit_once("; ").filter(|(text, _)| !text.contains('`'));
-    let (text, advice) = parts.or_else(|| message.split_once(": ")).unwrap_or((message, ""));
+    let fault = status.problem.as_ref().filter(|_| !status.services.is_empty())?;
     let volume = &*status.volume;
-    Some(of_volume(volume, key(volume), ProblemKind::VolumeUnavailable, text, advice))
+    let problem =
+        of_volume(volume, key(volume), ProblemKind::VolumeUnavailable, &fault.to_string(), "");
+    Some(problem.with_fault(fault))
 }
 
-fn failed(volume: &Volume, kind: ProblemKind, faults: &[String]) -> Option<Problem> {
-    let faults = faults.join("; ");
-    let (text, advice) = split_advice(&faults);
-    (!text.is_empty()).then(|| {
-        of_volume(volume, format!("{}/{}", key(volume), kind.as_str()), kind, text, advice)
-    })
+fn failed(volume: &Volume, kind: ProblemKind, faults: &[ProtectionFault]) -> Option<Problem> {
+    let key = format!("{}/{}", key(volume), kind.as_str());
+    let problem = of_faults(key, kind, volume.name(), faults.iter().map(Fault::from))?;
+    Some(Problem { stack: volume.stack.clone(), ..problem })
 }
 
 fn no_backup(volume: &Volume) -> Problem {
@@ -135,16 +131,9 @@ fn no_standby(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -
     Some(Problem { severity: Severity::Warning, ..missing })
 }
 
-fn damage(volume: &Volume) -> Option<String> {
-    let name = volume.name();
-    let snapshot = &volume.activity.damaged_snapshot;
-    (!snapshot.is_empty()).then(|| {
-        format!(
-            "the backups of volume {name} are damaged: snapshot {snapshot:.12} or others cannot be restored; \
-             restore what you still need, move the folder volumes/{name} out of the repository, and run \
-             `swarm volume backup {name}` in the cluster that owns it"
-        )
-    })
+fn damage(volume: &Volume) -> Option<ProtectionFault> {
+    let snapshot = Some(volume.activity.damaged_snapshot.clone()).filter(|it| !it.is_empty())?;
+    Some(ProtectionFault::BackupsDamaged { volume: volume.name().to_owned(), snapshot })
 }
 
 /// Only a node that is ready can remove a copy. While a volume is lost, any copy may be needed.

@@ -105,7 +105,7 @@ fn lacks(
         Filter::Ready if node.status.state != NodeState::Ready => {
             format!("state is {}", node.status.state.as_str())
         }
-        Filter::Ready if node.status.host_stops => node.status.message.clone(),
+        Filter::Ready if node.status.host_stops => node.message(),
         Filter::Ready => format!("availability is {}", node.spec.availability.as_str()),
         Filter::Resources => {
             let spec = &task.template.spec;

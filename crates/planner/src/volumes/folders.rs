@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::Path;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{TaskFault, Tie};
+use swarm_types::fault::{OperationFault, TaskFault, Tie};
 use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
@@ -317,15 +317,15 @@ pub(crate) fn check_move(
     view: &Snapshot,
     services: &[(&Service, u64)],
     target: NodeId,
-) -> Result<(), String> {
+) -> Result<(), OperationFault> {
     let mut homes = services.iter().filter_map(|(it, _)| Home::of_spec(view, &it.spec));
     let Some(home) = homes.find(|it| !it.is(target)) else { return Ok(()) };
-    Err(format!(
-        "{home}, so it cannot run on {host}: replace the mount by a named volume, or, to leave its data \
-         behind, run `swarm up --detach --move-without-data {}={host}`",
-        home.service,
-        host = node_name(view, target)
-    ))
+    Err(OperationFault::ServiceTied {
+        service: home.service.to_string(),
+        mount: home.mount.to_string(),
+        home: home.host.to_string(),
+        node: node_name(view, target),
+    })
 }
 
 /// What to do about a tied service that has a problem; `None` if its folders are not the cause.

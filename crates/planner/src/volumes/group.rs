@@ -54,8 +54,8 @@ impl<'v> VolumeGroup<'v> {
     }
 
     /// The names of the volumes, for messages.
-    pub(crate) fn names(&self) -> String {
-        Vec::from_iter(self.volumes.iter().map(|it| it.name())).join(", ")
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.volumes.iter().map(|it| it.name().to_owned()).collect()
     }
 }
 

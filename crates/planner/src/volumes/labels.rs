@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
+use swarm_types::fault::ProtectionFault;
 use swarm_types::labels::{Kind, check};
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, copy_option};
 use swarm_types::spec::Annotations;
@@ -13,7 +14,7 @@ use swarm_types::{Change, ServiceId, Volume};
 use super::group::VolumeGroup;
 use super::instances::check_volume_writers;
 use super::mounts::{Mounter, is_unmanaged, options, was_created_with_options};
-use super::operations::{NO_REPOSITORY, VolumeDecision, auto_failover};
+use super::operations::{VolumeDecision, auto_failover};
 use super::release::slots_in;
 use crate::admission::check_volume_labels;
 
@@ -50,7 +51,9 @@ pub fn update_labels(
     }
     check_scope(name, volume.scope, set)?;
     if set.contains_key(BACKUP_SCHEDULE_LABEL) {
-        warnings.extend(missing_repository(view, name, &labels.fields.policy));
+        warnings.extend(
+            missing_repository(view, name, &labels.fields.policy).map(|it| it.with_advice()),
+        );
     }
     let old = volume.policy();
     let new = &labels.fields.policy;
@@ -151,8 +154,12 @@ pub(super) fn check_scope(name: &str, scope: VolumeScope, labels: &Labels) -> Re
 
 /// A warning if the policy asks for backups that cannot start.
 #[must_use]
-pub fn missing_repository(view: &Snapshot, name: &str, policy: &VolumePolicy) -> Option<String> {
+pub fn missing_repository(
+    view: &Snapshot,
+    name: &str,
+    policy: &VolumePolicy,
+) -> Option<ProtectionFault> {
     let is_missing = view.cluster().is_none_or(|cluster| cluster.spec.backup.is_none());
     (is_missing && policy.schedule.is_some())
-        .then(|| format!("volume {name} gets no backups yet, because {NO_REPOSITORY}"))
+        .then(|| ProtectionFault::NoRepository { volume: name.to_owned() })
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::{FailoverFault, Remedy, VolumeFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::object::volume_operation::OperationKind;
@@ -40,6 +41,28 @@ pub enum VolumeState {
     Restoring,
 }
 
+impl VolumeState {
+    const fn of(fault: &VolumeFault) -> Self {
+        use VolumeFault::*;
+        match fault {
+            NodeRemoved { .. } | CopyOutdated { .. } | CopyDeleted { .. } | NotRestored { .. } => {
+                Self::Lost
+            }
+            ForeignCopy { .. } | SeveralCopies { .. } | NewerCopy { .. } | Unreported { .. } => {
+                Self::Conflict
+            }
+            NodeDown { .. }
+            | NodeDrained { .. }
+            | NodePaused { .. }
+            | HostStopping { .. }
+            | DaemonStopped { .. }
+            | NodeUnknown { .. }
+            | NodeExcluded { .. }
+            | Unknown(_) => Self::Unavailable,
+        }
+    }
+}
+
 /// A volume with the facts that follow from the rest of the state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VolumeStatus {
@@ -49,22 +72,14 @@ pub struct VolumeStatus {
     pub state: VolumeState,
     /// The node that has or had the data of a `single` volume; `None` if there is none or several.
     pub node: Option<NodeId>,
-    /// Why tasks cannot use the volume, and what to do; empty if they can.
-    pub problem: String,
+    /// Why tasks cannot use the volume; `None` if they can.
+    pub problem: Option<VolumeFault>,
     /// Names of the services whose present spec mounts it, sorted.
     pub services: Vec<String>,
     /// All nodes that report a volume of its name.
     pub copies: Vec<NodeId>,
     /// Why a failover cannot use its standby copy; `None` if it can, or if it has none.
-    pub standby_problem: Option<String>,
-}
-
-/// Why no node can run the tasks of a volume.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Fault {
-    pub(crate) state: VolumeState,
-    /// The cause and the remedies, for the user.
-    pub(crate) message: String,
+    pub standby_problem: Option<FailoverFault>,
 }
 
 /// The status of every volume, sorted by name.
@@ -85,15 +100,13 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
                 unavailable(view, volume, it).or_else(|| excluded(volume, it, &users))
             }),
         ) {
-            _ if kind == Some(OperationKind::Move) => (VolumeState::Moving, String::new()),
-            _ if kind.is_some_and(OperationKind::switches_copy) => {
-                (VolumeState::Restoring, String::new())
-            }
-            (Err(fault), _) | (_, Some(fault)) => (fault.state, fault.message),
+            _ if kind == Some(OperationKind::Move) => (VolumeState::Moving, None),
+            _ if kind.is_some_and(OperationKind::switches_copy) => (VolumeState::Restoring, None),
+            (Err(fault), _) | (_, Some(fault)) => (VolumeState::of(&fault), Some(fault)),
             (Ok(None), _) if volume.scope == VolumeScope::Single || copies.is_empty() => {
-                (VolumeState::New, String::new())
+                (VolumeState::New, None)
             }
-            (Ok(_), None) => (VolumeState::Ready, String::new()),
+            (Ok(_), None) => (VolumeState::Ready, None),
         };
         let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
         let standby_problem = standby_problem(view, volume);
@@ -109,7 +122,7 @@ pub(crate) fn locate<'v>(
     view: &'v Snapshot,
     volume: &Volume,
     suitable: impl Fn(&Node) -> bool,
-) -> Result<Option<&'v Node>, Fault> {
+) -> Result<Option<&'v Node>, VolumeFault> {
     if volume.scope == VolumeScope::PerNode {
         return Ok(None);
     }
@@ -126,18 +139,12 @@ pub(crate) fn locate<'v>(
 }
 
 /// A user who restores into an empty volume expects data, so tasks must not start after a failed restore.
-fn check_restores(volume: &Volume) -> Result<(), Fault> {
+fn check_restores(volume: &Volume) -> Result<(), VolumeFault> {
     let mut outcomes = volume.activity.outcomes.iter().rev();
-    let failed = outcomes.find(|it| it.kind.switches_copy()).filter(|it| !it.error.is_empty());
-    let Some(failed) = failed else { return Ok(()) };
-    let name = volume.name();
-    let kind = failed.kind.as_str();
-    let message = format!(
-        "volume {name} has no data, because its {kind} failed: {}; run `swarm volume {kind} --node \
-         NODE {name}` again, or start empty with `swarm volume reset {name}`",
-        failed.error
-    );
-    Err(Fault { state: VolumeState::Lost, message })
+    let Some(last) = outcomes.find(|it| it.kind.switches_copy()) else { return Ok(()) };
+    let Some(cause) = last.fault.clone().map(Box::new) else { return Ok(()) };
+    let operation = last.kind.as_str().to_owned();
+    Err(VolumeFault::NotRestored { volume: volume.name().to_owned(), operation, cause })
 }
 
 /// Finds the data of a volume that existed before a service named it.
@@ -146,7 +153,7 @@ pub(crate) fn discover<'v>(
     name: &str,
     volume: Option<&Volume>,
     suitable: impl Fn(&Node) -> bool,
-) -> Result<Option<&'v Node>, Fault> {
+) -> Result<Option<&'v Node>, VolumeFault> {
     let all: Vec<&Node> = view.nodes_reporting(name).collect();
     let fitting: Vec<&Node> = all.iter().copied().filter(|node| suitable(node)).collect();
     // Data on an unsuitable node is no reason to start empty on another one.
@@ -155,37 +162,31 @@ pub(crate) fn discover<'v>(
         let mark = node.volume(name).and_then(|it| it.mark);
         mark.is_some_and(|mark| volume.is_none_or(|it| it.id != mark.volume))
     };
-    let message = match candidates[..] {
-        [] => return Ok(None),
-        [node] if !is_foreign(node) => return Ok(Some(node)),
-        [node] => format!(
-            "volume {name} on {node} is a copy that this cluster has no record of: if it has the \
-             data, run `swarm volume adopt {name} {node}`; to start empty, run `swarm volume reset \
-             {name}`",
-            node = hostname(node)
-        ),
-        _ => format!(
-            "volume {name} exists on several nodes ({}): choose the one with the data with `swarm \
-             volume adopt {name} NODE`, or keep a copy on each with `swarm volume update --scope \
-             per-node {name}`",
-            hostnames(candidates)
-        ),
-    };
-    Err(Fault { state: VolumeState::Conflict, message })
+    match candidates[..] {
+        [] => Ok(None),
+        [node] if !is_foreign(node) => Ok(Some(node)),
+        [node] => Err(VolumeFault::ForeignCopy {
+            volume: name.to_owned(),
+            node: hostname(node).to_owned(),
+        }),
+        _ => {
+            let (nodes, more) = hostnames(candidates);
+            Err(VolumeFault::SeveralCopies { volume: name.to_owned(), nodes, more })
+        }
+    }
 }
 
 /// Checks that the node to which a volume is bound still has the data.
-fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node, Fault> {
+fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node, VolumeFault> {
     let name = volume.name();
-    let lost = |cause: String| {
+    let remedy = || {
         let reset = replacement(view, volume)
             .unwrap_or_else(|| format!("start empty with `swarm volume reset {name}`"));
-        let message =
-            format!("volume {name} is lost: {cause}; {}, or {reset}", ways_out(view, volume, None));
-        Fault { state: VolumeState::Lost, message }
+        Remedy(format!("{}, or {reset}", ways_out(view, volume, None)))
     };
     let Some(node) = view.node(&id) else {
-        return Err(lost(format!("its node {} was removed", volume.removed_hostname)));
+        let node = volume.removed_hostname.clone();
+        return Err(VolumeFault::NodeRemoved { volume: name.to_owned(), node, remedy: remedy() });
     };
     let host = hostname(node);
     let mark = node.volume(name).and_then(|it| it.mark);
@@ -195,16 +196,22 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
         CurrentCopy::Initial | CurrentCopy::Empty => Ok(node),
         CurrentCopy::Adopted(source) if node.volume(source).is_some() => Ok(node),
         CurrentCopy::Recorded { .. } if node.volume(name).is_some() => {
-            Err(lost(format!("{host} has an older or different copy than its tasks last wrote")))
+            Err(VolumeFault::CopyOutdated {
+                volume: name.to_owned(),
+                node: host.to_owned(),
+                remedy: remedy(),
+            })
         }
-        CurrentCopy::Adopted(_) | CurrentCopy::Recorded { .. } => {
-            Err(lost(format!("{host} no longer has it, because it was deleted or the node left")))
-        }
+        CurrentCopy::Adopted(_) | CurrentCopy::Recorded { .. } => Err(VolumeFault::CopyDeleted {
+            volume: name.to_owned(),
+            node: host.to_owned(),
+            remedy: remedy(),
+        }),
     }
 }
 
 /// A copy of a later generation shows that the state was restored from a backup.
-fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
+fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
     let name = volume.name();
     let is_newer = |node: &&Node| {
         let mark = node.volume(name).and_then(|it| it.mark);
@@ -218,16 +225,13 @@ fn check_generations(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
         ),
         None => format!("run `swarm volume adopt {name} {node}`"),
     };
-    let message = format!(
-        "volume {name} has a newer copy on {node} than the managers know, as after a restore of the \
-         cluster: to use it, {advice}"
-    );
-    Err(Fault { state: VolumeState::Conflict, message })
+    let remedy = Remedy(format!("to use it, {advice}"));
+    Err(VolumeFault::NewerCopy { volume: name.to_owned(), node: node.to_owned(), remedy })
 }
 
 /// After a restore, a node that has not reported yet may have a newer copy. A user's choice of a copy
 /// since then ends the wait.
-fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
+fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
     let chosen_at = if volume.generation > 1 { volume.meta.spec_version } else { 0 };
     let unreported = view.unreported_nodes().filter(|it| it.unreported_since > chosen_at);
     let mut unreported: Vec<&Node> = unreported.collect();
@@ -245,18 +249,13 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), Fault> {
     }
     let is_former = view.cluster().is_some_and(|it| it.is_former_node(first));
     let condition = if is_former { "if these hosts are lost," } else { "start these nodes, or" };
-    let message = format!(
-        "volume {} may have a newer copy on a node that has not reported since the restore of the \
-         cluster or --force-new-cluster ({}): {condition} {}",
-        volume.name(),
-        hostnames(unreported),
-        ways.join(", or ")
-    );
-    Err(Fault { state: VolumeState::Conflict, message })
+    let remedy = Remedy(format!("{condition} {}", ways.join(", or ")));
+    let (nodes, more) = hostnames(unreported);
+    Err(VolumeFault::Unreported { volume: volume.name().to_owned(), nodes, more, remedy })
 }
 
 /// Why the node of a volume takes no tasks; `None` if it does.
-pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Option<Fault> {
+pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Option<VolumeFault> {
     let name = volume.name();
     let host = hostname(node);
     let start = || {
@@ -273,17 +272,25 @@ pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Opti
             "start {host} again, or {ways_out} (add --force if {host} cannot report that its task has stopped)"
         )
     };
-    let (cause, remedy) = match (node.status.state, node.spec.availability) {
-        _ if node.takes_tasks() => return None,
-        (NodeState::Down, _) => ("which is down", start()),
-        (_, Availability::Drain) => ("which is drained", activation(view, node)),
-        (_, Availability::Pause) => ("which is paused", activation(view, node)),
-        _ if node.status.host_stops => ("whose host shuts down", start()),
-        (NodeState::Disconnected, _) => ("whose daemon is stopped", start()),
-        (NodeState::Unknown | NodeState::Ready, _) => ("which is not connected", start()),
-    };
-    let message = format!("volume {name} is on {host}, {cause}: {remedy}");
-    Some(Fault { state: VolumeState::Unavailable, message })
+    if node.takes_tasks() {
+        return None;
+    }
+    let status = &node.status;
+    let availability = node.spec.availability;
+    let is_inactive = status.state != NodeState::Down && availability != Availability::Active;
+    let remedy = Remedy(if is_inactive { activation(view, node) } else { start() });
+    let volume = name.to_owned();
+    let node = host.to_owned();
+    Some(match (status.state, availability) {
+        (NodeState::Down, _) => VolumeFault::NodeDown { volume, node, remedy },
+        (_, Availability::Drain) => VolumeFault::NodeDrained { volume, node, remedy },
+        (_, Availability::Pause) => VolumeFault::NodePaused { volume, node, remedy },
+        _ if status.host_stops => VolumeFault::HostStopping { volume, node, remedy },
+        (NodeState::Disconnected, _) => VolumeFault::DaemonStopped { volume, node, remedy },
+        (NodeState::Unknown | NodeState::Ready, _) => {
+            VolumeFault::NodeUnknown { volume, node, remedy }
+        }
+    })
 }
 
 /// The advice for a node that is drained or paused.
@@ -293,16 +300,11 @@ pub(crate) fn activation(view: &Snapshot, node: &Node) -> String {
 }
 
 /// A service whose constraints exclude the node of its volume, as after a change of the node's labels.
-fn excluded(volume: &Volume, node: &Node, users: &[&Service]) -> Option<Fault> {
+fn excluded(volume: &Volume, node: &Node, users: &[&Service]) -> Option<VolumeFault> {
     let is_excluded = |it: &&&Service| !constraint::met(&it.spec.task.placement.constraints, node);
-    let service = &users.iter().find(is_excluded)?.spec.annotations.name;
-    let message = format!(
-        "volume {} is on {}, which the constraints of service {service} exclude: change the \
-         constraints or the labels of the node",
-        volume.name(),
-        hostname(node)
-    );
-    Some(Fault { state: VolumeState::Unavailable, message })
+    let service = users.iter().find(is_excluded)?.spec.annotations.name.clone();
+    let node = hostname(node).to_owned();
+    Some(VolumeFault::NodeExcluded { volume: volume.name().to_owned(), node, service })
 }
 
 /// How to get data without the current copy. The copy on the node `except` is not offered. Neither is a
@@ -326,17 +328,16 @@ fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String 
         }
         _ => format!(
             "give up its latest writes and use an older or different copy ({}) with `swarm volume adopt {name} NODE`",
-            hostnames([current, others].concat())
+            hostnames([current, others].concat()).0.join(", ")
         ),
     }
 }
 
-fn hostnames(nodes: Vec<&Node>) -> String {
-    let mut names: Vec<&str> = nodes.into_iter().map(hostname).collect();
+/// The first host names, and how many more there are.
+fn hostnames(nodes: Vec<&Node>) -> (Vec<String>, u64) {
+    let mut names: Vec<String> = nodes.into_iter().map(|it| hostname(it).to_owned()).collect();
     names.sort_unstable();
-    if names.len() > MAX_NAMED {
-        names.truncate(MAX_NAMED);
-        names.push("and others");
-    }
-    names.join(", ")
+    let more = names.len().saturating_sub(MAX_NAMED) as u64;
+    names.truncate(MAX_NAMED);
+    (names, more)
 }

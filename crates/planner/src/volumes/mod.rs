@@ -34,7 +34,7 @@ pub use labels::{missing_repository, update_labels};
 pub use locate::{VolumeState, VolumeStatus, volume_statuses};
 pub(crate) use operations::auto_failover::fails_over_by_itself;
 pub use operations::{
-    JobReport, NO_REPOSITORY, OperationRequest, VolumeDecision, adopted_copies, cancel_operation,
+    JobReport, OperationRequest, VolumeDecision, adopted_copies, cancel_operation,
     check_orphaned_writer, moved_copies, report_job, start_operation, volume_jobs,
 };
 pub use placement::image_volumes;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{Fault, TaskFault, Tie};
+use swarm_types::fault::{TaskFault, Tie, VolumeFault};
 use swarm_types::labels::Kind;
 use swarm_types::object::folder::HostFolder;
 use swarm_types::object::node::NodeState;
@@ -170,7 +170,7 @@ fn pinned(
         }
         let node = match new.get(volume.name()) {
             Some(node) => view.node(node).map(AsRef::as_ref),
-            None => locate(view, volume, &suitable).map_err(|it| unusable(volume, it.message))?,
+            None => locate(view, volume, &suitable).map_err(|it| unusable(volume, &it))?,
         };
         match (found, node) {
             (None, Some(node)) => found = Some((volume, node)),
@@ -183,12 +183,12 @@ fn pinned(
     Ok(found.map(|(volume, node)| VolumeRule::Pinned {
         node: node.id,
         tie: Tie::volume(volume.name(), hostname(node)),
-        problem: unavailable(view, volume, node).map(|it| unusable(volume, it.message)),
+        problem: unavailable(view, volume, node).map(|it| unusable(volume, &it)),
     }))
 }
 
-fn unusable(volume: &Volume, text: String) -> TaskFault {
-    let cause = Box::new(Fault { text, ..Fault::default() });
+fn unusable(volume: &Volume, fault: &VolumeFault) -> TaskFault {
+    let cause = Box::new(fault.to_fault());
     TaskFault::VolumeUnusable { volume: volume.name().to_owned(), cause }
 }
 

@@ -2,32 +2,20 @@
 
 use swarm_state::Snapshot;
 use swarm_types::Volume;
+use swarm_types::fault::{CopyFault, OperationFault};
 use swarm_types::object::cluster::RepositoryState;
-use swarm_types::object::volume_operation::{
-    DAMAGED_REPOSITORY, INCOMPLETE_SNAPSHOT, OperationKind, OperationOutcome, VolumeActivity,
-};
+use swarm_types::object::volume_operation::{OperationKind, OperationOutcome, VolumeActivity};
 
-/// Why the cluster saves no backups, for the user; `None` if it does, or has no repository.
+/// Why the cluster saves no backups; `None` if it does, or has no repository.
 #[must_use]
-pub fn repository_refusal(view: &Snapshot) -> Option<&'static str> {
+pub fn repository_refusal(view: &Snapshot) -> Option<CopyFault> {
     let cluster = view.cluster().filter(|it| it.spec.backup.is_some())?;
     Some(match cluster.repository.state {
-        _ if cluster.is_drill => "a drill never writes to the backup repository",
-        RepositoryState::Unclaimed => {
-            "the leader has not claimed the backup repository yet: try again, or run `swarm doctor`"
-        }
-        RepositoryState::Foreign => {
-            "no backups are saved: another cluster owns the backup repository; if that cluster is \
-             gone or must stop saving, run `swarm update --take-over`"
-        }
-        RepositoryState::Missing => {
-            "no backups are saved: the backup repository was deleted, or its storage is not mounted; \
-             bring it back, or create it again with `swarm update --take-over`"
-        }
-        RepositoryState::Forced if view.unreported_nodes().next().is_some() => {
-            "backups of the cluster are paused: nodes have not connected since --force-new-cluster, \
-             and may still save backups; remove them, or run `swarm update --take-over`"
-        }
+        _ if cluster.is_drill => CopyFault::Drill,
+        RepositoryState::Unclaimed => CopyFault::Unclaimed,
+        RepositoryState::Foreign => CopyFault::Foreign,
+        RepositoryState::Missing => CopyFault::Vanished,
+        RepositoryState::Forced if view.unreported_nodes().next().is_some() => CopyFault::Contested,
         RepositoryState::Owned | RepositoryState::Forced => return None,
     })
 }
@@ -41,14 +29,17 @@ pub(super) fn record_damage(
 ) {
     use OperationKind::{Backup, Check, Restore, RestoreAs};
     let Some(operation) = volume.operation() else { return };
-    let shows_damage = |it: &OperationOutcome| {
-        it.error.contains(INCOMPLETE_SNAPSHOT)
-            || it.error.starts_with(DAMAGED_REPOSITORY)
-                && it.error.contains(&format!("/{}: ", volume.name()))
+    let shows_damage = |it: &OperationOutcome| match &it.fault {
+        Some(OperationFault::Copy(CopyFault::IncompleteSnapshot { .. })) => true,
+        // All volumes of a group share the outcome, but each has its own repository.
+        Some(OperationFault::Copy(CopyFault::Damaged { address, .. })) => {
+            address.rsplit('/').next() == Some(volume.name())
+        }
+        _ => false,
     };
     let has_failed_check = activity.outcome(Check).is_some_and(shows_damage);
     let damaged = &mut activity.damaged_snapshot;
-    let is_ok = outcome.error.is_empty();
+    let is_ok = outcome.fault.is_none();
     match outcome.kind {
         Restore | RestoreAs if shows_damage(outcome) => damaged.clone_from(&operation.snapshot),
         Restore | RestoreAs if is_ok && !has_failed_check && *damaged == operation.snapshot => {
@@ -60,9 +51,9 @@ pub(super) fn record_damage(
             }
         }
         // The node has read the whole repository, and warns of any damage.
-        Backup if is_ok && outcome.warning.is_empty() && !damaged.is_empty() => {
+        Backup if is_ok && outcome.warnings.is_empty() && !damaged.is_empty() => {
             damaged.clear();
-            activity.outcomes.retain(|it| it.kind != Check || it.error.is_empty());
+            activity.outcomes.retain(|it| it.kind != Check || it.fault.is_none());
         }
         _ => {}
     }

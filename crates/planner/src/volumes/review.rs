@@ -202,11 +202,10 @@ impl Findings {
                 }
                 findings.errors.extend(name_clash(view, spec, &mount.name));
                 findings.errors.extend(check_scope(&mount.name, scope, &mount.labels).err());
-                findings.warnings.extend(missing_repository(
-                    view,
-                    &mount.name,
-                    &mount.fields.policy,
-                ));
+                findings.warnings.extend(
+                    missing_repository(view, &mount.name, &mount.fields.policy)
+                        .map(|it| it.with_advice()),
+                );
                 match scope {
                     VolumeScope::Single => findings.single(view, &mounter, spec, mount, node, slot),
                     VolumeScope::PerNode if is_of_member(view, &mounter, spec, &mount.name) => {

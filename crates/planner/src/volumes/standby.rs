@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::FailoverFault;
 use swarm_types::object::volume_operation::StandbyCopy;
 use swarm_types::{ClusterTime, Volume, VolumeId};
 
@@ -37,20 +38,21 @@ pub(crate) fn first_round_delayed_until(
 }
 
 /// Why a failover cannot use the standby copy of a volume; `None` if it can, or if none is recorded.
-pub(crate) fn standby_problem(view: &Snapshot, volume: &Volume) -> Option<String> {
+pub(crate) fn standby_problem(view: &Snapshot, volume: &Volume) -> Option<FailoverFault> {
     let standby = volume.activity.standby.as_ref()?;
     let name = volume.name();
     let host = node_name(view, standby.node);
     let is_same = |it: &&StandbyCopy| (it.node, it.taken_at) == (standby.node, standby.taken_at);
     VolumeGroup::of(view, volume).volumes.iter().find_map(|member| {
-        let other = member.name();
+        let other = member.name().to_owned();
         match member.activity.standby.as_ref().filter(is_same) {
             Some(copy) if is_reported(view, copy) => None,
-            Some(_) => Some(format!("node {host} lacks the standby copy of volume {other}")),
-            None => Some(format!(
-                "volume {other} shares services with {name}, but was replaced or added after the \
-                 standby copy of {name} on {host} was taken"
-            )),
+            Some(_) => Some(FailoverFault::StandbyMissing { volume: other, node: host.clone() }),
+            None => Some(FailoverFault::GroupChanged {
+                volume: name.to_owned(),
+                other,
+                node: host.clone(),
+            }),
         }
     })
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_planner::{Observations, problems};
-use swarm_types::fault::{Output, TaskFault};
+use swarm_types::fault::{HostFault, Output, TaskFault};
 use swarm_types::object::host_facts::DiskUse;
 use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
 use swarm_types::object::node::NodeDescription;
@@ -286,7 +286,10 @@ fn nodes_and_the_cluster_have_problems() {
         it.host.nearly_full_disks = vec![DiskUse { dir: "/var".to_owned(), percent_used: 93 }];
     }
     let cases: [(Event, (ProblemKind, Severity, &str)); 12] = [
-        (|world, node, _| world.down(node), (NodeDown, Warning, "node n1 is down (silent)")),
+        (
+            |world, node, _| world.down(node),
+            (NodeDown, Warning, "node n1 is down (heartbeat failure)"),
+        ),
         (
             |world, node, _| world.stop(node, StopNotice::Daemon),
             (NodeDown, Warning, "node n1 is disconnected"),
@@ -307,8 +310,8 @@ fn nodes_and_the_cluster_have_problems() {
         ),
         (|_, node, observed| observed.behind = [node].into(), (Host, Fault, "network changes")),
         (
-            |world, node, _| describe(world, node, |it| it.warnings = vec!["closed; open".into()]),
-            (Host, Fault, "node n1: closed"),
+            |world, node, _| describe(world, node, |it| it.warnings = vec![shadowed(22)]),
+            (Host, Fault, "node n1: port 22/tcp is published"),
         ),
         (
             |world, node, _| describe(world, node, |it| it.host.has_memory_pressure = true),
@@ -319,7 +322,8 @@ fn nodes_and_the_cluster_have_problems() {
             |world, node, _| {
                 describe(world, node, |it| {
                     fill(it);
-                    it.warnings = vec!["the disk is full: nothing is free; prune".into()];
+                    it.warnings =
+                        vec![HostFault::DiskFull { dir: "/var".into(), reserve: "1 GiB".into() }];
                 });
             },
             (Disk, Fault, "node n1: the disk is full"),
@@ -398,4 +402,25 @@ fn failed_and_hanging_runs_are_problems() {
 
         assert_only(&world, &world.observations(), expected, &format!("{status:?}"));
     }
+}
+
+fn shadowed(port: u16) -> HostFault {
+    HostFault::PortShadowed { port, protocol: "tcp".to_owned() }
+}
+
+#[test]
+fn host_problem_keeps_its_key_when_a_similar_one_ends() {
+    let mut world = World::new(0);
+    let node = world.node();
+    let mut report = |warnings| {
+        world.up_as(node, |it| it.warnings = warnings);
+        world.problems()
+    };
+
+    let both = report(vec![shadowed(22), shadowed(80), shadowed(80)]);
+    let second = report(vec![shadowed(80)]);
+
+    assert_eq!(both[1..], second);
+    assert_eq!(second[0].fault, Some(shadowed(80).to_fault()));
+    assert_eq!(second[0].advice, "move one of them to another port");
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use swarm_planner::route_statuses;
+use swarm_types::fault::CertificateFault;
 use swarm_types::object::certificate::{Attempts, Certificate, CertificateSource, Issued, KeyPair};
 use swarm_types::object::task::ContainerStatus;
-use swarm_types::route::{LABEL, PORT_LABEL, RouteStatus};
+use swarm_types::route::{LABEL, PORT_LABEL, RouteNeed, RouteStatus};
 use swarm_types::spec::Annotations;
 use swarm_types::{Change, Meta, ServiceId, TaskState, TaskStatus, Timestamp};
 
@@ -47,7 +48,7 @@ fn port_is_that_of_the_label_or_the_only_one_of_the_image() {
         world.update(web, |it| drop(it.annotations.labels.insert(PORT_LABEL.into(), "81".into())));
 
         assert_eq!((unlabeled.port, unlabeled.is_stuck), (port, port == 0));
-        assert!(unlabeled.error.contains(error), "{unlabeled:?}");
+        assert!(unlabeled.error().contains(error), "{unlabeled:?}");
         assert_eq!((status(&world).port, status(&world).is_stuck), (81, false));
     }
 }
@@ -57,11 +58,11 @@ fn route_waits_for_a_valid_certificate_and_is_stuck_without_a_retry_soon() {
     let after = |seconds| Some(NOW.after(Duration::from_secs(seconds)));
     let expired = Some(NOW.before(Duration::from_secs(1)));
     for (not_after, retry_at, waits_for, is_stuck) in [
-        (None, after(5), "the certificate", false),
-        (None, after(3600), "the certificate", true),
-        (None, None, "the certificate", true),
-        (expired, after(5), "the certificate", false),
-        (after(60), None, "", false),
+        (None, after(5), Some(RouteNeed::Certificate), false),
+        (None, after(3600), Some(RouteNeed::Certificate), true),
+        (None, None, Some(RouteNeed::Certificate), true),
+        (expired, after(5), Some(RouteNeed::Certificate), false),
+        (after(60), None, None, false),
     ] {
         let (mut world, web) = routed(&[80]);
         let issued = not_after.map(|not_after| Issued {
@@ -79,7 +80,7 @@ fn route_waits_for_a_valid_certificate_and_is_stuck_without_a_retry_soon() {
             issued,
             attempts: Some(Attempts {
                 retry_at,
-                error: "no DNS".to_owned(),
+                fault: Some(CertificateFault::NoEmail),
                 ..Attempts::default()
             }),
             unused_since: None,
@@ -88,11 +89,14 @@ fn route_waits_for_a_valid_certificate_and_is_stuck_without_a_retry_soon() {
 
         let route = status(&world);
 
-        assert_eq!((&*route.waits_for, route.is_stuck), (waits_for, is_stuck), "{route:?}");
-        assert_eq!((&*route.error, route.expires_at), ("no DNS", not_after));
+        assert_eq!((route.waits_for, route.is_stuck), (waits_for, is_stuck), "{route:?}");
+        assert_eq!(
+            (route.faults, route.expires_at),
+            (vec![CertificateFault::NoEmail.into()], not_after)
+        );
         world.scale(web, 0);
         world.run();
-        let without_tasks = if waits_for.is_empty() { RouteStatus::NO_TASK } else { waits_for };
+        let without_tasks = waits_for.or(Some(RouteNeed::Task));
         assert_eq!(status(&world).waits_for, without_tasks);
     }
 }

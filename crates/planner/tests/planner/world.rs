@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarm_planner::{Dirty, Observations, Plan, RequestHistory, Scope, plan, problems, round};
 use swarm_state::{Applied, Snapshot, State};
+use swarm_types::fault::NodeFault;
 use swarm_types::object::node::{NodeDescription, NodeState};
 use swarm_types::object::task::{ContainerStatus, Interruption};
 use swarm_types::problem::Problem;
@@ -338,7 +339,7 @@ impl World {
 
     pub(crate) fn down(&mut self, node: NodeId) {
         let session = self.view().node(&node).and_then(|it| it.session.as_ref()).map(|it| it.id);
-        self.change(Change::NodeDown { node, session, message: "silent".to_owned() });
+        self.change(Change::NodeDown { node, session, fault: NodeFault::HeartbeatFailure });
     }
 
     pub(crate) fn stop(&mut self, node: NodeId, notice: StopNotice) {

@@ -25,7 +25,7 @@ mirror!(Attempts {
     inputs_hash: same,
     checks: same,
     orders: same,
-    error: same,
+    fault: maybe_fault,
 } as { last_at_ns = last_at: time, retry_at_ns = retry_at: maybe_time });
 mirror!(KeyPair { chain: same, key: need });
 mirror!(AcmeAccount { key: need, thumbprint: same, root_digest: same });

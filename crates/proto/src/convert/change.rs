@@ -144,7 +144,7 @@ changes! {
     named {
         SetDesired "set_desired" { task = task: id, desired = desired: word, reason = reason: word }
         EndTask "end_task" { task = task: id, state = state: word, message = message: same }
-        NodeDown "node_down" { node = node: id, session = session: maybe_id, message = message: same }
+        NodeDown "node_down" { node = node: id, session = session: maybe_id, fault = fault: fault }
         StopNode "stop_node" { node = node: id, session = session: id, notice = notice: word }
         RemoveNode "remove_node" { node = node: id, refuse_until_ns = refuse_until: time }
         SetVolumeScope "set_volume_scope" {

@@ -104,7 +104,7 @@ mirror!(Cluster {
 words! {
     RepositoryState { Unclaimed, Owned, Forced, Foreign, Missing }
 }
-mirror!(RepositoryStatus { state: word, error: same });
+mirror!(RepositoryStatus { state: word, fault: maybe_fault });
 mirror!(RestorePoint { node: id, backup: same, index: same } as { written_at_ns = written_at: time });
 mirror!(ClusterBackupStatus {
     last: maybe,
@@ -113,13 +113,13 @@ mirror!(ClusterBackupStatus {
     served_requests: same,
     images: maybe,
 });
-mirror!(ImageAttempt { snapshot: same, error: same } as { ended_at_ns = ended_at: time });
+mirror!(ImageAttempt { snapshot: same, fault: maybe_fault } as { ended_at_ns = ended_at: time });
 mirror!(SavedBackup {
     snapshot: same,
     content_hash: same,
     keys_hash: same,
 } as { taken_at_ns = taken_at: time, clock_ahead_ns = clock_ahead: span });
-mirror!(Attempt { error: same, keys_hash: same } as { ended_at_ns = ended_at: time });
+mirror!(Attempt { fault: maybe_fault, keys_hash: same } as { ended_at_ns = ended_at: time });
 mirror!(RootCa {
     cert: same,
     key: need,

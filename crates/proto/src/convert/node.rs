@@ -49,7 +49,7 @@ mirror!(NodeDescription {
     tls: need,
     data_path_addr: maybe_addr,
     underlay_mtu: same,
-    warnings: same,
+    warnings: faults,
     host: filled,
     peer_port: small,
 });
@@ -73,7 +73,7 @@ mirror!(Plugin { kind: same, name: same });
 mirror!(TlsInfo { trust_root: same, issuer_subject: same, issuer_public_key: same });
 mirror!(NodeStatus {
     state: word,
-    message: same,
+    fault: maybe_fault,
     addr: same,
     hostname_taken: same,
     host_stops: same,

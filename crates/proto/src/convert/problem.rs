@@ -15,6 +15,7 @@ mirror!(Problem {
     text: same,
     advice: same,
     cause: same,
+    fault: maybe_fault,
 } as { since_ns = since: maybe_time });
 mirror!(Forecast { voters: same, voters_left: same, services: list });
 mirror!(ServiceForecast { name: same, stack: same, effect: word, detail: same, data_loss: same });

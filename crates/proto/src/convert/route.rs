@@ -1,8 +1,8 @@
 //! Routes.
 
-use swarm_types::route::RouteStatus;
+use swarm_types::route::{RouteNeed, RouteStatus};
 
-use crate::codec::mirror;
+use crate::codec::{mirror, words};
 
 mirror!(RouteStatus {
     address: same,
@@ -11,9 +11,13 @@ mirror!(RouteStatus {
     stack: same,
     port: small,
     issuer: maybe_word,
-    waits_for: same,
-    error: same,
+    waits_for: maybe_word,
+    faults: faults,
     is_stuck: same,
     requests: filled,
     is_failing: same,
 } as { expires_at_ns = expires_at: maybe_time });
+
+words! {
+    RouteNeed { Port, Login, Proxy, Certificate, Task }
+}

@@ -47,13 +47,13 @@ mirror!(Operation {
 } as { started_at_ns = started_at: time, stopping_since_ns = stopping_since: maybe_time });
 mirror!(OperationProgress { bytes: same, total_bytes: same, rate: same }
     as { expected_pause_ns = expected_pause: span });
-mirror!(OperationOutcome { id: id, kind: word, error: same, warning: same }
+mirror!(OperationOutcome { id: id, kind: word, fault: maybe_fault, warnings: faults }
     as { ended_at_ns = ended_at: time, pause_ns = pause: span });
 mirror!(BackupRecord { snapshot: same, is_partial: same } as { taken_at_ns = taken_at: time });
 mirror!(StandbyCopy { node: id, name: same, spare: same }
     as { taken_at_ns = taken_at: time, clock_ahead_ns = clock_ahead: span });
 mirror!(MovedCopy { node: id, copy: id } as { moved_at_ns = moved_at: time });
-mirror!(OldCopy { generation: same, name: same, reason: same, lost_writes: maybe }
+mirror!(OldCopy { generation: same, name: same, reason: same, replaced_by: maybe_word, lost_writes: maybe }
     as { left_at_ns = left_at: time });
 mirror!(LostWrites { node: id } as { since_ns = since: time, until_ns = until: time });
 mirror!(VolumeJob {
@@ -65,7 +65,7 @@ mirror!(VolumeJob {
     is_receiver: same,
     images: list,
     repositories: list,
-    repository_error: same,
+    repository_fault: maybe_fault,
 });
 mirror!(ImagePull { image: same, registry_auth: need });
 mirror!(BackupRepository {
@@ -75,5 +75,5 @@ mirror!(BackupRepository {
     claims_address: same,
     claims_env_file: need
 });
-mirror!(PhaseResult { phase: word, snapshots: same, warning: same }
+mirror!(PhaseResult { phase: word, snapshots: same, warnings: faults }
     as { pause_ns = pause: span, age_ns = age: span });

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use swarm_types::cdi::CdiDevice;
+use swarm_types::fault::{HostFault, Output};
 
 use super::file::{Edits, File};
 use super::{CdiDevices, units};
@@ -59,7 +60,8 @@ impl Catalog {
             let file = match File::read(&path) {
                 Ok(file) => file,
                 Err(why) => {
-                    self.warn(format!("CDI file {} is not used: {why}", path.display()));
+                    let path = path.display().to_string();
+                    self.warn(HostFault::CdiFile { path, output: Output(why.to_string()) });
                     continue;
                 }
             };
@@ -67,8 +69,11 @@ impl Catalog {
                 let key = (file.kind.clone(), device.name.clone());
                 if let Some(why) = device.fault() {
                     let (kind, name) = &key;
-                    let path = path.display();
-                    self.warn(format!("CDI device {kind}={name} in {path} is not used: {why}"));
+                    self.warn(HostFault::CdiDevice {
+                        device: format!("{kind}={name}"),
+                        path: path.display().to_string(),
+                        output: Output(why.to_string()),
+                    });
                     self.definitions.remove(&key);
                 } else if own.insert(key.clone(), (self.files.len(), index)).is_some() {
                     twice.insert(key);
@@ -80,8 +85,8 @@ impl Catalog {
         for key in twice {
             self.definitions.remove(&key);
             let (kind, name) = key;
-            let dir = dir.display();
-            self.warn(format!("CDI device {kind}={name} is not used: {dir} defines it twice"));
+            let path = dir.display().to_string();
+            self.warn(HostFault::CdiDuplicate { device: format!("{kind}={name}"), path });
         }
     }
 
@@ -90,7 +95,8 @@ impl Catalog {
             Ok(entries) => entries,
             Err(why) => {
                 if why.kind() != ErrorKind::NotFound {
-                    self.warn(format!("CDI folder {} is not used: {why}", dir.display()));
+                    let path = dir.display().to_string();
+                    self.warn(HostFault::CdiFolder { path, output: Output(why.to_string()) });
                 }
                 return Vec::new();
             }
@@ -104,7 +110,7 @@ impl Catalog {
         paths
     }
 
-    fn warn(&mut self, warning: String) {
+    fn warn(&mut self, warning: HostFault) {
         self.found.warnings.push(warning);
     }
 }

@@ -9,6 +9,7 @@ use oci_spec::runtime::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use swarm_types::cdi::{CdiDevice, DeviceRequest};
+use swarm_types::fault::HostFault;
 
 use super::Catalog;
 use super::file::{self, Edits, Node};
@@ -207,11 +208,11 @@ fn hooks(edits: &[&Edits]) -> Value {
     json!(stages)
 }
 
-fn missing(why: &dyn std::fmt::Display, dirs: &[PathBuf], warnings: &[String]) -> Error {
+fn missing(why: &dyn std::fmt::Display, dirs: &[PathBuf], warnings: &[HostFault]) -> Error {
     let dirs: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
     let advice = match warnings {
         [] => "the vendor's tool writes them, such as `nvidia-ctk cdi generate`".to_owned(),
-        warnings => warnings.join("; "),
+        warnings => Vec::from_iter(warnings.iter().map(ToString::to_string)).join("; "),
     };
     bad(format!("{why}, by the CDI files in {}; {advice}", dirs.join(" and ")))
 }

@@ -17,6 +17,7 @@ mod tests;
 mod units;
 
 use swarm_types::cdi::CdiDevice;
+use swarm_types::fault::HostFault;
 
 use crate::Runtime;
 use catalog::Catalog;
@@ -27,8 +28,8 @@ pub(crate) use edit::{add_devices, renew_devices};
 pub struct CdiDevices {
     /// All names, by kind. Main names of a kind are in the order in which containers get them.
     pub devices: Vec<CdiDevice>,
-    /// A sentence for each file or device that cannot be used.
-    pub warnings: Vec<String>,
+    /// The files and devices that cannot be used.
+    pub warnings: Vec<HostFault>,
 }
 
 impl Runtime {

@@ -63,7 +63,7 @@ fn gpu_with_several_names_counts_once_and_broken_files_hide_nothing() {
     let parts = ["a.yaml is not used", "containerEdits.intelRdt is not supported", "it twice"];
     assert_eq!(warnings.len(), parts.len(), "{warnings:?}");
     for (warning, part) in warnings.iter().zip(parts) {
-        assert!(warning.contains(part), "{warning}");
+        assert!(warning.to_string().contains(part), "{warning}");
     }
 }
 

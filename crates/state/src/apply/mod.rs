@@ -321,7 +321,7 @@ impl Txn {
             Change::UpdateNode(id, spec) => self.update_node(*id, spec),
             Change::RemoveNode { node, refuse_until } => self.remove_node(*node, *refuse_until),
             Change::OpenSession(open) => self.open_session(open),
-            Change::NodeDown { node, session, message } => self.node_down(*node, *session, message),
+            Change::NodeDown { node, session, fault } => self.node_down(*node, *session, fault),
             Change::StopNode { node, session, notice } => self.stop_node(*node, *session, *notice),
             Change::SetNodeRole(id, role) => self.set_node_role(*id, *role),
             Change::SetManagerKey(id, fingerprint) => self.set_manager_key(*id, fingerprint),

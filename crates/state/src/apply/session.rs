@@ -1,5 +1,6 @@
 //! Sessions of nodes. Only the newest session of a node counts.
 
+use swarm_types::fault::NodeFault;
 use swarm_types::object::node::{NodeSession, NodeState, NodeStatus, StopNotice};
 use swarm_types::spec::node::Membership;
 use swarm_types::{Node, NodeId, OpenSession, Refusal, SessionId};
@@ -64,7 +65,7 @@ impl Txn {
         &mut self,
         id: NodeId,
         judged: Option<SessionId>,
-        message: &str,
+        fault: &NodeFault,
     ) -> Result<(), Refusal> {
         let node = self.need::<Node>(id)?;
         let present = node.session.as_ref().map(|session| session.id);
@@ -80,7 +81,7 @@ impl Txn {
         let mut node = Node::clone(node);
         node.status.state = NodeState::Down;
         node.status.down_at = Some(self.at).filter(|_| self.level > 1);
-        message.clone_into(&mut node.status.message);
+        node.status.fault = Some(fault.clone());
         self.update(node, Writer::Planner)?;
         // A former primary must get no traffic when its node returns.
         self.revoke_readiness(self.tasks_on(id))
@@ -108,15 +109,11 @@ impl Txn {
                 status.stopped_at.get_or_insert(self.at);
             }
         }
-        let message = match (status.host_stops, status.state) {
-            (false, _) if has_leases => {
-                "the daemon was stopped; tasks with a lease end, others run"
-            }
-            (false, _) => "the daemon was stopped; its containers run",
-            (true, NodeState::Disconnected) => "the host was shut down, or has left the swarm",
-            (true, _) => "the host shuts down",
-        };
-        message.clone_into(&mut status.message);
+        status.fault = Some(match (status.host_stops, status.state) {
+            (false, _) => NodeFault::DaemonStopped { has_leases },
+            (true, NodeState::Disconnected) => NodeFault::HostStopped,
+            (true, _) => NodeFault::HostStopping,
+        });
         if *status == before { Ok(()) } else { self.update(node, Writer::Planner) }
     }
 }

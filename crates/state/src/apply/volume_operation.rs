@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_types::fault::OperationFault;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::{
     OperationKind, OperationOutcome, OperationPhase, OperationProgress, OrphanedWriter,
@@ -172,7 +173,7 @@ impl Txn {
 
     /// Failures that advise a take-over are obsolete after it, and must not delay the next backup.
     pub(super) fn forget_refused_backups(&mut self) -> Result<(), Refusal> {
-        let is_obsolete = |it: &OperationOutcome| it.error.ends_with("`swarm update --take-over`");
+        let is_obsolete = |it: &OperationOutcome| matches!(&it.fault, Some(OperationFault::Copy(fault)) if fault.needs_take_over());
         let volumes = self.tables.volumes.into_iter().map(|(_, volume)| volume);
         let refused = volumes.filter(|it| it.activity.outcomes.iter().any(is_obsolete));
         for mut volume in refused.map(|it| Volume::clone(it)).collect::<Vec<_>>() {

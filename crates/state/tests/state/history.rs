@@ -2,6 +2,7 @@
 
 use swarm_proto::records::decode_object;
 use swarm_state::{HISTORY_AGE, HISTORY_MEMORY, HISTORY_MIN_ENTRIES};
+use swarm_types::fault::NodeFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::secret::SecretReference;
@@ -68,7 +69,7 @@ fn a_node_that_goes_down_and_returns_is_recorded() {
     let mut world = World::new();
     let node = world.node(NodeRole::Worker);
     let session = Some(world.session(node));
-    world.must(Change::NodeDown { node, session, message: "silent".to_owned() });
+    world.must(Change::NodeDown { node, session, fault: NodeFault::HeartbeatFailure });
     let _ = world.session(node);
     // The next session of a node that was heard all the time is no change.
     let _ = world.session(node);

@@ -1,5 +1,6 @@
 //! Each host name belongs to one node, even if others report it.
 
+use swarm_types::fault::NodeFault;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::*;
 
@@ -18,7 +19,7 @@ fn joined(world: &mut World, hostname: &str, boot_id: &str) -> NodeId {
 
 fn fall_silent(world: &mut World, node: NodeId) {
     let session = world.view().node(&node).unwrap().session.as_ref().map(|it| it.id);
-    world.must(Change::NodeDown { node, session, message: "silent".to_owned() });
+    world.must(Change::NodeDown { node, session, fault: NodeFault::HeartbeatFailure });
 }
 
 /// The nodes that constraints on the name select.

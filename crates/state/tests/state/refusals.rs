@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::IpNetwork;
+use swarm_types::fault::NodeFault;
 use swarm_types::object::service::{Endpoint, UpdateState, UpdateStatus, VirtualIp};
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::container::ContainerSpec;
@@ -300,7 +301,7 @@ fn a_report_needs_the_tasks_node_and_its_present_session() {
     refuse(&mut world, report(node, old, TaskState::Running), "superseded");
     refuse(&mut world, report(other, session, TaskState::Running), "is not on node");
     refuse(&mut world, report(node, session, TaskState::Orphaned), "cannot report");
-    let down = |session| Change::NodeDown { node, session, message: "silent".to_owned() };
+    let down = |session| Change::NodeDown { node, session, fault: NodeFault::HeartbeatFailure };
     refuse(&mut world, down(Some(old)), "superseded");
     refuse(&mut world, down(None), "opened a session meanwhile");
     world.must(down(Some(session)));
@@ -313,8 +314,11 @@ fn managers_end_only_tasks_that_no_agent_will_end() {
     refuse(&mut world, end(task, TaskState::Shutdown), "only its node can end it");
     refuse(&mut world, end(task, TaskState::Orphaned), "is not down");
     refuse(&mut world, end(task, TaskState::Failed), "cannot end a task as");
-    let message = "silent".to_owned();
-    world.must(Change::NodeDown { node, session: Some(session), message });
+    world.must(Change::NodeDown {
+        node,
+        session: Some(session),
+        fault: NodeFault::HeartbeatFailure,
+    });
     world.must(end(task, TaskState::Orphaned));
     refuse(&mut world, end(task, TaskState::Orphaned), "has ended already");
 }

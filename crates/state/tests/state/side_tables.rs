@@ -1,6 +1,7 @@
 //! Alerts and the status of backups, which are no objects.
 
 use swarm_state::State;
+use swarm_types::fault::ClusterBackupFault;
 use swarm_types::object::alert::{Alert, AlertKind};
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus};
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
@@ -49,7 +50,11 @@ fn backup_status_leaves_the_cluster_unchanged_and_follows_its_settings() {
         let backup = Some(BackupConfig { repository: repository.into(), secret: secret.into() });
         Change::UpdateCluster(Box::new(ClusterSpec { backup, ..ClusterSpec::default() }))
     };
-    let failed = Some(Attempt { ended_at: Default::default(), error: "full".into(), keys_hash: 1 });
+    let failed = Some(Attempt {
+        ended_at: Default::default(),
+        fault: Some(ClusterBackupFault::Deleted),
+        keys_hash: 1,
+    });
     let status =
         ClusterBackupStatus { attempt: failed.clone(), check: failed, ..Default::default() };
     let mut world = World::new();

@@ -1,5 +1,6 @@
 //! Nodes that announce a stop.
 
+use swarm_types::fault::NodeFault;
 use swarm_types::object::node::{NodeState, NodeStatus};
 use swarm_types::spec::node::NodeRole;
 use swarm_types::*;
@@ -48,7 +49,7 @@ fn stopped_node_records_whether_its_containers_run() {
         let session = world.session(node);
         notices.iter().for_each(|it| world.must(Change::StopNode { node, session, notice: *it }));
 
-        assert_eq!(status(&world, node).message, expected);
+        assert_eq!(status(&world, node).fault.unwrap().to_string(), expected);
     }
 }
 
@@ -57,7 +58,11 @@ fn a_node_that_is_down_announces_nothing() {
     let mut world = World::new();
     let node = world.node(NodeRole::Worker);
     let session = world.session(node);
-    world.must(Change::NodeDown { node, session: Some(session), message: String::new() });
+    world.must(Change::NodeDown {
+        node,
+        session: Some(session),
+        fault: NodeFault::HeartbeatFailure,
+    });
 
     let late = Change::StopNode { node, session, notice: StopNotice::Daemon };
 

@@ -5,6 +5,7 @@
 use ipnetwork::IpNetwork;
 use swarm_client::{Client, ClusterBackupView, Consistency, Info as NodeInfo};
 use swarm_types::Timestamp;
+use swarm_types::fault::Fault;
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec, HttpsConfig};
 use swarm_types::{drill, text};
 
@@ -184,7 +185,9 @@ fn backup_rows(
         ("  Last Cluster Backup", last),
     ];
     let faults = status.into_iter().flat_map(|status| status.faults);
-    rows.into_iter().chain(faults.map(|fault| ("  Fault", fault))).collect()
+    rows.into_iter()
+        .chain(faults.map(|fault| ("  Fault", Fault::from(fault).with_advice())))
+        .collect()
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ use sha2::{Digest, Sha256};
 use swarm_client::{Client, LocalState, Restoring};
 use swarm_crypto::backup::{BackupReader, LockedBackup};
 use swarm_types::Sensitive;
+use swarm_types::fault::ClusterBackupFault;
 use swarm_types::object::cluster::RestorePoint;
 use swarm_types::spec::node::{Availability, NodeRole};
 
@@ -300,7 +301,8 @@ async fn settle_ownership(
 ) -> anyhow::Result<()> {
     let status = client.cluster().await?.backup;
     // An earlier run may have taken the repository over.
-    let only_reads = status.iter().flat_map(|it| &it.faults).any(|it| it.contains("--take-over"));
+    let mut faults = status.iter().flat_map(|it| it.faults.clone()).map(swarm_proto::field::fault);
+    let only_reads = faults.any(|it: ClusterBackupFault| it.needs_take_over());
     match (status.is_some(), args.take_over) {
         (true, true) => super::update::backup::take_over(client, out).await.context(
             "the swarm is restored, but saves no backups until you run `swarm update --take-over`",

@@ -12,7 +12,7 @@ use crate::flags::grammar;
 const CHOICES: [(&str, &[&str]); 7] = [
     ("{force_flag}", &["", " --force"]),
     ("service {list}", &["service ps", "service logs"]),
-    ("volume {kind}", &["volume restore", "volume import"]),
+    ("volume {operation}", &["volume restore", "volume import"]),
     (
         "swarm {kind} create",
         &["swarm network create", "swarm secret create", "swarm config create"],

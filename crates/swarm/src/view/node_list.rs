@@ -92,12 +92,12 @@ pub(crate) fn behind(nodes: &[Node], managers: &Managers) -> Option<String> {
 
 /// Returns the problems that nodes report, each with the first node that has it.
 pub(crate) fn host_check_warnings(nodes: &[Node]) -> Vec<String> {
-    let mut found: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut found: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let mut more = 0;
     for node in nodes.iter().filter(|node| node.status.state == NodeState::Ready) {
         let warnings = &node.description.warnings;
         for warning in warnings.iter().take(MAX_WARNINGS_PER_NODE) {
-            found.entry(warning).or_default().push(&node.description.hostname);
+            found.entry(warning.with_advice()).or_default().push(&node.description.hostname);
         }
         more += warnings.len().saturating_sub(MAX_WARNINGS_PER_NODE);
     }
@@ -195,11 +195,14 @@ mod tests {
 
     #[test]
     fn host_check_warnings_are_grouped_across_nodes() {
+        let warning = |text: &str| {
+            swarm_types::fault::Fault { text: text.into(), ..Default::default() }.into()
+        };
         let mut nodes = ["w10", "w2", "w3"].map(|name| fixture::node(name, 1));
         for node in &mut nodes {
-            node.description.warnings = vec!["a firewall drops".to_owned()];
+            node.description.warnings = vec![warning("a firewall drops")];
         }
-        nodes[0].description.warnings.push("port 22/tcp is published".to_owned());
+        nodes[0].description.warnings.push(warning("port 22/tcp is published"));
         nodes[2].status.state = NodeState::Down;
 
         let message = host_check_warnings(&nodes);
@@ -208,7 +211,7 @@ mod tests {
             message,
             ["node w2 and 1 more: a firewall drops", "node w10: port 22/tcp is published"]
         );
-        nodes[0].description.warnings = (0..9).map(|number| number.to_string()).collect();
+        nodes[0].description.warnings = (0..9).map(|number| warning(&number.to_string())).collect();
         assert!(host_check_warnings(&nodes).last().unwrap().starts_with("6 more: "));
     }
 }

@@ -62,7 +62,7 @@ impl ClusterVolumes {
         let holders = self.nodes.iter().filter(|node| node.volume(name).is_some());
         let hosts = self.hosts(&holders.map(|node| node.id).collect::<Vec<_>>());
         match self.volume(name) {
-            Some(it) if !it.problem.is_empty() => it.problem.clone(),
+            Some(ClusterVolume { problem: Some(fault), .. }) => fault.with_advice(),
             Some(it) if it.node.is_some() => format!("volume {name} is on {}", it.hostname),
             Some(it) if it.volume.scope == VolumeScope::PerNode && !hosts.is_empty() => {
                 format!("volume {name} has a separate copy on each node: {hosts}")
@@ -113,11 +113,11 @@ pub(crate) mod tests {
             volume,
             state: VolumeState::Ready,
             hostname: "w1".to_owned(),
-            problem: String::new(),
+            problem: None,
             services: vec!["db".to_owned()],
             copies: vec![nodes[1].id, nodes[2].id],
             faults: Vec::new(),
-            standby_problem: String::new(),
+            standby_problem: None,
             failover_node: None,
             restore_node: None,
         };

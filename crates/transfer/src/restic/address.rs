@@ -9,23 +9,25 @@ const BUCKET_BACKENDS: [&str; 4] = ["b2", "azure", "gs", "swift"];
 const SUPPORTED: &str = "use an absolute folder, or s3:, rest:, b2:, azure:, gs: or swift:";
 
 pub(super) fn validate(address: &str) -> Result<(), Error> {
-    let refuse = |reason: &str| Err(Error::invalid("backup repository", reason));
+    let refuse =
+        |reason: &str, advice: &str| Err(Error::invalid("backup repository", reason, advice));
     if address.contains(char::is_control) || address.split('/').any(|part| part == "..") {
-        return refuse("the address contains `..` or a control character; remove it");
+        return refuse("the address contains `..` or a control character", "remove it");
     }
     if address.starts_with('/') {
         return Ok(());
     }
     let (backend, location) = address.split_once(':').unwrap_or_default();
     if ["sftp", "rclone"].contains(&backend) {
-        return refuse(&format!("{backend}: needs files of the host; {SUPPORTED}"));
+        return refuse(&format!("{backend}: needs files of the host"), SUPPORTED);
     }
     if !URL_BACKENDS.contains(&backend) && !BUCKET_BACKENDS.contains(&backend) {
-        return refuse(&format!("unknown kind of address; {SUPPORTED}"));
+        return refuse("unknown kind of address", SUPPORTED);
     }
     if location.contains(['@', '?', '#']) {
         return refuse(
-            "the address contains credentials or a query, and all users can see it; put \
+            "the address contains credentials or a query, and all users can see it",
+            "put \
              RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD, or the keys of the storage, into the \
              backup secret",
         );
@@ -34,13 +36,13 @@ pub(super) fn validate(address: &str) -> Result<(), Error> {
     let location = url.unwrap_or(location).trim_matches('/');
     match backend {
         "rest" if url.is_none() || location.is_empty() => {
-            refuse("the URL is incomplete; write rest:https://HOST/PATH")
+            refuse("the URL is incomplete", "write rest:https://HOST/PATH")
         }
         "s3" if !location.contains('/') => {
-            refuse("the bucket is missing; write s3:https://HOST/BUCKET")
+            refuse("the bucket is missing", "write s3:https://HOST/BUCKET")
         }
         _ if location.is_empty() || location.starts_with(':') => {
-            refuse(&format!("the bucket is missing; write {backend}:BUCKET:/PATH"))
+            refuse("the bucket is missing", &format!("write {backend}:BUCKET:/PATH"))
         }
         _ => Ok(()),
     }

@@ -28,21 +28,19 @@ pub(super) struct Environment(BTreeMap<String, Zeroizing<String>>);
 
 impl Environment {
     pub(super) fn parse(file: &[u8]) -> Result<Self, Error> {
-        let invalid = |reason: String| Error::invalid("backup secret", reason);
         let text = str::from_utf8(file).ok().filter(|text| !text.contains('\0'));
-        let text = text.ok_or_else(|| invalid("it is not text; write lines KEY=VALUE".into()))?;
+        let text = text.ok_or_else(|| invalid("it is not text", "write lines KEY=VALUE"))?;
         let mut variables = BTreeMap::new();
         for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let (name, value) =
-                parse_line(line).map_err(|reason| invalid(format!("line {number} {reason}")))?;
+            let (name, value) = parse_line(number, line)?;
             variables.insert(name.to_owned(), Zeroizing::new(value.to_owned()));
         }
         let environment = Self(variables);
         if environment.password().is_empty() {
-            return Err(invalid(format!("the password is missing; add a line {PASSWORD}=...")));
+            return Err(invalid("the password is missing", &format!("add a line {PASSWORD}=...")));
         }
         Ok(environment)
     }
@@ -101,25 +99,34 @@ impl fmt::Debug for Environment {
     }
 }
 
-fn parse_line(line: &str) -> Result<(&str, &str), String> {
+fn invalid(reason: &str, advice: &str) -> Error {
+    Error::invalid("backup secret", reason, advice)
+}
+
+fn parse_line(number: usize, line: &str) -> Result<(&str, &str), Error> {
+    let refuse = |reason: &str, advice: &str| invalid(&format!("line {number} {reason}"), advice);
     let line = line.strip_prefix("export ").unwrap_or(line);
-    let (name, value) = line.split_once('=').ok_or("has no `=`; write KEY=VALUE")?;
+    let (name, value) =
+        line.split_once('=').ok_or_else(|| refuse("has no `=`", "write KEY=VALUE"))?;
     let name = name.trim();
     let value = value.trim();
     if !is_allowed(name) {
         // Other text before a `=` may be a part of a key in base64.
         let is_name = name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
         let name = if is_name { name } else { "a variable" };
-        return Err(format!(
-            "sets {name}, which is not allowed; keep only {PASSWORD} and the keys of the storage, \
-             as values and not as files"
+        return Err(refuse(
+            &format!("sets {name}, which is not allowed"),
+            &format!(
+                "keep only {PASSWORD} and the keys of the storage, as values and not as files"
+            ),
         ));
     }
     let Some(quote) = value.chars().next().filter(|c| ['"', '\''].contains(c)) else {
         return Ok((name, value));
     };
     let value = value[1..].strip_suffix(quote);
-    Ok((name, value.ok_or("does not end with its quote; put each value on one line, alone")?))
+    let unclosed = || refuse("does not end with its quote", "put each value on one line, alone");
+    Ok((name, value.ok_or_else(unclosed)?))
 }
 
 fn is_allowed(name: &str) -> bool {

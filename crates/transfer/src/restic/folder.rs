@@ -58,7 +58,7 @@ fn require_root(root: &Path) -> io::Result<()> {
 pub(super) async fn resolve(volume: &Path, path: &str) -> Result<PathBuf, Error> {
     let invalid = |cause: &str| {
         let advice = "name a folder with files, relative to the volume";
-        Error::invalid("backup path", format!("{path:?}: {cause}; {advice}"))
+        Error::invalid("backup path", format!("{path:?}: {cause}"), advice)
     };
     let parts = Path::new(path).components().filter(|part| *part != Component::CurDir);
     let relative: PathBuf = parts.collect();

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use serde_json::Value;
-use swarm_types::object::volume_operation::INCOMPLETE_SNAPSHOT;
+
 use swarm_types::volume_policy::Retention;
 
 use super::run::{self, Access, Run};
@@ -41,7 +41,7 @@ impl Repository {
         on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<Snapshot, Error> {
         if options.id.contains(',') {
-            return Err(Error::invalid("backup id", "it contains a comma; use another id"));
+            return Err(Error::invalid("backup id", "it contains a comma", "use another id"));
         }
         let target = match options.path {
             Some(path) => folder::resolve(folder, path).await?,
@@ -219,7 +219,7 @@ impl Repository {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the folder is not empty, or if the snapshot is of a failed backup and
+    /// [`Error::Invalid`] if the folder is not empty. [`Error::IncompleteSnapshot`] if the snapshot
     /// lacks files. [`Error::NoSnapshot`] if the id is not that of a volume's snapshot.
     /// [`Error::Program`] if a file cannot be written. Otherwise as [`Self::check`]. The folder may
     /// then hold a part of the files.
@@ -233,11 +233,7 @@ impl Repository {
         if files >= expected {
             return Ok(());
         }
-        let reason = format!(
-            "{snapshot:.12} has only {files} of {expected} files, {INCOMPLETE_SNAPSHOT}; choose \
-             an older one with `swarm volume restore --snapshot ID VOLUME`"
-        );
-        Err(Error::invalid("snapshot", reason))
+        Err(Error::IncompleteSnapshot { snapshot: snapshot.to_owned(), files, expected })
     }
 
     /// Requires `/data` as the only top folder. Other files would be restored into the memory of
@@ -262,8 +258,8 @@ impl Repository {
         if has_data && !has_other {
             return Ok(files.unwrap_or(0));
         }
-        let reason = format!("{snapshot} is missing or is not a backup of {DATA}; choose another");
-        Err(Error::NoSnapshot { reason })
+        let reason = format!("{snapshot} is missing or is not a backup of {DATA}");
+        Err(Error::no_snapshot(reason, "choose another"))
     }
 
     /// Writes a file that [`Self::save_files`] saved to `to`, and syncs it. A new file gets mode
@@ -327,12 +323,16 @@ fn require_id(snapshot: &str) -> Result<(), Error> {
     if snapshot.len() == 64 && snapshot.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(());
     }
-    Err(Error::NoSnapshot { reason: format!("{snapshot:?} is not a full id; give all 64 digits") })
+    Err(Error::no_snapshot(format!("{snapshot:?} is not a full id"), "give all 64 digits"))
 }
 
 fn file_path(name: &str) -> Result<String, Error> {
     if ["", ".", ".."].contains(&name) || name.contains('/') {
-        return Err(Error::invalid("file name", format!("{name:?} is a path; give a plain name")));
+        return Err(Error::invalid(
+            "file name",
+            format!("{name:?} is a path"),
+            "give a plain name",
+        ));
     }
     Ok(format!("{DATA}/{name}"))
 }

@@ -56,8 +56,13 @@ impl Root {
     pub fn parse(address: &str, env_file: &[u8]) -> Result<Self, Error> {
         address::validate(address)?;
         let environment = Environment::parse(env_file)?;
-        let mac = Hmac::new_from_slice(environment.password().as_bytes())
-            .map_err(|_| Error::invalid("backup secret", "RESTIC_PASSWORD is not a valid key"))?;
+        let mac = Hmac::new_from_slice(environment.password().as_bytes()).map_err(|_| {
+            Error::invalid(
+                "backup secret",
+                "RESTIC_PASSWORD is not a valid key",
+                "choose another password",
+            )
+        })?;
         Ok(Self { address: address.to_owned(), environment, mac, writer: None })
     }
 

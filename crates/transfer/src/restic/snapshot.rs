@@ -183,10 +183,10 @@ pub(super) fn parse_list(json: &str) -> Option<Vec<Snapshot>> {
 ///
 /// [`Error::NoSnapshot`] if no snapshot matches, or several ids have the prefix.
 pub fn select<'s>(snapshots: &'s [Snapshot], wanted: Option<&str>) -> Result<&'s Snapshot, Error> {
-    let fail = |reason: String| Error::NoSnapshot { reason };
     let Some(wanted) = wanted.filter(|wanted| *wanted != "latest") else {
         let newest = snapshots.iter().max_by_key(|snapshot| snapshot.time);
-        return newest.ok_or_else(|| fail("there is no backup; check the name and address".into()));
+        return newest
+            .ok_or_else(|| Error::no_snapshot("there is no backup", "check the name and address"));
     };
     let candidates = || snapshots.iter().filter(|_| !wanted.is_empty());
     let of_backup = candidates().filter(|snapshot| snapshot.backup == wanted);
@@ -196,10 +196,14 @@ pub fn select<'s>(snapshots: &'s [Snapshot], wanted: Option<&str>) -> Result<&'s
     let mut matches = candidates().filter(|snapshot| snapshot.id.starts_with(wanted));
     match (matches.next(), matches.next()) {
         (Some(snapshot), None) => Ok(snapshot),
-        (Some(_), Some(_)) => {
-            Err(fail(format!("several ids begin with {wanted:?}; give more digits")))
-        }
-        (None, _) => Err(fail(format!("no id matches {wanted:?}; see `swarm volume snapshots`"))),
+        (Some(_), Some(_)) => Err(Error::no_snapshot(
+            format!("several ids begin with {wanted:?}"),
+            "give more digits",
+        )),
+        (None, _) => Err(Error::no_snapshot(
+            format!("no id matches {wanted:?}"),
+            "see `swarm volume snapshots`",
+        )),
     }
 }
 
@@ -226,11 +230,8 @@ pub fn select_for<'s>(
     } else {
         return Ok(found);
     };
-    let reason = format!(
-        "\"latest\" is in doubt: {doubt}; choose one of `swarm volume snapshots VOLUME`, and add \
-         --snapshot ID"
-    );
-    Err(Error::NoSnapshot { reason })
+    let advice = "choose one of `swarm volume snapshots VOLUME`, and add --snapshot ID";
+    Err(Error::no_snapshot(format!("\"latest\" is in doubt: {doubt}"), advice))
 }
 
 #[cfg(test)]

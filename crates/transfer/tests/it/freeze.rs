@@ -47,9 +47,12 @@ async fn frozen_without_writers_has_no_limit() {
 #[ignore = "needs root"]
 async fn frozen_past_the_limit_fails_and_thaws() {
     for container in freezers().into_iter().map(Container::idle) {
-        let result = frozen::<()>(&container.writers(), Duration::from_millis(50), pending()).await;
+        let pause = Duration::from_millis(50);
 
-        assert!(result.unwrap_err().to_string().ends_with("more than 50ms"));
+        let result = frozen::<()>(&container.writers(), pause, pending()).await;
+
+        let is_exceeded = matches!(result, Err(Error::PauseExceeded { limit }) if limit == pause);
+        assert!(is_exceeded, "{result:?}");
         assert!(!container.is_frozen());
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use rustix::mm::{MapFlags, ProtFlags, mmap};
 use swarm_transfer::{Baseline, Destination, Error, Folder, Mirror, Pass, Progress, Writers};
+use swarm_types::fault::{CopyFault, Output};
 use testkit::eventually;
 use tokio::io::DuplexStream;
 
@@ -209,7 +210,9 @@ async fn mirror_failure_names_its_cause() {
     let folders = Folders::new();
     let small = Disk::tmpfs("size=64K");
     sh(&folders.source, "head -c 2M /dev/urandom > big");
-    let refusing = Hooked(Folder(folders.target.clone()), |_| Err(Error::Peer("refused".into())));
+    let refusing = Hooked(Folder(folders.target.clone()), |_| {
+        Err(Error::Peer(CopyFault::PeerFailed { cause: None, output: Output("refused".into()) }))
+    });
     let cases = [
         (folders.mirror_to(refusing, Baseline::Empty), "refused"),
         (folders.mirror_to(Folder(small.path.clone()), Baseline::Empty), "No space left"),

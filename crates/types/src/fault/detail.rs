@@ -30,6 +30,20 @@ impl Detail for Output {
     }
 }
 
+/// The advice of a fault whose best action depends on more than its fields, such as on which backups exist.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Remedy(pub String);
+
+impl Detail for Remedy {
+    fn write(&self, _: &str, fault: &mut Fault) {
+        fault.advice.clone_from(&self.0);
+    }
+
+    fn read(_: &str, fault: &Fault) -> Option<Self> {
+        Some(Self(fault.advice.clone()))
+    }
+}
+
 /// A cause of any subject.
 impl Detail for Box<Fault> {
     fn write(&self, _: &str, fault: &mut Fault) {

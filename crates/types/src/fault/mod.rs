@@ -6,23 +6,52 @@
 //!
 //! Text from another program is either classified once, by that program's adapter, or passed on as [`Output`].
 
+mod backup;
+mod copy;
 mod detail;
+mod failover;
+mod node;
+mod operation;
 mod placement;
 #[cfg(test)]
 mod reference;
+mod route;
 mod table;
 mod task;
+mod volume;
+mod words;
 
 use std::collections::BTreeMap;
 use std::{fmt, iter};
 
-pub use detail::{Detail, Output};
+pub use backup::{ClusterBackupFault, ProtectionFault};
+pub use copy::CopyFault;
+pub use detail::{Detail, Output, Remedy};
+pub use failover::FailoverFault;
+pub use node::{HostFault, NodeFault};
+pub use operation::{JobFault, OperationFault, OperationWarning};
 pub use placement::{Filter, Refusals, Tie};
+pub use route::{CertificateFault, RouteFault};
 pub use table::Entry;
 pub use task::TaskFault;
+pub use volume::VolumeFault;
 
 /// All tables of faults, each with its heading in `docs/reference/faults.md`.
-pub const TABLES: &[(&str, &[Entry])] = &[("Tasks", TaskFault::ENTRIES)];
+pub const TABLES: &[(&str, &[Entry])] = &[
+    ("Tasks", TaskFault::ENTRIES),
+    ("Nodes", NodeFault::ENTRIES),
+    ("Hosts", HostFault::ENTRIES),
+    ("Routes", RouteFault::ENTRIES),
+    ("Certificates", CertificateFault::ENTRIES),
+    ("Volumes", VolumeFault::ENTRIES),
+    ("Volume operations", OperationFault::ENTRIES),
+    ("Volume operations on a node", JobFault::ENTRIES),
+    ("Warnings of volume operations", OperationWarning::ENTRIES),
+    ("Copies and the backup repository", CopyFault::ENTRIES),
+    ("Volume backups and standby copies", ProtectionFault::ENTRIES),
+    ("Failovers", FailoverFault::ENTRIES),
+    ("Cluster backups", ClusterBackupFault::ENTRIES),
+];
 
 /// Limits for a fault that a node reports: its length with all causes, and the details of each.
 const MAX_REPORTED_CHAIN: usize = 4;

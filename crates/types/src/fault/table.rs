@@ -16,8 +16,10 @@ pub struct Entry {
 /// A row is `Variant "code" { field: Type } => text, advice;`. The advice is optional, and both expressions
 /// see references to the fields. A field of the type `Output` or `Box<…Fault>` is printed after the text, so the
 /// text must not repeat it.
+///
+/// `Name includes Variant(OtherFault) { … }` also admits the faults of another table, under their own codes.
 macro_rules! faults {
-    ($(#[doc = $enum_doc:literal])* $name:ident {$(
+    ($(#[doc = $enum_doc:literal])* $name:ident $(includes $($part:ident($table:ident)),+)? {$(
         $(#[doc = $doc:literal])*
         $variant:ident $code:literal $({ $($field:ident: $type:ty),* $(,)? })?
             => $text:expr $(, $advice:expr)?;
@@ -27,12 +29,16 @@ macro_rules! faults {
         #[allow(missing_docs, reason = "a variant's comment explains its fields")]
         pub enum $name {
             $($(#[doc = $doc])* $variant $({ $($field: $type),* })?,)*
+            $($(
+            /// A fault of another table.
+            $part($table),
+            )+)?
             /// A fault of a newer version.
             Unknown(Box<$crate::fault::Fault>),
         }
 
         impl $name {
-            /// All faults that this version knows.
+            /// All faults that this version knows, without those of included tables.
             pub const ENTRIES: &[$crate::fault::Entry] = &[$($crate::fault::Entry {
                 code: $code,
                 meaning: &[$($doc),*],
@@ -50,20 +56,33 @@ macro_rules! faults {
                         $(fault.advice = $advice.into();)?
                         $($($crate::fault::Detail::write($field, stringify!($field), &mut fault);)*)?
                     })*
+                    $($(Self::$part(included) => fault = included.to_fault(),)+)?
                     Self::Unknown(unknown) => fault.clone_from(unknown),
                 }
                 fault
             }
 
-            fn parse(fault: &$crate::fault::Fault) -> Option<Self> {
+            /// The whole message on one line: `what failed: why; what to do`.
+            #[must_use]
+            pub fn with_advice(&self) -> String {
+                self.to_fault().with_advice()
+            }
+
+            pub(super) fn parse(fault: &$crate::fault::Fault) -> Option<Self> {
                 match fault.code.as_str() {
                     $($code => Some(Self::$variant $({
                         $($field: $crate::fault::Detail::read(stringify!($field), fault)?),*
                     })?),)*
-                    _ => None,
+                    _ => None$($(.or_else(|| $table::parse(fault).map(Self::$part)))+)?,
                 }
             }
         }
+
+        $($(impl From<$table> for $name {
+            fn from(included: $table) -> Self {
+                Self::$part(included)
+            }
+        })+)?
 
         impl From<&$name> for $crate::fault::Fault {
             fn from(typed: &$name) -> Self {
@@ -101,7 +120,7 @@ pub(super) use faults;
 mod tests {
     use std::time::Duration;
 
-    use crate::fault::{Fault, Output};
+    use crate::fault::{CopyFault, FailoverFault, Fault, OperationFault, Output, Remedy};
 
     faults! {
         /// An example.
@@ -132,8 +151,19 @@ mod tests {
     }
 
     #[test]
+    fn included_fault_keeps_its_own_code_and_remedy() {
+        let remedy = Remedy("give more digits".to_owned());
+        let inner = CopyFault::NoSnapshot { reason: "several match".to_owned(), remedy };
+        let outer = FailoverFault::from(OperationFault::from(inner.clone()));
+
+        assert_eq!(outer.to_fault(), inner.to_fault());
+        assert_eq!(outer.to_fault().advice, "give more digits");
+        assert_eq!(FailoverFault::from(inner.to_fault()), outer);
+    }
+
+    #[test]
     fn message_has_causes_then_output_then_advice() {
-        let message = stopped().to_fault().with_advice();
+        let message = stopped().with_advice();
 
         assert_eq!(message, "update paused: unhealthy on 2 ports: exit 1: no; read the log");
     }

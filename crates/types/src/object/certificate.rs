@@ -2,6 +2,7 @@
 //!
 //! Only the leader writes them. All times are of the wall clock, because TLS clients use that.
 
+use crate::fault::CertificateFault;
 use crate::spec::Annotations;
 use crate::{CertificateId, Meta, Sensitive, Timestamp};
 
@@ -35,10 +36,10 @@ impl Certificate {
         self.issued.as_ref().filter(|issued| now <= issued.not_after)
     }
 
-    /// Why the last attempt failed, and what to do. An older certificate may still be valid.
+    /// Why the last attempt failed. An older certificate may still be valid.
     #[must_use]
-    pub fn error(&self) -> Option<&str> {
-        self.attempts.as_ref().map(|it| it.error.as_str()).filter(|error| !error.is_empty())
+    pub fn fault(&self) -> Option<&CertificateFault> {
+        self.attempts.as_ref()?.fault.as_ref()
     }
 }
 
@@ -112,8 +113,8 @@ pub struct Attempts {
     pub last_at: Timestamp,
     /// Earliest time of the next attempt; `None` if only other inputs can help.
     pub retry_at: Option<Timestamp>,
-    /// Why the last attempt failed; empty during the first order.
-    pub error: String,
+    /// Why the last attempt failed; `None` during the first order.
+    pub fault: Option<CertificateFault>,
 }
 
 /// The cluster's key at ACME servers. A server finds the account by this key.

@@ -6,6 +6,7 @@ use ipnetwork::{IpNetwork, Ipv4Network};
 
 use super::Meta;
 use super::certificate::{AcmeAccount, KeyPair};
+use crate::fault::{ClusterBackupFault, CopyFault};
 use crate::spec::cluster::ClusterSpec;
 use crate::{ClusterId, ClusterTime, Node, NodeId, Sensitive, Timestamp, defaults};
 
@@ -146,13 +147,13 @@ pub struct DataPathKey {
 pub struct RepositoryStatus {
     /// Whether this cluster is the owner.
     pub state: RepositoryState,
-    /// Why the leader cannot read or claim the repository; empty if it can.
-    pub error: String,
+    /// Why the leader cannot read or claim the repository; `None` if it can.
+    pub fault: Option<CopyFault>,
 }
 
 impl From<RepositoryState> for RepositoryStatus {
     fn from(state: RepositoryState) -> Self {
-        Self { state, error: String::new() }
+        Self { state, fault: None }
     }
 }
 
@@ -207,8 +208,8 @@ pub struct ImageAttempt {
     pub snapshot: String,
     /// When it ended.
     pub ended_at: ClusterTime,
-    /// Why it failed; empty after a success.
-    pub error: String,
+    /// Why it failed; `None` after a success.
+    pub fault: Option<ClusterBackupFault>,
 }
 
 /// A backup of the cluster in the repository.
@@ -231,8 +232,8 @@ pub struct SavedBackup {
 pub struct Attempt {
     /// When it ended.
     pub ended_at: ClusterTime,
-    /// Why it failed; empty after a success.
-    pub error: String,
+    /// Why it failed; `None` after a success.
+    pub fault: Option<ClusterBackupFault>,
     /// As [`SavedBackup::keys_hash`], when it began.
     pub keys_hash: u64,
 }

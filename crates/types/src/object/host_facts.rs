@@ -18,8 +18,6 @@ pub const MAX_DISKS: usize = 4;
 pub const MAX_FINDINGS: usize = 16;
 /// Usage at which a disk counts as nearly full.
 pub const NEARLY_FULL_PERCENT: u32 = 90;
-/// Begins the warning of a node about a disk on which only its reserve is free.
-pub const FULL_DISK: &str = "the disk is full";
 /// Lowest MTU of an underlay that counts for new networks, the minimum of IPv6.
 pub const MIN_UNDERLAY_MTU: u32 = crate::defaults::IPV6_MTU;
 /// Advice for a host whose kernel cannot encrypt networks.

@@ -9,6 +9,7 @@ use super::Meta;
 use super::host_facts::HostFacts;
 use super::volume::ReportedVolume;
 use crate::cdi::CdiDevice;
+use crate::fault::{HostFault, NodeFault};
 use crate::spec::node::{Availability, NodeRole, NodeSpec};
 use crate::spec::task::{GenericResource, Platform};
 use crate::{ClusterTime, NetworkId, NodeId, SessionId};
@@ -45,8 +46,8 @@ pub struct NodeDescription {
     pub data_path_addr: Option<IpAddr>,
     /// MTU of the interface with that address; 0 when unknown.
     pub underlay_mtu: u32,
-    /// Host problems that affect tasks, one sentence each, for people.
-    pub warnings: Vec<String>,
+    /// Host problems that affect tasks.
+    pub warnings: Vec<HostFault>,
     /// Ports, subnets and firewall of the host.
     pub host: HostFacts,
     /// TCP port for calls of other nodes; 0 if the node does not listen.
@@ -199,18 +200,18 @@ impl Node {
         }
     }
 
-    /// Why the node is not ready, or not selected by its host name; for people. Empty otherwise.
+    /// Why the node is not ready, or not selected by its host name.
+    #[must_use]
+    pub fn fault(&self) -> Option<NodeFault> {
+        let is_shadowed = self.status.hostname_taken && self.status.state == NodeState::Ready;
+        let shadowed = || NodeFault::HostnameTaken { hostname: self.description.hostname.clone() };
+        self.status.fault.clone().or_else(|| is_shadowed.then(shadowed))
+    }
+
+    /// [`Self::fault`] as Docker's `Status.Message`; empty without one.
     #[must_use]
     pub fn message(&self) -> String {
-        let NodeStatus { state, message, hostname_taken, .. } = &self.status;
-        if message.is_empty() && *hostname_taken && *state == NodeState::Ready {
-            return format!(
-                "another node has the host name {}, so constraints on node.hostname do not select \
-                 this one: rename this host, or remove the other node as `swarm doctor` advises",
-                self.description.hostname
-            );
-        }
-        message.clone()
+        self.fault().map(|it| it.with_advice()).unwrap_or_default()
     }
 }
 
@@ -219,8 +220,8 @@ impl Node {
 pub struct NodeStatus {
     /// Only a [`NodeState::Ready`] node gets new tasks; see [`Node::takes_tasks`].
     pub state: NodeState,
-    /// Human-readable reason why the node is down or stopping; empty otherwise.
-    pub message: String,
+    /// Why the node is down or stopping.
+    pub fault: Option<NodeFault>,
     /// The node's IP address, without a port: the one it advertises, or else the source address of
     /// its connection to the manager.
     pub addr: String,

@@ -16,6 +16,8 @@ pub struct OldCopy {
     pub left_at: ClusterTime,
     /// Why, for the user, such as `replaced by restore`.
     pub reason: String,
+    /// The operation that ended its generation; `None` for a standby copy, and after an adoption or a reset.
+    pub replaced_by: Option<OperationKind>,
     /// `None` unless an automatic failover has left the copy.
     pub lost_writes: Option<LostWrites>,
 }
@@ -54,13 +56,40 @@ impl OldCopy {
 impl VolumeActivity {
     /// Records that `command` ends a generation. The first record of a generation stays.
     pub fn leave_generation(&mut self, generation: u64, command: &str, left_at: ClusterTime) {
+        self.leave(generation, command, None, left_at);
+    }
+
+    /// As [`Self::leave_generation`], for the switch at the end of an operation.
+    pub fn switch_generation(
+        &mut self,
+        generation: u64,
+        kind: OperationKind,
+        left_at: ClusterTime,
+    ) {
+        self.leave(generation, kind.as_str(), Some(kind), left_at);
+    }
+
+    fn leave(
+        &mut self,
+        generation: u64,
+        event: &str,
+        replaced_by: Option<OperationKind>,
+        left_at: ClusterTime,
+    ) {
         if self.old_copies.iter().any(|it| it.generation == generation) {
             return;
         }
-        self.leave_standby(command, left_at);
+        self.leave_standby(event, left_at);
         let name = String::new();
-        let reason = format!("replaced by {command}");
-        self.old_copies.push(OldCopy { generation, name, left_at, reason, lost_writes: None });
+        let reason = format!("replaced by {event}");
+        self.old_copies.push(OldCopy {
+            generation,
+            name,
+            left_at,
+            reason,
+            replaced_by,
+            lost_writes: None,
+        });
     }
 
     /// Records the event that ends the present standby copies.
@@ -74,6 +103,7 @@ impl VolumeActivity {
                 name,
                 left_at,
                 reason,
+                replaced_by: None,
                 lost_writes: None,
             });
         }
@@ -92,10 +122,12 @@ impl Volume {
     /// The state drops old records, so a generation without one may have ended in a restore.
     #[must_use]
     pub fn supersedes(&self, name: &str, mark: Option<CopyMark>) -> bool {
-        let kinds = [OperationKind::Move, OperationKind::Failover];
         let kept_data = |generation| {
             let old = self.activity.old_copies.iter().find(|it| it.generation == generation);
-            old.is_some_and(|it| kinds.iter().any(|kind| it.reason.ends_with(kind.as_str())))
+            matches!(
+                old.and_then(|it| it.replaced_by),
+                Some(OperationKind::Move | OperationKind::Failover)
+            )
         };
         self.old_copy(name, mark).is_some_and(|old| !old.name.is_empty())
             && (1..self.generation).all(kept_data)

@@ -1,6 +1,7 @@
 //! The work that managers give a node for an operation on volumes.
 
 use super::volume::Volume;
+use crate::fault::CopyFault;
 use crate::{NodeId, OperationId, Sensitive};
 
 /// The part of an operation that one node carries out.
@@ -22,8 +23,8 @@ pub struct VolumeJob {
     pub images: Vec<ImagePull>,
     /// For operations with restic: the repository of each volume.
     pub repositories: Vec<BackupRepository>,
-    /// Why the managers cannot name these repositories; empty if they can.
-    pub repository_error: String,
+    /// Why the managers cannot name these repositories; `None` if they can.
+    pub repository_fault: Option<CopyFault>,
 }
 
 /// An image and the login for its registry.

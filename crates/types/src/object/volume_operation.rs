@@ -7,13 +7,9 @@
 use std::time::Duration;
 
 use super::old_copy::OldCopy;
+use crate::fault::{OperationFault, OperationWarning};
 use crate::volume_policy::Retention;
 use crate::{ClusterTime, CopyId, NodeId, OperationId, Timestamp};
-
-/// Begins the error of a job that found missing or corrupt files. The address follows.
-pub const DAMAGED_REPOSITORY: &str = "damaged backup repository";
-/// Part of the error of a restore whose snapshot lacks files.
-pub const INCOMPLETE_SNAPSHOT: &str = "because its backup failed";
 
 /// The running operation of a volume, and the results of earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -237,10 +233,10 @@ pub struct OperationOutcome {
     pub kind: OperationKind,
     /// When it ended.
     pub ended_at: ClusterTime,
-    /// Why it failed; empty after a success.
-    pub error: String,
-    /// What went wrong despite a success; mostly empty.
-    pub warning: String,
+    /// Why it failed; `None` after a success.
+    pub fault: Option<OperationFault>,
+    /// What went wrong despite a success.
+    pub warnings: Vec<OperationWarning>,
     /// How long tasks were frozen, or stopped before the switch.
     pub pause: Duration,
 }
@@ -302,6 +298,6 @@ pub struct PhaseResult {
     /// For a backup: the id of each volume's snapshot, in the order of the job's volumes.
     /// For [`OperationKind::Expire`]: the last backup, if it was removed.
     pub snapshots: Vec<String>,
-    /// As [`OperationOutcome::warning`].
-    pub warning: String,
+    /// As [`OperationOutcome::warnings`].
+    pub warnings: Vec<OperationWarning>,
 }

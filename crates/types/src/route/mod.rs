@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 pub use self::host_name::{HostName, InvalidHostName};
 pub use self::options::{BASIC_AUTH_LABEL, FORWARD_AUTH_LABEL, ForwardAuth, RouteOptions};
 pub use self::router_name::{router_name, router_prefix};
+use crate::fault::RouteFault;
 use crate::object::certificate::CertificateSource;
 use crate::spec::service::ServiceSpec;
 use crate::{ServiceId, Task, Timestamp};
@@ -123,11 +124,11 @@ pub struct RouteStatus {
     pub issuer: Option<CertificateSource>,
     /// The end of the certificate; `None` without a certificate.
     pub expires_at: Option<Timestamp>,
-    /// What the route still waits for, such as its certificate; empty when the proxy serves it.
-    pub waits_for: String,
-    /// The last error of the certificate, the port or the proxy; empty without one. A route whose
-    /// renewal fails has an error and waits for nothing.
-    pub error: String,
+    /// What the route still waits for; `None` when the proxy serves it.
+    pub waits_for: Option<RouteNeed>,
+    /// What is wrong with its requests, certificate, port, login or proxy. A route whose renewal fails has a
+    /// fault and waits for nothing.
+    pub faults: Vec<RouteFault>,
     /// True if waiting will not help soon: a user must act, or the next attempt is minutes away.
     pub is_stuck: bool,
     /// The requests of the last minute, on all nodes.
@@ -136,14 +137,46 @@ pub struct RouteStatus {
     pub is_failing: bool,
 }
 
+/// Something without which the proxy cannot serve a route.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RouteNeed {
+    /// The port of its tasks.
+    Port,
+    /// Its users, or its auth service.
+    Login,
+    /// A running proxy.
+    Proxy,
+    /// A valid certificate.
+    Certificate,
+    /// A healthy task.
+    Task,
+}
+
+impl RouteNeed {
+    /// The words that follow `waits for`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Port => "a port",
+            Self::Login => "its login",
+            Self::Proxy => "the proxy",
+            Self::Certificate => "the certificate",
+            Self::Task => "a task",
+        }
+    }
+}
+
 impl RouteStatus {
-    /// The value of `waits_for` if the route lacks only a running task.
-    pub const NO_TASK: &str = "a task";
+    /// Its faults with their advice, on one line; empty without any.
+    #[must_use]
+    pub fn error(&self) -> String {
+        Vec::from_iter(self.faults.iter().map(RouteFault::with_advice)).join("; ")
+    }
 
     /// Whether visitors get answers from the service.
     #[must_use]
     pub fn is_served(&self) -> bool {
-        self.waits_for.is_empty() && !self.is_failing
+        self.waits_for.is_none() && !self.is_failing
     }
 }
 

@@ -34,7 +34,7 @@ impl<'a> Outage<'a> {
         };
         let problems = cluster.problems_of(Subject::Service, name(row)).into_iter();
         let problem = problems.filter(|it| it.severity == Severity::Fault).find(stops_serving)?;
-        let mut unusable = cluster.volumes.iter().filter(|it| !it.problem.is_empty());
+        let mut unusable = cluster.volumes.iter().filter(|it| it.problem.is_some());
         let volume = unusable.find(|it| it.services.iter().any(|it| it == name(row)));
         Some(Self { row, problem, volume })
     }
@@ -114,7 +114,7 @@ fn cure(scene: &Scene<'_>, outage: &Outage<'_>) -> Markup {
     let backup = listed.restore_node.and(activity.last_backup.as_ref());
     html! {
         @if standby.is_none() && backup.is_none() {
-            p { (message(&listed.problem)) }
+            @if let Some(fault) = &listed.problem { p { (message(&fault.with_advice())) } }
         } @else {
             p { "No task can reach that data. If it does not come back, continue with an older copy:" }
             ul {

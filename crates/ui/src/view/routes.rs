@@ -33,15 +33,15 @@ pub(super) fn table(routes: &[&RouteStatus]) -> Markup {
             tr data-name={ (route.address) " " (route.service_name) } {
                 td.text { (link(route)) }
                 td.text {
-                    @match (route.waits_for.is_empty(), route.error.is_empty()) {
+                    @match (route.waits_for.is_none(), route.faults.is_empty()) {
                         _ if route.is_failing => { (badge(Tone::Bad, "failing")) }
                         (true, true) => { (badge(Tone::Good, "served")) }
                         (true, false) => { (badge(Tone::Warning, "served")) }
                         (false, true) => { (badge(Tone::Busy, "waiting")) }
                         (false, false) => { (badge(Tone::Bad, "waiting")) }
                     }
-                    @if !route.waits_for.is_empty() { p.dim { "for " (message(&route.waits_for)) } }
-                    @if !route.error.is_empty() { p.dim.clamp { (message(&route.error)) } }
+                    @if let Some(need) = route.waits_for { p.dim { "for " (need.as_str()) } }
+                    @for fault in &route.faults { p.dim.clamp { (message(&fault.with_advice())) } }
                 }
                 td data-label="to" {
                     (service_link(&route.service_name))

@@ -50,6 +50,7 @@ fn problem(kind: ProblemKind, object: &str, text: &str) -> Problem {
         text: text.to_owned(),
         advice: String::new(),
         cause: None,
+        fault: None,
     }
 }
 

@@ -195,9 +195,10 @@ fn outcomes(volume: &Volume, outcomes: &[OperationOutcome]) -> Markup {
             tr {
                 td { (it.kind.as_str()) }
                 td.text {
-                    @if it.error.is_empty() { (badge(Tone::Good, "succeeded")) }
+                    @if it.fault.is_none() { (badge(Tone::Good, "succeeded")) }
                     @else { (badge(Tone::Bad, "failed")) }
-                    p.dim { (message(&it.error)) (message(&it.warning)) }
+                    @if let Some(fault) = &it.fault { p.dim { (message(&fault.with_advice())) } }
+                    @for warning in &it.warnings { p.dim { (message(&warning.with_advice())) } }
                 }
                 td { (time(volume.meta.wall_time(it.ended_at))) }
             }

@@ -9,6 +9,7 @@ use swarm_access::Caller;
 use swarm_manager::pure::update_service;
 use swarm_planner::{AdmissionContext, ConflictPolicy, DeployPlan, Rejection, Submission, admit};
 use swarm_state::{Applied, Snapshot, State};
+use swarm_types::fault::NodeFault;
 use swarm_types::object::cluster::RootCa;
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
@@ -239,7 +240,7 @@ impl Cluster {
 
     pub(crate) fn down(&self, node: NodeId) -> Change {
         let session = self.view().node(&node).and_then(|it| it.session.as_ref().map(|it| it.id));
-        Change::NodeDown { node, session, message: "silent".to_owned() }
+        Change::NodeDown { node, session, fault: NodeFault::HeartbeatFailure }
     }
 
     pub(crate) fn turn(&self, id: NodeId, availability: Availability) -> Change {

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use swarm_runtime::{ExecConfig, ProbeEnd};
 use swarm_transfer::restic::{self, BackupOptions, Repository, Snapshot, Tags};
+use swarm_types::fault::{CopyFault, JobFault, OperationWarning, Output};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use swarm_types::text::ellipsis;
-use swarm_types::volume_policy::{BACKUP_SERVICE_LABEL, Retention, VolumePolicy};
+use swarm_types::volume_policy::{Retention, VolumePolicy};
 use swarm_types::{IdSource, OperationId, Task, TaskId, Volume};
 
 use super::job::{Job, done, policy};
@@ -74,7 +75,8 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         if is_damaged(volume)
             && let Some(damage) = repository.verify(&new, &cache).await?
         {
-            result.warning = format!("older backups failed their check: {damage}");
+            let cause = Box::new(CopyFault::from(damage));
+            result.warnings.push(OperationWarning::OlderBackupsDamaged { cause });
         }
         saved.push(new);
     }
@@ -85,7 +87,7 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         if !is_damaged(volume)
             && let Err(warning) = remove_expired(repository, volume, &new, retention, &cache).await
         {
-            result.warning = warning;
+            result.warnings.push(warning);
         }
         result.snapshots.push(new.id);
     }
@@ -118,22 +120,20 @@ fn images(job: &Job, volume: &Volume) -> Vec<String> {
     Vec::from_iter(BTreeSet::from_iter(images))
 }
 
-/// Applies the retention after the backup `new`. The error is a warning for the user.
+/// Applies the retention after the backup `new`.
 async fn remove_expired(
     repository: &Repository,
     volume: &Volume,
     new: &Snapshot,
     labeled: Retention,
     cache: &Path,
-) -> Result<(), String> {
-    let failed = |error: swarm_transfer::Error| format!("old backups were not removed: {error}");
+) -> Result<(), OperationWarning> {
+    let failed = |error: swarm_transfer::Error| OperationWarning::NotPruned {
+        cause: Box::new(error.into()),
+    };
     let all = repository.snapshots().await.map_err(failed)?;
     if all.len() == 1 && volume.activity.last_backup.is_some() {
-        return Err(format!(
-            "the earlier snapshots of {0} were deleted from the repository; find out what deleted \
-             them, then run `swarm volume backup {0}`",
-            volume.name()
-        ));
+        return Err(OperationWarning::EarlierSnapshotsDeleted { volume: volume.name().to_owned() });
     }
     let expired = restic::expired(&all, new, volume.activity.retention(labeled));
     repository.remove(&expired, cache).await.map_err(failed)
@@ -166,26 +166,22 @@ async fn run_command(job: &Job, volume: &Volume, policy: &VolumePolicy) -> Resul
     let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
     let config = ExecConfig { args, ..ExecConfig::default() };
     let probe = job.runtime().probe(task.as_str(), &config, COMMAND_TIMEOUT).await?;
-    let end = match probe.end {
-        ProbeEnd::Exited(0) => return Ok(()),
-        ProbeEnd::Exited(code) => format!("ended with exit code {code}"),
-        ProbeEnd::TimedOut => format!("took over {} hours", COMMAND_TIMEOUT.as_secs() / 3600),
-    };
     let output = String::from_utf8_lossy(&probe.output).replace('\n', " ");
-    let output = Some(output.trim()).filter(|it| !it.is_empty());
-    let output = output.map(|it| format!(": {}", ellipsis(it, MAX_OUTPUT))).unwrap_or_default();
-    Err(CopyFailure(format!(
-        "the command before the backup of volume {} {end}{output}",
-        volume.name()
-    )))
+    let output = Output(ellipsis(output.trim(), MAX_OUTPUT));
+    let volume = volume.name().to_owned();
+    match probe.end {
+        ProbeEnd::Exited(0) => Ok(()),
+        ProbeEnd::Exited(exit_code) => {
+            Err(JobFault::HookFailed { volume, exit_code, output }.into())
+        }
+        ProbeEnd::TimedOut => {
+            Err(JobFault::HookTimedOut { volume, limit: COMMAND_TIMEOUT, output }.into())
+        }
+    }
 }
 
 /// The running task in which the command of a volume runs.
-fn command_task(
-    tasks: &[Task],
-    volume: &str,
-    service: Option<&str>,
-) -> Result<TaskId, CopyFailure> {
+fn command_task(tasks: &[Task], volume: &str, service: Option<&str>) -> Result<TaskId, JobFault> {
     let name = |task: &Task| task.template.service_annotations.name.clone();
     // Compose files name a service without its stack.
     let is_named = |task: &Task| {
@@ -195,18 +191,14 @@ fn command_task(
     let runs = |task: &Task| task.wanted() && task.status.has_process();
     let mut tasks = tasks.iter().filter(|it| it.mounts_volume(volume) && runs(it) && is_named(it));
     let Some(first) = tasks.next() else {
-        let of_service = service.map(|it| format!(" of service {it}")).unwrap_or_default();
-        return Err(CopyFailure(format!(
-            "the command before the backup cannot run: no running task{of_service} mounts volume {volume}"
-        )));
+        let service = service.map(str::to_owned);
+        return Err(JobFault::HookWithoutTask { volume: volume.to_owned(), service });
     };
     match tasks.find(|other| other.service() != first.service()) {
-        Some(other) => Err(CopyFailure(format!(
-            "the command before the backup cannot run: {} and {} both mount volume {volume}; choose \
-             one with the label {BACKUP_SERVICE_LABEL}",
-            name(first),
-            name(other)
-        ))),
+        Some(other) => Err(JobFault::HookAmbiguous {
+            volume: volume.to_owned(),
+            services: vec![name(first), name(other)],
+        }),
         None => Ok(first.id),
     }
 }
@@ -222,8 +214,7 @@ pub(super) async fn check(job: &Job) -> Result<PhaseResult, CopyFailure> {
 /// The repository of each volume.
 pub(super) fn repositories(job: &Job) -> Result<Vec<Repository>, CopyFailure> {
     if job.spec.repositories.len() != job.spec.volumes.len() {
-        let why = &job.spec.repository_error;
-        return Err(CopyFailure(format!("cannot use the backup repository: {why}")));
+        return Err(job.spec.repository_fault.clone().unwrap_or(CopyFault::NoRepository).into());
     }
     let repositories = job.spec.repositories.iter();
     repositories.map(|it| Ok(Repository::try_from(it)?)).collect()

@@ -9,6 +9,7 @@ use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
 use swarm_runtime::{Runtime, StagingDir};
 use swarm_transfer::{Progress, Usage};
+use swarm_types::fault::JobFault;
 use swarm_types::object::volume::CopyMark;
 use swarm_types::object::volume_job::{ImagePull, VolumeJob};
 use swarm_types::object::volume_operation::{
@@ -67,9 +68,7 @@ impl Job {
             let mark = self.runtime().reported_volume(name).await?.and_then(|it| it.mark);
             let is_current =
                 mark.zip(volume.required_copy()).is_some_and(|(mark, it)| it.accepts(&mark));
-            let lost = || {
-                CopyFailure(format!("this node no longer has the current copy of volume {name}"))
-            };
+            let lost = || JobFault::NotCurrent { volume: name.to_owned() };
             sources
                 .push(self.runtime().volume(name).await?.filter(|_| is_current).ok_or_else(lost)?);
         }
@@ -160,8 +159,8 @@ impl Job {
 
 /// The result of a phase that froze no task.
 pub(super) fn done(phase: OperationPhase) -> PhaseResult {
-    let (pause, age, snapshots, warning) = Default::default();
-    PhaseResult { phase, pause, age, snapshots, warning }
+    let (pause, age, snapshots, warnings) = Default::default();
+    PhaseResult { phase, pause, age, snapshots, warnings }
 }
 
 pub(super) fn policy(volume: &Volume) -> VolumePolicy {

@@ -21,6 +21,7 @@ use futures::future::BoxFuture;
 use swarm_crypto::tls::Credentials;
 use swarm_proto::{DecodeError, v1};
 use swarm_runtime::{NewVolume, Pool};
+use swarm_types::fault::JobFault;
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::{OperationId, Volume};
@@ -132,9 +133,7 @@ impl NodeVolumes {
         let is_task =
             |id: &str| id.parse().is_ok_and(|task| !standalone.is_some_and(|it| it.has(task)));
         match mounters.containers.keys().find(|id| !is_task(id)) {
-            Some(id) => Err(CopyFailure(format!(
-                "container {id} mounts the volume, and belongs to no service: remove it first"
-            ))),
+            Some(id) => Err(JobFault::PlainContainer { container: id.clone() }.into()),
             None => Ok(mounters),
         }
     }
@@ -262,7 +261,7 @@ mod tests {
     fn unreadable_job_stops_no_other_and_keeps_its_staging_folder() {
         let id: OperationId = swarm_types::IdSource::seeded(1).draw();
         let (volumes, peer, peer_keys, peer_addr, is_receiver) = Default::default();
-        let (images, repositories, repository_error) = Default::default();
+        let (images, repositories, repository_fault) = Default::default();
         let good = v1::VolumeJob::from(&VolumeJob {
             id,
             volumes,
@@ -272,7 +271,7 @@ mod tests {
             is_receiver,
             images,
             repositories,
-            repository_error,
+            repository_fault,
         });
         let decode = |jobs| JobList::decode(v1::VolumeJobs { jobs, ..Default::default() });
 

@@ -12,13 +12,14 @@ use swarm_proto::v1::transfer_response::{self, End};
 use swarm_proto::{field, v1};
 use swarm_runtime::{NewVolume, StagingDir};
 use swarm_transfer::{Pass, Usage};
+use swarm_types::fault::{CopyFault, Output};
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{OperationId, Volume, VolumeId};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, duplex, split};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 use tracing::warn;
 
 use super::JobList;
@@ -98,7 +99,6 @@ impl NodeVolumes {
         requests: Requests,
         answers: &Answers,
     ) -> Result<End, Status> {
-        let failed = |failure: CopyFailure| Status::failed_precondition(failure.0);
         let name = volume.operation().map_or("", |operation| &operation.copy);
         let staging = self.runtime.staging_dir(format!("{}-{}", job.id, volume.id)).await;
         let staging = staging.map_err(|error| failed(error.into()))?;
@@ -179,6 +179,23 @@ impl NodeVolumes {
     }
 }
 
+/// The status of a failed step. Its details have the typed fault, for [`receiver_fault`].
+fn failed(failure: CopyFailure) -> Status {
+    let details = field::put_message(&field::put_fault(&failure.0));
+    Status::with_details(Code::FailedPrecondition, failure.to_string(), details.into())
+}
+
+/// The sender's fault for a status that the receiver has returned.
+pub(super) fn receiver_fault(status: &Status) -> CopyFault {
+    match field::message::<v1::Fault>(status.details(), "details") {
+        Ok(fault) if !fault.code.is_empty() => CopyFault::PeerFailed {
+            cause: Some(Box::new(field::fault(fault))),
+            output: Output::default(),
+        },
+        _ => CopyFault::PeerFailed { cause: None, output: Output(status.message().to_owned()) },
+    }
+}
+
 /// Connects one run of rsync to the call.
 async fn run_pass(
     staging: &StagingDir,
@@ -230,11 +247,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn fault_of_the_receiver_reaches_the_sender_with_its_type() {
+        let full = CopyFault::NoSpace { needed: 2, free: 1 };
+
+        let typed = receiver_fault(&failed(full.clone().into())).to_fault();
+        let refused = receiver_fault(&Status::permission_denied("no grant"));
+
+        assert_eq!(typed.cause, Some(Box::new(full.to_fault())));
+        assert_eq!(refused.to_string(), "on the receiving node: no grant");
+    }
+
+    #[test]
     fn transfer_is_granted_only_to_the_listed_node_key_operation_and_direction() {
         let id = OperationId::MIN;
         let peer = Peer { node: NodeId::MIN, key: [1; 32] };
         let list = |is_receiver| {
-            let (volumes, peer_addr, images, repositories, repository_error) = Default::default();
+            let (volumes, peer_addr, images, repositories, repository_fault) = Default::default();
             let peer_keys = vec![peer.key.into()];
             let peer = Some(peer.node);
             let job = VolumeJob {
@@ -246,7 +274,7 @@ mod tests {
                 is_receiver,
                 images,
                 repositories,
-                repository_error,
+                repository_fault,
             };
             Some(JobList { jobs: vec![job], ..JobList::default() })
         };

@@ -3,6 +3,7 @@
 use swarm_runtime::NewVolume;
 use swarm_transfer::Usage;
 use swarm_transfer::restic::{self, Snapshot};
+use swarm_types::fault::JobFault;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
 use swarm_types::text::short_id;
 use tracing::warn;
@@ -28,24 +29,21 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let snapshots = select_backup(&listings, &job.operation.snapshot)?;
     for (volume, snapshot) in job.spec.volumes.iter().zip(&snapshots) {
         if job.operation.by_deployer && snapshot.stack != volume.stack {
-            return Err(CopyFailure(format!(
-                "snapshot {} belongs to another stack: only an admin can restore it into volume {}",
-                short_id(&snapshot.id),
-                volume.name()
-            )));
+            return Err(JobFault::ForeignSnapshot {
+                snapshot: short_id(&snapshot.id).to_owned(),
+                volume: volume.name().to_owned(),
+            }
+            .into());
         }
     }
     let replaces = job.operation.kind == OperationKind::Restore;
     if let Some(path) = snapshots.iter().find_map(|it| it.path.as_ref()).filter(|_| replaces) {
-        return Err(CopyFailure(format!(
-            "the snapshot has only the folder {path}, so the services would start without their data: \
-             restore it as another volume with --as"
-        )));
+        return Err(JobFault::PartialSnapshot { path: path.clone() }.into());
     }
     let replaced = if replaces { job.names() } else { Vec::new() };
     job.node.task_mounters(replaced.clone()).await?;
     // An image that no registry has may be lost with the hosts. The data must come back without it.
-    if let Err(CopyFailure(why)) = pull_images(&job.node, &job.spec.images).await {
+    if let Err(why) = pull_images(&job.node, &job.spec.images).await {
         warn!(%why, "restoring volumes without the images of their services");
     }
     let staging = job.staging_dir().await?;
@@ -84,8 +82,7 @@ fn select_backup<'s>(
 ) -> Result<Vec<&'s Snapshot>, CopyFailure> {
     let wanted = Some(wanted).filter(|id| !id.is_empty());
     let found = listings.iter().map(|(_, all)| Ok((all, restic::select(all, wanted)?)));
-    let (own, chosen) =
-        found.reduce(Result::or).unwrap_or(Err(CopyFailure("no volume".to_owned())))?;
+    let (own, chosen) = found.reduce(Result::or).unwrap_or(Err(CopyFailure::bug("no volume")))?;
     let of_backup = |snapshot: &'s Snapshot| -> Result<Vec<&'s Snapshot>, &'s String> {
         let is_part = |it: &&Snapshot| {
             it.id == snapshot.id
@@ -95,13 +92,11 @@ fn select_backup<'s>(
     };
     of_backup(chosen).map_err(|missing| {
         let complete = own.iter().rfind(|it| it.path.is_none() && of_backup(it).is_ok());
-        let complete = complete.map(|it| format!("use --snapshot {}, or ", short_id(&it.id)));
-        CopyFailure(format!(
-            "the backup with snapshot {} lacks volume {missing}, which shares services with it: {}add \
-             --only to restore one volume",
-            short_id(&chosen.id),
-            complete.unwrap_or_default()
-        ))
+        CopyFailure::from(JobFault::BackupLacksVolume {
+            snapshot: short_id(&chosen.id).to_owned(),
+            volume: missing.clone(),
+            complete: complete.map(|it| short_id(&it.id).to_owned()),
+        })
     })
 }
 
@@ -126,7 +121,7 @@ mod tests {
     fn group_is_restored_from_one_backup_and_never_from_an_incomplete_one() {
         let listings = [listing("aa", &[1, 2, 3]), listing("bb", &[1, 2])];
         let select = |wanted| {
-            let selected = select_backup(&listings, wanted).map_err(|failure| failure.0);
+            let selected = select_backup(&listings, wanted).map_err(|failure| failure.to_string());
             selected.map(|all| Vec::from_iter(all.iter().map(|it| it.id.as_str())).join(" "))
         };
 

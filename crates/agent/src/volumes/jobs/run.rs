@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
+use swarm_proto::field;
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_types::Volume;
 use swarm_types::object::volume_job::VolumeJob;
@@ -44,9 +45,9 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
             info!(%id, kind, volumes, "a volume job has succeeded");
             job.report(Report::Done((&result).into())).await;
         }
-        Err(CopyFailure(error)) => {
-            warn!(%id, kind, volumes, error, "a volume job has failed");
-            job.report(Report::Failed(error)).await;
+        Err(failure) => {
+            warn!(%id, kind, volumes, error = %failure, "a volume job has failed");
+            job.report(Report::Failed(field::put_fault(&failure.0))).await;
         }
     }
 }
@@ -58,9 +59,7 @@ async fn fail_on_panic<T>(
     AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        Err(CopyFailure(format!(
-            "the job panicked: {text}; report this bug with the log of the node"
-        )))
+        Err(CopyFailure::bug(&format!("the job panicked: {text}")))
     })
 }
 
@@ -76,7 +75,7 @@ impl Job {
             OperationKind::Cleanup => Box::pin(self.remove_moved_copy()),
             OperationKind::Failover => Box::pin(self.prepare_failover()),
             OperationKind::Import => {
-                Box::pin(ready(Err(CopyFailure("a node has no job in an import".to_owned()))))
+                Box::pin(ready(Err(CopyFailure::bug("a node has no job in an import"))))
             }
         }
     }
@@ -110,9 +109,9 @@ mod tests {
         let cases: [(Work, &str); 2] =
             [(|_| panic!("fixed"), "fixed"), (|number| panic!("number {number}"), "number 1")];
         for (work, message) in cases {
-            let failure = fail_on_panic(async { work(1) }).await.unwrap_err().0;
+            let failure = fail_on_panic(async { work(1) }).await.unwrap_err().to_string();
 
-            assert!(failure.starts_with(&format!("the job panicked: {message};")), "{failure}");
+            assert!(failure.contains(&format!("the job panicked: {message};")), "{failure}");
         }
     }
 }

@@ -15,6 +15,7 @@ use swarm_proto::v1::transfer_request::{self, Open, Prepare};
 use swarm_proto::v1::transfer_response::{self, End};
 use swarm_proto::{field, v1};
 use swarm_transfer::{Baseline, Checkpoint, Destination, Error, Mirror, Pass, Writers};
+use swarm_types::fault::{CopyFault, JobFault, Output};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use swarm_types::text::causes;
 use swarm_types::{CopyId, OperationId, VolumeId};
@@ -26,7 +27,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::job::{Job, done, new_mark, policy};
-use super::receiver::{IN_FLIGHT, read_piece};
+use super::receiver::{IN_FLIGHT, read_piece, receiver_fault};
 use crate::volumes::CopyFailure;
 use crate::volumes::mounters::{LocalSnapshot, Mounters};
 
@@ -88,17 +89,16 @@ async fn try_move(job: &Job, link: &Link) -> Result<(), CopyFailure> {
     job.await_phase(OperationPhase::Finishing).await;
     let stopped = job.node.task_mounters(job.names()).await?;
     if let Some((id, _)) = stopped.running().next() {
-        return Err(CopyFailure(format!("container {id} still runs on the volume: try again")));
+        return Err(JobFault::WriterRuns { container: id.clone() }.into());
     }
     job.sources().await?;
     let writers = Writers::default();
     try_join_all(mirrors.iter_mut().map(|mirror| mirror.finish(&writers))).await?;
     stopped.check_no_start().await?;
     let synced = try_join_all(targets.iter().map(|it| it.call(Step::Complete(true))));
-    timeout(LAST_SYNC_TIMEOUT, synced).await.map_err(|_| {
-        let seconds = LAST_SYNC_TIMEOUT.as_secs();
-        CopyFailure(format!("the receiving node has not synced within {seconds} s: check its disk"))
-    })??;
+    timeout(LAST_SYNC_TIMEOUT, synced)
+        .await
+        .map_err(|_| CopyFault::PeerTimedOut { limit: LAST_SYNC_TIMEOUT })??;
     stopped.check_no_start().await
 }
 
@@ -121,7 +121,7 @@ pub(super) async fn update_standby(job: &Job) -> Result<PhaseResult, CopyFailure
     };
     let (mut mirrors, targets) = prepare(job, &link, &folders, &known).await?;
     if mirrors.len() < folders.len() {
-        return Err(CopyFailure("the round was interrupted: the next one starts again".to_owned()));
+        return Err(JobFault::RoundInterrupted.into());
     }
     // A snapshot has no writers.
     let names = if snapshot.is_some() { Vec::new() } else { job.names() };
@@ -208,26 +208,23 @@ impl Link {
         let channel = spec.peer.and_then(|peer| {
             tls::channel_to_node(&spec.peer_addr, credentials, peer, spec.peer_keys.clone()).ok()
         });
-        let unknown = || {
-            CopyFailure("the other node has no port for peers: `swarm doctor` shows why".to_owned())
-        };
+
         let addr = spec.peer_addr.clone();
         let is_broken = Arc::default();
-        Ok(Self { channel: channel.ok_or_else(unknown)?, addr, operation: spec.id, is_broken })
+        Ok(Self { channel: channel.ok_or(JobFault::NoPeer)?, addr, operation: spec.id, is_broken })
     }
 
     fn error(&self, status: &Status) -> Error {
-        let addr = &self.addr;
         let cause = causes(status).last();
         if cause.is_some() || status.code() == Code::Unavailable {
             self.is_broken.store(true, Ordering::Relaxed);
         }
         Error::Peer(match cause {
-            Some(cause) => format!(
-                "the connection to {addr} failed: {cause}; check that firewalls allow this port between \
-                 all nodes"
-            ),
-            None => format!("on the receiving node: {}", status.message()),
+            Some(cause) => CopyFault::PeerUnreachable {
+                address: self.addr.clone(),
+                output: Output(cause.to_string()),
+            },
+            None => receiver_fault(status),
         })
     }
 }
@@ -243,8 +240,7 @@ impl Target {
     /// A step without a stream.
     async fn call(&self, step: Step) -> Result<End, Error> {
         let (stream, _idle) = tokio::io::duplex(1);
-        let late =
-            |_| Err(Error::Peer("the receiving node has not answered within an hour".to_owned()));
+        let late = |_| Err(Error::Peer(CopyFault::PeerTimedOut { limit: STEP_TIMEOUT }));
         timeout(STEP_TIMEOUT, self.exchange(step, stream)).await.unwrap_or_else(late)
     }
 

@@ -3,6 +3,7 @@
 use serde_json::Value;
 use swarm_client::{Managers, Standing};
 use swarm_types::Node;
+use swarm_types::fault::HostFault;
 use swarm_types::object::node::{NodeDescription, Plugin};
 
 use super::cluster::tls_info;
@@ -55,7 +56,7 @@ fn description(description: &NodeDescription) -> wire::Description {
             plugins: description.plugins.iter().map(plugin).collect(),
         },
         tls_info: tls_info(&description.tls),
-        warnings: description.warnings.clone(),
+        warnings: description.warnings.iter().map(HostFault::with_advice).collect(),
         csi_info: None,
     }
 }

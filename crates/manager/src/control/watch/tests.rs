@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt;
+use swarm_types::fault::NodeFault;
 use swarm_types::spec::node::{Availability, NodeRole, NodeSpec};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::service::ServiceSpec;
@@ -94,8 +95,13 @@ async fn events_of_the_past_come_first_with_their_callers() {
     let origin = Origin { caller: "ann".to_owned(), ..Origin::default() };
     let update = Change::UpdateService(id, Box::new(spec));
     world.change_all(vec![Change::Origin(Box::new(origin)), update]).await;
-    let message = "silent".to_owned();
-    world.change(Change::NodeDown { node: world.node, session: None, message }).await;
+    world
+        .change(Change::NodeDown {
+            node: world.node,
+            session: None,
+            fault: NodeFault::HeartbeatFailure,
+        })
+        .await;
     world.describe("m1", |_| {}).await;
 
     let control = Control::new(world.core.clone(), Access::Local);

@@ -2,6 +2,7 @@ use std::net::IpAddr;
 
 use swarm_proto::v1;
 use swarm_raft::Watch;
+use swarm_types::fault::NodeFault;
 use swarm_types::object::cluster::DataPathKey;
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::readiness::{ReadinessCheck, ReadinessStatus};
@@ -177,7 +178,8 @@ async fn a_stopped_daemon_serves_on_until_its_node_is_down() {
     let node = cluster.world.node;
     let session = cluster.session;
     let stop = |notice| Change::StopNode { node, session, notice };
-    let down = Change::NodeDown { node, session: Some(session), message: String::new() };
+    let down =
+        Change::NodeDown { node, session: Some(session), fault: NodeFault::HeartbeatFailure };
 
     for (change, serves) in
         [(stop(StopNotice::Daemon), Some(true)), (stop(StopNotice::Host), None), (down, None)]

@@ -179,6 +179,7 @@ mod tests {
         let severity = if key.ends_with('?') { Severity::Warning } else { Severity::Fault };
         let key = key.trim_end_matches('?').to_owned();
         Problem {
+            fault: None,
             text: key.clone(),
             key,
             kind: ProblemKind::NodeDown,

@@ -8,6 +8,7 @@ use instant_acme::{
 };
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use swarm_crypto::https;
+use swarm_types::fault::{CertificateFault, Output};
 use swarm_types::object::certificate::{CertificateSource, Issued};
 use swarm_types::text::with_causes;
 use swarm_types::{Certificate, Cluster, Sensitive};
@@ -53,18 +54,16 @@ impl Client {
         let config = &cluster.spec.https;
         let Some(key) = cluster.acme_account.as_ref().filter(|_| !config.acme_email.is_empty())
         else {
-            return Err(Stage::Setup.failure(
-                "no email address for ACME is set: run `swarm update --acme-email ADDRESS`",
-            ));
+            return Err(Stage::Setup.failure(CertificateFault::NoEmail));
         };
         if config.acme_skip_check {
             sleep(PROXY_START).await;
         } else {
             let checked = check_name(certificate, port, &key.thumbprint).await;
-            checked.map_err(|error| Stage::Check.failure(error))?;
+            checked.map_err(|fault| Stage::Check.failure(fault))?;
         }
         let transport = Transport::new(&config.acme_ca).await;
-        let transport = transport.map_err(|error| Stage::Check.failure(error))?;
+        let transport = transport.map_err(|error| Stage::Check.failure(unprepared(error)))?;
         let server = config.acme_server().to_owned();
         match log_in(transport.clone(), &server, &key.key, &config.acme_email).await {
             Ok(account) => Ok(Self { server, transport, account }),
@@ -74,16 +73,15 @@ impl Client {
 
     /// Orders a certificate with a new key.
     pub(super) async fn order(&self, host: &str) -> Result<Issued, Failure> {
-        let (request, key) =
-            https::request(host).map_err(|error| Stage::Order.failure(with_causes(&error)))?;
+        let (request, key) = https::request(host)
+            .map_err(|error| Stage::Order.failure(unprepared(with_causes(&error))))?;
         let chain = timeout(ORDER_TIMEOUT, self.chain(host, &request)).await;
         let chain = chain.unwrap_or(Err(Error::Timeout(None)));
         let chain = chain.map_err(|it| failure(Stage::Order, &it, self.transport.retry_after()))?;
         https::check(host, chain.as_bytes(), &key, CertificateSource::Acme, self.server.clone())
             .map_err(|error| {
-                Stage::Order.failure(format!(
-                    "the ACME server sent an unusable certificate: {error}; check --acme-server"
-                ))
+                let output = Output(error.to_string());
+                Stage::Order.failure(CertificateFault::AcmeUnusable { output })
             })
     }
 
@@ -111,7 +109,11 @@ impl Client {
 }
 
 /// The first attempt waits for a proxy that starts, so that a normal deploy shows no error.
-async fn check_name(certificate: &Certificate, port: u16, thumbprint: &str) -> Result<(), String> {
+async fn check_name(
+    certificate: &Certificate,
+    port: u16,
+    thumbprint: &str,
+) -> Result<(), CertificateFault> {
     let started = Instant::now();
     let required = schedule::required_addresses(certificate);
     loop {
@@ -148,9 +150,13 @@ async fn validation_error(order: &mut Order) -> Error {
     problem.map_or(Error::Str("the reason why the order is invalid"), Error::Api)
 }
 
-/// Translates an error for users. The kinds of problems are those of RFC 8555, 6.7.
+fn unprepared(error: String) -> CertificateFault {
+    CertificateFault::Preparation { output: Output(error) }
+}
+
+/// Classifies an error. The kinds of problems are those of RFC 8555, 6.7.
 fn failure(stage: Stage, error: &Error, mut retry_after: Duration) -> Failure {
-    let error = match error {
+    let fault = match error {
         Error::Api(problem) => {
             let kind = problem.r#type.as_deref().unwrap_or_default();
             let kind = kind.rsplit(':').next().unwrap_or_default();
@@ -158,39 +164,17 @@ fn failure(stage: Stage, error: &Error, mut retry_after: Duration) -> Failure {
                 retry_after = RATE_LIMIT_WAIT;
             }
             let detail = problem.detail.as_deref().unwrap_or("no details");
-            let detail: String = detail.chars().take(400).collect();
-            format!("the ACME server refused ({kind}): {detail}; {}", advice(kind))
+            let output = Output(detail.chars().take(400).collect());
+            CertificateFault::AcmeRefused { kind: kind.to_owned(), output }
         }
         Error::Timeout(next_poll) => {
             let wait = next_poll.map(|at| at.saturating_duration_since(Instant::now()));
             retry_after = retry_after.max(wait.unwrap_or_default());
-            "the ACME server did not finish the order in time; the leader tries again".to_owned()
+            CertificateFault::AcmeTimedOut
         }
-        other => format!(
-            "the request to the ACME server failed: {other}; managers must reach it, and \
-             --acme-server and --acme-ca of `swarm update` must be right"
-        ),
+        other => CertificateFault::AcmeUnreachable { output: Output(other.to_string()) },
     };
-    Failure { stage, error, retry_after: retry_after.max(MIN_WAIT) }
-}
-
-fn advice(kind: &str) -> &'static str {
-    match kind {
-        "rateLimited" => "the leader tries again when the limit allows it",
-        "connection" => "open port 80 of the proxy nodes to the internet",
-        "dns" | "unauthorized" | "incorrectResponse" => {
-            "point all public A and AAAA records of the name to proxy nodes; AAAA records need `swarm update --proxy-ipv6`"
-        }
-        "caa" => "allow this authority in the CAA record of the domain",
-        "rejectedIdentifier" => {
-            "use a public name, a name under .internal, or your own certificate"
-        }
-        "invalidContact" | "unsupportedContact" => "run `swarm update --acme-email ADDRESS`",
-        "externalAccountRequired" => {
-            "Swarm has no external account binding, so choose another --acme-server"
-        }
-        _ => "the leader tries again",
-    }
+    Failure { stage, fault, retry_after: retry_after.max(MIN_WAIT) }
 }
 
 #[cfg(test)]
@@ -217,7 +201,10 @@ mod tests {
 
             let found = failure(Stage::Order, &Error::Api(problem), header);
 
-            assert!(found.retry_after == wait && found.error.contains(text), "{found:?}");
+            assert!(
+                found.retry_after == wait && found.fault.with_advice().contains(text),
+                "{found:?}"
+            );
         }
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use reqwest::header::HOST;
 use rustls::RootCertStore;
+use swarm_types::fault::{CertificateFault, Output};
 use swarm_types::proxy::CHALLENGE_PATH;
 use swarm_types::text::causes;
 use swarm_types::{IdSource, RequestId};
@@ -51,14 +52,15 @@ pub(super) async fn leads_here(
     port: u16,
     thumbprint: &str,
     required: Required,
-) -> Result<(), String> {
+) -> Result<(), CertificateFault> {
     let addresses: BTreeSet<SocketAddr> =
         match timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, port))).await {
             Ok(Ok(found)) => found.take(MAX_ADDRESSES).collect(),
             Ok(Err(_)) | Err(_) => BTreeSet::new(),
         };
-    let client = http_client::builder(RootCertStore::empty(), PROBE_TIMEOUT)?.no_proxy();
-    let client = client.build().map_err(|error| error.to_string())?;
+    let unprepared = |error| CertificateFault::Preparation { output: Output(error) };
+    let client = http_client::builder(RootCertStore::empty(), PROBE_TIMEOUT).map_err(unprepared)?;
+    let client = client.no_proxy().build().map_err(|error| unprepared(error.to_string()))?;
     let mut probes = Vec::new();
     for address in &addresses {
         probes.push(probe(&client, host, *address, thumbprint));
@@ -87,18 +89,23 @@ async fn probe(client: &reqwest::Client, host: &str, to: SocketAddr, thumbprint:
 }
 
 /// `probes` are sorted, with IPv4 first.
-fn verdict(host: &str, probes: &[(SocketAddr, Probe)], required: Required) -> Result<(), String> {
+fn verdict(
+    host: &str,
+    probes: &[(SocketAddr, Probe)],
+    required: Required,
+) -> Result<(), CertificateFault> {
+    let host = host.to_owned();
     let mut silent = None;
     for (address, probe) in probes {
         match probe {
             Probe::Proxy => {}
             Probe::Silent(cause) => silent = silent.or(Some((address, cause))),
             Probe::Other(status) => {
-                return Err(format!(
-                    "{host} does not lead to this cluster: another server answers at {address} \
-                     with HTTP status {status}; point all its A and AAAA records to proxy \
-                     nodes. {WAY_OUT}"
-                ));
+                return Err(CertificateFault::OtherServer {
+                    host,
+                    address: address.to_string(),
+                    status: *status,
+                });
             }
         }
     }
@@ -106,18 +113,14 @@ fn verdict(host: &str, probes: &[(SocketAddr, Probe)], required: Required) -> Re
         required == Required::One || silent.is_none_or(|(address, _)| address.is_ipv6());
     match silent {
         _ if is_enough && probes.iter().any(|(_, probe)| *probe == Probe::Proxy) => Ok(()),
-        Some((address, cause)) => Err(format!(
-            "{host} does not lead to this cluster: {address} does not answer ({cause}); check its \
-             DNS record, and open port 80 of the proxy nodes. {WAY_OUT}"
-        )),
-        None => Err(format!(
-            "{host} does not resolve: add an A record with the address of a proxy node"
-        )),
+        Some((address, cause)) => Err(CertificateFault::NoAnswer {
+            host,
+            address: address.to_string(),
+            error: cause.clone(),
+        }),
+        None => Err(CertificateFault::Unresolved { host }),
     }
 }
-
-const WAY_OUT: &str =
-    "If the name works only from outside, as behind NAT, run `swarm update --acme-skip-check`";
 
 #[cfg(test)]
 mod tests {
@@ -137,7 +140,7 @@ mod tests {
             let addresses = (1..=2).map(|last| SocketAddr::from(([192, 0, 2, last], 80)));
             let probes: Vec<_> = addresses.zip(probes).collect();
 
-            let found = verdict("a.example", &probes, required).err();
+            let found = verdict("a.example", &probes, required).err().map(|it| it.to_string());
 
             assert_eq!(found.is_some(), error.is_some(), "{probes:?}");
             assert!(found.unwrap_or_default().contains(error.unwrap_or_default()), "{probes:?}");

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_crypto::https;
 use swarm_state::Snapshot;
+use swarm_types::fault::{CertificateFault, Output};
 use swarm_types::object::certificate::{AcmeAccount, Issued};
 use swarm_types::route::{HostName, OwnCertificate};
 use swarm_types::text::with_causes;
@@ -46,8 +47,8 @@ pub(super) fn obtain(
     }
     let root = snapshot.cluster().and_then(|it| it.internal_root.clone()).unwrap_or_default();
     https::issue_internal(&root, &[host.to_owned()], now).map_err(|error| {
-        let error = with_causes(&error);
-        Stage::Check.failure(format!("the internal root cannot sign: {error}; check the clock"))
+        let output = Output(with_causes(&error));
+        Stage::Check.failure(CertificateFault::InternalRoot { output })
     })
 }
 
@@ -60,36 +61,29 @@ fn from_secrets(
 ) -> Result<Issued, Failure> {
     let data = |name: &str| {
         let secret = snapshot.secret_by_name(name).ok_or_else(|| {
-            Stage::Setup.failure(format!("secret {name} not found: run `swarm secret create`"))
+            Stage::Setup.failure(CertificateFault::SecretMissing { secret: name.to_owned() })
         });
         secret.map(|secret| &secret.spec.data)
     };
-    let refuse = |why: &str| {
-        let OwnCertificate { chain, key } = own;
-        let secrets = if chain == key { chain.clone() } else { format!("{chain} and {key}") };
-        Stage::Setup.failure(format!(
-            "the certificate in secret {secrets} cannot be used: {why}; deploy the stack with \
-             correct files, or run `swarm secret rotate`"
-        ))
-    };
+    let mut secrets = vec![own.chain.clone(), own.key.clone()];
+    secrets.dedup();
     let chain = data(&own.chain)?;
     let key = data(&own.key)?;
     let issued = https::check(host, chain.expose(), key, wanted.source, wanted.source_id.clone())
-        .map_err(|error| refuse(&error.to_string()))?;
+        .map_err(|error| {
+        let secrets = secrets.clone();
+        Stage::Setup.failure(CertificateFault::OwnInvalid { secrets, reason: error.to_string() })
+    })?;
     if issued.not_after < now {
-        return Err(refuse("it has expired"));
+        return Err(Stage::Setup.failure(CertificateFault::OwnExpired { secrets }));
     }
     if now < issued.not_before {
-        return Err(Failure { stage: Stage::Check, ..refuse("it is not valid yet") });
+        return Err(Stage::Check.failure(CertificateFault::OwnNotYetValid { secrets }));
     }
     if let Some(other) = foreign_name(snapshot, host, &issued)
         .or_else(|| name_of_foreign_wildcard(snapshot, host, &issued))
     {
-        let error = format!(
-            "the certificate also names {other}, a host name of another stack: use a certificate \
-             without that name, or the same files in both stacks"
-        );
-        return Err(Stage::Check.failure(error));
+        return Err(Stage::Check.failure(CertificateFault::ForeignName { name: other.to_string() }));
     }
     Ok(issued)
 }

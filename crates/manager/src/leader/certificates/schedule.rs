@@ -7,6 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::CertificateFault;
 use swarm_types::object::certificate::{Attempts, CertificateSource, Issued};
 use swarm_types::route::{HostName, OwnCertificate};
 use swarm_types::spec::cluster::HttpsConfig;
@@ -14,6 +15,7 @@ use swarm_types::{Certificate, TaskState, Timestamp};
 
 use super::dns_check::Required;
 use super::local::foreign_name;
+use crate::dispatcher::reported_text::clean_fault;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// How long the certificate of a removed route is kept. Let's Encrypt issues only 5 certificates a
@@ -21,8 +23,6 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const KEEP_UNUSED: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Longest wait that a server can demand. No limit of Let's Encrypt has a longer window.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Longest stored error, in characters. Parts of it come from other servers.
-const MAX_ERROR: usize = 800;
 
 /// The certificate that a host name should have.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -63,8 +63,7 @@ impl Step {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Failure {
     pub(super) stage: Stage,
-    /// What failed, and what to do.
-    pub(super) error: String,
+    pub(super) fault: CertificateFault,
     /// Minimum wait before the next attempt.
     pub(super) retry_after: Duration,
 }
@@ -81,8 +80,8 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    pub(super) fn failure(self, error: impl Into<String>) -> Failure {
-        Failure { stage: self, error: error.into(), retry_after: Duration::ZERO }
+    pub(super) fn failure(self, fault: CertificateFault) -> Failure {
+        Failure { stage: self, fault, retry_after: Duration::ZERO }
     }
 }
 
@@ -207,7 +206,7 @@ pub(super) fn with_order(certificate: Certificate, wanted: &Wanted, now: Timesta
     let mut attempts = next_attempts(&certificate, wanted, now);
     if attempts.orders == 0 {
         // The error was that of a check, and the check has now passed.
-        attempts.error.clear();
+        attempts.fault = None;
     }
     attempts.checks = 0;
     attempts.orders = attempts.orders.saturating_add(1);
@@ -226,8 +225,7 @@ pub(super) fn with_result(
         // Without a back-off, this certificate would be renewed in a loop.
         Ok(issued) if issued.source != CertificateSource::Secret && issued.renew_at() <= now => {
             certificate.issued = Some(issued);
-            let error = "the new certificate is already due for renewal; check the leader's clock";
-            Failure { retry_after: DAY, ..Stage::Order.failure(error) }
+            Failure { retry_after: DAY, ..Stage::Order.failure(CertificateFault::AlreadyDue) }
         }
         Ok(issued) => return Certificate { issued: Some(issued), attempts: None, ..certificate },
         Err(failure) => failure,
@@ -243,8 +241,8 @@ pub(super) fn with_result(
     };
     let demanded = failure.retry_after.min(MAX_RETRY_AFTER);
     attempts.retry_at = delay.map(|delay| now.after(delay.max(demanded)));
-    let printable = failure.error.chars().map(|it| if it.is_control() { ' ' } else { it });
-    attempts.error = printable.take(MAX_ERROR).collect();
+    // Parts of it come from other servers.
+    attempts.fault = Some(clean_fault(&failure.fault));
     Certificate { attempts: Some(attempts), ..certificate }
 }
 
@@ -320,7 +318,7 @@ mod tests {
     }
 
     fn failed_order(certificate: Certificate, wanted: &Wanted, now: Timestamp) -> Certificate {
-        let failure = Stage::Order.failure("refused");
+        let failure = Stage::Order.failure(CertificateFault::AcmeTimedOut);
         with_result(with_order(certificate, wanted, now), wanted, Err(failure), now)
     }
 
@@ -340,8 +338,12 @@ mod tests {
         let failed = failed_order(stored(&acme()), &acme(), day(60));
         let interrupted = with_order(new_certificate("a.example"), &acme(), day(1));
         let other_failed = failed_order(stored(&acme()), &server, day(1));
-        let bad_secret =
-            with_result(stored(&own), &rotated, Err(Stage::Setup.failure("no")), day(1));
+        let bad_secret = with_result(
+            stored(&own),
+            &rotated,
+            Err(Stage::Setup.failure(CertificateFault::NoEmail)),
+            day(1),
+        );
 
         for (case, wanted, certificate, now, expected) in [
             ("young", &acme(), &stored(&acme()), day(59), wait(day(60))),
@@ -387,7 +389,12 @@ mod tests {
         let unused = Certificate { unused_since: Some(START), ..stored(&acme()) };
         let end = START.after(KEEP_UNUSED);
         let fresh = || new_certificate("a.example");
-        let checked = with_result(fresh(), &acme(), Err(Stage::Check.failure("no DNS")), START);
+        let checked = with_result(
+            fresh(),
+            &acme(),
+            Err(Stage::Check.failure(CertificateFault::AcmeTimedOut)),
+            START,
+        );
 
         for (certificate, now, expected) in [
             (&stored(&acme()), START, Step::SetUnused(Some(START))),
@@ -426,12 +433,13 @@ mod tests {
             (Stage::Order, DAY, DAY),
             (Stage::Order, Duration::MAX, MAX_RETRY_AFTER),
         ] {
-            let failure = Failure { retry_after, ..stage.failure("a\u{1b}\nb") };
+            let fault = |host: &str| CertificateFault::Unresolved { host: host.to_owned() };
+            let failure = Failure { retry_after, ..stage.failure(fault("a\u{1b}\nb")) };
 
             let failed = with_result(new_certificate("a.example"), &acme(), Err(failure), START);
 
             assert_eq!(retry_at(&failed), START.after(expected), "{stage:?} {retry_after:?}");
-            assert_eq!(failed.error(), Some("a  b"));
+            assert_eq!(failed.fault(), Some(&fault("a\\u{1b} b")));
         }
     }
 
@@ -441,7 +449,7 @@ mod tests {
 
         let got = with_result(new_certificate("a.example"), &acme(), Ok(issued(&acme())), now);
 
-        assert!(got.valid(now).is_some() && got.error().unwrap().contains("clock"));
+        assert!(got.valid(now).is_some() && got.fault() == Some(&CertificateFault::AlreadyDue));
         assert_eq!(step(Some(acme()), Some(&got), now), Step::Wait(Some(now.after(DAY))));
     }
 }

@@ -70,7 +70,7 @@ async fn loop_signs_internal_names_reads_secrets_and_forgets_removed_routes() {
     let source = |it: &Certificate| it.valid(Timestamp::now()).map(|it| it.source);
     assert_eq!(source(&internal), Some(CertificateSource::Internal));
     assert_eq!(source(&covered), Some(CertificateSource::Secret));
-    assert!(uncovered.error().unwrap().contains("not for b.example"));
+    assert!(uncovered.fault().unwrap().to_string().contains("not for b.example"));
     assert_eq!(uncovered.attempts.as_ref().unwrap().retry_at, None);
     world.change(Change::RemoveService(wiki)).await;
     until(&world.core, |state| (state.certificates().count() == 2).then_some(())).await;
@@ -78,10 +78,13 @@ async fn loop_signs_internal_names_reads_secrets_and_forgets_removed_routes() {
     // The proxy would serve the certificate of the shop for the name of the other stack.
     add_route(&mut world, "bank", &[(LABEL, "bank.internal"), (NAMESPACE_LABEL, "bank")]).await;
     let withdrawn = until(&world.core, |state| {
-        state.certificate_by_name("a.example").filter(|it| it.error().is_some()).cloned()
+        state.certificate_by_name("a.example").filter(|it| it.fault().is_some()).cloned()
     })
     .await;
-    assert!(withdrawn.issued.is_none() && withdrawn.error().unwrap().contains("bank.internal"));
+    assert!(
+        withdrawn.issued.is_none()
+            && withdrawn.fault().unwrap().to_string().contains("bank.internal")
+    );
 }
 
 /// Answers challenges on a port of `localhost` as a proxy node does, and returns the port.
@@ -166,7 +169,10 @@ async fn pebble_issues_after_the_check_and_a_failed_renewal_keeps_the_certificat
     let orders = |it: &Certificate| it.attempts.as_ref().map(|it| it.orders);
 
     let elsewhere = attempt(leader, &cluster).await;
-    assert!(elsewhere.error().unwrap().contains("another server answers"), "{elsewhere:?}");
+    assert!(
+        elsewhere.fault().unwrap().to_string().contains("another server answers"),
+        "{elsewhere:?}"
+    );
     assert_eq!(orders(&elsewhere), Some(0));
 
     *thumbprint.lock().unwrap() = cluster.acme_account.as_ref().unwrap().thumbprint.clone();
@@ -179,7 +185,7 @@ async fn pebble_issues_after_the_check_and_a_failed_renewal_keeps_the_certificat
     cluster = local::with_missing_keys(&cluster, Timestamp::now()).unwrap().unwrap();
     cluster.spec.https.acme_skip_check = true;
     let refused = attempt(leader, &cluster).await;
-    assert!(refused.error().unwrap().contains("refused (unauthorized)"), "{refused:?}");
+    assert!(refused.fault().unwrap().to_string().contains("refused (unauthorized)"), "{refused:?}");
     assert_eq!((orders(&refused), &refused.issued), (Some(1), &issued.issued));
 }
 
@@ -212,7 +218,8 @@ async fn wildcard_that_serves_another_stack_is_refused_in_a_second_certificate()
         add_route(&mut world, stack, &labels).await;
 
         let stored = until(&world.core, |state| state.certificate_by_name(&host).cloned()).await;
-        let names_bank = stored.error().map(|it| it.contains("also names bank.a.example"));
+        let names_bank =
+            stored.fault().map(|it| it.to_string().contains("also names bank.a.example"));
         assert_eq!(names_bank, is_refused.then_some(true), "{stack}");
     }
 }

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::OperationWarning;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::volume_operation::{Operation, OperationKind, PhaseResult};
 use swarm_types::{ClusterTime, NodeId, OperationId, Volume};
@@ -45,7 +46,7 @@ fn listing(status: &ClusterBackupStatus, started_at: ClusterTime) -> Listing {
         return Listing::Listed;
     }
     match &status.attempt {
-        Some(it) if it.ended_at >= started_at && !it.error.is_empty() => Listing::Failed,
+        Some(it) if it.ended_at >= started_at && it.fault.is_some() => Listing::Failed,
         _ => Listing::Pending,
     }
 }
@@ -84,10 +85,7 @@ pub(crate) fn confirm(
         if backups.all(|it| now.since(it.started_at) < IMAGES_DEADLINE) {
             return Err(Status::unavailable("the backup of the images has not ended"));
         }
-        if !result.warning.is_empty() {
-            result.warning.push_str("; ");
-        }
-        result.warning.push_str("the volume's image may not be saved yet: an upload still runs");
+        result.warnings.push(OperationWarning::ImageNotSavedYet);
     }
     let Some(operation) = volumes().find_map(|it| of(state, it)) else {
         return Ok(());
@@ -96,9 +94,7 @@ pub(crate) fn confirm(
         Listing::Pending if schedule::next_job(state).is_some() => {
             return Err(Status::unavailable("the backup of the cluster lacks the volume"));
         }
-        Listing::Failed => "a restore of the cluster may not find the volume or its image: the \
-                            backup of the cluster failed; `swarm doctor` shows an admin why"
-            .clone_into(&mut result.warning),
+        Listing::Failed => result.warnings.push(OperationWarning::NotInCatalog),
         Listing::Listed | Listing::Pending => {}
     }
     Ok(())
@@ -106,19 +102,20 @@ pub(crate) fn confirm(
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::fault::ClusterBackupFault;
     use swarm_types::object::cluster::{Attempt, SavedBackup};
 
     use super::*;
 
     #[test]
     fn volume_is_listed_only_by_a_backup_that_began_after_its_own() {
-        for (taken_at, ended_at, error, expected) in [
-            (1, 2, "", Listing::Pending),
-            (1, 9, "", Listing::Pending),
-            (1, 2, "full", Listing::Pending),
-            (1, 9, "full", Listing::Failed),
-            (6, 9, "", Listing::Listed),
-            (6, 9, "not pruned", Listing::Listed),
+        for (taken_at, ended_at, has_failed, expected) in [
+            (1, 2, false, Listing::Pending),
+            (1, 9, false, Listing::Pending),
+            (1, 2, true, Listing::Pending),
+            (1, 9, true, Listing::Failed),
+            (6, 9, false, Listing::Listed),
+            (6, 9, true, Listing::Listed),
         ] {
             let (snapshot, clock_ahead, content_hash, keys_hash) = Default::default();
             let taken_at = ClusterTime(taken_at);
@@ -131,7 +128,11 @@ mod tests {
                     content_hash,
                     keys_hash,
                 }),
-                attempt: Some(Attempt { ended_at, error: error.into(), keys_hash }),
+                attempt: Some(Attempt {
+                    ended_at,
+                    fault: has_failed.then_some(ClusterBackupFault::Deleted),
+                    keys_hash,
+                }),
                 ..ClusterBackupStatus::default()
             };
 

@@ -12,20 +12,19 @@ use swarm_state::{Referrer, Snapshot};
 use swarm_transfer::Error;
 use swarm_transfer::restic::{Repository, Snapshot as SavedImage};
 use swarm_types::NodeId;
+use swarm_types::fault::{ClusterBackupFault, CopyFault};
 use swarm_types::image::{ImageRef, familiar};
 use swarm_types::object::cluster::{ClusterBackupStatus, ImageAttempt};
 use swarm_types::object::node::NodeState;
-use swarm_types::text::ellipsis;
 use tokio::time::sleep;
 
 use super::{PAUSE, Recorder, cache, image_archive, schedule};
+use crate::dispatcher::reported_text::clean_fault;
 use crate::image_sources::{Holder, ImageSources};
 use crate::{Core, backup_root};
 
 /// An image in use gets a new snapshot at this age, so an older snapshot shows that its use has ended.
 const RENEWAL: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Characters of the errors in the status.
-const MAX_ERROR: usize = 1000;
 
 /// An image to save.
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -42,7 +41,7 @@ struct Inventory {
     loaded: BTreeMap<String, Loaded>,
     /// Images that no answering node has.
     unlocated: Vec<ImageRef>,
-    errors: Vec<String>,
+    errors: Vec<ClusterBackupFault>,
 }
 
 /// Lists the images of current specs first, then the images of previous specs and tasks.
@@ -64,39 +63,41 @@ pub(super) async fn lead(core: &Arc<Core>, credentials: &Credentials, recorder: 
         if !is_due || schedule::next_job(&state).is_none() {
             continue;
         }
-        let error = save_all(core, credentials, &state).await.err().map(|why| {
-            tracing::warn!(%why, "the backup of the images failed");
-            let why = why.replace(char::is_control, " ");
-            let why = ellipsis(&why, MAX_ERROR);
-            format!("the backup of the images failed: {why}; fix that, then run `swarm backup`")
+        let errors = save_all(core, credentials, &state).await.unwrap_or_else(|it| vec![it.into()]);
+        errors.iter().for_each(|why| tracing::warn!(%why, "the backup of the images failed"));
+        let fault = errors.first().map(|first| ClusterBackupFault::ImagesFailed {
+            more: errors.len() as u64 - 1,
+            // It may quote the node that sent the image.
+            cause: Box::new(clean_fault(first)),
         });
         let snapshot = last.snapshot.clone();
-        let error = error.unwrap_or_default();
-        let images = Some(ImageAttempt { snapshot, ended_at: core.raft.now(), error });
+
+        let images = Some(ImageAttempt { snapshot, ended_at: core.raft.now(), fault });
         let edit = |stored| ClusterBackupStatus { images: images.clone(), ..stored };
         recorder.record(core, cluster, edit).await;
     }
 }
 
+/// Continues after an image fails, and returns these failures.
 async fn save_all(
     core: &Arc<Core>,
     credentials: &Credentials,
     state: &Snapshot,
-) -> Result<(), String> {
+) -> Result<Vec<ClusterBackupFault>, CopyFault> {
     let root = backup_root(state)?;
     let needed = needed(state);
     let repository = root.images();
-    let saved = repository.snapshots().await.map_err(|error| error.to_string())?;
+    let saved = repository.snapshots().await?;
     let sources = ImageSources::new(Arc::clone(core), credentials.clone());
     let (Inventory { loaded, unlocated, mut errors }, silent) =
         survey(&sources, state, &needed).await;
     if let Some(host) = silent
         && let Some(image) = unlocated.iter().find(|it| find(&saved, it).is_none())
     {
-        errors.push(format!("node {host} does not report whether it has {image}"));
+        errors.push(ClusterBackupFault::ImageUnreported { image: image.to_string(), node: host });
     }
     // Damage must stay a fault until a check passes.
-    let had_failed = state.backup_status().images.is_some_and(|it| !it.error.is_empty());
+    let had_failed = state.backup_status().images.is_some_and(|it| it.fault.is_some());
     let mut must_check = had_failed;
     for (name, image) in &loaded {
         let last = current(&saved, name, image);
@@ -118,8 +119,8 @@ async fn save_all(
     // The lock of a former owner only postpones the maintenance.
     let failure =
         maintain.await.err().filter(|it| had_failed || !matches!(it, Error::Locked { .. }));
-    errors.extend(failure.map(|error| error.to_string()));
-    if errors.is_empty() { Ok(()) } else { Err(errors.join(", and ")) }
+    errors.extend(failure.map(|error| ClusterBackupFault::Copy(error.into())));
+    Ok(errors)
 }
 
 /// Also returns the host name of a ready node that has not answered.
@@ -158,14 +159,17 @@ fn inventory(
         let nodes: Vec<NodeId> = pinned.chain(manager).map(|it| it.node).collect();
         match image.digest().or(manager.map(|it| it.image.digest.as_str())) {
             Some(digest) if !nodes.is_empty() => {
-                let loaded = found.loaded.entry(format!("{}@{digest}", image.repository())).or_default();
+                let loaded =
+                    found.loaded.entry(format!("{}@{digest}", image.repository())).or_default();
                 loaded.holders.extend(nodes);
                 loaded.tags.extend(manager.and(image.tagged_name()));
             }
-            Some(_) if of(image.pinned_name()).next().is_none() => found.unlocated.push(image.clone()),
-            None if has_loaded_tag => found.errors.push(format!(
-                "a service names {image} without a digest, and only workers have it: load it on a manager"
-            )),
+            Some(_) if of(image.pinned_name()).next().is_none() => {
+                found.unlocated.push(image.clone())
+            }
+            None if has_loaded_tag => found
+                .errors
+                .push(ClusterBackupFault::ImageOnlyOnWorkers { image: image.to_string() }),
             _ => {}
         }
     }
@@ -179,9 +183,14 @@ async fn save(
     state: &Snapshot,
     name: &str,
     image: &Loaded,
-) -> Result<(), String> {
+) -> Result<(), ClusterBackupFault> {
     let cache = cache()?;
-    let mut failure = format!("{}: its nodes are unknown", familiar(name));
+    let unsaved = |node, cause| ClusterBackupFault::ImageNotSaved {
+        image: familiar(name).to_string(),
+        node,
+        cause,
+    };
+    let mut failure = unsaved(None, None);
     let names: Vec<String> = image.tags.iter().cloned().chain([name.to_owned()]).collect();
     for id in &image.holders {
         let Some(node) = state.node(id) else { continue };
@@ -190,7 +199,10 @@ async fn save(
             tracing::info!(image = name, "saved an image in the backup repository");
             return Ok(());
         };
-        failure = format!("{} from node {}: {error}", familiar(name), node.description.hostname);
+        failure = unsaved(
+            Some(node.description.hostname.clone()),
+            Some(Box::new(CopyFault::from(error))),
+        );
     }
     Err(failure)
 }

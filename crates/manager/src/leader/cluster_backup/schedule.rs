@@ -5,8 +5,9 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use swarm_proto::v1;
+use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
+use swarm_types::fault::CopyFault;
 use swarm_types::object::cluster::{Attempt, ClusterBackupStatus, ImageAttempt};
 use swarm_types::{ClusterTime, Sensitive};
 
@@ -95,16 +96,16 @@ fn is_requested(state: &Snapshot, status: &ClusterBackupStatus) -> bool {
 /// Why the leader saves no backups; `None` if it does.
 pub(crate) fn refusal(state: &Snapshot) -> Option<String> {
     if state.cluster().is_none_or(|it| it.spec.backup.is_none()) {
-        return Some(format!("{}, or name a file", swarm_planner::NO_REPOSITORY));
+        return Some(format!("{}, or name a file", CopyFault::NoRepository.with_advice()));
     }
-    swarm_planner::repository_refusal(state).map(str::to_owned)
+    swarm_planner::repository_refusal(state).map(|it| it.with_advice())
 }
 
 /// When the images are due: after each backup of the state, and again for nodes that were away.
 pub(super) fn images_due(status: &ClusterBackupStatus) -> Option<ClusterTime> {
     status.last.as_ref()?;
     Some(current_images(status).map_or(ClusterTime::default(), |it| {
-        it.ended_at.after(if it.error.is_empty() { DAY / 24 } else { MIN_INTERVAL })
+        it.ended_at.after(if it.fault.is_none() { DAY / 24 } else { MIN_INTERVAL })
     }))
 }
 
@@ -129,7 +130,7 @@ fn due(status: &ClusterBackupStatus, hashes: Hashes) -> (Job, ClusterTime) {
 }
 
 fn has_failed(attempt: &Attempt) -> bool {
-    !attempt.error.is_empty()
+    attempt.fault.is_some()
 }
 
 /// `None` without a repository.
@@ -143,17 +144,21 @@ pub(crate) fn view(state: &Snapshot, now: ClusterTime) -> Option<v1::ClusterBack
     let last = status.last.as_ref();
     Some(v1::ClusterBackupView {
         is_requested: is_requested(state, &status),
-        error: status.attempt.as_ref().map(|it| it.error.clone()).unwrap_or_default(),
+        failure: status.attempt.as_ref().and_then(|it| it.fault.as_ref()).map(field::put_fault),
         images: current_images(&status).map(Into::into),
         snapshot: last.map(|last| last.snapshot.clone()).unwrap_or_default(),
         taken_at_ns: last.map_or(0, |last| last.taken_at.wall(last.clock_ahead).0),
         has_current_keys: last.is_some_and(|last| last.keys_hash == keys_hash(state)),
-        faults: swarm_planner::cluster_backup_faults(state, now),
+        faults: swarm_planner::cluster_backup_faults(state, now)
+            .iter()
+            .map(field::put_fault)
+            .collect(),
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::fault::ClusterBackupFault;
     use swarm_types::object::cluster::{RootRotation, SavedBackup};
     use swarm_types::spec::cluster::BackupConfig;
     use swarm_types::{Change, Cluster};
@@ -165,8 +170,10 @@ mod tests {
     const START: ClusterTime = ClusterTime(1 << 60);
     const AT_ONCE: (Job, ClusterTime) = (Job::Backup, ClusterTime(0));
 
-    fn attempt(ended_at: ClusterTime, error: &str) -> Attempt {
-        Attempt { ended_at, error: error.to_owned(), keys_hash: 1 }
+    const FAILED: Option<ClusterBackupFault> = Some(ClusterBackupFault::Deleted);
+
+    fn attempt(ended_at: ClusterTime, fault: Option<ClusterBackupFault>) -> Attempt {
+        Attempt { ended_at, fault, keys_hash: 1 }
     }
 
     fn saved() -> ClusterBackupStatus {
@@ -177,7 +184,7 @@ mod tests {
             content_hash: 1,
             keys_hash: 1,
         };
-        let success = Some(attempt(START, ""));
+        let success = Some(attempt(START, None));
         ClusterBackupStatus {
             last: Some(last),
             attempt: success.clone(),
@@ -200,7 +207,7 @@ mod tests {
     #[test]
     fn backup_after_failure_waits_unless_keys_change() {
         let failed_at = START.after(DAY);
-        let status = ClusterBackupStatus { attempt: Some(attempt(failed_at, "full")), ..saved() };
+        let status = ClusterBackupStatus { attempt: Some(attempt(failed_at, FAILED)), ..saved() };
 
         assert_eq!(due(&status, HASHES), (Job::Backup, failed_at.after(MIN_INTERVAL)));
         assert_eq!(due(&status, Hashes { keys: 2, ..HASHES }), AT_ONCE);
@@ -209,13 +216,12 @@ mod tests {
     #[test]
     fn images_are_due_after_each_backup_and_their_failure_delays_none() {
         assert_eq!(images_due(&ClusterBackupStatus::default()), None);
-        for (snapshot, error, at) in [
-            ("earlier", "full", AT_ONCE.1),
-            ("a", "full", START.after(MIN_INTERVAL)),
-            ("a", "", START.after(DAY / 24)),
+        for (snapshot, fault, at) in [
+            ("earlier", FAILED, AT_ONCE.1),
+            ("a", FAILED, START.after(MIN_INTERVAL)),
+            ("a", None, START.after(DAY / 24)),
         ] {
-            let images =
-                ImageAttempt { snapshot: snapshot.into(), ended_at: START, error: error.into() };
+            let images = ImageAttempt { snapshot: snapshot.into(), ended_at: START, fault };
             let status = ClusterBackupStatus { images: Some(images), ..saved() };
 
             assert_eq!(images_due(&status), Some(at));
@@ -227,10 +233,10 @@ mod tests {
     fn check_is_due_weekly_and_daily_after_failure() {
         let checked_at = ClusterTime(0);
         let status =
-            |error| ClusterBackupStatus { check: Some(attempt(checked_at, error)), ..saved() };
+            |fault| ClusterBackupStatus { check: Some(attempt(checked_at, fault)), ..saved() };
 
-        assert_eq!(due(&status(""), HASHES), (Job::Check, checked_at.after(WEEK)));
-        assert_eq!(due(&status("damaged"), HASHES), (Job::Check, checked_at.after(DAY)));
+        assert_eq!(due(&status(None), HASHES), (Job::Check, checked_at.after(WEEK)));
+        assert_eq!(due(&status(FAILED), HASHES), (Job::Check, checked_at.after(DAY)));
     }
 
     #[tokio::test]

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::OperationFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
 use swarm_types::{Change, NodeId, Reason, Task, TaskState, Volume};
 
 use super::auto_failover::{awaits_turn, withdraw};
 use super::failover::{follow_source, with_advice};
-use super::orphan::{may_still_write, orphan_fenced_at};
+use super::orphan::orphan_fenced_at;
 use super::{Running, Step, VolumeDecision};
 use crate::disruption::{RETRY, check_disruption};
 use crate::node_names::node_name;
@@ -29,9 +30,9 @@ pub(super) fn step(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
     {
         return Step::Decide(decision);
     }
-    if let Some(error) = fault(builder.view, running) {
-        let error = with_advice(builder.view, running, &error);
-        return Step::Decide(running.fail(&error, builder.now));
+    if let Some(fault) = fault(builder.view, running) {
+        let fault = with_advice(builder.view, running, fault);
+        return Step::Decide(running.fail(fault, builder.now));
     }
     match running.operation.phase {
         OperationPhase::Stopping => stop_tasks(builder, running),
@@ -40,16 +41,16 @@ pub(super) fn step(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
 }
 
 /// Why the operation cannot go on; `None` if it can.
-pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<String> {
+pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationFault> {
     let operation = running.operation;
     let mut nodes = running.worker().into_iter().chain([operation.node]);
     if let Some(node) = nodes.find(|node| view.is_down(*node)) {
-        return Some(format!("node {} is down", node_name(view, node)));
+        return Some(OperationFault::NodeDown { node: node_name(view, node) });
     }
     let needs_source = operation.kind.is_transfer()
         || matches!(operation.kind, OperationKind::Backup | OperationKind::Cleanup);
     let mut volumes = running.volumes.iter().filter(|_| needs_source);
-    volumes.find_map(|(volume, _)| Some(locate(view, volume, |_| true).err()?.message))
+    volumes.find_map(|(volume, _)| Some(locate(view, volume, |_| true).err()?.into()))
 }
 
 fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
@@ -58,8 +59,8 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
     let operation = running.operation;
     let is_move = operation.kind == OperationKind::Move;
     // A move completes its copies only after the tasks have ended.
-    if let Some(error) = running.missing_copy(view).filter(|_| !is_move) {
-        return Step::Decide(running.fail(&error, now));
+    if let Some(fault) = running.missing_copy(view).filter(|_| !is_move) {
+        return Step::Decide(running.fail(fault, now));
     }
     let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
     let timeout = stop_timeout(view, &tasks);
@@ -70,13 +71,13 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
     for task in unreachable.iter().filter(|_| !operation.force) {
         match fenced_at(builder, task) {
             Some(at) => safe_at = safe_at.max(at),
-            None => return Step::Decide(running.fail(&needs_force(view, task), now)),
+            None => return Step::Decide(running.fail(needs_force(view, task), now)),
         }
     }
     for (volume, _) in running.volumes.iter().filter(|_| !operation.force) {
         match orphan_fenced_at(view, volume) {
             Ok(at) => safe_at = safe_at.max(at),
-            Err(error) => return Step::Decide(running.fail(&error, now)),
+            Err(fault) => return Step::Decide(running.fail(fault, now)),
         }
     }
     if let Err(over) = check_disruption(view, &stop(running, &tasks).changes, now) {
@@ -84,15 +85,15 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
         return if deadline.since(now) > timeout - STOP_TIMEOUT / 2 {
             Step::Wait(Some(now.after(RETRY)))
         } else {
-            Step::Decide(running.fail(&over.refusal("add --force"), now))
+            Step::Decide(running.fail(over.fault("add --force"), now))
         };
     }
     // Wait for running jobs first: a migration must not be interrupted, and needs its database.
     let job = reachable.iter().find(|task| task.job_iteration.is_some());
     let awaited = job.or(reachable.first()).or(unreachable.first().filter(|_| safe_at > now));
     if let Some(task) = awaited.filter(|_| now >= deadline) {
-        let error = format!("task {} has not ended within {} s", task.name(), timeout.as_secs());
-        return Step::Decide(running.fail(&error, now));
+        let fault = OperationFault::StopTimedOut { task: task.name(), limit: timeout };
+        return Step::Decide(running.fail(fault, now));
     }
     if job.is_none() && tasks.iter().any(|task| task.wanted()) {
         return Step::Decide(stop(running, &tasks));
@@ -161,7 +162,8 @@ pub(super) fn is_node_unreachable(view: &Snapshot, node: Option<NodeId>) -> bool
     node.is_none_or(|it| matches!(it.status.state, NodeState::Down | NodeState::Disconnected))
 }
 
-pub(super) fn needs_force(view: &Snapshot, task: &Task) -> String {
-    let host = task.node.map(|node| node_name(view, node)).unwrap_or_default();
-    may_still_write(&task.template.service_annotations.name, &host)
+pub(super) fn needs_force(view: &Snapshot, task: &Task) -> OperationFault {
+    let service = task.template.service_annotations.name.clone();
+    let node = task.node.map(|node| node_name(view, node)).unwrap_or_default();
+    OperationFault::WriterUnfenced { service, node }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::defaults::HEARTBEAT_PERIOD;
+use swarm_types::fault::{FailoverFault, OperationFault, ProtectionFault};
 use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::old_copy::LostWrites;
 use swarm_types::object::volume_operation::OperationKind::{Failover, Standby};
@@ -20,7 +21,7 @@ use swarm_types::{ClusterTime, Node, NodeId, Service, ServiceId, Volume};
 
 use super::advance::tasks_of;
 use super::start::{OperationRequest, check_target};
-use super::{CANCELLED, Running, Step, VolumeDecision};
+use super::{Running, Step, VolumeDecision};
 use crate::node_names::hostname;
 use crate::orchestrate::restart_delay::FENCE_MARGIN;
 use crate::plan_builder::PlanBuilder;
@@ -102,18 +103,18 @@ fn placed_tasks(view: &Snapshot, service: &Service, node: NodeId) -> u64 {
         as u64
 }
 
-/// Why a volume with the label does not fail over, for the user.
-pub(crate) fn blocker(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Option<String> {
+/// Why a volume with the label does not fail over.
+pub(crate) fn blocker(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Option<FailoverFault> {
     match assess(view, volume, now) {
         Ok(_)
             if volume
                 .operation()
                 .is_some_and(|it| is_automatic(it) && now.since(it.started_at) > MAX_DURATION) =>
         {
-            Some("the failover has not finished".to_owned())
+            Some(FailoverFault::Stuck)
         }
         Ok(allowed) => failed_attempt(volume, allowed.source)
-            .map(|(_, error)| format!("the last attempt has failed: {error}")),
+            .map(|(_, fault)| FailoverFault::AttemptFailed { cause: Box::new(fault.clone()) }),
         Err(why) => Some(why),
     }
 }
@@ -123,38 +124,37 @@ fn assess<'v>(
     view: &'v Snapshot,
     volume: &'v Volume,
     now: ClusterTime,
-) -> Result<Allowed<'v>, String> {
+) -> Result<Allowed<'v>, FailoverFault> {
     if view.is_drill() || view.unreported_nodes().next().is_some() {
-        return Err("the cluster was restored, and a node may have newer data".to_owned());
+        return Err(FailoverFault::ClusterRestored);
     }
     let source =
-        locate(view, volume, |_| true).ok().flatten().ok_or("no node has its current copy")?;
+        locate(view, volume, |_| true).ok().flatten().ok_or(FailoverFault::NoCurrentCopy)?;
     if source.status.host_stops || source.status.stopped_at.is_some() {
-        return Err(format!("{} was shut down cleanly, and has all writes", hostname(source)));
+        return Err(FailoverFault::CleanShutdown { node: hostname(source).to_owned() });
     }
     let group = VolumeGroup::of(view, volume);
     if group.services.is_empty() {
-        return Err("no service mounts it".to_owned());
+        return Err(FailoverFault::Unused);
     }
     let max_loss = accepted_loss(&group, source)?;
-    let standby = volume.activity.standby.as_ref().ok_or("it has no standby copy yet")?;
+    let standby = volume.activity.standby.as_ref().ok_or(FailoverFault::NoStandbyYet)?;
     standby_problem(view, volume).map_or(Ok(()), Err)?;
     check_target(view, &group, standby.node)?;
     let down_at = source.status.down_at.unwrap_or_else(|| now.after(detection_time(view)));
     let lease_ends_at = down_at.after(longest_lease(view, &group, source)?).after(FENCE_MARGIN);
     let age = lease_ends_at.since(standby.taken_at);
     if age > max_loss {
-        return Err(format!(
-            "its standby copy is up to {} old at the end of the lease, and {AUTO_FAILOVER_LABEL} accepts {}",
-            format_duration(Duration::from_secs(age.as_secs())),
-            format_duration(max_loss)
-        ));
+        return Err(FailoverFault::StandbyTooOld {
+            age: Duration::from_secs(age.as_secs()),
+            accepted: max_loss,
+        });
     }
     let returns = group.volumes.iter().filter_map(|it| it.activity.quorum_returned_at);
     let mut starts_at =
         returns.map(|at| at.after(QUORUM_DELAY)).fold(lease_ends_at, ClusterTime::max);
     match failed_attempt(volume, source) {
-        Some((_, CANCELLED)) => return Err(CANCELLED.to_owned()),
+        Some((_, OperationFault::Cancelled)) => return Err(OperationFault::Cancelled.into()),
         Some((at, _)) => starts_at = starts_at.max(at.after(RETRY)),
         None => {}
     }
@@ -162,20 +162,17 @@ fn assess<'v>(
 }
 
 /// A failover reverts the whole group, so the smallest accepted loss applies.
-fn accepted_loss(group: &VolumeGroup<'_>, source: &Node) -> Result<Duration, String> {
+fn accepted_loss(group: &VolumeGroup<'_>, source: &Node) -> Result<Duration, FailoverFault> {
     group.volumes.iter().try_fold(Duration::MAX, |least, volume| {
         let name = volume.name();
         match volume.policy().auto_failover {
-            _ if volume.node != Some(source.id) => Err(format!("volume {name} is on another node")),
+            _ if volume.node != Some(source.id) => {
+                Err(FailoverFault::MemberElsewhere { volume: name.to_owned() })
+            }
             Some(loss) => Ok(least.min(loss)),
-            None => Err(unlabeled_member(name)),
+            None => Err(FailoverFault::MemberUnlabeled { volume: name.to_owned() }),
         }
     })
-}
-
-/// The blocker of a group in which the volume `name` lacks the label.
-fn unlabeled_member(name: &str) -> String {
-    format!("volume {name} shares services with it, and lacks the label {AUTO_FAILOVER_LABEL}")
 }
 
 /// Fails if a writer has no lease.
@@ -183,33 +180,38 @@ fn longest_lease(
     view: &Snapshot,
     group: &VolumeGroup<'_>,
     source: &Node,
-) -> Result<Duration, String> {
+) -> Result<Duration, FailoverFault> {
     let host = hostname(source);
     for volume in &group.volumes {
         let name = volume.name();
         if source.volume(name).is_some_and(|it| it.has_container_writer) {
-            return Err(format!(
-                "a plain container on {host} writes to volume {name}, and has no lease"
-            ));
+            return Err(FailoverFault::PlainWriter {
+                volume: name.to_owned(),
+                node: host.to_owned(),
+            });
         }
         if volume.activity.orphaned_writer.is_some() {
-            return Err(format!("{host} has been down for more than a day"));
+            return Err(FailoverFault::WriterOrphaned { node: host.to_owned() });
         }
     }
     let mut longest = None;
     for task in tasks_of(view, group.volumes.iter().copied()) {
-        let unknown = || format!("{host} has not confirmed the lease of task {}", task.name());
+        let unknown =
+            || FailoverFault::LeaseUnconfirmed { node: host.to_owned(), task: task.name() };
         longest = longest.max(Some(task.enforced_lease().ok_or_else(unknown)?));
     }
     Ok(longest.unwrap_or_else(|| VolumeLease::duration_for(heartbeat_period(view))))
 }
 
-/// The time and the error of a failover since the source is down.
-fn failed_attempt<'v>(volume: &'v Volume, source: &Node) -> Option<(ClusterTime, &'v str)> {
+/// The time and the fault of a failover since the source is down.
+fn failed_attempt<'v>(
+    volume: &'v Volume,
+    source: &Node,
+) -> Option<(ClusterTime, &'v OperationFault)> {
     let outcome = volume.activity.outcome(Failover)?;
     let down_at = source.status.down_at?;
-    let has_failed = !outcome.error.is_empty() && outcome.ended_at >= down_at;
-    has_failed.then_some((outcome.ended_at, outcome.error.as_str()))
+    let fault = outcome.fault.as_ref().filter(|_| outcome.ended_at >= down_at)?;
+    Some((outcome.ended_at, fault))
 }
 
 fn heartbeat_period(view: &Snapshot) -> Duration {
@@ -339,8 +341,11 @@ pub(crate) fn warnings(
         format_duration(lease)
     )];
     let unlabeled = group.iter().filter(|it| it.0 != name && it.1.auto_failover.is_none());
-    let blockers = unlabeled.map(|it| unlabeled_member(it.0)).chain(few_managers(view));
-    all.extend(blockers.map(|why| format!("volume {name} may not fail over: {why}")));
+    let blockers = unlabeled
+        .map(|it| FailoverFault::MemberUnlabeled { volume: it.0.to_owned() })
+        .chain(few_managers(view));
+    let at_risk = |cause| ProtectionFault::FailoverAtRisk { volume: name.to_owned(), cause };
+    all.extend(blockers.map(Box::new).map(at_risk).map(|it| it.with_advice()));
     let age = interval
         .saturating_add(lease)
         .saturating_add(detection_time(view))
@@ -368,10 +373,8 @@ pub(crate) fn warnings(
     all
 }
 
-/// The risk of a cluster whose quorum depends on one host, for the user.
-pub(crate) fn few_managers(view: &Snapshot) -> Option<String> {
-    (view.nodes().filter(|it| it.role == NodeRole::Manager).count() < MIN_MANAGERS).then(|| {
-        "the cluster has fewer than three managers, so the loss of one stops the volume's tasks"
-            .to_owned()
-    })
+/// The risk of a cluster whose quorum depends on one host.
+pub(crate) fn few_managers(view: &Snapshot) -> Option<FailoverFault> {
+    let managers = view.nodes().filter(|it| it.role == NodeRole::Manager).count();
+    (managers < MIN_MANAGERS).then_some(FailoverFault::FewManagers)
 }

@@ -5,16 +5,16 @@
 //! accept the outdated copy of the first.
 
 use swarm_state::Snapshot;
+use swarm_types::fault::{OperationFault, OperationWarning};
+use swarm_types::object::volume_operation::Operation;
 use swarm_types::object::volume_operation::OperationKind::{Failover, Move};
-use swarm_types::object::volume_operation::{Operation, StandbyCopy};
-use swarm_types::text::human_duration;
 use swarm_types::{ClusterTime, NodeId, Volume};
 
 use super::advance::fault;
 use super::start::{OperationRequest, ready};
 use super::timer::is_readable;
 use super::{Running, VolumeDecision};
-use crate::node_names::{hostname, node_name};
+use crate::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::standby::standby_problem;
 
@@ -75,17 +75,20 @@ fn can_use_standby(view: &Snapshot, running: &Running<'_>) -> bool {
         && standby_problem(view, running.first).is_none()
 }
 
-/// Extends the error of a failover that ran as a move with advice on using the standby copy.
-pub(super) fn with_advice(view: &Snapshot, running: &Running<'_>, error: &str) -> String {
+/// Wraps the fault of a failover that ran as a move in one that advises using the standby copy.
+pub(super) fn with_advice(
+    view: &Snapshot,
+    running: &Running<'_>,
+    fault: OperationFault,
+) -> OperationFault {
     let is_move = running.operation.failover_began_as.is_some() && running.operation.kind == Move;
     match running.first.node.filter(|_| is_move && can_use_standby(view, running)) {
-        Some(source) => format!(
-            "{error}; to give up the newest writes and use the standby copy, make sure that {} is \
-             off, and run `swarm volume failover --force {}`",
-            node_name(view, source),
-            running.first.name()
-        ),
-        None => error.to_owned(),
+        Some(source) => OperationFault::FailoverMoveFailed {
+            volume: running.first.name().to_owned(),
+            node: node_name(view, source),
+            cause: Box::new(fault),
+        },
+        None => fault,
     }
 }
 
@@ -94,19 +97,12 @@ pub(super) fn late_loss(
     view: &Snapshot,
     running: &Running<'_>,
     now: ClusterTime,
-) -> Option<String> {
+) -> Option<OperationWarning> {
     let kinds = (running.operation.failover_began_as, running.operation.kind);
     let standby =
         running.first.activity.standby.as_ref().filter(|_| kinds == (Some(Move), Failover))?;
-    Some(format!("the old node failed meanwhile, and {}", loss(view, standby, now)))
-}
-
-fn loss(view: &Snapshot, standby: &StandbyCopy, now: ClusterTime) -> String {
-    format!(
-        "the standby copy on {} was taken {} ago: later writes are only in the old copy",
-        node_name(view, standby.node),
-        human_duration(now.since(standby.taken_at)).to_lowercase()
-    )
+    let node = node_name(view, standby.node);
+    Some(OperationWarning::FellBackToStandby { node, age: now.since(standby.taken_at) })
 }
 
 /// The node that has standby copies of the whole group from one round.
@@ -115,23 +111,17 @@ pub(super) fn standby_node(
     volume: &Volume,
     now: ClusterTime,
     warnings: &mut Vec<String>,
-) -> Result<NodeId, String> {
-    let name = volume.name();
-    let standby = volume.activity.standby.as_ref().ok_or_else(|| {
-        format!(
-            "volume {name} has no standby copy: restore a backup with `swarm volume restore {name} \
-             --node NODE`"
-        )
-    })?;
-    let node =
-        ready(view, standby.node).map_err(|why| format!("{why}, which has the standby copy"))?;
-    if let Some(problem) = standby_problem(view, volume) {
-        return Err(format!(
-            "{problem}: `swarm volume ls --node {0}` lists the copies there, and `swarm volume adopt \
-             --copy COPY VOLUME {0}` uses one",
-            hostname(node)
-        ));
+) -> Result<NodeId, OperationFault> {
+    let missing = || OperationFault::NoStandby { volume: volume.name().to_owned() };
+    let standby = volume.activity.standby.as_ref().ok_or_else(missing)?;
+    let node = node_name(view, standby.node);
+    if ready(view, standby.node).is_none() {
+        return Err(OperationFault::StandbyNotReady { node });
     }
-    warnings.push(loss(view, standby, now));
-    Ok(node.id)
+    if let Some(cause) = standby_problem(view, volume).map(Box::new) {
+        return Err(OperationFault::StandbyUnusable { node, cause });
+    }
+    let age = now.since(standby.taken_at);
+    warnings.push(OperationWarning::WritesLeftBehind { node, age }.to_string());
+    Ok(standby.node)
 }

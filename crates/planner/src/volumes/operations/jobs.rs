@@ -50,7 +50,7 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
         is_receiver,
         images: if needs_images { images(view, running.first) } else { Vec::new() },
         repositories: Vec::new(),
-        repository_error: String::new(),
+        repository_fault: None,
     })
 }
 

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::OperationFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
@@ -42,7 +43,7 @@ use swarm_types::{
 pub use jobs::{adopted_copies, moved_copies, volume_jobs};
 pub use orphan::check_orphaned_writer;
 pub use report::{JobReport, report_job};
-pub use start::{NO_REPOSITORY, OperationRequest, start_operation};
+pub use start::{OperationRequest, start_operation};
 
 use super::standby::affected_by;
 use crate::node_names::node_name;
@@ -50,8 +51,6 @@ use crate::plan_builder::PlanBuilder;
 
 /// Maximum number of sources of moves that a volume remembers. A user must remove older ones.
 const MAX_MOVED: usize = 16;
-/// The error of an operation after `swarm volume cancel`.
-const CANCELLED: &str = "a user cancelled it";
 
 /// Changes of volumes that must be committed together.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -125,9 +124,9 @@ impl<'v> Running<'v> {
         decision
     }
 
-    fn fail(&self, error: &str, now: ClusterTime) -> VolumeDecision {
+    fn fail(&self, fault: OperationFault, now: ClusterTime) -> VolumeDecision {
         let mut decision = VolumeDecision::default();
-        let outcome = OperationOutcome { error: error.to_owned(), ..self.success(now) };
+        let outcome = OperationOutcome { fault: Some(fault), ..self.success(now) };
         self.volumes.iter().for_each(|(volume, _)| decision.set(volume, ended(volume, &outcome)));
         decision
     }
@@ -136,26 +135,27 @@ impl<'v> Running<'v> {
         let Operation { id, kind, failover_began_as, stopping_since, .. } = *self.operation;
         let kind = failover_began_as.map_or(kind, |_| OperationKind::Failover);
         let pause = stopping_since.map_or(Duration::ZERO, |since| now.since(since));
-        let (error, warning) = Default::default();
-        OperationOutcome { id, kind, ended_at: now, error, warning, pause }
+
+        OperationOutcome { id, kind, ended_at: now, fault: None, warnings: Vec::new(), pause }
     }
 
     /// Why the node of the new copies does not report all of them; `None` if it does.
-    fn missing_copy(&self, view: &Snapshot) -> Option<String> {
+    fn missing_copy(&self, view: &Snapshot) -> Option<OperationFault> {
         let node = view.node(&self.operation.node);
         let mut copies = self.volumes.iter().map(|(_, operation)| &operation.copy);
         let copy = copies.find(|copy| node.is_none_or(|node| node.volume(copy).is_none()))?;
-        Some(format!("node {} does not have the copy {copy}", node_name(view, self.operation.node)))
+        let node = node_name(view, self.operation.node);
+        Some(OperationFault::CopyMissing { node, copy: copy.clone() })
     }
 
     /// Makes the new copies current.
     fn switch(&self, view: &Snapshot, now: ClusterTime) -> VolumeDecision {
-        if let Some(error) = self.missing_copy(view) {
-            return self.fail(&error, now);
+        if let Some(fault) = self.missing_copy(view) {
+            return self.fail(fault, now);
         }
         let mut decision = VolumeDecision::default();
         let mut outcome = self.success(now);
-        outcome.warning = failover::late_loss(view, self, now).unwrap_or_default();
+        outcome.warnings.extend(failover::late_loss(view, self, now));
         let lost_writes = auto_failover::lost_writes(view, self, now);
         // The outage of the services began with the loss of that node, not with this operation.
         let old_node = self.first.node.and_then(|node| view.node(&node));
@@ -166,7 +166,7 @@ impl<'v> Running<'v> {
             let node = operation.node;
             let name = operation.copy.clone();
             let mut activity = ended(volume, &outcome);
-            activity.leave_generation(volume.generation, outcome.kind.as_str(), now);
+            activity.switch_generation(volume.generation, outcome.kind, now);
             if let Some(lost) = lost_writes {
                 auto_failover::record_loss(&mut activity, volume.generation, lost);
             }
@@ -208,7 +208,7 @@ pub fn cancel_operation(
 ) -> Result<VolumeDecision, String> {
     let running = volume.operation().and_then(|it| Running::of(view, it));
     let idle = || format!("volume {} has no operation in progress", volume.name());
-    Ok(running.ok_or_else(idle)?.fail(CANCELLED, now))
+    Ok(running.ok_or_else(idle)?.fail(OperationFault::Cancelled, now))
 }
 
 /// Advances the operations of these volumes, and starts those that are due. Returns when each volume

@@ -2,6 +2,7 @@
 //! down for a day. Neither stops its container.
 
 use swarm_state::Snapshot;
+use swarm_types::fault::OperationFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::OrphanedWriter;
 use swarm_types::{ClusterTime, Node, Volume};
@@ -29,8 +30,11 @@ pub(crate) fn orphaned_writer<'v>(
 ///
 /// # Errors
 ///
-/// A message that asks for `--force` if the orphaned task has no lease.
-pub(super) fn orphan_fenced_at(view: &Snapshot, volume: &Volume) -> Result<ClusterTime, String> {
+/// A fault that asks for `--force` if the orphaned task has no lease.
+pub(super) fn orphan_fenced_at(
+    view: &Snapshot,
+    volume: &Volume,
+) -> Result<ClusterTime, OperationFault> {
     let Some(writer) = orphaned_writer(view, volume) else { return Ok(ClusterTime::default()) };
     let at = writer.lease_ends_at.ok_or_else(|| orphan_needs_force(view, volume, writer))?;
     Ok(at.after(FENCE_MARGIN))
@@ -40,12 +44,12 @@ pub(super) fn orphan_fenced_at(view: &Snapshot, volume: &Volume) -> Result<Clust
 ///
 /// # Errors
 ///
-/// A message for the user that asks for `--force`.
+/// A fault that asks for `--force`.
 pub fn check_orphaned_writer(
     view: &Snapshot,
     volume: &Volume,
     now: ClusterTime,
-) -> Result<(), String> {
+) -> Result<(), OperationFault> {
     match orphaned_writer(view, volume) {
         Some(writer) if orphan_fenced_at(view, volume)? > now => {
             Err(orphan_needs_force(view, volume, writer))
@@ -58,14 +62,8 @@ pub(super) fn orphan_needs_force(
     view: &Snapshot,
     volume: &Volume,
     writer: &OrphanedWriter,
-) -> String {
+) -> OperationFault {
     let node = volume.node.and_then(|node| view.node(&node));
-    may_still_write(&writer.service, node.map_or(&volume.removed_hostname, |node| hostname(node)))
-}
-
-pub(super) fn may_still_write(service: &str, host: &str) -> String {
-    format!(
-        "service {service} may still write to the old copy on {host}, which does not answer: make sure \
-         that the host is off, then add --force"
-    )
+    let host = node.map_or(volume.removed_hostname.as_str(), |node| hostname(node));
+    OperationFault::WriterUnfenced { service: writer.service.clone(), node: host.to_owned() }
 }

@@ -1,6 +1,7 @@
 //! Handles the report of a node on its job.
 
 use swarm_state::Snapshot;
+use swarm_types::fault::OperationFault;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
     BackupRecord, OperationKind, OperationOutcome, OperationPhase, OperationProgress, PhaseResult,
@@ -24,7 +25,7 @@ pub enum JobReport {
     /// A phase has succeeded.
     Done(PhaseResult),
     /// The job has failed, for that reason.
-    Failed(String),
+    Failed(OperationFault),
 }
 
 /// The changes for a report. There are none if the operation or the phase has ended, or if the job
@@ -48,13 +49,13 @@ pub fn report_job(
             let changes = volumes.map(|(it, _)| Change::ReportVolumeProgress(it.id, id, *progress));
             VolumeDecision { changes: changes.collect(), ..VolumeDecision::default() }
         }
-        JobReport::Failed(error) => running.fail(&with_advice(view, &running, error), now),
+        JobReport::Failed(fault) => running.fail(with_advice(view, &running, fault.clone()), now),
         // Only the leader ends the phase `Stopping`.
         JobReport::Done(result) if result.phase != phase || phase == OperationPhase::Stopping => {
             VolumeDecision::default()
         }
         JobReport::Done(result) => done(view, &running, result, ids, clock)
-            .unwrap_or_else(|error| running.fail(&error, now)),
+            .unwrap_or_else(|fault| running.fail(fault, now)),
     }
 }
 
@@ -64,7 +65,7 @@ fn done(
     result: &PhaseResult,
     ids: &mut IdSource,
     clock: ClockReading,
-) -> Result<VolumeDecision, String> {
+) -> Result<VolumeDecision, OperationFault> {
     let now = clock.now;
     fault(view, running).map_or(Ok(()), Err)?;
     let kind = running.operation.kind;
@@ -77,7 +78,7 @@ fn done(
             running.missing_copy(view).map_or(Ok(()), Err)?;
         }
         OperationKind::Backup if result.snapshots.len() != running.volumes.len() => {
-            return Err("the node has not saved all volumes".to_owned());
+            return Err(OperationFault::NotAllSaved);
         }
         _ => {}
     }
@@ -95,14 +96,14 @@ fn done(
 }
 
 /// Services may have changed since the move began.
-fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), String> {
+fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), OperationFault> {
     let group = VolumeGroup::of(view, running.first);
     let arrives = |volume: &Volume| {
         volume.node == Some(running.operation.node)
             || running.volumes.iter().any(|(it, _)| it.id == volume.id)
     };
     if let Some(new) = group.volumes.iter().find(|volume| !arrives(volume)) {
-        return Err(format!("a service now also mounts volume {}: run the move again", new.name()));
+        return Err(OperationFault::GroupGrew { volume: new.name().to_owned() });
     }
     check_target(view, &group, running.operation.node)
 }
@@ -111,8 +112,8 @@ fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), String> {
 fn record(running: &Running<'_>, result: &PhaseResult, clock: ClockReading) -> VolumeDecision {
     let now = clock.now;
     let pause = result.pause;
-    let warning = result.warning.clone();
-    let outcome = OperationOutcome { pause, warning, ..running.success(now) };
+    let warnings = result.warnings.clone();
+    let outcome = OperationOutcome { pause, warnings, ..running.success(now) };
     let started_at = running.operation.started_at;
     let taken_at = started_at.after(now.since(started_at).saturating_sub(result.age));
     let mut decision = VolumeDecision::default();
@@ -158,11 +159,14 @@ fn restored_volume(
     view: &Snapshot,
     running: &Running<'_>,
     ids: &mut IdSource,
-) -> Result<Change, String> {
+) -> Result<Change, OperationFault> {
     let operation = running.operation;
     let name = running.operation.new_volume.clone();
     if view.volume_by_name(&name).is_some() {
-        return Err(format!("volume {name} exists now: the restored copy is {}", operation.copy));
+        return Err(OperationFault::NameTakenMeanwhile {
+            volume: name,
+            copy: operation.copy.clone(),
+        });
     }
     Ok(Change::CreateVolume(Box::new(Volume {
         id: ids.draw(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::{CopyFault, OperationFault, Remedy};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
 use swarm_types::object::volume_operation::{
@@ -125,7 +126,8 @@ pub fn start_operation(
     let (moving, note) = as_move(view, volume, request)?.unzip();
     let actual = moving.as_ref().unwrap_or(request);
     let failover_began_as = (request.kind == OperationKind::Failover).then_some(actual.kind);
-    let Checked { volumes, node, mut warnings } = check(view, volume, actual, now)?;
+    let Checked { volumes, node, mut warnings } =
+        check(view, volume, actual, now).map_err(|it| it.with_advice())?;
     warnings.extend(note);
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     let mut changed = end_other_operations(view, &volumes, request, now)?;
@@ -158,8 +160,8 @@ fn end_other_operations(
             if !gives_way {
                 return Err(volume.busy_reason().unwrap_or_default());
             }
-            let error = format!("a user's {} has replaced it", request.kind.as_str());
-            let outcome = OperationOutcome { error, ..running.success(now) };
+            let fault = Some(OperationFault::Replaced { by: request.kind.as_str().to_owned() });
+            let outcome = OperationOutcome { fault, ..running.success(now) };
             for &(other, _) in &running.volumes {
                 let other: &mut Volume = changed.entry(other.id).or_insert_with(|| other.clone());
                 if is_scheduled {
@@ -185,7 +187,7 @@ fn start_on_new_volume(
     if !matches!(request.kind, Expire | Import | Restore | RestoreAs) {
         return Err(format!("volume {name} not found: `swarm volume ls` lists the volumes"));
     }
-    check_free_name(view, name)?;
+    check_free_name(view, name).map_err(|it| it.with_advice())?;
     let mut volume = Volume {
         id: ids.draw(),
         meta: Meta::default(),
@@ -201,7 +203,8 @@ fn start_on_new_volume(
         copy: CurrentCopy::Initial,
         activity: VolumeActivity::default(),
     };
-    let Checked { node, warnings, .. } = check(view, &volume, request, now)?;
+    let Checked { node, warnings, .. } =
+        check(view, &volume, request, now).map_err(|it| it.with_advice())?;
     volume.activity.operation = Some(request.operation(&volume, node, now));
     let changes = vec![Change::CreateVolume(Box::new(volume))];
     Ok(VolumeDecision { expect: Vec::new(), changes, warnings })
@@ -221,24 +224,21 @@ pub(super) fn check<'v>(
     volume: &'v Volume,
     request: &OperationRequest,
     now: ClusterTime,
-) -> Result<Checked<'v>, String> {
+) -> Result<Checked<'v>, OperationFault> {
     use OperationKind::{
         Backup, Check, Cleanup, Expire, Failover, Import, Move, Restore, RestoreAs, Standby,
     };
     let name = volume.name();
     let kind = request.kind;
     if volume.scope == VolumeScope::PerNode {
-        return Err(format!(
-            "volume {name} has a copy on each node: run `swarm volume update --scope single {name}` \
-             first"
-        ));
+        return Err(OperationFault::PerNode { volume: name.to_owned() });
     }
     let has_repository = view.cluster().is_some_and(|it| it.spec.backup.is_some());
     if matches!(kind, Backup | Check | Expire | Restore | RestoreAs) && !has_repository {
-        return Err(NO_REPOSITORY.to_owned());
+        return Err(CopyFault::NoRepository.into());
     }
     if let Some(refusal) = repository_refusal(view).filter(|_| kind.writes_repository()) {
-        return Err(refusal.to_owned());
+        return Err(refusal.into());
     }
     let mut group = VolumeGroup::of(view, volume);
     let mut warnings = Vec::new();
@@ -252,10 +252,10 @@ pub(super) fn check<'v>(
         Failover => standby_node(view, volume, now, &mut warnings)?,
         Check | Cleanup | Expire | Restore | RestoreAs | Import => {
             let node = request.node.or_else(|| view.volume_node(volume));
-            let node = node.ok_or_else(|| format!("volume {name} is on no node: add --node"))?;
+            let node = node.ok_or_else(|| OperationFault::NoNode { volume: name.to_owned() })?;
             let has_choice = !matches!(kind, Check | Cleanup);
-            let hint = if has_choice { ": choose another one with --node" } else { "" };
-            ready(view, node).map_err(|why| why + hint)?.id
+            let hint = if has_choice { "choose another one with --node" } else { "" };
+            ready(view, node).ok_or_else(|| not_ready(view, node, hint))?.id
         }
     };
     if kind == RestoreAs {
@@ -271,7 +271,7 @@ pub(super) fn check<'v>(
     if matches!(kind, Restore | Import | Failover) {
         warnings.extend(check_old_writers(view, &volumes, request)?);
         if volume.node != Some(node) {
-            warnings.extend(check_target(view, &group, node).err());
+            warnings.extend(check_target(view, &group, node).err().map(|it| it.with_advice()));
         }
     }
     if kind == Import || kind == Restore && request.with_group {
@@ -285,49 +285,46 @@ pub(super) fn check<'v>(
     Ok(Checked { volumes, node, warnings })
 }
 
-/// The refusal of a backup or a restore in a cluster without a repository.
-pub const NO_REPOSITORY: &str = "the cluster has no backup repository: run `swarm update \
-                                 --backup-repository ADDRESS --backup-secret SECRET`";
-
-fn check_free_name(view: &Snapshot, name: &str) -> Result<(), String> {
+fn check_free_name(view: &Snapshot, name: &str) -> Result<(), OperationFault> {
     if !is_volume_name(name) {
-        return Err(format!(
-            "invalid volume name {name:?}: use 2 to 255 letters, digits, _ . and -"
-        ));
+        return Err(OperationFault::InvalidName { volume: name.to_owned() });
     }
-    let holder = view.nodes_reporting(name).next().map(|node| format!(" on {}", hostname(node)));
-    match holder.or_else(|| view.volume_by_name(name).map(|_| String::new())) {
-        Some(place) => Err(format!("volume {name} exists{place}: remove it, or use another name")),
-        None => Ok(()),
+    let node = view.nodes_reporting(name).next().map(|node| hostname(node).to_owned());
+    if node.is_some() || view.volume_by_name(name).is_some() {
+        return Err(OperationFault::NameTaken { volume: name.to_owned(), node });
     }
+    Ok(())
 }
 
-pub(super) fn ready(view: &Snapshot, id: NodeId) -> Result<&Node, String> {
-    let node = view.node(&id).filter(|node| node.status.state == NodeState::Ready);
-    node.map(AsRef::as_ref).ok_or_else(|| format!("node {} is not ready", node_name(view, id)))
+pub(super) fn ready(view: &Snapshot, id: NodeId) -> Option<&Node> {
+    view.node(&id).filter(|node| node.status.state == NodeState::Ready).map(AsRef::as_ref)
+}
+
+fn not_ready(view: &Snapshot, id: NodeId, advice: &str) -> OperationFault {
+    OperationFault::NodeNotReady { node: node_name(view, id), remedy: Remedy(advice.to_owned()) }
 }
 
 /// The node that has the current copies of the whole group.
-fn source<'v>(view: &'v Snapshot, group: &VolumeGroup<'_>) -> Result<&'v Node, String> {
+fn source<'v>(view: &'v Snapshot, group: &VolumeGroup<'_>) -> Result<&'v Node, OperationFault> {
     let mut nodes = Vec::new();
     for volume in &group.volumes {
-        let node = locate(view, volume, |_| true).map_err(|fault| fault.message)?;
+        let node = locate(view, volume, |_| true)?;
         match (node, &volume.copy) {
             (Some(node), CurrentCopy::Recorded { .. }) => nodes.push(node.id),
             (_, CurrentCopy::Adopted(_)) => {
-                return Err(format!(
-                    "volume {} is switching to a new copy: try again shortly",
-                    volume.name()
-                ));
+                return Err(OperationFault::Switching { volume: volume.name().to_owned() });
             }
-            _ => return Err(format!("volume {} has no data yet", volume.name())),
+            _ => return Err(OperationFault::NoData { volume: volume.name().to_owned() }),
         }
     }
     nodes.dedup();
     let [node] = nodes[..] else {
-        return Err(format!("these volumes are on different nodes: {}", group.names()));
+        return Err(OperationFault::GroupSplit { volumes: group.names() });
     };
-    ready(view, node).map_err(|why| format!("cannot read volume {}: {why}", group.names()))
+    ready(view, node).ok_or_else(|| OperationFault::SourceNotReady {
+        volumes: group.names(),
+        node: node_name(view, node),
+    })
 }
 
 /// The node to which a move or a standby copy goes.
@@ -336,10 +333,11 @@ fn target(
     volume: &Volume,
     group: &VolumeGroup<'_>,
     request: &OperationRequest,
-) -> Result<NodeId, String> {
+) -> Result<NodeId, OperationFault> {
     let source = source(view, group)?;
     if request.node == Some(source.id) {
-        return Err(format!("volume {} is already on {}", volume.name(), hostname(source)));
+        let node = hostname(source).to_owned();
+        return Err(OperationFault::AlreadyThere { volume: volume.name().to_owned(), node });
     }
     if let Some(node) = request.node {
         return check_target(view, group, node).map(|()| node);
@@ -354,14 +352,8 @@ fn target(
     let best = || best_node_for(view, &group.services, is_untied);
     standby.filter(stays).or_else(best).ok_or_else(|| {
         let mut others = view.nodes().filter(|it| it.takes_tasks() && is_candidate(it));
-        if let Some(tied) = others.find_map(|it| check_move(view, &group.services, it.id).err()) {
-            return tied;
-        }
-        format!(
-            "no other node can run the services of volume {}: add a node, or relax their \
-             constraints",
-            group.names()
-        )
+        let tied = others.find_map(|it| check_move(view, &group.services, it.id).err());
+        tied.unwrap_or_else(|| OperationFault::NoTarget { volumes: group.names() })
     })
 }
 
@@ -370,27 +362,28 @@ pub(super) fn check_target(
     view: &Snapshot,
     group: &VolumeGroup<'_>,
     id: NodeId,
-) -> Result<(), String> {
-    let node = ready(view, id)?;
-    let host = hostname(node);
+) -> Result<(), OperationFault> {
+    let node = ready(view, id).ok_or_else(|| not_ready(view, id, ""))?;
+    let host = || hostname(node).to_owned();
     if node.status.host_stops {
-        return Err(format!(
-            "node {host} takes no tasks: its host shuts down; choose another node"
-        ));
+        return Err(OperationFault::TargetStopping { node: host() });
     }
     if !node.takes_tasks() {
-        return Err(format!("node {host} takes no tasks: {}", activation(view, node)));
+        return Err(OperationFault::TargetInactive {
+            node: host(),
+            remedy: Remedy(activation(view, node)),
+        });
     }
     if node.peer_addr().is_none() {
-        return Err(format!("node {host} has no port for peers: `swarm doctor` shows why"));
+        return Err(OperationFault::TargetWithoutPort { node: host() });
     }
     check_move(view, &group.services, id)?;
     match group_refusal(view, &mut NodeSet::of(view), &group.services, node) {
-        Some((service, filter)) => Err(format!(
-            "node {host} cannot run service {} ({}): change the service, or choose another node",
-            service.spec.annotations.name,
-            filter.explain(1)
-        )),
+        Some((service, filter)) => Err(OperationFault::TargetUnfit {
+            node: host(),
+            service: service.spec.annotations.name.clone(),
+            filter: filter.explain(1),
+        }),
         None => Ok(()),
     }
 }
@@ -400,7 +393,7 @@ fn check_old_writers(
     view: &Snapshot,
     volumes: &[&Volume],
     request: &OperationRequest,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, OperationFault> {
     for volume in volumes {
         match orphaned_writer(view, volume) {
             Some(writer) if request.force => {

@@ -7,18 +7,18 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::{OperationFault, ProtectionFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::object::volume_operation::{
     MovedCopy, Operation, OperationKind, OperationOutcome,
 };
-use swarm_types::text::human_duration;
 use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{ClockReading, ClusterTime, TaskState, Timestamp, Volume};
 
 use super::budget::has_turn;
 use super::start::{OperationRequest, check};
-use super::{CANCELLED, Step, VolumeDecision, ended};
+use super::{Step, VolumeDecision, ended};
 use crate::plan_builder::PlanBuilder;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::{VolumeStatus, locate};
@@ -103,11 +103,15 @@ fn start(
             let operation = Operation { is_scheduled: true, ..operation };
             decision.set(volume, volume.activity.with(operation));
         }),
-        Err(error) => {
-            let id = request.id;
-            let warning = String::new();
-            let pause = Duration::ZERO;
-            let outcome = OperationOutcome { id, kind, ended_at: now, error, warning, pause };
+        Err(fault) => {
+            let outcome = OperationOutcome {
+                id: request.id,
+                kind,
+                ended_at: now,
+                fault: Some(fault),
+                warnings: Vec::new(),
+                pause: Duration::ZERO,
+            };
             decision.set(volume, ended(volume, &outcome));
         }
     }
@@ -181,7 +185,7 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
             .map(|at| builder.cluster_time(at)),
     };
     let check = activity.last_backup.as_ref().map(|_| match activity.outcome(Check) {
-        Some(last) if last.error.is_empty() => last.ended_at.after(WEEK),
+        Some(last) if last.fault.is_none() => last.ended_at.after(WEEK),
         Some(last) => last.ended_at.after(24 * HOUR),
         None => volume.meta.created_at.after(WEEK),
     });
@@ -210,7 +214,8 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
 
 /// True if the last backup has failed before or during the start of a task on the volume.
 fn failed_during_start(view: &Snapshot, volume: &Volume) -> bool {
-    let failed = failure(volume, OperationKind::Backup).filter(|it| it.error != CANCELLED);
+    let failed = failure(volume, OperationKind::Backup)
+        .filter(|it| it.fault != Some(OperationFault::Cancelled));
     let Some(failed) = failed else { return false };
     let tasks =
         view.tasks_mounting(volume.name()).filter(|it| it.wanted() && it.job_iteration.is_none());
@@ -263,68 +268,63 @@ impl VolumeStatus {
 
     /// [`Self::backup_faults`] and [`Self::standby_faults`].
     #[must_use]
-    pub fn faults(&self, clock: ClockReading) -> Vec<String> {
+    pub fn faults(&self, clock: ClockReading) -> Vec<ProtectionFault> {
         [self.backup_faults(clock), self.standby_faults(clock.now)].concat()
     }
 
-    /// The failed and overdue backups of a volume in use, for the user.
+    /// The failed and overdue backups of a volume in use.
     #[must_use]
-    pub fn backup_faults(&self, clock: ClockReading) -> Vec<String> {
+    pub fn backup_faults(&self, clock: ClockReading) -> Vec<ProtectionFault> {
         use OperationKind::{Backup, Check, Cleanup};
         if !self.is_used() {
             return Vec::new();
         }
         let volume = &self.volume;
-        let name = self.volume.name();
-        let failed = [Backup, Check, Cleanup].map(|kind| failure_text(volume, kind, clock.now));
-        let warning = volume.activity.outcome(Backup).filter(|it| !it.warning.is_empty());
-        let warning =
-            warning.map(|it| format!("the backup of volume {name} succeeded, but {}", it.warning));
-        let overdue = overdue_by(volume, clock).map(|late| {
-            format!(
-                "the backup of volume {name} is overdue: it was due {} ago; run `swarm volume backup \
-                 {name}`",
-                human_duration(late).to_lowercase()
-            )
-        });
-        failed.into_iter().chain([warning, overdue]).flatten().collect()
+        let name = || volume.name().to_owned();
+        let failed = [Backup, Check, Cleanup].map(|kind| last_failure(volume, kind, clock.now));
+        let warnings =
+            volume.activity.outcome(Backup).into_iter().flat_map(|it| it.warnings.clone());
+        let warned = warnings
+            .map(|it| ProtectionFault::BackupWarned { volume: name(), cause: Box::new(it) });
+        let overdue = overdue_by(volume, clock)
+            .map(|late| ProtectionFault::BackupOverdue { volume: name(), late });
+        failed.into_iter().flatten().chain(warned).chain(overdue).collect()
     }
 
     /// The same for its standby copy.
     #[must_use]
-    pub fn standby_faults(&self, now: ClusterTime) -> Vec<String> {
+    pub fn standby_faults(&self, now: ClusterTime) -> Vec<ProtectionFault> {
         let volume = &self.volume;
-        let name = self.volume.name();
+        let name = || volume.name().to_owned();
         let Some(interval) = policy(volume).standby.filter(|_| self.is_used()) else {
             return Vec::new();
         };
-        let incomplete = self.standby_problem.as_ref().map(|problem| {
-            format!("volume {name} cannot fail over until its next standby round: {problem}")
-        });
+        let incomplete = self
+            .standby_problem
+            .clone()
+            .map(|it| ProtectionFault::StandbyIncomplete { volume: name(), cause: Box::new(it) });
         let max_age = interval.saturating_add(interval.max(MIN_ROUND_TIME));
         let age = volume.activity.standby.as_ref().map(|standby| now.since(standby.taken_at));
-        let overdue = age.filter(|age| *age > max_age).map(|age| {
-            format!(
-                "the standby copy of volume {name} is overdue: it was taken {} ago; `swarm volume \
-                 inspect {name}` shows the last attempt",
-                human_duration(age).to_lowercase()
-            )
-        });
-        let failed = failure_text(volume, OperationKind::Standby, now);
+        let overdue = age
+            .filter(|age| *age > max_age)
+            .map(|age| ProtectionFault::StandbyOverdue { volume: name(), age });
+        let failed = last_failure(volume, OperationKind::Standby, now);
         [failed, incomplete, overdue].into_iter().flatten().collect()
     }
 }
 
-fn failure_text(volume: &Volume, kind: OperationKind, now: ClusterTime) -> Option<String> {
-    let outcome = failure(volume, kind)?;
-    let ago = human_duration(now.since(outcome.ended_at)).to_lowercase();
-    let kind = kind.as_str();
-    let name = volume.name();
-    Some(format!("the {kind} of volume {name} failed {ago} ago: {}", outcome.error))
+fn last_failure(volume: &Volume, kind: OperationKind, now: ClusterTime) -> Option<ProtectionFault> {
+    let outcome = volume.activity.outcome(kind)?;
+    Some(ProtectionFault::Failed {
+        cause: Box::new(outcome.fault.clone()?),
+        volume: volume.name().to_owned(),
+        operation: kind.as_str().to_owned(),
+        age: now.since(outcome.ended_at),
+    })
 }
 
 fn failure(volume: &Volume, kind: OperationKind) -> Option<&OperationOutcome> {
-    volume.activity.outcome(kind).filter(|outcome| !outcome.error.is_empty())
+    volume.activity.outcome(kind).filter(|outcome| outcome.fault.is_some())
 }
 
 /// A policy applies to a `single` volume with data.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_planner::{JobReport, adopted_copies, report_job, volume_jobs};
+use swarm_types::fault::Fault;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CopyMark, CurrentCopy, ReportedVolume, RequiredCopy};
 use swarm_types::object::volume_job::VolumeJob;
@@ -242,7 +243,7 @@ impl Rig {
                 Backup => _ = self.files.backups.insert(name.to_owned(), writes),
                 Restore | RestoreAs => match self.files.backups.get(name).cloned() {
                     Some(writes) => _ = self.publish(target, copy, volume.id, writes),
-                    None => report = JobReport::Failed("no snapshot".to_owned()),
+                    None => report = failed("no snapshot"),
                 },
                 Cleanup => self.edit_disk(self.number(node), |disk| {
                     disk.retain(|_, it| it.mark.is_none_or(|mark| mark.id.as_str() != copy));
@@ -294,7 +295,12 @@ impl Rig {
 
 /// The success of a phase, with that many snapshots.
 pub(super) fn done(phase: OperationPhase, snapshots: usize) -> JobReport {
-    let (pause, age, warning) = Default::default();
+    let (pause, age, warnings) = Default::default();
     let snapshots = (0..snapshots).map(|it| format!("snapshot-{it}")).collect();
-    JobReport::Done(PhaseResult { phase, pause, age, snapshots, warning })
+    JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings })
+}
+
+/// A failure that the managers treat in no special way, as from a newer node.
+pub(super) fn failed(text: &str) -> JobReport {
+    JobReport::Failed(Fault { text: text.to_owned(), ..Fault::default() }.into())
 }

@@ -1,12 +1,13 @@
 //! The leader fails a volume over only after the lease, and only within its label.
 
-use swarm_planner::{JobReport, delay_failovers, update_labels};
+use swarm_planner::{delay_failovers, update_labels};
 use swarm_types::object::volume_operation::OperationKind::Failover;
 use swarm_types::problem::{ProblemKind, Severity};
 use swarm_types::volume_policy::{AUTO_FAILOVER_LABEL, STANDBY_LABEL};
 use swarm_types::{Change, Cluster, ServiceId, StopNotice, TaskStatus};
 
 use super::Rig;
+use super::agents::failed;
 use super::operations::{SECOND, assert_has};
 
 fn label(rig: &mut Rig, name: &str, max_loss: &str) -> String {
@@ -145,7 +146,7 @@ fn started_failover_waits_after_an_outage_or_a_failure_and_ends_on_request() {
         (
             |rig| {
                 let operation = rig.operation("pg");
-                rig.send(operation.node, operation.id, &JobReport::Failed("no image".to_owned()));
+                rig.send(operation.node, operation.id, &failed("no image"));
             },
             Some(10),
         ),

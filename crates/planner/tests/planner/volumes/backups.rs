@@ -1,7 +1,8 @@
 //! The leader starts backups, checks and standby copies when they are due.
 
-use swarm_planner::{JobReport, NO_REPOSITORY, Scope, release_volume};
+use swarm_planner::{JobReport, Scope, release_volume};
 use swarm_state::Removal;
+use swarm_types::fault::CopyFault;
 use swarm_types::object::volume_operation::OperationKind::{Backup, Check, Move, Standby};
 use swarm_types::object::volume_operation::OperationPhase::Copying;
 use swarm_types::object::volume_operation::{Operation, PhaseResult};
@@ -10,7 +11,7 @@ use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, STANDBY_LABEL};
 use swarm_types::{Change, Cluster, ServiceId};
 
 use super::Rig;
-use super::agents::done;
+use super::agents::{done, failed};
 use super::operations::{HOUR, SECOND, WEEK, assert_has};
 
 /// A database with `pg` and `wal` at midnight. `pg` has a backup each day at 03:00.
@@ -127,7 +128,7 @@ fn backup_follows_the_wall_clock_after_it_was_ahead() {
 #[test]
 fn failed_backup_is_named_and_repeated_after_an_hour() {
     for (error, report) in [
-        ("wrong password", JobReport::Failed("wrong password".into())),
+        ("wrong password", failed("wrong password")),
         ("has not saved all volumes", done(Copying, 1)),
     ] {
         let (mut rig, _) = scheduled();
@@ -137,10 +138,10 @@ fn failed_backup_is_named_and_repeated_after_an_hour() {
         rig.wait(HOUR - SECOND);
 
         assert!(has_fault(&rig, "failed") && rig.kind("pg").is_none());
-        assert_has(&rig.status("pg").faults(rig.world.clock())[0], error);
+        assert_has(&rig.faults("pg"), error);
         rig.wait(SECOND);
         rig.finish();
-        assert_eq!(rig.status("pg").faults(rig.world.clock()), [""; 0]);
+        assert_eq!(rig.faults("pg"), "");
     }
 }
 
@@ -157,7 +158,7 @@ fn backup_that_fails_while_its_task_starts_is_repeated_within_a_minute() {
             restart(&mut rig);
         }
 
-        rig.send(rig.nodes[0], rig.operation("pg").id, &JobReport::Failed("no socket".into()));
+        rig.send(rig.nodes[0], rig.operation("pg").id, &failed("no socket"));
         rig.run();
         if !starts_before_failure {
             restart(&mut rig);
@@ -229,9 +230,10 @@ fn backup_without_a_repository_is_refused_or_fails() {
     let warnings = rig.label("pg", BACKUP_SCHEDULE_LABEL, "0 * * * *").expect("it is valid");
     rig.wait(HOUR);
 
-    assert_has(&warnings[0], NO_REPOSITORY);
-    assert_eq!(rig.error("pg", Backup), NO_REPOSITORY);
-    assert_eq!(rig.start(Backup, "pg", None, |_| {}), Err(NO_REPOSITORY.to_owned()));
+    let refusal = CopyFault::NoRepository.with_advice();
+    assert_has(&warnings[0], &refusal);
+    assert_eq!(rig.error("pg", Backup), refusal);
+    assert_eq!(rig.start(Backup, "pg", None, |_| {}), Err(refusal));
 }
 
 #[test]
@@ -240,11 +242,9 @@ fn repository_is_checked_weekly_and_a_day_after_a_failure() {
     rig.begin(Backup, "pg", None);
     rig.finish();
 
-    for (interval, report) in [
-        (WEEK, done(Copying, 0)),
-        (WEEK, JobReport::Failed("damaged".into())),
-        (24 * HOUR, done(Copying, 0)),
-    ] {
+    for (interval, report) in
+        [(WEEK, done(Copying, 0)), (WEEK, failed("damaged")), (24 * HOUR, done(Copying, 0))]
+    {
         rig.wait(interval - SECOND);
         assert_eq!(rig.kind("pg"), None);
         rig.wait(SECOND);
@@ -359,7 +359,7 @@ fn failed_standby_round_is_repeated_after_its_interval_and_at_least_30_seconds()
         rig.label("pg", STANDBY_LABEL, interval).expect("it is valid");
         rig.run();
 
-        rig.send(rig.nodes[0], rig.operation("pg").id, &JobReport::Failed("too slow".into()));
+        rig.send(rig.nodes[0], rig.operation("pg").id, &failed("too slow"));
 
         assert_eq!(rig.world.step().wake_at, Some(rig.world.now.after(seconds * SECOND)));
     }

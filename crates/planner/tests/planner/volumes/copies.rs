@@ -41,7 +41,7 @@ fn task_never_starts_without_the_current_copy_until_a_user_resets_it() {
 
         let reason = rig.reason(db);
         assert!(reason.contains(cause) && reason.contains(&format!("n{home}")), "{reason}");
-        assert_eq!(rig.status("pg").problem, reason);
+        assert_eq!(rig.problem("pg"), reason);
         rig.world.change(Change::ResetVolume(rig.id("pg")));
         rig.run();
         assert_eq!((rig.nodes_of(db).len(), rig.status("pg").state), (1, VolumeState::Ready));
@@ -249,9 +249,9 @@ fn status_offers_an_old_copy_as_such_and_names_a_constraint_that_excludes_the_no
     rig.create_on(1 - home, "pg");
 
     rig.world.update(db, |spec| constrain(spec, 1 - home));
-    let excluded = rig.status("pg").problem;
+    let excluded = rig.problem("pg");
     rig.world.down(rig.nodes[home]);
-    let down = rig.status("pg").problem;
+    let down = rig.problem("pg");
 
     assert!(excluded.contains("which the constraints of service db exclude"), "{excluded}");
     assert!(down.contains(&format!("an older or different copy (n{})", 1 - home)), "{down}");

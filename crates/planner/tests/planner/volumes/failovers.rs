@@ -61,9 +61,9 @@ fn failover_whose_source_fails_uses_the_standby_copy_only_with_force() {
 
         let outcome = rig.activity("pg").outcome(Failover).cloned().expect("it has ended");
         if force {
-            assert_has(&outcome.warning, "later writes are only in the old copy")
+            assert_has(&outcome.warnings[0].to_string(), "later writes are only in the old copy")
         } else {
-            assert_has(&outcome.error, "`swarm volume failover --force pg`")
+            assert_has(&rig.error("pg", Failover), "`swarm volume failover --force pg`")
         }
         assert_eq!(rig.status("pg").node, Some(rig.nodes[usize::from(force)]), "{turns}");
     }

@@ -14,7 +14,7 @@ use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Change, ServiceId, TaskState};
 
-use super::agents::done;
+use super::agents::{done, failed};
 use super::operations::{HOUR, SECOND, WEEK, assert_has};
 use super::{Rig, constrain, mount, mounts_of};
 
@@ -134,7 +134,7 @@ fn failed_move_leaves_the_service_on_the_old_node_in_any_phase() {
             rig.up(0);
         }),
         ("no space", |rig, _| {
-            rig.send(rig.nodes[0], rig.operation("pg").id, &JobReport::Failed("no space".into()));
+            rig.send(rig.nodes[0], rig.operation("pg").id, &failed("no space"));
         }),
         ("node n1 cannot run service db", |rig, db| rig.world.update(db, |it| constrain(it, 0))),
         ("now also mounts volume extra", |rig, db| {
@@ -204,10 +204,10 @@ fn late_and_foreign_reports_change_nothing() {
         let (mut rig, _) = moving(phase);
         let id = rig.operation("pg").id;
         let before = rig.world.view().applied();
-        let failed = JobReport::Failed("no".into());
+        let failure = failed("no");
         let unknown = rig.ids.draw();
 
-        for report in [done(phase, 0), failed] {
+        for report in [done(phase, 0), failure] {
             rig.send(rig.nodes[1], id, &report);
             rig.send(rig.nodes[2], id, &report);
             rig.send(rig.nodes[0], unknown, &report);

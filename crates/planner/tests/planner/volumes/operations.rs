@@ -5,6 +5,7 @@ use std::time::Duration;
 use swarm_planner::{
     OperationRequest, VolumeDecision, cancel_operation, start_operation, update_labels,
 };
+use swarm_types::fault::OperationFault;
 use swarm_types::object::volume_operation::{Operation, OperationKind, VolumeActivity};
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
 use swarm_types::{Group, ServiceId};
@@ -120,7 +121,24 @@ impl Rig {
     /// The error of the last operation of that kind; empty after a success.
     #[track_caller]
     pub(super) fn error(&self, name: &str, kind: OperationKind) -> String {
-        self.activity(name).outcome(kind).expect("it has ended").error.clone()
+        self.activity(name)
+            .outcome(kind)
+            .expect("it has ended")
+            .fault
+            .as_ref()
+            .map(OperationFault::with_advice)
+            .unwrap_or_default()
+    }
+
+    /// Why tasks cannot use the volume, and what to do; empty if they can.
+    pub(super) fn problem(&self, name: &str) -> String {
+        self.status(name).problem.map(|it| it.with_advice()).unwrap_or_default()
+    }
+
+    /// The faults of the volume's backups and standby copy, one per line.
+    pub(super) fn faults(&self, name: &str) -> String {
+        let faults = self.status(name).faults(self.world.clock());
+        Vec::from_iter(faults.iter().map(|it| it.with_advice())).join("\n")
     }
 }
 

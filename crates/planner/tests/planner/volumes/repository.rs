@@ -1,6 +1,7 @@
 //! The owner of the backup repository, the retention, and the problems of both.
 
 use swarm_planner::JobReport;
+use swarm_types::fault::{CopyFault, JobFault, OperationFault, Output};
 use swarm_types::labels::Kind;
 use swarm_types::object::cluster::RepositoryState::{self, Foreign, Missing, Owned};
 use swarm_types::object::volume_operation::OperationKind::{Backup, Expire, Move, Restore};
@@ -104,6 +105,59 @@ fn manual_backup_is_a_problem_until_the_group_has_a_schedule() {
     assert!(!has_problem(&rig, "no schedule"));
 }
 
+fn damaged(volume: &str) -> OperationFault {
+    let address = format!("/backups/volumes/{volume}");
+    CopyFault::Damaged { address, output: Output("pack is missing".into()) }.into()
+}
+
+/// A failure of a backup hook that has printed the whole message of another fault.
+fn hook_prints(other: &OperationFault) -> OperationFault {
+    let output = Output(other.with_advice());
+    JobFault::HookFailed { volume: "pg".into(), exit_code: 1, output }.into()
+}
+
+#[test]
+fn only_damage_to_its_own_repository_marks_a_volume() {
+    let incomplete = OperationFault::from(CopyFault::IncompleteSnapshot {
+        snapshot: "bad".into(),
+        files: 1,
+        expected: 2,
+    });
+    for (fault, is_damage) in [
+        (damaged("pg"), true),
+        (damaged("old-pg"), false),
+        (hook_prints(&incomplete), false),
+        (incomplete, true),
+    ] {
+        let (mut rig, _) = saved();
+        rig.start(Restore, "pg", None, |it| it.snapshot = "bad".into()).expect("it is accepted");
+        let running = rig.operation("pg");
+
+        rig.send(running.node, running.id, &JobReport::Failed(fault.clone()));
+
+        assert_eq!(rig.activity("pg").damaged_snapshot == "bad", is_damage, "{fault}");
+    }
+}
+
+#[test]
+fn problem_of_a_failed_backup_has_the_reported_fault_and_its_advice() {
+    let (mut rig, _) = saved();
+    rig.begin(Backup, "pg", None);
+    let running = rig.operation("pg");
+    let output = Output("pack is missing; see `restic help`".into());
+    let reported = CopyFault::Damaged { address: "s3:host/volumes/pg".into(), output };
+
+    rig.send(running.node, running.id, &JobReport::Failed(reported.clone().into()));
+
+    let problems = rig.world.problems();
+    let problem = problems.iter().find(|it| it.key == "volume/pg/backup").expect("it is listed");
+    let fault = problem.fault.as_ref().expect("it has a fault");
+    let codes = Vec::from_iter(fault.chain().map(|it| it.code.as_str()));
+    assert_eq!(codes, ["volume_operation_failed", "repository_damaged"]);
+    assert!(problem.text.ends_with(&reported.to_string()), "{problem:?}");
+    assert_eq!(problem.advice, reported.to_fault().advice);
+}
+
 #[test]
 fn damage_is_a_problem_until_the_data_was_read_again() {
     for (kind, snapshot, stays) in [
@@ -115,8 +169,8 @@ fn damage_is_a_problem_until_the_data_was_read_again() {
         let (mut rig, _) = saved();
         rig.start(Restore, "pg", None, |it| it.snapshot = "bad".into()).expect("it is accepted");
         let running = rig.operation("pg");
-        let error = "damaged backup repository /backups/volumes/pg: pack is missing".to_owned();
-        rig.send(running.node, running.id, &JobReport::Failed(error));
+
+        rig.send(running.node, running.id, &JobReport::Failed(damaged("pg")));
 
         rig.start(kind, "pg", None, |it| it.snapshot = snapshot.into()).expect("it is accepted");
         rig.finish();
@@ -134,8 +188,8 @@ fn damage_that_a_check_found_reaches_the_next_backup() {
     rig.finish();
     rig.wait(7 * 24 * HOUR);
     let check = rig.operation("pg");
-    let error = "damaged backup repository /backups/volumes/pg: pack is missing".to_owned();
-    rig.send(check.node, check.id, &JobReport::Failed(error));
+
+    rig.send(check.node, check.id, &JobReport::Failed(damaged("pg")));
 
     rig.begin(Backup, "pg", None);
 
@@ -147,11 +201,18 @@ fn damage_that_a_check_found_reaches_the_next_backup() {
 
 #[test]
 fn take_over_clears_only_the_failures_that_advise_it() {
-    for (error, stays) in [("run `swarm update --take-over`", false), ("disk is full", true)] {
+    let address = || "/backups".to_owned();
+    let not_owner = OperationFault::from(CopyFault::NotOwner { address: address() });
+    for (fault, stays) in [
+        (hook_prints(&not_owner), true),
+        (not_owner, false),
+        (CopyFault::NoOwner { address: address() }.into(), true),
+        (CopyFault::NoSpace { needed: 1, free: 0 }.into(), true),
+    ] {
         let (mut rig, _) = saved();
         rig.begin(Backup, "pg", None);
         let running = rig.operation("pg");
-        rig.send(running.node, running.id, &JobReport::Failed(error.to_owned()));
+        rig.send(running.node, running.id, &JobReport::Failed(fault));
 
         set_state(&mut rig, Foreign, false);
         set_state(&mut rig, Owned, false);

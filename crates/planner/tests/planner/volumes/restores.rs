@@ -1,6 +1,6 @@
 //! Restores, imports and failovers replace the current copy, and keep the old one.
 
-use swarm_planner::{JobReport, VolumeState, check_orphaned_writer, volume_jobs};
+use swarm_planner::{VolumeState, check_orphaned_writer, volume_jobs};
 use swarm_types::object::node::StopNotice;
 use swarm_types::object::volume_operation::OperationKind::{
     self, Backup, Failover, Import, Move, Restore, RestoreAs, Standby,
@@ -11,6 +11,7 @@ use swarm_types::volume_policy::STANDBY_LABEL;
 use swarm_types::{Change, ServiceId};
 
 use super::Rig;
+use super::agents::failed;
 use super::operations::{HOUR, SECOND, assert_has};
 
 const KINDS: [OperationKind; 3] = [Restore, Import, Failover];
@@ -287,6 +288,7 @@ fn remove_first_node(rig: &mut Rig) {
 
 fn check_adoption(rig: &Rig) -> Result<(), String> {
     check_orphaned_writer(&rig.world.view(), &rig.status("pg").volume, rig.world.now)
+        .map_err(|it| it.with_advice())
 }
 
 #[test]
@@ -350,7 +352,7 @@ fn failover_stops_no_task_if_the_standby_node_refuses() {
     rig.run();
 
     let job = volume_jobs(&rig.world.view(), node).remove(0);
-    rig.send(node, job.id, &JobReport::Failed("a container mounts it".to_owned()));
+    rig.send(node, job.id, &failed("a container mounts it"));
     rig.finish();
 
     assert_eq!(rig.error("pg", Failover), "a container mounts it");

@@ -113,7 +113,7 @@ fn incomplete_standby_copy_is_renewed_before_its_interval() {
         rig.wait(5 * SECOND);
         rig.finish();
 
-        assert_eq!(rig.status("pg").faults(rig.world.clock()), [""; 0], "{name}");
+        assert_eq!(rig.faults("pg"), "", "{name}");
         assert_eq!(fail_over(&mut rig).err(), None, "{name}");
     }
 }
@@ -131,8 +131,8 @@ fn incomplete_standby_copy_is_reported_and_not_offered() {
 
         assert_has(&fail_over(&mut rig).expect_err(name), problem);
         let status = rig.status("pg");
-        assert_has(&status.faults(rig.world.clock()).concat(), problem);
-        assert_has(&status.problem, "restore its backup");
+        assert_has(&rig.faults("pg"), problem);
+        assert_has(&status.problem.expect("its node is down").with_advice(), "restore its backup");
     }
 }
 
@@ -178,7 +178,7 @@ fn advice_for_a_lost_node_names_the_newest_usable_data() {
 
         rig.world.down(rig.nodes[0]);
 
-        assert_has(&rig.status("pg").problem, advice);
+        assert_has(&rig.problem("pg"), advice);
         let problems = rig.world.problems();
         let of_host = problems.iter().find(|it| it.node == Some(rig.nodes[0])).expect("it is down");
         let first = of_host.advice.split('`').nth(1).expect("it names a command");
@@ -251,10 +251,10 @@ fn standby_copy_is_overdue_by_its_own_interval() {
         rig.finish();
 
         rig.wait(seconds * SECOND);
-        assert_eq!(rig.status("pg").faults(rig.world.clock()), [""; 0], "{interval}");
+        assert_eq!(rig.faults("pg"), "", "{interval}");
         rig.wait(SECOND);
 
-        assert_has(&rig.status("pg").faults(rig.world.clock()).concat(), "is overdue");
+        assert_has(&rig.faults("pg"), "is overdue");
     }
 }
 
@@ -323,7 +323,7 @@ fn copy_on_a_former_standby_node_is_older_until_a_restore() {
 
     // The state drops the record of a restore some time after its old copy is removed.
     let mut volume = swarm_types::Volume::clone(&rig.status("pg").volume);
-    volume.activity.old_copies.retain(|it| !it.reason.ends_with("restore"));
+    volume.activity.old_copies.retain(|it| it.replaced_by != Some(Restore));
     let view = rig.world.view();
     let copy = view.node(&first.node).and_then(|it| it.volume(&first.name)).expect("it stays");
     assert!(!volume.supersedes(&first.name, copy.mark));

@@ -88,7 +88,7 @@ cases! {
         |from| Change::RemoveNode { node: from.draw(), refuse_until: from.draw() },
         |from| Change::OpenSession(from.draw()),
         |from| Change::NodeDown {
-            node: from.draw(), session: from.draw(), message: from.draw()
+            node: from.draw(), session: from.draw(), fault: from.draw()
         },
         |from| Change::StopNode {
             node: from.draw(), session: from.draw(), notice: from.draw()

@@ -5,6 +5,7 @@
 //! shrinks the value.
 
 mod change;
+mod fault;
 mod object;
 mod spec;
 

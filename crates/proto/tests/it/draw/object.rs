@@ -44,15 +44,15 @@ fields! {
     SentProblem { key, severity, text, cause }
     Certificate { id, meta, annotations, issued, attempts, unused_since }
     Issued { pair, names, not_before, not_after, source, source_id }
-    Attempts { inputs_hash, checks, orders, last_at, retry_at, error }
+    Attempts { inputs_hash, checks, orders, last_at, retry_at, fault }
     KeyPair { chain, key }
     AcmeAccount { key, thumbprint, root_digest }
-    RepositoryStatus { state, error }
+    RepositoryStatus { state, fault }
     ClusterBackupStatus { last, attempt, check, served_requests, images }
-    ImageAttempt { snapshot, ended_at, error }
+    ImageAttempt { snapshot, ended_at, fault }
     RestorePoint { node, backup, index, written_at }
     SavedBackup { snapshot, taken_at, clock_ahead, content_hash, keys_hash }
-    Attempt { ended_at, error, keys_hash }
+    Attempt { ended_at, fault, keys_hash }
     RootCa {
         cert, key, digest, worker_token, manager_token, rotation, last_forced_rotation,
         cross_signed
@@ -85,7 +85,7 @@ fields! {
     CdiDevice { kind, name, units }
     Plugin { kind, name }
     TlsInfo { trust_root, issuer_subject, issuer_public_key }
-    NodeStatus { state, message, addr, hostname_taken, stopped_at, host_stops, down_at, returned_at }
+    NodeStatus { state, fault, addr, hostname_taken, stopped_at, host_stops, down_at, returned_at }
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
     Service { id, meta, spec, previous, ordered_images, endpoint, update_status, job, deployer, removal }
@@ -147,10 +147,10 @@ fields! {
         stopping_since, progress, failover_began_as, by_deployer
     }
     OperationProgress { bytes, total_bytes, rate, expected_pause }
-    OperationOutcome { id, kind, ended_at, error, warning, pause }
+    OperationOutcome { id, kind, ended_at, fault, warnings, pause }
     BackupRecord { snapshot, taken_at, is_partial }
     StandbyCopy { node, name, spare, taken_at, clock_ahead }
-    OldCopy { generation, name, left_at, reason, lost_writes }
+    OldCopy { generation, name, left_at, reason, replaced_by, lost_writes }
     LostWrites { node, since, until }
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use swarm_client::{Client, ClusterBackupView};
+use swarm_types::fault::Fault;
 use tokio::time::{Instant, sleep};
 
 use crate::output::Printer;
@@ -15,7 +16,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) async fn save(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     client.request_backup().await?;
     let backup = wait_until(|it| !it.is_requested, STATE_TIMEOUT, client).await?;
-    ensure!(backup.error.is_empty(), backup.error);
+    if let Some(failure) = backup.failure {
+        anyhow::bail!(Fault::from(failure).with_advice());
+    }
     out.line(format_args!("Saved the swarm as snapshot {:.8}.", backup.snapshot))?;
     wait_for_images(client, out).await;
     Ok(())
@@ -24,9 +27,9 @@ pub(super) async fn save(client: &Client, out: &mut Printer) -> anyhow::Result<(
 /// Only warns, because the state is saved.
 pub(in crate::cmd) async fn wait_for_images(client: &Client, out: &mut Printer) {
     let ended = wait_until(|it| it.images.is_some(), IMAGES_TIMEOUT, client).await;
-    match ended.map(|it| it.images.unwrap_or_default().error) {
-        Ok(error) if error.is_empty() => {}
-        Ok(error) => out.warn(error),
+    match ended.map(|it| it.images.and_then(|it| it.fault)) {
+        Ok(None) => {}
+        Ok(Some(fault)) => out.warn(Fault::from(fault).with_advice()),
         Err(error) => out.warn(format_args!("the images may not be saved yet: {error:#}")),
     }
 }

@@ -94,7 +94,7 @@ type Add<'a> = &'a mut dyn FnMut(bool, String, &str);
 fn of_node(facts: &NodeFacts, check: &NodeCheck, clock: i64, add: Add<'_>) {
     let warnings = facts.node.as_ref().map_or(&[][..], |node| &node.description.warnings);
     // The node reports some of its findings all the time.
-    let is_known = |what: &str| warnings.iter().any(|warning| warning.starts_with(what));
+    let is_known = |what: &str| warnings.iter().any(|warning| warning.to_string() == what);
     for finding in check.found.findings.iter().filter(|finding| !is_known(&finding.what)) {
         add(true, finding.what.clone(), &finding.fix);
     }

@@ -116,8 +116,7 @@ async fn late_services(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> 
         {
             continue;
         }
-        let blocker =
-            volumes.iter().find(|it| it.services.contains(name) && !it.problem.is_empty());
+        let blocker = volumes.iter().find(|it| it.services.contains(name) && it.problem.is_some());
         // The task of a former node stays wanted until its replacement has a node.
         let present = own.iter().filter(|it| it.node.is_none_or(|it| connected.contains(&it)));
         let missing = Vec::from_iter(present.filter(|it| it.wanted() && !runs(it)));

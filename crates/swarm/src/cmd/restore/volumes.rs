@@ -149,7 +149,7 @@ async fn restore_one(
         let ended =
             listed.as_ref().and_then(|it| it.volume.activity.outcome(OperationKind::Restore));
         match running.zip(ended) {
-            Some((running, ended)) if running.id == ended.id && ended.error.is_empty() => {
+            Some((running, ended)) if running.id == ended.id && ended.fault.is_none() => {
                 out.note(format_args!("Volume {name} restored."));
             }
             _ => out.note(format_args!("Volume {name} keeps its present data.")),
@@ -333,7 +333,7 @@ fn surviving_copy(
         ));
     }
     let standby = listed.volume.activity.standby_unless_older();
-    let standby = standby.filter(|_| listed.standby_problem.is_empty())?;
+    let standby = standby.filter(|_| listed.standby_problem.is_none())?;
     let node =
         connected().find(|it| it.id == standby.node && it.volume(&standby.name).is_some())?;
     Some(format!(

@@ -72,10 +72,10 @@ pub(crate) async fn run(
 }
 
 fn row(route: &RouteStatus, now: Timestamp) -> Row {
-    let state = match route.waits_for.as_str() {
-        "" if route.is_failing => "failing".to_owned(),
-        "" => "ready".to_owned(),
-        missing => format!("waits for {missing}"),
+    let state = match route.waits_for {
+        None if route.is_failing => "failing".to_owned(),
+        None => "ready".to_owned(),
+        Some(need) => format!("waits for {}", need.as_str()),
     };
     let expires_at =
         route.expires_at.and_then(|at| jiff::Timestamp::from_nanosecond(at.0.into()).ok());
@@ -93,6 +93,6 @@ fn row(route: &RouteStatus, now: Timestamp) -> Row {
         ("Issuer", route.issuer.map_or("", |it| it.as_str()).to_owned()),
         ("Expires", route.expires_at.map(|at| expiry(Some(at), now)).unwrap_or_default()),
         ("ExpiresAt", expires_at.map(|at| at.to_string()).unwrap_or_default()),
-        ("Error", route.error.clone()),
+        ("Error", route.error()),
     ])
 }

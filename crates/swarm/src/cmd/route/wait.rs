@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_client::{Client, Consistency};
-use swarm_types::route::RouteStatus;
+use swarm_types::route::{RouteNeed, RouteStatus};
 use swarm_types::spec::service::ServiceSpec;
 use tokio::time::Instant;
 
@@ -44,8 +44,7 @@ pub(crate) async fn served(
         };
         routes.retain(|route| specs.iter().any(|it| it.annotations.name == route.service_name));
         // The caller has waited for the tasks, and a service may be scaled to 0.
-        let waits =
-            |it: &&RouteStatus| !["", RouteStatus::NO_TASK].contains(&it.waits_for.as_str());
+        let waits = |it: &&RouteStatus| it.waits_for.is_some_and(|need| need != RouteNeed::Task);
         let waiting: Vec<_> = routes.iter().filter(waits).collect();
         let lines: Vec<String> = waiting.iter().copied().map(describe).collect();
         if !waiting.is_empty() && !waiting.iter().any(|it| it.is_stuck) {
@@ -58,8 +57,8 @@ pub(crate) async fn served(
                 "{}\nThe services stay deployed; `swarm route ls` shows the state of their routes.",
                 lines.join("\n")
             );
-            for route in routes.iter().filter(|it| !it.error.is_empty()) {
-                out.warn(format_args!("https://{}: {}", route.address, route.error));
+            for route in routes.iter().filter(|it| !it.faults.is_empty()) {
+                out.warn(format_args!("https://{}: {}", route.address, route.error()));
             }
             return Ok(routes);
         }
@@ -76,7 +75,9 @@ async fn pause() -> anyhow::Result<()> {
 }
 
 fn describe(route: &RouteStatus) -> String {
-    let RouteStatus { address, waits_for, error, .. } = route;
+    let address = &route.address;
+    let waits_for = route.waits_for.map_or("", RouteNeed::as_str);
+    let error = route.error();
     let separator = if error.is_empty() { "" } else { ": " };
     format!("https://{address} waits for {waits_for}{separator}{error}")
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use swarm_client::Client;
+use swarm_types::fault::Fault;
 use swarm_types::spec::cluster::BackupConfig;
 
 use crate::output::Printer;
@@ -82,7 +83,9 @@ async fn first_backup(client: &Client) -> anyhow::Result<String> {
         if backup.has_current_keys {
             return Ok(backup.snapshot);
         }
-        ensure!(backup.faults.is_empty(), backup.faults.join("\n"));
+        let faults =
+            Vec::from_iter(backup.faults.into_iter().map(|it| Fault::from(it).with_advice()));
+        ensure!(faults.is_empty(), faults.join("\n"));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

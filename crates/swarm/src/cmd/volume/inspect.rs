@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json as object};
 use swarm_client::{Client, ClusterVolume, LocalVolume, copy_role, is_stale_copy};
 use swarm_template::structure;
+use swarm_types::fault::{OperationWarning, ProtectionFault};
 use swarm_types::object::volume_operation::{MovedCopy, Operation, OperationOutcome};
 use swarm_types::{Meta, NodeId};
 
@@ -78,7 +79,7 @@ fn with_status(
         "NodeID": tracked.node.as_ref().map_or("", NodeId::as_str),
         "Generation": volume.generation,
         "State": state(tracked.state),
-        "Problem": tracked.problem,
+        "Problem": tracked.problem.as_ref().map(|it| it.with_advice()).unwrap_or_default(),
         "Services": tracked.services,
         "Copies": tracked.copies.iter().map(copy).collect::<Vec<_>>(),
         "Labels": volume.annotations.labels,
@@ -94,12 +95,12 @@ fn with_status(
             "Node": cluster.host(it.node),
             "NodeID": it.node.as_str(),
             "Name": it.name,
-            "Problem": tracked.standby_problem,
+            "Problem": tracked.standby_problem.as_ref().map(|it| it.with_advice()).unwrap_or_default(),
             "TakenAt": json::time(it.wall_taken_at()),
         }))),
         "MovedFrom": activity.moved_from.iter().map(moved_from).collect::<Vec<_>>(),
         "OldCopies": old_copies(cluster, tracked),
-        "Faults": tracked.faults,
+        "Faults": Vec::from_iter(tracked.faults.iter().map(ProtectionFault::with_advice)),
     }));
     view
 }
@@ -142,8 +143,8 @@ fn outcome(outcome: &OperationOutcome, meta: &Meta) -> Value {
         "ID": outcome.id.as_str(),
         "Kind": outcome.kind.as_str(),
         "EndedAt": json::time(meta.wall_time(outcome.ended_at)),
-        "Error": outcome.error,
-        "Warning": outcome.warning,
+        "Error": outcome.fault.as_ref().map(|it| it.with_advice()).unwrap_or_default(),
+        "Warning": Vec::from_iter(outcome.warnings.iter().map(OperationWarning::with_advice)).join("; "),
         "Pause": nanoseconds(outcome.pause),
     }))
 }

@@ -170,9 +170,9 @@ impl Wait {
         report::success(wanted, &ended, old_host.as_deref())
             .iter()
             .try_for_each(|it| out.line(it))?;
-        if !ended.outcome.warning.is_empty() {
+        for warning in &ended.outcome.warnings {
             let what = report::subject(wanted);
-            out.warn(format_args!("the {what} succeeded, but {}", ended.outcome.warning));
+            out.warn(format_args!("the {what} succeeded, but {}", warning.with_advice()));
         }
         let usable = async {
             if wanted.kind == OperationKind::RestoreAs {
@@ -230,7 +230,7 @@ pub(crate) async fn follow(
              ended; see `swarm volume inspect {name}`"
         );
     };
-    if !ended.outcome.error.is_empty() {
+    if ended.outcome.fault.is_some() {
         bail!(report::failure(wanted, &ended));
     }
     Ok(ended)

@@ -77,7 +77,8 @@ fn rounded(pause: Duration) -> String {
 }
 
 pub(super) fn failure(wanted: &VolumeOperation, ended: &EndedOperation) -> String {
-    let text = format!("{} failed: {}", subject(wanted), ended.outcome.error);
+    let why = ended.outcome.fault.as_ref().map(|it| it.with_advice()).unwrap_or_default();
+    let text = format!("{} failed: {why}", subject(wanted));
     let Some(first) = ended.group().next().filter(|_| wanted.kind == OperationKind::Move) else {
         return text;
     };
@@ -137,6 +138,7 @@ pub(super) fn old_host(wanted: &VolumeOperation, volumes: &[ClusterVolume]) -> O
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::fault::Fault;
     use swarm_types::object::volume_operation::OperationOutcome;
     use swarm_types::{ClusterTime, OperationId};
 
@@ -148,8 +150,9 @@ mod tests {
             id: OperationId::MIN,
             kind,
             ended_at: ClusterTime::default(),
-            error: error.to_owned(),
-            warning: String::new(),
+            fault: (!error.is_empty())
+                .then(|| Fault { text: error.to_owned(), ..Fault::default() }.into()),
+            warnings: Vec::new(),
             pause: Duration::from_micros(1_234_567),
         };
         let mut volumes = cluster().volumes;

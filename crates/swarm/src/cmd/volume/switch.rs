@@ -86,9 +86,9 @@ pub(super) async fn wait_for_services(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     for name in names {
-        let blocks = |it: &&ClusterVolume| it.services.contains(name) && !it.problem.is_empty();
-        if let Some(volume) = volumes.iter().find(blocks) {
-            out.warn(format_args!("service {name} waits: {}", volume.problem));
+        let mut mounted = volumes.iter().filter(|it| it.services.contains(name));
+        if let Some(fault) = mounted.find_map(|it| it.problem.as_ref()) {
+            out.warn(format_args!("service {name} waits: {}", fault.with_advice()));
             continue;
         }
         let service = client.service(name, Consistency::Linearizable).await?.value;
@@ -115,7 +115,7 @@ pub(super) async fn wait_for_adoption(
 ) -> anyhow::Result<()> {
     let is_pending = |it: &ClusterVolume| {
         let is_adopted = matches!(it.volume.copy, CurrentCopy::Adopted(_));
-        it.volume.name() == name && is_adopted && it.problem.is_empty()
+        it.volume.name() == name && is_adopted && it.problem.is_none()
     };
     let deadline = Instant::now() + ADOPTION_TIMEOUT;
     while client.cluster_volumes(Consistency::Linearizable).await?.value.iter().any(is_pending) {

@@ -13,6 +13,7 @@ use swarm_manager::Manager;
 use swarm_planner::{Observations, Scope};
 use swarm_raft::{Lane, Raft};
 use swarm_state::Snapshot;
+use swarm_types::fault::NodeFault;
 use swarm_types::object::cluster::RootCa as StoredRoot;
 use swarm_types::object::node::{NodeDescription, NodeState};
 use swarm_types::spec::network::NetworkSpec;
@@ -124,7 +125,7 @@ impl Cluster {
         let down = Change::NodeDown {
             node: node.id,
             session: node.session.as_ref().map(|session| session.id),
-            message: "heartbeat failure".to_owned(),
+            fault: NodeFault::HeartbeatFailure,
         };
         let deadline = Instant::now() + TIMEOUT;
         self.raft.propose(Lane::Control, group(vec![down]), deadline).await.unwrap();

@@ -214,7 +214,7 @@ fn above_80_percent_the_oldest_pulled_image_that_nothing_needs_is_removed() {
     assert_eq!(disk.fill(), [old, late]);
 
     let warned = until("`node ls` names the loaded image", || match node.swarm(&["node", "ls"]) {
-        ran if ran.stderr.contains("nothing uses docker.io/library/built:1:") => Ok(ran),
+        ran if ran.stderr.contains("nothing uses docker.io/library/built:1;") => Ok(ran),
         ran => Err(ran.to_string()),
     });
     // Specs name the digest that the tag had, so the node has these images under no tag.

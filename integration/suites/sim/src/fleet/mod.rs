@@ -22,6 +22,7 @@ use std::time::Duration;
 use swarm_manager::pure::{EvictionLimiter, MISSED_HEARTBEATS, lost};
 use swarm_manager::{Driver, Outcome};
 use swarm_raft::ProposeError;
+use swarm_types::fault::NodeFault;
 use swarm_types::spec::node::Availability;
 use swarm_types::{Change, ClusterTime, Group, IdSource, NodeId};
 
@@ -439,9 +440,9 @@ impl Fleet {
             self.truth.is_silent(&silent, boot, since);
             let node = silent.node;
             let session = silent.session;
-            let message = "heartbeat failure".to_owned();
             // Given again with the next look when it is not agreed on.
-            let _ = self.change(at, Change::NodeDown { node, session, message });
+            let _ = self
+                .change(at, Change::NodeDown { node, session, fault: NodeFault::HeartbeatFailure });
         }
     }
 }

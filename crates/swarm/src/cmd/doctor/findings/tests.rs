@@ -1,4 +1,5 @@
 use swarm_client::node_check::{HostFinding, NodePath, Silent};
+use swarm_types::fault::{HostFault, Remedy};
 use swarm_types::problem::{ProblemKind, Severity};
 use swarm_types::spec::node::NodeRole;
 
@@ -141,8 +142,9 @@ fn node(facts: &mut Facts, index: usize) -> &mut Node {
 #[test]
 fn checks_do_not_repeat_what_the_managers_list() {
     let mut facts = healthy();
-    node(&mut facts, 0).description.warnings = vec!["a firewall drops packets; open it".to_owned()];
-    let what = "a firewall drops packets".to_owned();
+    let closed = HostFault::FirewallDrops { chain: "forward".into(), remedy: Remedy::default() };
+    let what = closed.to_string();
+    node(&mut facts, 0).description.warnings = vec![closed];
     let fix = String::new();
     check(&mut facts, 0).found.findings = vec![HostFinding { what, fix }];
     set_way(&mut facts, [1, 2], false, false);
@@ -158,6 +160,7 @@ fn checks_do_not_repeat_what_the_managers_list() {
         text: "node n2 is down".to_owned(),
         advice: String::new(),
         cause: None,
+        fault: None,
     };
     assert_eq!(findings(&facts).len(), 1);
 

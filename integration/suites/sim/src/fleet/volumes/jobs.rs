@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_planner::{JobReport, report_job};
 use swarm_proto::v1;
+use swarm_types::fault::{CopyFault, JobFault, OperationFault};
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
 use swarm_types::{Change, ClockReading, OperationId, Volume};
@@ -55,7 +56,7 @@ impl Fleet {
             }
             let stage = self.agents[agent].jobs.stages.remove(&job.id).unwrap_or_default();
             let next = self.advance(agent, &job, stage);
-            let next = next.unwrap_or_else(|why| Stage::Reporting(JobReport::Failed(why.into())));
+            let next = next.unwrap_or_else(|why| Stage::Reporting(JobReport::Failed(why)));
             self.agents[agent].jobs.stages.insert(job.id, next);
         }
         self.report_volumes(agent);
@@ -85,13 +86,13 @@ impl Fleet {
         agent: usize,
         job: &VolumeJob,
         stage: Stage,
-    ) -> Result<Stage, &'static str> {
+    ) -> Result<Stage, OperationFault> {
         use OperationKind::{Backup, Cleanup, Failover, Move, Restore, Standby};
         use OperationPhase::{Copying, Finishing};
         let operation = job.volumes[0].operation().unwrap();
         Ok(match (stage, operation.kind, operation.phase) {
             (Stage::Starting | Stage::Precopied, ..) if self.is_lost(40) => {
-                return Err("the disk is full");
+                return Err(CopyFault::NoSpace { needed: 1, free: 0 }.into());
             }
             (Stage::Starting, Move, Copying) => {
                 self.sources(agent, job)?;
@@ -99,7 +100,7 @@ impl Fleet {
             }
             (Stage::Starting | Stage::Precopied, Move, Finishing) => {
                 if job.volumes.iter().any(|volume| self.agents[agent].uses(volume.name())) {
-                    return Err("a container still runs on the volume");
+                    return Err(JobFault::WriterStarted.into());
                 }
                 self.send(agent, job, Finishing)?
             }
@@ -136,12 +137,13 @@ impl Fleet {
     }
 
     /// The content of each volume. Fails unless the node has the current copies.
-    fn sources(&self, agent: usize, job: &VolumeJob) -> Result<Vec<Writes>, &'static str> {
+    fn sources(&self, agent: usize, job: &VolumeJob) -> Result<Vec<Writes>, OperationFault> {
         let read = |volume: &Volume| {
             let copy = self.agents[agent].disk.accepted(volume.name(), &volume.required_copy()?);
             copy.map(|copy| copy.writes.clone())
         };
-        job.volumes.iter().map(read).collect::<Option<_>>().ok_or("the current copy is gone")
+        let gone = || JobFault::NotCurrent { volume: job.volumes[0].name().to_owned() }.into();
+        job.volumes.iter().map(read).collect::<Option<_>>().ok_or_else(gone)
     }
 
     /// The peer of a job, while the managers grant it the transfer.
@@ -158,7 +160,7 @@ impl Fleet {
         agent: usize,
         job: &VolumeJob,
         phase: OperationPhase,
-    ) -> Result<Stage, &'static str> {
+    ) -> Result<Stage, OperationFault> {
         let sources = self.sources(agent, job)?;
         let Some(receiver) = self.receiver(agent, job) else { return Ok(Stage::Starting) };
         for (volume, writes) in job.volumes.iter().zip(sources) {
@@ -215,6 +217,6 @@ impl Fleet {
 }
 
 fn done(phase: OperationPhase, snapshots: Vec<String>) -> Stage {
-    let (pause, age, warning) = Default::default();
-    Stage::Reporting(JobReport::Done(PhaseResult { phase, pause, age, snapshots, warning }))
+    let (pause, age, warnings) = Default::default();
+    Stage::Reporting(JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings }))
 }

@@ -34,7 +34,7 @@ impl Fleet {
     #[must_use]
     pub fn has_completed(&self, kind: OperationKind) -> bool {
         let view = self.cluster.view();
-        view.volumes().filter_map(|it| it.activity.outcome(kind)).any(|it| it.error.is_empty())
+        view.volumes().filter_map(|it| it.activity.outcome(kind)).any(|it| it.fault.is_none())
     }
 
     /// A new service with one replica and volumes.

@@ -1,0 +1,134 @@
+//! Why files could not be copied to another node, or to or from the backup repository.
+
+use std::time::Duration;
+
+use super::table::faults;
+use super::{Fault, Output, Remedy};
+use crate::volume_policy::MAX_PAUSE_LABEL;
+
+/// The advice for a cluster without a backup repository.
+pub(super) const SET_REPOSITORY: &str =
+    "run `swarm update --backup-repository ADDRESS --backup-secret SECRET`";
+
+faults! {
+    /// Why files could not be copied to another node, or to or from the backup repository.
+    CopyFault {
+        /// A program that the copy needs, such as rsync or restic, is not installed on the node.
+        NotInstalled "program_not_installed" { program: String, package: String }
+            => format!("program {program} not found"), format!("install the package {package}");
+        /// rsync, restic or tar failed for a reason that Swarm doesn't recognize.
+        ProgramFailed "program_failed" { program: String, output: Output }
+            => format!("{program} failed");
+        /// A system call failed during the copy.
+        Io "copy_io_failed" { action: String, output: Output } => format!("cannot {action}");
+        /// The leader cannot write to its folder for temporary files.
+        TemporaryFile "temporary_file_failed" { folder: String, output: Output }
+            => "cannot write a temporary file", format!("free space in {folder}");
+        /// A consistent copy would freeze the volume's writers for longer than they allow.
+        PauseExceeded "pause_exceeded" { limit: Duration }
+            => format!("pause limit exceeded: the copy needs to freeze the writers for more than {limit:?}"),
+            format!("allow a longer pause with the label {MAX_PAUSE_LABEL}");
+        /// The destination has too little free space. Both amounts are in bytes.
+        NoSpace "no_space" { needed: u64, free: u64 }
+            => format!(
+                "not enough disk space: {} MiB needed, {} MiB free", needed.div_ceil(1 << 20), free >> 20
+            );
+        /// The destination has too few free inodes.
+        NoInodes "no_inodes" { needed: u64, free: u64 }
+            => format!("not enough inodes: {needed} needed, {free} free");
+        /// A file has a `trusted.*` extended attribute, which the copy would lose.
+        TrustedAttribute "trusted_attribute" { path: String, name: String }
+            => format!("cannot copy extended attribute {name} of {path:?}: trusted.* is not supported");
+        /// The repository address, the backup secret, a backup path or an archive is malformed.
+        Invalid "copy_input_invalid" { subject: String, reason: String, remedy: Remedy }
+            => format!("invalid {subject}: {reason}");
+        /// The connection to the receiving node failed.
+        PeerUnreachable "receiver_unreachable" { address: String, output: Output }
+            => format!("the connection to {address} failed"),
+            "check that firewalls allow this port between all nodes";
+        /// The receiving node didn't finish a step in time.
+        PeerTimedOut "receiver_timed_out" { limit: Duration }
+            => format!("the receiving node has not finished within {} s", limit.as_secs()),
+            "check its disk";
+        /// The receiving node failed, or refused the transfer.
+        PeerFailed "receiver_failed" { cause: Option<Box<Fault>>, output: Output }
+            => "on the receiving node";
+        /// The cluster has no backup repository.
+        NoRepository "repository_not_set" => "the cluster has no backup repository", SET_REPOSITORY;
+        /// The secret with the repository's credentials doesn't exist.
+        NoSecret "repository_secret_missing" { secret: String }
+            => format!("backup secret {secret} not found"),
+            format!("create it with `swarm secret create {secret} FILE`");
+        /// The cluster is a drill, which only reads the backup repository.
+        Drill "repository_read_only" => "a drill never writes to the backup repository";
+        /// The repository address is new, and the leader hasn't claimed it yet.
+        Unclaimed "repository_unclaimed"
+            => "the leader has not claimed the backup repository yet", "try again, or run `swarm doctor`";
+        /// The leader has found that another cluster owns the backup repository.
+        Foreign "repository_foreign"
+            => "no backups are saved: another cluster owns the backup repository",
+            "if that cluster is gone or must stop saving, run `swarm update --take-over`";
+        /// The leader no longer finds this cluster's claim in the backup repository.
+        Vanished "repository_vanished"
+            => "no backups are saved: the backup repository was deleted, or its storage is not mounted",
+            "bring it back, or create it again with `swarm update --take-over`";
+        /// After `--force-new-cluster`, the excluded managers may still write to the backup repository.
+        Contested "repository_contested"
+            => "backups of the cluster are paused: nodes have not connected since --force-new-cluster, \
+                and may still save backups",
+            "remove them, or run `swarm update --take-over`";
+        /// A write was refused, because the repository names another cluster as its owner.
+        NotOwner "repository_not_owned" { address: String }
+            => format!("cannot write to backup repository {address}: this cluster does not own it"),
+            "unless another cluster still needs it, run `swarm update --take-over`";
+        /// A write was refused, because the node finds no owner in the repository.
+        NoOwner "repository_without_owner" { address: String }
+            => format!(
+                "cannot write to backup repository {address}: it was deleted, or this node does not share \
+                 its storage"
+            ),
+            "mount a folder at the same path on all nodes, or follow `swarm doctor`";
+        /// The password in the backup secret doesn't open the repository.
+        WrongPassword "repository_wrong_password" { address: String }
+            => format!("wrong password for backup repository {address}"),
+            "set RESTIC_PASSWORD to the password that the backups were made with";
+        /// Files of the repository are missing or corrupt. `restic check --read-data` shows which.
+        Damaged "repository_damaged" { address: String, output: Output }
+            => format!("damaged backup repository {address}"),
+            "restore what you still need, then move that folder aside and back up again";
+        /// The repository's storage doesn't answer, or refuses access.
+        Unreachable "repository_unreachable" { address: String, output: Output }
+            => format!("cannot reach backup repository {address}"),
+            "check the address, the storage and the keys in the backup secret";
+        /// The storage answers, but has no repository at the address.
+        NotFound "repository_not_found" { address: String }
+            => format!("backup repository {address} not found"),
+            "check the address, or make a backup first";
+        /// Another cluster, or a user's restic, holds a lock on the repository.
+        Locked "repository_locked" { address: String }
+            => format!("backup repository {address} is locked by another cluster or program"),
+            "wait for its end; the lock of a dead program expires after 30 minutes";
+        /// No snapshot matches the request, or several do.
+        NoSnapshot "snapshot_not_selected" { reason: String, remedy: Remedy }
+            => format!("cannot select a snapshot: {reason}");
+        /// The snapshot is what a failed backup left behind, and lacks files.
+        IncompleteSnapshot "snapshot_incomplete" { snapshot: String, files: u64, expected: u64 }
+            => format!(
+                "invalid snapshot: {snapshot:.12} has only {files} of {expected} files, because its backup \
+                 failed"
+            ),
+            "choose an older one with `swarm volume restore --snapshot ID VOLUME`";
+        /// The leader found that the volume's snapshots are gone from the repository.
+        SnapshotsDeleted "snapshots_deleted" { volume: String }
+            => "its snapshots were deleted from the repository",
+            format!("run `swarm volume backup {volume}`");
+    }
+}
+
+impl CopyFault {
+    /// True if the fault ends when this cluster takes the backup repository over.
+    #[must_use]
+    pub const fn needs_take_over(&self) -> bool {
+        matches!(self, Self::Foreign | Self::Vanished | Self::Contested | Self::NotOwner { .. })
+    }
+}
