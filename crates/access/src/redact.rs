@@ -71,6 +71,8 @@ pub(crate) fn service(service: &mut v1::Service) {
         job: _,
         deployer: _,
         removal: _,
+        kind: _,
+        is_awaited: _,
     } = service;
     let previous = previous.as_mut().and_then(|it| it.spec.as_mut());
     for spec in spec.iter_mut().chain(previous) {

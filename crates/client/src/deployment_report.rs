@@ -232,7 +232,7 @@ pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
         RolloutState::InProgress => format!("{ready}/{desired} updated"),
         RolloutState::RollingBack => format!("{ready}/{desired} rolled back"),
         RolloutState::Healthy if service.action == DeployAction::Remove => "removed".to_owned(),
-        RolloutState::Healthy if service.is_job => "completed".to_owned(),
+        RolloutState::Healthy if service.is_job && service.serving == 0 => "completed".to_owned(),
         RolloutState::Healthy if !service.waits_for.is_empty() => "running".to_owned(),
         RolloutState::Healthy => "done".to_owned(),
         RolloutState::RolledBack if service.old_image.is_empty() => "removed again".to_owned(),

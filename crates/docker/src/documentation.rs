@@ -27,6 +27,8 @@ says how to run these.
   standby copies also work in `docker stack deploy`. Moves, restores and failovers need `swarm volume`.
 - Unlike in Docker, `docker stack deploy` and any other update start a service again that has given up. A new number of
   replicas does so only if no task serves.
+- Unlike in Docker, an update that leaves the tasks of a job as they are, such as `--label-add` or a repeated
+  `docker stack deploy`, doesn't run a completed job again. Use `docker service update --force`.
 - Unlike in Docker, a task of a stack resolves the short names and aliases of another stack's service only if that service
   has the label `swarm.dns.shared=true`. The full name, `STACK_SERVICE`, always works.
 - `docker run` works on every node, in a cluster or not. These containers belong to their node: it restarts them by

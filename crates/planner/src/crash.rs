@@ -5,23 +5,12 @@
 
 use std::time::Duration;
 
-use swarm_types::spec::task::RestartCondition;
 use swarm_types::{ClusterTime, Service, Task, TaskState};
 
 use crate::timing::monitor_of;
 
 /// Number of crashes that count as a crash loop. The default task history keeps four ended tasks.
 pub(crate) const LOOP_LENGTH: u64 = 3;
-
-/// Whether a service should complete or keep serving, for cases where its restart policy is ambiguous.
-#[derive(Clone, Copy)]
-pub(crate) enum Purpose {
-    /// A job or a migration.
-    Completes,
-    /// In compose files, servers often have no restart policy.
-    Serves,
-    Unknown,
-}
 
 /// Judges the ended tasks of one service.
 #[derive(Clone, Copy)]
@@ -32,17 +21,8 @@ pub(crate) struct CrashRule {
 }
 
 impl CrashRule {
-    pub(crate) fn of(service: &Service, purpose: Purpose) -> Self {
-        let restart = &service.spec.task.restart;
-        let monitor = monitor_of(service);
-        let may_complete = match (purpose, restart.condition) {
-            (Purpose::Completes, _) => true,
-            // With a long restart delay, a service runs periodically.
-            (_, RestartCondition::Any) => restart.delay > monitor,
-            (Purpose::Serves, _) => false,
-            (Purpose::Unknown, _) => true,
-        };
-        Self { may_complete, monitor }
+    pub(crate) fn of(service: &Service) -> Self {
+        Self { may_complete: service.kind.may_complete(), monitor: monitor_of(service) }
     }
 
     /// A server also fails by exiting with code 0.

@@ -75,6 +75,7 @@ mod disruption;
 mod drill;
 mod ended;
 mod evict;
+mod first_run;
 mod forecast;
 mod given;
 mod node_names;

@@ -1,4 +1,4 @@
-//! Which services run to completion, and which of their runs must not start.
+//! Which runs of jobs and migrations must not start.
 
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::RolloutState;
@@ -7,20 +7,9 @@ use swarm_types::{Service, Template};
 
 use crate::stack::{is_same_release, newest};
 
-/// True if another service waits for the completion of this one, so that its tasks must end.
-pub(crate) fn is_meant_to_end(view: &Snapshot, service: &Service) -> bool {
-    let name = &service.spec.annotations.name;
-    view.followers(name).any(|other| other.spec.awaits_completion_of(name))
-}
-
-/// Whether a deployment waits until the tasks of the service have completed.
-pub(crate) fn must_complete(view: &Snapshot, service: &Service) -> bool {
-    service.spec.mode.is_job() && !service.spec.is_scheduled() || is_meant_to_end(view, service)
-}
-
 /// Whether others wait for the completion of the service, or did so before a rollback.
 pub(crate) fn is_migration(view: &Snapshot, service: &Service) -> bool {
-    is_meant_to_end(view, service) || is_cancelled(view, service)
+    service.is_awaited || is_cancelled(view, service)
 }
 
 /// Whether a rollback has cancelled the run of the job, and no user has ordered another one.
@@ -47,5 +36,5 @@ pub(crate) fn must_not_start(view: &Snapshot, template: &Template, iteration: Op
             template.difference(service) == SpecDiff::More && !template.is_rotated_in(&service.spec)
         }
     };
-    is_cancelled(view, service) || is_outdated && is_meant_to_end(view, service)
+    is_cancelled(view, service) || is_outdated && service.is_awaited
 }

@@ -12,8 +12,8 @@ use crate::orchestrate::dependencies::{missing_primary, unmet_dependency};
 use crate::plan_builder::PlanBuilder;
 use crate::rebalance::rebalance;
 use crate::{
-    Dirty, Plan, Scope, allocate, deployment, evict, orchestrate, proxy, reap, removal, schedule,
-    sidecars, volumes,
+    Dirty, Plan, Scope, allocate, deployment, evict, first_run, orchestrate, proxy, reap, removal,
+    schedule, sidecars, volumes,
 };
 
 /// Plans a part of the cluster from a snapshot alone.
@@ -198,6 +198,7 @@ fn plan_tasks(
     }
     reap::service(builder, &mut tasks);
     if let Some(found) = builder.view.service(&service).cloned() {
+        first_run::decide(builder, &found, &tasks);
         match allocate::service(builder, &found) {
             // The change of the endpoint will mark the service again.
             Allocated::Changed => return,

@@ -203,6 +203,8 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
                 job: None,
                 deployer: String::new(),
                 removal: None,
+                kind: Default::default(),
+                is_awaited: false,
             };
             Object::Service(service.into())
         }

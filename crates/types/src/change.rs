@@ -18,6 +18,7 @@ use crate::object::cluster::{Cluster, ClusterBackupStatus};
 use crate::object::deployment::{Deployment, DeploymentStatus};
 use crate::object::folder::FolderTie;
 use crate::object::job::JobStatus;
+use crate::object::kind::ServiceKind;
 use crate::object::network::Network;
 use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
 use crate::object::page_session::PageSession;
@@ -231,6 +232,8 @@ pub enum Change {
     SetUpdateStatus(ServiceId, Box<UpdateStatus>),
     /// The planner records the result of a run, starts a scheduled run, or decides that one does not start.
     SetJobStatus(ServiceId, JobStatus),
+    /// The planner records the kind that the first run of an undecided service has shown.
+    DecideKind(ServiceId, ServiceKind),
     /// A rotation gives a service this version of a secret or config. It starts no run of a job, and
     /// resumes no paused update.
     UseVersion(ServiceId, ObjectId),

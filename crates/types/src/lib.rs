@@ -108,6 +108,7 @@ pub use object::any::Object;
 pub use object::certificate::Certificate;
 pub use object::cluster::Cluster;
 pub use object::deployment::Deployment;
+pub use object::kind::ServiceKind;
 pub use object::network::Network;
 pub use object::node::{Node, StopNotice};
 pub use object::page_session::PageSession;

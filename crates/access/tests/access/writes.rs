@@ -198,7 +198,7 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
             before: None,
             keeps_scale: false,
             failure_action: Default::default(),
-            workload: Default::default(),
+            kind: Default::default(),
             deployer: String::new(),
         };
         let status = ServiceStatus {

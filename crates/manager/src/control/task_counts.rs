@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use swarm_state::Snapshot;
 use swarm_types::spec::service::ServiceMode;
-use swarm_types::{Service, Task, TaskState};
+use swarm_types::{Service, ServiceKind, Task, TaskState};
 
 /// Number of tasks of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,9 +54,9 @@ impl TaskCounts {
     }
 }
 
-/// Whether a service that is not a job has done its work, as a migration does.
+/// Whether a one-shot that is not a job has done its work.
 pub(super) fn is_completed(snapshot: &Snapshot, service: &Service) -> bool {
-    if service.job.is_some() || service.spec.task.restart.condition.follows(true) {
+    if service.job.is_some() || service.kind != ServiceKind::OneShot {
         return false;
     }
     let tasks = snapshot.tasks_of_service(&service.id).filter(|it| it.desired < TaskState::Remove);

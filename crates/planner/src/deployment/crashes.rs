@@ -10,7 +10,6 @@ use swarm_types::{ClusterTime, Service, Task, TaskState};
 
 use super::health::Health;
 use crate::crash::{LOOP_LENGTH, has_run, start_of};
-use crate::one_shot::must_complete;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::timing::monitor_of;
 
@@ -34,7 +33,7 @@ pub(super) fn judge<'v>(
     since: ClusterTime,
     now: ClusterTime,
 ) -> Crashes<'v> {
-    let ends = service.spec.mode.is_job() || must_complete(view, service);
+    let ends = service.spec.mode.is_job() || service.is_awaited;
     if health.failures.crashes < LOOP_LENGTH
         || ends
         || is_within_ratio(service, &health.failures, health.desired)
@@ -76,8 +75,8 @@ fn may_need(view: &Snapshot, service: &Service, other: &Service) -> bool {
 /// `None` until then. A later crash does not count, so two services that keep crashing do not excuse each other.
 fn started_at(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<ClusterTime> {
     let health = Health::of(view, service);
-    let must_complete = must_complete(view, service);
-    if health.desired == 0 || service.spec.is_scheduled() && !must_complete {
+    let blocks_release = service.blocks_release();
+    if health.desired == 0 || service.spec.is_scheduled() && !blocks_release {
         return Some(ClusterTime::default());
     }
     let started = health.slots.iter().flat_map(|slot| &slot.fresh).filter_map(|task| {
@@ -85,7 +84,7 @@ fn started_at(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<Cl
         let reported_at = task.status.applied_at;
         let until = if state.is_terminal() { reported_at } else { now };
         let stable_at = task.ran_at.after(monitor_of(service));
-        let is_stable = !must_complete && has_run(task) && stable_at <= until;
+        let is_stable = !blocks_release && has_run(task) && stable_at <= until;
         is_stable.then_some(stable_at).or((state == TaskState::Complete).then_some(reported_at))
     });
     started.min()

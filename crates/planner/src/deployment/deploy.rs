@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::host_access::gains_host_access;
-use swarm_types::object::deployment::{DeployAction, DeployedService, Workload};
+use swarm_types::object::deployment::{DeployAction, DeployedService};
+use swarm_types::object::job::RunOutcome;
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::spec::service::{DependencyCondition, FailureAction, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
-use swarm_types::{Change, ClusterTime, IdSource, Service};
+use swarm_types::{Change, ClusterTime, IdSource, Service, ServiceKind};
 
 use super::folders::FolderPlan;
 use super::health::Health;
@@ -22,7 +23,8 @@ use super::{
     update_status,
 };
 use crate::admission::ConflictPolicy;
-use crate::one_shot::{is_cancelled, is_migration, must_complete};
+use crate::crash::CrashRule;
+use crate::one_shot::{is_cancelled, is_migration};
 use crate::orchestrate::slot::has_stopped_slot;
 use crate::rollback_target::update_service;
 use crate::stack::{is_same_release, newest};
@@ -113,20 +115,27 @@ impl<'v> DeployDraft<'v> {
     }
 }
 
-/// Whether an update keeps the tasks of a server whose restart policy has given up. `docker stack deploy`
-/// then waits forever unless the update starts it again.
+/// Whether an update keeps the tasks of a service whose restart policy has given up, or repeats the spec of a
+/// failed job. `docker stack deploy` then waits forever unless the update starts it again.
 pub(crate) fn is_revival(
     view: &Snapshot,
     present: &Service,
     spec: &ServiceSpec,
     now: ClusterTime,
 ) -> bool {
+    if let Some(job) = present.job {
+        let has_failed = job.outcome().is_some_and(|it| it != RunOutcome::Succeeded);
+        return has_failed && !present.waits_for_schedule() && !differs(spec, &present.spec);
+    }
     // A new spec would end the pause, and replace the tasks that the failed update has spared.
     let spares_tasks = present.is_paused()
         && view.tasks_of_service(&present.id).any(|it| it.wanted() && !it.is_up_to_date(present));
     // Scaling must not restart the tasks that still serve.
     let may_restart = spec.mode == present.spec.mode || Health::of(view, present).ready() == 0;
-    (!differs(spec, &present.spec) || present.runs_alike(&present.spec, spec))
+    // A new label is no reason to repeat the work of a one-shot.
+    let may_differ =
+        present.kind != ServiceKind::OneShot && present.runs_alike(&present.spec, spec);
+    (!differs(spec, &present.spec) || may_differ)
         && may_restart
         && !spares_tasks
         && is_broken(view, present, now)
@@ -140,8 +149,11 @@ fn has_given_up(
     action: DeployAction,
     now: ClusterTime,
 ) -> bool {
+    let rule = CrashRule::of(service);
     action != DeployAction::Update && has_stopped_slot(view, service, now)
-        || Health::of(view, service).exhausted().any(|it| it.has_failed() || it.was_interrupted())
+        || Health::of(view, service)
+            .exhausted()
+            .any(|it| rule.is_failure(it) || it.was_interrupted())
 }
 
 /// Whether a service is down, crashes, or is outdated on a node that missed its update.
@@ -149,7 +161,7 @@ fn has_given_up(
 /// Replicas without a node do not count, so that deploys work while a host is down. After a failure, all
 /// tasks must be stable, because a task in a crash loop also runs briefly.
 fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
-    if service.spec.mode.is_job() || must_complete(view, service) {
+    if service.spec.mode.is_job() || service.is_awaited {
         return false;
     }
     let health = Health::of(view, service);
@@ -172,7 +184,7 @@ fn shortage(view: &Snapshot, service: &Service) -> Option<String> {
     let name = &service.spec.annotations.name;
     let ready = health.ready();
     let desired = health.desired;
-    let is_server = !service.spec.mode.is_job() && !must_complete(view, service);
+    let is_server = !service.spec.mode.is_job() && !service.is_awaited;
     (is_server && ready < desired).then(|| {
         format!(
             "service {name} has {ready} of {desired} healthy tasks; see `swarm service ps {name}`"
@@ -205,7 +217,7 @@ impl<'a> Candidate<'a> {
         inherit(&mut spec, &present.spec);
         let is_open = release.unfinished(name, Some(present)).is_some()
             || is_cancelled(release.view, present)
-            || present.is_updating() && !must_complete(release.view, present)
+            || present.is_updating() && !present.blocks_release()
             || present.is_paused()
             || order_again(release.view, present, &spec).is_some();
         let action = if differs(&spec, &present.spec) {
@@ -266,7 +278,7 @@ impl<'a> Candidate<'a> {
             before: None,
             keeps_scale: self.file.keeps_scale,
             failure_action: named.unwrap_or(options.failure_action),
-            workload: Workload::Unknown,
+            kind: ServiceKind::Undecided,
             deployer: String::new(),
             is_declared: false,
         };
@@ -404,7 +416,7 @@ fn remove_undefined(release: &mut Release<'_>, stack: &StackSpec, options: &Depl
             before: None,
             keeps_scale: false,
             failure_action: options.failure_action,
-            workload: Workload::Unknown,
+            kind: ServiceKind::Undecided,
             deployer: String::new(),
             is_declared: false,
         };

@@ -16,7 +16,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    FailureReason, RolloutState, Workload,
+    FailureReason, RolloutState,
 };
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::FailureAction;
@@ -32,7 +32,6 @@ use super::request_watch::{self, Look, Phase};
 use super::{rollback, service_of};
 use crate::RequestHistory;
 use crate::disruption::Outlook;
-use crate::one_shot::is_meant_to_end;
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::restart::{stays_interrupted, was_cut_off};
@@ -178,7 +177,7 @@ impl<'v> Step<'v> {
             self.fail(position, FailureReason::UpdateFailed, update.message.clone());
             return Ok(());
         }
-        let health = Health::of(self.view, service).with_workload(entry.workload);
+        let health = Health::of(self.view, service);
         let since = self.deployment.meta.created_at;
         let Some(mut status) = self.status.services.get(position).cloned() else { return Ok(()) };
         let mut counted_until = status.counted_until.max(since);
@@ -186,7 +185,7 @@ impl<'v> Step<'v> {
         if counted_until > since {
             status.counted_until = counted_until;
         }
-        if !self.rolls_back() && entry.workload == Workload::OneShot {
+        if !self.rolls_back() && entry.is_one_shot(Some(service)) {
             status.is_irreversible |= health.any_fresh(Task::may_have_started);
         }
         let crashes = if entry.before.is_some() && !self.rolls_back() {
@@ -281,7 +280,7 @@ impl<'v> Step<'v> {
         let since = self.deployment.meta.created_at;
         !self.rolls_back()
             && health.any_fresh(|it| was_cut_off(it) && it.status.applied_at > since)
-            && is_meant_to_end(self.view, service)
+            && service.is_awaited
     }
 
     /// The services for which the deployment waits or has waited, without those that have failed.

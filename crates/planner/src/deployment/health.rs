@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::convergence::{FailedTasks, LAST_TRY, ending};
-use swarm_types::object::deployment::{FailureReason, Workload};
+use swarm_types::object::deployment::FailureReason;
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
@@ -21,8 +21,7 @@ use swarm_types::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
 
 use super::crashes::Crashes;
 use super::rollback_rules::progress_deadline;
-use crate::crash::{CrashRule, Purpose, run_time};
-use crate::one_shot::must_complete;
+use crate::crash::{CrashRule, run_time};
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::desired::replaced_tasks;
@@ -41,8 +40,6 @@ pub(super) struct Health<'v> {
     service: &'v Service,
     /// Whether its tasks must complete.
     must_complete: bool,
-    /// Its earlier tasks were serving, so exit code 0 is a failure under every restart policy.
-    was_serving: bool,
     /// Number of slots that the service should have.
     pub(super) desired: u64,
     /// No node satisfies the requirements of a global service.
@@ -115,8 +112,7 @@ impl<'v> Health<'v> {
         Self {
             view,
             service,
-            must_complete: must_complete(view, service),
-            was_serving: false,
+            must_complete: service.blocks_release(),
             desired,
             is_unplaced: nodes == Some(None),
             has_earlier_update: false,
@@ -134,11 +130,6 @@ impl<'v> Health<'v> {
         let stays_paused = has_earlier_update && self.service.is_paused();
         let must_complete = self.must_complete || self.service.spec.mode.is_job();
         Self { must_complete, has_earlier_update, stays_paused, ..self }
-    }
-
-    /// Judges the tasks as those of that workload.
-    pub(super) fn with_workload(self, workload: Workload) -> Self {
-        Self { was_serving: workload == Workload::Server, ..self }
     }
 
     /// Number of slots with a running task of any spec.
@@ -267,8 +258,7 @@ impl<'v> Health<'v> {
                 failed(task, self.failures.crashes),
             );
         }
-        // A running update judges its failed tasks itself. However, it would repeat a migration forever,
-        // and it takes exit code 0 for a success.
+        // A running update judges its failed tasks itself. However, it would repeat a migration forever.
         let is_judged =
             |task: &&Task| self.must_complete || !self.service.is_updating() || !task.has_failed();
         let late = self.slots.iter().filter(|slot| self.stable_at(slot).is_none());
@@ -383,14 +373,7 @@ impl<'v> Health<'v> {
     }
 
     fn rule(&self) -> CrashRule {
-        let purpose = if self.must_complete || self.service.spec.mode.is_job() {
-            Purpose::Completes
-        } else if self.was_serving {
-            Purpose::Serves
-        } else {
-            Purpose::Unknown
-        };
-        CrashRule::of(self.service, purpose)
+        CrashRule::of(self.service)
     }
 
     /// Whether a task has an order to stop or is about to get one, on a node that can report its end.

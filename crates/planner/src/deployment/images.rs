@@ -6,7 +6,7 @@
 use swarm_state::Snapshot;
 use swarm_types::Service;
 use swarm_types::host_access::service_host_access;
-use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState, Workload};
+use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
@@ -134,7 +134,7 @@ pub(super) fn released_spec<'v>(
     let all = Vec::from_iter(view.deployments_of(present.annotations.stack()));
     let Some(last) = all.last() else { return Some(present) };
     let is_left = last.service(name).is_some_and(|(entry, _)| {
-        entry.workload == Workload::OneShot
+        entry.is_one_shot(Some(service))
             && entry.spec.as_ref().is_some_and(|it| it.image() == present.image())
     });
     // A service that has written to its volume keeps the newer image, and so does a job with that image.

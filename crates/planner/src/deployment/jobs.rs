@@ -5,15 +5,12 @@
 
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
-use swarm_types::object::deployment::Workload;
-use swarm_types::spec::task::RestartCondition;
-use swarm_types::{ClusterTime, Expect, Expected, Node, ObjectId, Service, Task, TaskState};
+use swarm_types::{Expect, Expected, Node, ObjectId, Service};
 
 use super::health::Health;
 use super::services_of;
-use crate::one_shot::{is_cancelled, is_migration, must_complete};
+use crate::one_shot::{is_cancelled, is_migration};
 use crate::plan_builder::UnmetDependency;
-use crate::timing::monitor_of;
 
 /// Whether the service starts no further task by itself, as a migration that has completed.
 pub(crate) fn is_finished(view: &Snapshot, service: &Service) -> bool {
@@ -22,27 +19,6 @@ pub(crate) fn is_finished(view: &Snapshot, service: &Service) -> bool {
     !service.spec.is_scheduled()
         && ended >= health.desired
         && view.tasks_of_service(&service.id).all(|it| it.status.state.is_terminal())
-}
-
-/// The workload of a service, by its spec or else by its last task that has not failed.
-pub(super) fn observed_workload(view: &Snapshot, service: &Service) -> Workload {
-    if must_complete(view, service) || is_cancelled(view, service) {
-        return Workload::OneShot;
-    }
-    let has_run = |task: &&Task| {
-        task.status.state == TaskState::Complete
-            || task.ran_at != ClusterTime::default() && !task.has_failed()
-    };
-    let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref).filter(has_run);
-    let last = tasks.max_by_key(|task| task.meta.spec_version);
-    let Some(last) = last.filter(|_| !service.spec.mode.is_job()) else { return Workload::Unknown };
-    let is_stable = view.at().since(last.ran_at) >= monitor_of(service);
-    match (last.status.state, last.spec().restart.condition) {
-        (TaskState::Complete, RestartCondition::Any) => Workload::Unknown,
-        (TaskState::Complete, _) => Workload::OneShot,
-        (TaskState::Running, _) if is_stable => Workload::Server,
-        _ => Workload::Unknown,
-    }
 }
 
 /// Holds back the new tasks of a job whose run a rollback has cancelled.

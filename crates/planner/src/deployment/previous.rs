@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_types::Deployment;
-use swarm_types::object::deployment::{DeployedService, DeploymentState, Workload};
+use swarm_types::object::deployment::{DeployedService, DeploymentState};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 
@@ -49,7 +49,7 @@ fn has_same_specs(earlier: &Deployment, later: &Deployment) -> bool {
 
 /// The specs that a rollback restores. It leaves jobs as they are.
 fn specs(deployment: &Deployment) -> BTreeMap<&str, (&DeployedService, &ServiceSpec)> {
-    let entries = deployment.services.iter().filter(|it| it.workload != Workload::OneShot);
+    let entries = deployment.services.iter().filter(|it| !it.is_one_shot(None));
     entries.filter_map(|it| Some((it.name.as_str(), (it, it.spec.as_ref()?)))).collect()
 }
 

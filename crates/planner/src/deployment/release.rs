@@ -6,24 +6,25 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    FailureReason, PlannedObject, RolloutState, ServiceStatus, Workload,
+    FailureReason, PlannedObject, RolloutState, ServiceStatus,
 };
 use swarm_types::object::service::UpdateState;
 use swarm_types::provenance::Provenance;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
-use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, ClusterTime, Deployment, Expect, Expected, Meta, ObjectId, Service};
+use swarm_types::{
+    Change, ClusterTime, Deployment, Expect, Expected, Meta, ObjectId, Service, ServiceKind,
+};
 
 use super::health::Health;
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, data_effects, is_unfinished,
-    jobs, services_of,
+    services_of,
 };
 use crate::admission::conflicts::{Conflict, Review, review};
 use crate::admission::{ConflictPolicy, Effect, Files};
-use crate::one_shot::{is_cancelled, must_complete};
+use crate::one_shot::is_cancelled;
 use crate::orchestrate::desired::replaced_tasks;
 use crate::sidecars::chain;
 use crate::stack::{is_same_release, newest};
@@ -82,20 +83,13 @@ impl<'v> Release<'v> {
         (entry.action != DeployAction::Keep && !is_undone && is_in_place).then_some((entry, status))
     }
 
-    /// The workload of a service before this release. The tasks of an unfinished deployment may
-    /// mislead, so its record counts instead.
-    pub(super) fn workload(&self, name: &str, present: Option<&Service>) -> Workload {
-        let recorded = self.unfinished(name, present).map(|(entry, _)| entry.workload);
-        let observed = || present.map(|service| jobs::observed_workload(self.view, service));
-        recorded.filter(|it| *it != Workload::Unknown).or_else(observed).unwrap_or_default()
-    }
-
-    /// Records what the deployment does with a service. Fills in `before`, `workload`, `deployer` and
+    /// Records what the deployment does with a service. Fills in `before`, `kind`, `deployer` and
     /// `is_declared`.
     pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
         let mut status = ServiceStatus::default();
         let last = newest(self.view, self.stack);
-        entry.workload = self.workload(&entry.name, present);
+        let removed = || self.unfinished(&entry.name, None).map(|(it, _)| it.kind);
+        entry.kind = present.map(|it| it.kind).or_else(removed).unwrap_or_default();
         entry.is_declared = self.declared.contains(&entry.name);
         let recorded = || self.unfinished(&entry.name, None).map(|(it, _)| &it.deployer);
         entry.deployer =
@@ -143,7 +137,7 @@ impl<'v> Release<'v> {
             before: None,
             keeps_scale: true,
             failure_action: FailureAction::Continue,
-            workload: Workload::Unknown,
+            kind: ServiceKind::Undecided,
             deployer: String::new(),
             is_declared: false,
         };
@@ -194,14 +188,11 @@ impl<'v> Release<'v> {
         }
         let (mut plan, after) = self.plan(review);
         self.await_sidecars(&after);
-        for (entry, _) in self.services.values_mut() {
+        for (entry, status) in self.services.values_mut() {
             let Some(service) = after.service_by_name(&entry.name) else { continue };
-            let is_restarted = service.spec.task.restart.condition == RestartCondition::Any;
-            if must_complete(&after, service) {
-                entry.workload = Workload::OneShot;
-            } else if is_restarted && entry.workload == Workload::OneShot {
-                entry.workload = Workload::Unknown;
-            }
+            // A cancelled run stays a one-shot, also if the rollback has removed its dependents.
+            let is_cancelled = status.state == RolloutState::Cancelled;
+            entry.kind = if is_cancelled { ServiceKind::OneShot } else { service.kind };
         }
         let is_same = plan.objects.is_empty()
             && self.services.values().all(|(entry, _)| entry.action == DeployAction::Keep)
@@ -270,7 +261,7 @@ impl<'v> Release<'v> {
             let Some(sidecar) = after.service_by_name(&entry.name) else { continue };
             let primaries = chain(after, &sidecar.spec);
             if entry.action != DeployAction::Keep
-                || entry.workload == Workload::OneShot
+                || sidecar.kind == ServiceKind::OneShot
                 || sidecar.spec.mode.is_job()
                 || !primaries.iter().copied().any(is_replaced)
             {
@@ -360,7 +351,7 @@ fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option
         let health = Health::of(after, new);
         health.ready() < health.desired
     };
-    object.runs_job = (is_new_run || is_released) && must_complete(after, new);
+    object.runs_job = (is_new_run || is_released) && new.blocks_release();
     object.spec = Some(new.spec.clone());
     if entry.action != DeployAction::Keep {
         object.replaced_tasks = replaced_tasks(after, new);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, Workload};
+use swarm_types::object::deployment::DeployAction;
 use swarm_types::proxy::RETRY_TIME;
 use swarm_types::route::requests::{ErrorLimit, MAX_ERROR_RATE_LABEL, RequestWatch, Tally};
 use swarm_types::spec::service::ServiceSpec;
@@ -44,7 +44,7 @@ impl Phase {
         for entry in deployment.services.iter().filter(|it| it.action != DeployAction::Keep) {
             let Some(service) = service_of(view, deployment.stack(), &entry.name) else { continue };
             let health = Health::of(view, service);
-            if entry.workload == Workload::OneShot {
+            if entry.is_one_shot(Some(service)) {
                 has_job = true;
             } else if health.desired > 0 && health.serving().max(health.ready()) == 0 {
                 if entry.action == DeployAction::Create && !serves_visitors(deployment, service) {

@@ -9,13 +9,14 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, VersionChange,
-    Workload,
 };
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{FailureAction, LoginScope, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
-use swarm_types::{Change, ClusterTime, Deployment, IdSource, Sensitive, Service, Task};
+use swarm_types::{
+    Change, ClusterTime, Deployment, IdSource, Sensitive, Service, ServiceKind, Task,
+};
 
 use super::folders::rollback_warning;
 use super::health::Health;
@@ -23,8 +24,8 @@ use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
 use super::rollback_rules::{displaced, keeps_image};
 use super::{
-    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, jobs,
-    previous, service_of, services_of, update_status,
+    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, previous,
+    service_of, services_of, update_status,
 };
 use crate::admission::{ConflictPolicy, Effect, conflicts, rights};
 use crate::stack::is_same_release;
@@ -116,7 +117,7 @@ pub(crate) fn draft_rollback<'v>(
             before: None,
             keeps_scale,
             failure_action,
-            workload: Workload::Unknown,
+            kind: ServiceKind::Undecided,
             deployer: String::new(),
             is_declared: false,
         };
@@ -146,9 +147,7 @@ pub(super) fn after_failure(
         if let Some(pruned) = present.and_then(|it| displaced(view, deployment, it)) {
             return Err(volume_taken_over(stack, pruned, &entry.name));
         }
-        let has_completed =
-            || present.is_some_and(|it| jobs::observed_workload(view, it) == Workload::OneShot);
-        if entry.workload == Workload::OneShot || entry.before.is_none() && has_completed() {
+        if entry.is_one_shot(present) {
             // A service that is not awaited counts as healthy while it runs.
             let health = present.map(|service| Health::of(view, service));
             if status.state != RolloutState::Healthy || health.is_some_and(|it| it.serving() > 0) {
@@ -314,8 +313,8 @@ fn is_one_shot(
     earlier: Option<&ServiceSpec>,
 ) -> bool {
     let entries = release.view.deployments_of(release.stack).filter_map(|it| it.service(name));
-    entries.last().is_some_and(|(entry, _)| entry.workload == Workload::OneShot)
-        || release.workload(name, present) == Workload::OneShot
+    entries.last().is_some_and(|(entry, _)| entry.kind == ServiceKind::OneShot)
+        || present.is_some_and(|it| it.kind == ServiceKind::OneShot)
         || earlier.is_some_and(|spec| spec.mode.is_job() && !spec.is_scheduled())
 }
 

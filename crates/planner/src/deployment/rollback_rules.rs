@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, DeployedService, DeploymentState, Workload};
+use swarm_types::object::deployment::{DeployAction, DeployedService, DeploymentState};
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::{Deployment, Service, Task, defaults};
 
@@ -22,7 +22,7 @@ pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
         || running.and_then(|it| it.service(&annotations.name)).is_some_and(|(entry, _)| {
             entry.action != DeployAction::Keep
                 && (entry.failure_action == FailureAction::Rollback
-                    || entry.workload == Workload::OneShot)
+                    || entry.is_one_shot(Some(service)))
         })
 }
 

@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::Deployment;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentView, RolloutState, ServiceStatus,
-    ServiceView, Workload,
+    ServiceView,
 };
 use swarm_types::provenance::Commit;
 use swarm_types::spec::service::ServiceSpec;
@@ -70,7 +70,8 @@ fn service_view(
     entry: &DeployedService,
     status: &ServiceStatus,
 ) -> ServiceView {
-    let health = service_of(view, deployment.stack(), &entry.name).map(|it| Health::of(view, it));
+    let service = service_of(view, deployment.stack(), &entry.name);
+    let health = service.map(|it| Health::of(view, it));
     let image =
         |spec: &Option<ServiceSpec>| spec.as_ref().map_or("", ServiceSpec::image).to_owned();
     let is_pending = matches!(status.state, RolloutState::InProgress | RolloutState::RollingBack);
@@ -86,7 +87,7 @@ fn service_view(
         action: entry.action,
         state: status.state,
         is_irreversible: status.is_irreversible,
-        is_job: entry.workload == Workload::OneShot,
+        is_job: entry.is_one_shot(service),
         old_image: image(&entry.before),
         new_image: image(&entry.spec),
         old_commit: commit(entry.before.as_ref()),

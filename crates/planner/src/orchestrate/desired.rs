@@ -15,7 +15,6 @@ use swarm_types::spec::service::{ServiceSpec, UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Reason, Service, Task, TaskId, TaskState, Template};
 
-use crate::one_shot::is_meant_to_end;
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint::Constraints;
 use crate::sidecars;
@@ -65,7 +64,7 @@ impl<'a> DesiredService<'a> {
                 compare(task)
             });
         }
-        let runs_to_end = !rotated.is_empty() && is_meant_to_end(view, service);
+        let runs_to_end = !rotated.is_empty() && service.is_awaited;
         let present = (service.meta.spec_version, &service.spec);
         let (version, spec) = spec_of_run(view, service, tasks).unwrap_or(present);
         let constraints = Constraints::read(&sidecars::constraints(view, spec));

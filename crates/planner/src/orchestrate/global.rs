@@ -16,7 +16,6 @@ use super::occupants::Occupants;
 use super::reconcile_slot::{self, Turn};
 use super::slot::{Slot, nodes};
 use super::{Served, Slots, no_node, remove, serve, stop};
-use crate::one_shot::is_meant_to_end;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::timing::{good_at, is_over};
 
@@ -88,7 +87,7 @@ fn spare_displaced<'s, 't: 's>(
     };
     let displaced = unfit.iter().flat_map(|slot| slot.wanted()).filter(|task| serves(task));
     let old = displaced.map(Task::spec_version).max();
-    let Some(old) = old.filter(|_| !is_meant_to_end(view, desired.service)) else { return };
+    let Some(old) = old.filter(|_| !desired.service.is_awaited) else { return };
     // A rollback returns to a lower version.
     let present = desired.service.meta.spec_version;
     let is_old = |task: &Task| task.spec_version() <= old && task.spec_version() != present;

@@ -9,7 +9,6 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateStatus;
 use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::service::{FailureAction, UpdateConfig};
-use swarm_types::spec::task::RestartCondition;
 use swarm_types::{ClusterTime, Service, Task, TaskId, TaskState};
 
 use super::desired::DesiredService;
@@ -97,7 +96,7 @@ pub(super) fn progress(
         if ends && let Some(last) = slot.newest() {
             return Some(run(builder, desired.service, slot, last));
         }
-        let failed = in_vain || has_failed(desired, slot, task, config.monitor);
+        let failed = in_vain || has_failed(desired.service, task, config.monitor);
         let arrived = arrived(task).or(missed);
         let is_good = good_at(task, config.monitor).is_some_and(|at| at <= builder.now);
         let waits = missed.is_some() && !fails_probe;
@@ -404,23 +403,10 @@ fn arrived(task: &Task) -> Option<ClusterTime> {
     }
 }
 
-/// True if the task ended by itself before it ran, or soon after that. A successful task has not
-/// failed if it is not restarted. The same applies if the task before it, with another spec, also
-/// ended successfully, because such a service runs periodically.
-fn has_failed(
-    desired: &DesiredService<'_>,
-    slot: &Slot<'_>,
-    task: &Task,
-    monitor: Duration,
-) -> bool {
+/// True if the task ended by itself before it ran, or soon after that. Exit code 0 fails only a server.
+fn has_failed(service: &Service, task: &Task, monitor: Duration) -> bool {
     let soon = |at: ClusterTime| task.status.applied_at.since(at) <= monitor;
-    let succeeded = |it: &Task| it.status.state == TaskState::Complete;
-    // Skip a task that was waiting for its next run.
-    let has_tried = |it: &Task| it.ran_at != ClusterTime::default() || it.ended_by_itself();
-    let other_spec = |it: &&&Task| it.spec_version() != task.spec_version() && has_tried(it);
-    let runs_at_times = slot.tasks.iter().rfind(other_spec).is_some_and(|it| succeeded(it));
-    let is_restarted = desired.service.spec.task.restart.condition == RestartCondition::Any;
-    let has_finished = succeeded(task) && (!is_restarted || runs_at_times);
+    let has_finished = task.status.state == TaskState::Complete && service.kind.may_complete();
     task.ended_by_itself() && !has_finished && arrived(task).is_some_and(soon)
 }
 

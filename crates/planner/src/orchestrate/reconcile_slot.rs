@@ -10,7 +10,6 @@ use super::occupants::{Occupants, Outgoing, Tenure};
 use super::slot::Slot;
 use super::succession::{self, New, Step};
 use super::{outage, restart, restart_delay, stop};
-use crate::one_shot::is_meant_to_end;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
 use crate::timing::{good_at, is_over, report_due};
 use crate::volumes::placement::writes_same_copy;
@@ -242,7 +241,7 @@ fn replace_ended(
     let may_excuse = outage::may_excuse(view, service, newest);
     let is_excused = may_excuse && outage::excuses(view, service, newest, &slot.tasks);
     // A migration may have done half of its work. Only a policy that allows a retry repeats it.
-    let is_half_done = newest.was_interrupted() && is_meant_to_end(view, service);
+    let is_half_done = newest.was_interrupted() && service.is_awaited;
     let replace = is_excused
         || restart::is_unconditional(newest, cause)
         || restart::allowed(newest, &slot.tasks, builder.now, lost && !is_half_done);
@@ -314,7 +313,7 @@ fn start(
     }
     let mut expect = restart_delay::not_waited_for(builder, &before);
     // A deploy may change a migration while none of its tasks has the order to start.
-    if is_meant_to_end(builder.view, desired.service) {
+    if desired.service.is_awaited {
         expect.extend(decided_service(desired.service));
     }
     builder.start(task, desired.goal(), expect);

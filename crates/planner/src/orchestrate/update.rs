@@ -31,7 +31,6 @@ use crate::admission::{ConflictPolicy, Effect, conflicts};
 use crate::deployment::rollback_rules::decides_rollback;
 use crate::deployment::update_status;
 use crate::disruption::{self, broken_slots, max_parallelism};
-use crate::one_shot::is_meant_to_end;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::schedule::constraint::unmet_constraints;
 use crate::timing::is_over;
@@ -69,7 +68,7 @@ impl Rollout {
             config.parallelism = max;
         }
         let broken = broken_slots(builder.view, desired.service, builder.now);
-        let ends = is_meant_to_end(builder.view, desired.service);
+        let ends = desired.service.is_awaited;
         let both = slots.iter().zip(occupants);
         let slots = both.map(|(slot, all)| {
             let it = progress(builder, desired, &config, ends, slot, all);

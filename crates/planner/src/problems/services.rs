@@ -9,7 +9,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::convergence::ending;
 use swarm_types::fault::{Output, RouteFault, TaskFault};
-use swarm_types::object::deployment::{DeploymentState, Workload};
+use swarm_types::object::deployment::DeploymentState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::service::{DependencyCondition, ServiceMode};
 use swarm_types::{Deployment, NodeId, Service, Task, TaskState};
@@ -17,7 +17,7 @@ use swarm_types::{Deployment, NodeId, Service, Task, TaskState};
 use super::failovers::ended_lease;
 use super::slot::{Gap, Slot};
 use super::{Observations, fault, nodes, service_fault, service_key, volumes};
-use crate::crash::{CrashRule, Purpose};
+use crate::crash::CrashRule;
 use crate::deployment::jobs::cancellation;
 use crate::deployment::no_suitable_node;
 use crate::node_names::node_name;
@@ -71,33 +71,19 @@ enum Verdict {
 struct Review<'v> {
     view: &'v Snapshot,
     observed: &'v Observations,
-    /// Names of the services whose completion another service waits for, in lower case.
-    migrations: BTreeSet<String>,
-    /// Services that were serving when the newest deployment of their stack began.
-    servers: BTreeSet<&'v str>,
     /// For a service, a volume that its tasks cannot use now.
     volumes: BTreeMap<&'v str, &'v VolumeStatus>,
 }
 
 impl<'v> Review<'v> {
     fn new(view: &'v Snapshot, observed: &'v Observations, statuses: &'v [VolumeStatus]) -> Self {
-        let dependencies = view.services().flat_map(|service| &service.spec.depends_on);
-        let awaited = dependencies.filter(|it| it.condition == DependencyCondition::Completed);
-        let deployed = view.newest_deployments().flat_map(|it| &it.services);
-        let servers = deployed.filter(|it| it.workload == Workload::Server);
         let mut volumes = BTreeMap::new();
         let is_usable =
             |it: &VolumeStatus| matches!(it.state, VolumeState::New | VolumeState::Ready);
         for status in statuses.iter().filter(|it| !is_usable(it)) {
             volumes.extend(status.services.iter().map(|name| (name.as_str(), status)));
         }
-        Self {
-            view,
-            observed,
-            migrations: awaited.map(|it| it.service.to_ascii_lowercase()).collect(),
-            servers: servers.map(|it| it.name.as_str()).collect(),
-            volumes,
-        }
+        Self { view, observed, volumes }
     }
 
     fn tasks(&self, service: &'v Service) -> Option<Verdict> {
@@ -139,21 +125,8 @@ impl<'v> Review<'v> {
                 slots.entry((task.slot, node)).or_default().push(task);
             }
         }
-        let rule = CrashRule::of(service, self.purpose(service));
+        let rule = CrashRule::of(service);
         slots.into_values().filter_map(|tasks| Slot::new(tasks, rule)).collect()
-    }
-
-    fn purpose(&self, service: &Service) -> Purpose {
-        let spec = &service.spec;
-        let name = &service.spec.annotations.name;
-        let has_clients = !spec.endpoint.ports.is_empty() || spec.is_routed();
-        if self.migrations.contains(&name.to_ascii_lowercase()) {
-            Purpose::Completes
-        } else if has_clients || self.servers.contains(name.as_str()) {
-            Purpose::Serves
-        } else {
-            Purpose::Unknown
-        }
     }
 
     /// A global service for which no node is suitable, ready and active.

@@ -24,7 +24,6 @@ use super::decision_tree::Level;
 use super::filter::first_refusal;
 use super::node_info::used;
 use super::requirements::Requirements;
-use crate::one_shot::is_meant_to_end;
 use crate::sidecars::is_primary;
 
 /// How long a task must run before it may move. So a service that fails again and again stays.
@@ -174,7 +173,7 @@ impl<'v> Balance<'v> {
         let mut counts: BTreeMap<NodeId, u64> = BTreeMap::new();
         let mut movable: BTreeMap<NodeId, Vec<&'v Task>> = BTreeMap::new();
         let is_settled = is_settled(service)
-            && !is_meant_to_end(self.view, service)
+            && !service.is_awaited
             && !tasks.iter().any(|task| failed_after_move(service, task));
         let before = self.moving;
         for slot in tasks.chunk_by(|a, b| !a.template.global && a.slot == b.slot) {

@@ -97,14 +97,14 @@ fn a_job_whose_client_is_gone_is_removed() {
 }
 
 #[test]
-fn an_update_runs_a_job_again() {
+fn a_forced_update_runs_a_job_again() {
     let (mut world, job) = job(ServiceMode::GlobalJob, RestartCondition::Any);
     for _ in 0..2 {
         end(&mut world, job, TaskState::Complete);
     }
     assert_eq!(count(&world, job, TaskState::Running), 1);
 
-    world.update(job, |_| {});
+    world.update(job, |spec| spec.task.force_update += 1);
     world.run();
 
     assert_eq!(count(&world, job, TaskState::Running), 3);
@@ -146,7 +146,7 @@ fn each_run_has_all_attempts() {
             let failed = world.tasks(job).len();
             assert!(failed >= 2 && failed <= 2 * run, "{mode:?}: {failed}");
 
-            world.update(job, |_| {});
+            world.update(job, |spec| spec.task.force_update += 1);
             world.run();
         }
         assert_eq!(count(&world, job, TaskState::Running), 1);

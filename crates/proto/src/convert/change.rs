@@ -115,6 +115,7 @@ changes! {
         ExplainTask ExplainTask "explain_task" { task: id, fault: maybe_fault }
         SetUpdateStatus SetUpdateStatus "set_update_status" { service: id, status: boxed }
         SetJobStatus SetJobStatus "set_job_status" { service: id, status: need }
+        DecideKind DecideKind "decide_kind" { service: id, kind: word }
         UseVersion UseVersion "use_version" { service: id, version: need }
         DeferRemoval DeferRemoval "defer_removal" { service: id, removal: boxed }
         SetEndpoint SetEndpoint "set_endpoint" { service: id, endpoint: boxed }

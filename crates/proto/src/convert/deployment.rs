@@ -3,7 +3,7 @@
 use swarm_types::object::deployment::{
     DataEffect, DataEffectKind, DeployAction, DeployedService, Deployment, DeploymentFailure,
     DeploymentState, DeploymentStatus, DeploymentView, FailureReason, PlannedObject, RolloutState,
-    ServiceStatus, ServiceView, VersionChange, Workload,
+    ServiceStatus, ServiceView, VersionChange,
 };
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::spec::stack::{
@@ -14,7 +14,6 @@ use crate::codec::{mirror, words};
 
 words! {
     DataEffectKind { Interrupted, StartsEmpty, LeftBehind, Unprotected }
-    Workload { Unknown, Server, OneShot }
     DeployAction { Keep, Await, Create, Update, Remove }
     DeploymentState { Running, Completed, RollingBack, RolledBack, Failed, Superseded }
     RolloutState {
@@ -49,7 +48,7 @@ mirror!(DeployedService {
     before: maybe,
     keeps_scale: same,
     failure_action: word,
-    workload: word,
+    kind: word,
     deployer: same,
     is_declared: same,
 });

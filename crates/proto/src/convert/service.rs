@@ -1,6 +1,5 @@
 //! Services.
 
-use swarm_types::Service;
 use swarm_types::object::job::{Gap, JobStatus, RunOutcome, RunResult};
 use swarm_types::object::service::{
     Endpoint, PendingRemoval, PreviousSpec, UpdateState, UpdateStatus, VirtualIp,
@@ -9,6 +8,7 @@ use swarm_types::spec::service::{
     Dependency, DependencyCondition, EndpointMode, EndpointSpec, FailureAction, PortConfig,
     Protocol, PublishMode, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
 };
+use swarm_types::{Service, ServiceKind};
 
 use crate::codec::{mirror, words};
 use crate::v1::service_mode as wire;
@@ -16,6 +16,7 @@ use crate::{DecodeError, v1};
 
 words! {
     FailureAction { Pause, Continue, Rollback }
+    ServiceKind { Undecided, Server, OneShot, Periodic }
     UpdateOrder { StopFirst, StartFirst }
     EndpointMode { Vip, DnsRr }
     Protocol { Tcp, Udp, Sctp }
@@ -65,6 +66,8 @@ mirror!(Service {
     job: maybe,
     deployer: same,
     removal: maybe,
+    kind: word,
+    is_awaited: same,
 });
 mirror!(PendingRemoval { after: ids, origin: filled } as { deadline_ns = deadline: time });
 mirror!(PreviousSpec { spec: need, spec_version: same });

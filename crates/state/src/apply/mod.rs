@@ -21,6 +21,7 @@ mod readiness;
 mod rotation;
 mod route;
 mod service;
+mod service_kind;
 mod session;
 mod slot;
 mod task;
@@ -111,6 +112,7 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
     if origin.is_some() {
         txn.check_host_access(first)?;
     }
+    txn.update_kinds(first)?;
     txn.remove_empty_stacks(first)
 }
 
@@ -334,6 +336,7 @@ impl Txn {
             Change::OrderImage(id) => self.order_present_image(*id),
             Change::SetUpdateStatus(id, status) => self.set_update_status(*id, status),
             Change::SetJobStatus(id, status) => self.set_job_status(*id, *status),
+            Change::DecideKind(id, kind) => self.decide_kind(*id, *kind),
             Change::UseVersion(id, version) => self.use_version(*id, *version),
             Change::SetEndpoint(id, endpoint) => self.set_endpoint(*id, endpoint),
             Change::CreateTask(_)

@@ -3,7 +3,7 @@
 use swarm_types::object::job::{Gaps, JobStatus};
 use swarm_types::object::service::{Endpoint, PendingRemoval, PreviousSpec, UpdateStatus};
 use swarm_types::spec::Annotations;
-use swarm_types::spec::service::{PortConfig, PublishMode, ServiceSpec};
+use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSpec};
 use swarm_types::{Config, ObjectId, Refusal, Secret, Service, ServiceId};
 
 use super::{Txn, Writer, invalid};
@@ -111,12 +111,17 @@ impl Txn {
         self.update_spec(service, &replaced_image, Writer::Planner)
     }
 
-    /// An update runs a job again. A job with a schedule runs only when due, or when `force_update` changes;
-    /// the end of its schedule starts no run either.
+    /// An update runs a job again if it changes the tasks or their number. A job with a schedule runs only when
+    /// due, or when `force_update` changes; the end of its schedule starts no run either.
     fn next_run(&self, old: &Service, spec: &ServiceSpec) -> Option<JobStatus> {
         let iteration = old.job.map_or(0, |job| job.iteration.saturating_add(1));
         let is_forced = spec.task.force_update != old.spec.task.force_update;
-        let waits = spec.is_scheduled() || old.spec.is_scheduled() && !is_forced;
+        let is_same_work = || {
+            total_completions(&old.spec) == total_completions(spec)
+                && old.runs_alike(&old.spec, spec)
+        };
+        let waits =
+            spec.is_scheduled() || !is_forced && (old.spec.is_scheduled() || is_same_work());
         let Some(same) = self.same_run(old, spec).filter(|_| waits) else {
             let last_run = old.job.and_then(|job| job.last_run);
             let unscheduled = JobStatus { last_run, ..JobStatus::default() };
@@ -253,6 +258,13 @@ fn retained_endpoint(old: &Service, spec: &ServiceSpec) -> Endpoint {
     };
     endpoint.ports.retain(is_retained);
     endpoint
+}
+
+const fn total_completions(spec: &ServiceSpec) -> Option<u64> {
+    match spec.mode {
+        ServiceMode::ReplicatedJob { total_completions, .. } => Some(total_completions),
+        _ => None,
+    }
 }
 
 /// An older version may still be referenced by its former name.

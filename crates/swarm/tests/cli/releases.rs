@@ -93,5 +93,22 @@ fn first_release_of_a_server_that_exits_with_zero() {
 
         shop.run("swarm up");
         shop.show_status();
+        shop.run("swarm service ls");
+        shop.run(
+            "swarm service create --quiet --name api --publish 8081:80 --restart-condition none \
+             --update-monitor 1h web:1",
+        );
+    });
+}
+
+#[test]
+fn init_container_completes_and_a_label_does_not_run_it_again() {
+    scenario("init_container", &WITHOUT_RESTART.replace("    ports: [8080:80]\n", ""), |shop| {
+        shop.push("web:1", Image::default().exits(0));
+
+        shop.run("swarm up");
+        shop.given("swarm service update --label-add team=blue shop_web");
+        shop.run("swarm service ps shop_web");
+        shop.run("swarm doctor");
     });
 }

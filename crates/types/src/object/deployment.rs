@@ -11,7 +11,9 @@ use crate::provenance::{Commit, Provenance};
 use crate::route::requests::RequestWatch;
 use crate::spec::Annotations;
 use crate::spec::service::{FailureAction, ServiceSpec};
-use crate::{ClusterTime, DeploymentId, ObjectId, Principal, TaskId, Timestamp};
+use crate::{
+    ClusterTime, DeploymentId, ObjectId, Principal, Service, ServiceKind, TaskId, Timestamp,
+};
 
 /// One release of a stack: the specs before and after it, and the progress of its rollout.
 ///
@@ -100,26 +102,22 @@ pub struct DeployedService {
     pub keeps_scale: bool,
     /// What the deployment does if this service fails.
     pub failure_action: FailureAction,
-    /// Whether its tasks are meant to end, as far as that was known when the deployment began.
-    pub workload: Workload,
-    /// Its [`crate::Service::deployer`] before the deployment, for a rollback that creates it again.
+    /// Its [`Service::kind`] when the deployment began. A rollback needs it after the service was removed.
+    pub kind: ServiceKind,
+    /// Its [`Service::deployer`] before the deployment, for a rollback that creates it again.
     pub deployer: String,
     /// The files define it, so it may write to the same data as their other services.
     pub is_declared: bool,
 }
 
-/// Whether the tasks of a service are meant to end. A restart policy alone does not tell: in compose
-/// files, servers often have none.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Workload {
-    /// The service is new, or none of its tasks has served or completed.
-    #[default]
-    Unknown,
-    /// Its tasks were serving. A new task that ends with exit code 0 has failed.
-    Server,
-    /// A job, a migration, or a service that completed and was not restarted. Any other spec would run its
-    /// work again, so a rollback leaves it alone.
-    OneShot,
+impl DeployedService {
+    /// Whether it is a one-shot in this deployment. `present` is the service, whose first run may have decided
+    /// that since.
+    #[must_use]
+    pub fn is_one_shot(&self, present: Option<&Service>) -> bool {
+        let decided = present.filter(|_| self.kind == ServiceKind::Undecided);
+        decided.map_or(self.kind, |it| it.kind) == ServiceKind::OneShot
+    }
 }
 
 /// What a deployment does with an object.
@@ -380,7 +378,7 @@ pub struct ServiceView {
     pub state: RolloutState,
     /// As in [`ServiceStatus`].
     pub is_irreversible: bool,
-    /// Whether it is a [`Workload::OneShot`].
+    /// Whether it is a [`ServiceKind::OneShot`].
     pub is_job: bool,
     /// Its image before the deployment; empty for a new service.
     pub old_image: String,

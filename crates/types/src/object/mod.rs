@@ -9,6 +9,7 @@ pub mod deployment;
 pub mod folder;
 pub mod host_facts;
 pub mod job;
+pub mod kind;
 pub mod lease;
 pub mod network;
 pub mod node;

@@ -4,6 +4,7 @@ use ipnetwork::IpNetwork;
 
 use super::Meta;
 use super::job::JobStatus;
+use super::kind::ServiceKind;
 use super::volume_image::{ImageOrder, OrderedImage};
 use crate::spec::service::{PortConfig, ServiceMode, ServiceSpec};
 use crate::{ClusterTime, NetworkId, Origin, ServiceId, Timestamp};
@@ -23,6 +24,11 @@ pub struct Service {
     pub meta: Meta,
     /// The desired state, validated and with its defaults filled in.
     pub spec: ServiceSpec,
+    /// Whether its tasks are meant to exit.
+    pub kind: ServiceKind,
+    /// Another service waits for its completion, which makes it a migration. Its kind is then
+    /// [`ServiceKind::OneShot`], whatever its own spec declares.
+    pub is_awaited: bool,
     /// The spec that a rollback restores; `None` until the first update. A rollback swaps it with
     /// [`spec`](Self::spec), so a second rollback undoes the first.
     pub previous: Option<PreviousSpec>,
@@ -67,6 +73,8 @@ impl Service {
         Self {
             id,
             meta,
+            kind: ServiceKind::declared_by(&spec),
+            is_awaited: false,
             spec,
             previous: None,
             ordered_images: Vec::new(),
@@ -96,6 +104,13 @@ impl Service {
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.update_status.as_ref().is_some_and(|status| status.state.is_paused())
+    }
+
+    /// Whether a release waits until its tasks have completed. A one-shot that only its first run has
+    /// identified doesn't hold up a release: it also counts as healthy while it runs.
+    #[must_use]
+    pub fn blocks_release(&self) -> bool {
+        self.kind == ServiceKind::OneShot && (self.is_awaited || self.spec.mode.is_job())
     }
 
     /// True for a job that an update does not run: it has a schedule, or had one since its last run.

@@ -58,6 +58,12 @@ impl ServiceSpec {
         })
     }
 
+    /// Whether its restart policy replaces a task that exits with 0.
+    #[must_use]
+    pub fn restarts_after_success(&self) -> bool {
+        self.task.restart.condition.follows(true)
+    }
+
     /// The image of its tasks; empty if they are not containers.
     #[must_use]
     pub fn image(&self) -> &str {

@@ -309,18 +309,7 @@ impl Cluster {
             }
             _ => {}
         }
-        Change::CreateService(Box::new(Service {
-            id,
-            meta: Meta::default(),
-            spec,
-            previous: None,
-            ordered_images: Vec::new(),
-            endpoint: Default::default(),
-            update_status: None,
-            job: None,
-            deployer: String::new(),
-            removal: None,
-        }))
+        Change::CreateService(Box::new(Service::new(id, spec)))
     }
 
     /// The change that the task's node would report; `None` when the node is not up.

@@ -11,6 +11,7 @@ mod failures;
 mod folders;
 mod images;
 mod instances;
+mod kinds;
 mod migrations;
 mod moved_tags;
 mod plans;

@@ -103,6 +103,7 @@ cases! {
         |from| Change::DeferRemoval(from.draw(), from.draw()),
         |from| Change::OrderImage(from.draw()),
         |from| Change::SetUpdateStatus(from.draw(), from.draw()),
+        |from| Change::DecideKind(from.draw(), from.draw()),
         |from| Change::SetJobStatus(from.draw(), from.draw()),
         |from| Change::UseVersion(from.draw(), from.draw()),
         |from| Change::SetEndpoint(from.draw(), from.draw()),

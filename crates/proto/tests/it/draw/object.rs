@@ -23,7 +23,9 @@ use swarm_types::object::volume_operation::*;
 use swarm_types::problem::Severity;
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::route::requests::{RequestWatch, Tally};
-use swarm_types::{Config, Meta, Network, Object, Principal, Reason, Secret, TaskState};
+use swarm_types::{
+    Config, Meta, Network, Object, Principal, Reason, Secret, ServiceKind, TaskState,
+};
 use swarm_types::{ContainerPrincipal, Rights, Role, Stacks};
 
 use super::{Choices, Draw, cases, fields};
@@ -88,7 +90,7 @@ fields! {
     NodeStatus { state, fault, addr, hostname_taken, stopped_at, host_stops, down_at, returned_at }
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
-    Service { id, meta, spec, previous, ordered_images, endpoint, update_status, job, deployer, removal }
+    Service { id, meta, spec, kind, is_awaited, previous, ordered_images, endpoint, update_status, job, deployer, removal }
     PendingRemoval { after, deadline, origin }
     PreviousSpec { spec, spec_version }
     Endpoint { ports, virtual_ips }
@@ -129,7 +131,7 @@ fields! {
     }
     Provenance { commit, subject, message }
     Commit { id, is_dirty }
-    DeployedService { name, action, spec, before, keeps_scale, failure_action, workload, deployer, is_declared }
+    DeployedService { name, action, spec, before, keeps_scale, failure_action, kind, deployer, is_declared }
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
     ServiceStatus { state, failed_tasks, counted_until, is_irreversible, watch }
@@ -232,7 +234,7 @@ cases! {
     CertificateSource [
         |_| CertificateSource::Acme, |_| CertificateSource::Internal, |_| CertificateSource::Secret,
     ]
-    Workload [|_| Workload::Unknown, |_| Workload::Server, |_| Workload::OneShot]
+    ServiceKind [|_| ServiceKind::Undecided, |_| ServiceKind::Server, |_| ServiceKind::OneShot, |_| ServiceKind::Periodic]
     Principal [
         |_| Principal::LocalAdmin,
         |from| Principal::User(from.draw()),
