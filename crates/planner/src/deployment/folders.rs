@@ -1,4 +1,4 @@
-//! The ties to host folders that a deploy writes: to the node where `swarm up` runs, and to the nodes
+//! The ties to host folders and devices that a deploy writes: to the node where `swarm up` runs, and to the nodes
 //! of `--move-without-data`.
 
 use std::collections::BTreeSet;
@@ -69,10 +69,13 @@ impl FolderPlan {
         };
         match Home::of(view, user) {
             _ if user.is_placed => {}
-            Some(home) if !home.is(here.id) => self.warnings.push(format!(
-                "{home}: it stays there, and does not see the files on {}",
-                hostname(here)
-            )),
+            Some(home) if !home.is(here.id) => {
+                let has_files = user.folders.iter().any(|it| !it.is_device);
+                let what = if has_files { "files" } else { "devices" };
+                let here = hostname(here);
+                self.warnings
+                    .push(format!("{home}: it stays there, and does not see the {what} on {here}"));
+            }
             None if !group(users, user, |_| true).iter().any(is_elsewhere) => {
                 self.write(user.tie(here.id, &here.description.hostname));
             }
@@ -89,7 +92,8 @@ impl FolderPlan {
         target: &str,
     ) -> Result<(), String> {
         let user = users.iter().find(|it| it.service == name);
-        let user = user.ok_or("no host folder ties it to a node: leave out --move-without-data")?;
+        let user = user
+            .ok_or("no host folder or device ties it to a node: leave out --move-without-data")?;
         let is_named = |it: &Node| {
             it.id.as_str() == target
                 || it.description.hostname == target && !it.status.hostname_taken
@@ -138,7 +142,9 @@ impl FolderPlan {
                 return Err(format!("the constraints of {name} exclude {target}: change them"));
             }
             None if user.needs_tie => {
-                return Err(format!("{name} needs one node for its folders: name that node"));
+                return Err(format!(
+                    "{name} needs one node for its folders or devices: name that node"
+                ));
             }
             None => {}
         }
@@ -148,11 +154,12 @@ impl FolderPlan {
         {
             let tie = view.folder_ties(user.stack).iter().find(|it| it.service == name);
             let folders = tie.map_or(&user.folders, |it| &it.folders);
-            let paths = Vec::from_iter(folders.iter().map(|it| it.path.as_str())).join(", ");
-            self.warnings.push(format!(
-                "service {name} moves to {target}: its data in {paths} stays behind on {}",
-                home.host
-            ));
+            let paths = folders.iter().filter(|it| !it.is_device).map(|it| it.path.as_str());
+            let effect = match Vec::from_iter(paths).join(", ").as_str() {
+                "" => "it uses the devices of that node".to_owned(),
+                paths => format!("its data in {paths} stays behind on {}", home.host),
+            };
+            self.warnings.push(format!("service {name} moves to {target}: {effect}"));
             self.moved.insert(name.to_owned());
         }
         Ok(())
@@ -210,7 +217,7 @@ fn check_paths(
         if !is_own && users.iter().any(|it| it.service == tie.service) {
             continue;
         }
-        for new in user.folders.iter().filter(is_new) {
+        for new in user.folders.iter().filter(|it| !it.is_device).filter(is_new) {
             let is_same = |old: &&HostFolder| {
                 let has_name = Path::new(&old.path).file_name() == Path::new(&new.path).file_name();
                 old.target == new.target

@@ -136,7 +136,8 @@ fn own_image<'v>(view: &'v Snapshot, stack: &str, spec: &ServiceSpec) -> Option<
         fitting.max_by_key(|(it, _)| (it.service == *name, it.order)).map(|(_, held)| held)
     };
     let on_folder = || {
-        let user = FolderUse::of_spec(spec)?;
+        let user =
+            FolderUse::of_spec(spec).filter(|it| it.folders.iter().any(|it| !it.is_device))?;
         // A project keeps its data when it gets another name, and when its folder is moved.
         let is_own = |tie: &&FolderTie| {
             let shared = user.shared(&tie.folders);

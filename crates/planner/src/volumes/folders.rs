@@ -1,4 +1,4 @@
-//! Keeps the services of `swarm up` with their host folders.
+//! Keeps the services of `swarm up` with their host folders and devices.
 //!
 //! [`Home::of`] finds the node for the scheduler, for admission and for each message. A deploy records
 //! the first node or a user's move, and `swarm-state` records the node that the scheduler has chosen.
@@ -22,7 +22,7 @@ use crate::bindings::{NewBindings, binding, use_of};
 use crate::node_names::{hostname, node_name};
 use crate::schedule::constraint;
 
-/// The node to which a mount ties a service.
+/// The node to which a mount or device ties a service.
 pub(crate) struct Home<'v> {
     /// `None` if the node was removed.
     pub(crate) node: Option<&'v Node>,
@@ -78,16 +78,19 @@ impl<'v> Home<'v> {
     }
 
     fn way_out(&self) -> String {
-        format!(
-            "to leave the data behind, run `swarm up --move-without-data {}=NODE`",
-            self.service
-        )
+        let goal = if self.mount.is_device {
+            "use another node's device"
+        } else {
+            "leave the data behind"
+        };
+        format!("to {goal}, run `swarm up --move-without-data {}=NODE`", self.service)
     }
 
     /// Why the node takes no task of the service, and what to do.
     fn fault(&self, view: &Snapshot) -> Option<TaskFault> {
         let host = &self.host;
-        let replacement = || format!("join a host that has these files and the name {host}");
+        let needed = if self.mount.is_device { "this device" } else { "these files" };
+        let replacement = || format!("join a host that has {needed} and the name {host}");
         let (cause, remedy) = match self.node {
             None => ("which was removed", replacement()),
             Some(_) if self.is_excluded => {
@@ -109,7 +112,11 @@ impl<'v> Home<'v> {
     }
 
     fn tie(&self) -> Box<Tie> {
-        Tie::folder(&self.mount.to_string(), &self.service, &self.host)
+        if self.mount.is_device {
+            Tie::device(&self.mount.path, &self.service, &self.host)
+        } else {
+            Tie::folder(&self.mount.to_string(), &self.service, &self.host)
+        }
     }
 
     fn rule(&self, view: &Snapshot) -> VolumeRule {
@@ -320,11 +327,12 @@ pub(crate) fn check_move(
 ) -> Result<(), OperationFault> {
     let mut homes = services.iter().filter_map(|(it, _)| Home::of_spec(view, &it.spec));
     let Some(home) = homes.find(|it| !it.is(target)) else { return Ok(()) };
-    Err(OperationFault::ServiceTied {
-        service: home.service.to_string(),
-        mount: home.mount.to_string(),
-        home: home.host.to_string(),
-        node: node_name(view, target),
+    let Home { service, mount, host, .. } = home;
+    let node = node_name(view, target);
+    Err(if mount.is_device {
+        OperationFault::DeviceTied { service, device: mount.path, home: host, node }
+    } else {
+        OperationFault::ServiceTied { service, mount: mount.to_string(), home: host, node }
     })
 }
 
@@ -346,7 +354,7 @@ pub(crate) fn advice(view: &Snapshot, service: &Service) -> Option<String> {
     ))
 }
 
-/// A sentence for each service that a mount ties to the node.
+/// A sentence for each service that a mount or device ties to the node.
 #[must_use]
 pub fn tied_services(view: &Snapshot, node: NodeId) -> Vec<String> {
     let homes = view.services().filter_map(|it| Home::of_spec(view, &it.spec));

@@ -78,9 +78,9 @@ pub(crate) fn may_have_volumes(view: &Snapshot, template: &Template) -> bool {
     Mounter::of_template(template).is_some_and(|it| it.may_have_volumes(view))
 }
 
-/// True if the tasks of the template mount a host folder, and do not run on every node.
+/// True if the tasks of the template mount a host folder or device, and do not run on every node.
 pub(crate) fn has_folders(template: &Template) -> bool {
-    !template.global && HostFolder::all(&template.spec).next().is_some()
+    !template.global && HostFolder::is_in(&template.spec)
 }
 
 impl TaskVolumes {

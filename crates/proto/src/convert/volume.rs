@@ -73,7 +73,7 @@ mirror!(FolderTie {
     folders: list,
     image: same
 });
-mirror!(HostFolder { path: same, target: same, is_writable: same });
+mirror!(HostFolder { path: same, target: same, is_writable: same, is_device: same });
 
 impl From<&CurrentCopy> for v1::CurrentCopy {
     fn from(it: &CurrentCopy) -> Self {

@@ -25,7 +25,7 @@ use swarm_compose::Stack;
 use swarm_types::NodeId;
 use swarm_types::object::folder::FolderUse;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
-use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceMode, ServiceSpec};
+use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceMode};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
 use self::compose_flags::Pull;
@@ -65,7 +65,7 @@ pub(crate) struct Up {
     /// Remove services that are no longer in the files
     #[arg(long, visible_alias = "remove-orphans")]
     prune: bool,
-    /// Move a service to another node, and leave the data in its host folders behind; may be repeated
+    /// Move a service to another node, and leave its host folders and devices behind; may be repeated
     #[arg(long, value_name = "SERVICE=NODE", value_parser = parse_move)]
     move_without_data: Vec<(String, String)>,
     /// Leave out what Swarm does not support, with a warning for each part
@@ -118,7 +118,6 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
         out.note(format_args!("Created a swarm: this node ({}) is its manager.", created.node));
     }
     let here = client.info().await?.node.filter(|_| !client.is_remote());
-    keep_at_devices(&mut stack, here)?;
     keep_at_parents(&mut stack, here);
     if client.is_remote() {
         require_constraints(&stack)?;
@@ -161,7 +160,7 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     Ok(())
 }
 
-/// Refuses services that mount a node's files without specifying the node.
+/// Refuses services that mount a node's files or devices without specifying the node.
 fn require_constraints(stack: &Stack) -> anyhow::Result<()> {
     let mut users = stack.services.iter().filter_map(|it| FolderUse::of_spec(&it.spec));
     let Some(user) = users.find(|it| !it.is_placed) else { return Ok(()) };
@@ -196,22 +195,6 @@ fn parse_move(text: &str) -> Result<(String, String), &'static str> {
     Ok((service.to_owned(), node.to_owned()))
 }
 
-/// Places services with devices on this node, unless the file places them. `here` is `None` on a
-/// machine that is not a node.
-fn keep_at_devices(stack: &mut Stack, here: Option<NodeId>) -> anyhow::Result<()> {
-    for spec in stack.services.iter_mut().map(|it| &mut it.spec).filter(|it| needs_node(it)) {
-        let here = here.with_context(|| {
-            format!(
-                "cannot place service {}: it uses devices, and this machine is not a node; name the \
-                 node that has them in deploy.placement.constraints, as node.hostname==NAME",
-                spec.annotations.name
-            )
-        })?;
-        keep_on(spec, here);
-    }
-    Ok(())
-}
-
 /// Places services on macvlan networks on this node, unless the file places them: the file names a link of
 /// this host.
 fn keep_at_parents(stack: &mut Stack, here: Option<NodeId>) {
@@ -224,29 +207,11 @@ fn keep_at_parents(stack: &mut Stack, here: Option<NodeId>) {
         let is_placed = !service.spec.task.placement.constraints.is_empty()
             || matches!(service.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);
         let is_on_parent = service.networks.iter().any(|it| is_macvlan(&it.network));
-        if let Some(here) = here.filter(|_| is_on_parent && !is_placed) {
-            keep_on(&mut service.spec, here);
+        // The managers keep a tied service on its node, also if `swarm up` runs on another one.
+        let is_tied = FolderUse::of_spec(&service.spec).is_some();
+        if let Some(here) = here.filter(|_| is_on_parent && !is_placed && !is_tied) {
+            service.spec.task.placement.constraints.push(format!("node.id=={here}"));
         }
-    }
-}
-
-/// Whether a service uses devices, and nothing says on which nodes.
-fn needs_node(spec: &ServiceSpec) -> bool {
-    let mut constraints = spec.task.placement.constraints.iter();
-    spec.task.container().is_some_and(|it| !it.devices.is_empty())
-        && !matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob)
-        && constraints.all(|it| it.starts_with("node.platform."))
-}
-
-fn keep_on(spec: &mut ServiceSpec, node: NodeId) {
-    // The managers keep such a service with its folders, also if `swarm up` runs on another node.
-    if FolderUse::of_spec(spec).is_some() {
-        return;
-    }
-    let constraints = &mut spec.task.placement.constraints;
-    let constraint = format!("node.id=={node}");
-    if !constraints.contains(&constraint) {
-        constraints.push(constraint);
     }
 }
 
@@ -295,32 +260,27 @@ mod tests {
     use std::path::Path;
 
     use swarm_compose::{Dialect, Source};
-    use swarm_types::IdSource;
 
     use super::*;
 
     #[test]
-    fn service_with_devices_stays_on_this_node_or_needs_a_constraint() {
-        let text = "
-services:
-  a: {image: a, devices: [/dev/kvm]}
-  b: {image: a, devices: [/dev/kvm], deploy: {placement: {constraints: [node.hostname==w1]}}}
-  c: {image: a, devices: [/dev/kvm], deploy: {mode: global}}
-  d: {image: a}
-";
-        let sources = vec![Source { name: "a.yaml".to_owned(), text: text.into() }];
-        let host = files::Environment::default();
-        let project = swarm_compose::load(sources, Path::new("/"), &host, Dialect::Compose, true);
-        let mut stack = project.unwrap().stack("s", &host).unwrap();
-        let here: NodeId = IdSource::seeded(1).draw();
+    fn remote_deploy_needs_a_constraint_for_a_service_with_devices() {
+        for (service, is_accepted) in [
+            ("devices: [/dev/kvm]", false),
+            ("devices: [/dev/kvm], deploy: {placement: {constraints: [node.hostname==w1]}}", true),
+            ("devices: [/dev/kvm], deploy: {mode: global}", true),
+            ("init: true", true),
+        ] {
+            let text = format!("services: {{a: {{image: a, {service}}}}}");
+            let sources = vec![Source { name: "a.yaml".to_owned(), text: text.into() }];
+            let host = files::Environment::default();
+            let project =
+                swarm_compose::load(sources, Path::new("/"), &host, Dialect::Compose, true);
+            let mut stack = project.unwrap().stack("s", &host).unwrap();
+            stack.services[0].spec.annotations.fields.compose_volumes = true;
 
-        let refusal = keep_at_devices(&mut stack, None).unwrap_err().to_string();
-        keep_at_devices(&mut stack, Some(here)).unwrap();
-
-        assert!(refusal.starts_with("cannot place service s_a:"), "{refusal}");
-        let placed = stack.services.iter().map(|it| it.spec.task.placement.constraints.join(","));
-        let expected = [&format!("node.id=={here}"), "node.hostname==w1", "", ""];
-        assert_eq!(placed.collect::<Vec<_>>(), expected);
+            assert_eq!(require_constraints(&stack).is_ok(), is_accepted, "{service}");
+        }
     }
 
     #[test]

@@ -81,6 +81,11 @@ faults! {
                 "replace the mount by a named volume, or, to leave its data behind, run `swarm up --detach \
                  --move-without-data {service}={node}`"
             );
+        /// A service that mounts the volume also uses a device of the host `home`, so it cannot follow.
+        DeviceTied "service_tied_to_device"
+            { service: String, device: String, home: String, node: String }
+            => format!("the device {device} ties service {service} to {home}, so it cannot run on {node}"),
+            format!("if {node} has the device too, run `swarm up --detach --move-without-data {service}={node}`");
         /// A task on an unreachable node has no lease, so nothing proves that it has stopped writing.
         WriterUnfenced "writer_unfenced" { service: String, node: String }
             => format!("service {service} may still write to the old copy on {node}, which does not answer"),

@@ -138,34 +138,48 @@ impl Detail for Refusals {
 /// Data that ties a task to a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tie {
-    /// The name of a volume, or the mount of a host folder.
+    /// The name of a volume, the mount of a host folder, or the path of a device.
     pub data: String,
     /// The node's hostname.
     pub node: String,
-    /// The service that mounts the host folder; `None` for a volume.
+    /// The service that mounts the host folder or device; `None` for a volume.
     pub service: Option<String>,
+    /// Whether `data` is a device.
+    pub is_device: bool,
 }
 
 impl Tie {
     /// A volume whose data is on `node`.
     #[must_use]
     pub fn volume(name: &str, node: &str) -> Box<Self> {
-        Box::new(Self { data: name.to_owned(), node: node.to_owned(), service: None })
+        Box::new(Self {
+            data: name.to_owned(),
+            node: node.to_owned(),
+            service: None,
+            is_device: false,
+        })
     }
 
     /// A host folder on `node`.
     #[must_use]
     pub fn folder(mount: &str, service: &str, node: &str) -> Box<Self> {
         let service = Some(service.to_owned());
-        Box::new(Self { data: mount.to_owned(), node: node.to_owned(), service })
+        Box::new(Self { data: mount.to_owned(), node: node.to_owned(), service, is_device: false })
+    }
+
+    /// A device of `node`.
+    #[must_use]
+    pub fn device(path: &str, service: &str, node: &str) -> Box<Self> {
+        Box::new(Self { is_device: true, ..*Self::folder(path, service, node) })
     }
 }
 
 impl fmt::Display for Tie {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { data, node, service } = self;
+        let Self { data, node, service, is_device } = self;
+        let noun = if *is_device { "device" } else { "mount" };
         match service {
-            Some(service) => write!(f, "the mount {data} ties service {service} to {node}"),
+            Some(service) => write!(f, "the {noun} {data} ties service {service} to {node}"),
             None => write!(f, "volume {data} is on {node}"),
         }
     }
@@ -176,11 +190,18 @@ impl Detail for Box<Tie> {
         self.data.write(&format!("{name}.data"), fault);
         self.node.write(&format!("{name}.node"), fault);
         self.service.write(&format!("{name}.service"), fault);
+        self.is_device.write(&format!("{name}.is_device"), fault);
     }
 
     fn read(name: &str, fault: &Fault) -> Option<Self> {
         let part = |part: &str| String::read(&format!("{name}.{part}"), fault);
-        Some(Self::new(Tie { data: part("data")?, node: part("node")?, service: part("service") }))
+        let is_device = bool::read(&format!("{name}.is_device"), fault)?;
+        Some(Self::new(Tie {
+            data: part("data")?,
+            node: part("node")?,
+            service: part("service"),
+            is_device,
+        }))
     }
 }
 

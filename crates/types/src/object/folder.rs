@@ -1,4 +1,4 @@
-//! Folders of a host that services mount. Swarm does not own them, but records where they are.
+//! Folders and devices of a host that services mount. Swarm does not own them, but records where they are.
 //!
 //! See `docs/decisions/0058-host-folders.md`.
 
@@ -78,15 +78,17 @@ pub struct FolderTie {
     pub image: String,
 }
 
-/// A mounted path that other nodes do not have.
+/// A mounted path that other nodes do not have: a folder, or a device such as a USB stick.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HostFolder {
-    /// The source of a bind, or the `device` of a volume.
+    /// The source of a bind or a device, or the `device` option of a volume.
     pub path: String,
     /// The path in the container.
     pub target: String,
-    /// The mount is not read-only.
+    /// The service can store data there.
     pub is_writable: bool,
+    /// It is one of the container's `devices`. A device holds no data, so services never share one.
+    pub is_device: bool,
 }
 
 impl HostFolder {
@@ -103,7 +105,8 @@ impl HostFolder {
             }
             _ => return None,
         };
-        Some(Self { path, target: mount.target.clone(), is_writable: !mount.read_only })
+        let target = mount.target.clone();
+        Some(Self { path, target, is_writable: !mount.read_only, is_device: false })
     }
 
     /// The host folders that a task mounts.
@@ -111,12 +114,28 @@ impl HostFolder {
         task.container().into_iter().flat_map(|it| &it.mounts).filter_map(Self::of)
     }
 
-    /// True if one of the paths contains the other.
+    /// The devices of a task.
+    fn devices(task: &TaskSpec) -> impl Iterator<Item = Self> {
+        task.container().into_iter().flat_map(|it| &it.devices).map(|it| Self {
+            path: it.source.clone(),
+            target: it.target.clone(),
+            is_writable: false,
+            is_device: true,
+        })
+    }
+
+    /// Whether a task has a folder or device that can tie it to a node.
+    #[must_use]
+    pub fn is_in(task: &TaskSpec) -> bool {
+        Self::all(task).chain(Self::devices(task)).next().is_some()
+    }
+
+    /// True if both are folders, and one contains the other.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         let own = Path::new(&self.path);
-        let other = Path::new(&other.path);
-        own.starts_with(other) || other.starts_with(own)
+        let theirs = Path::new(&other.path);
+        !self.is_device && !other.is_device && (own.starts_with(theirs) || theirs.starts_with(own))
     }
 }
 
@@ -137,7 +156,7 @@ pub struct FolderUse<'s> {
     pub image: &'s str,
     /// Its placement constraints.
     pub constraints: &'s [String],
-    /// At least one folder. Writable ones come first.
+    /// At least one folder or device. Writable folders come first, and devices last.
     pub folders: Vec<HostFolder>,
     /// A constraint chooses nodes by more than their platform.
     pub is_placed: bool,
@@ -146,7 +165,7 @@ pub struct FolderUse<'s> {
 }
 
 impl<'s> FolderUse<'s> {
-    /// `None` without host folders, for a global service, and under Docker's rules.
+    /// `None` without host folders and devices, for a global service, and under Docker's rules.
     #[must_use]
     pub fn of_spec(spec: &'s ServiceSpec) -> Option<Self> {
         Self::new(&spec.annotations, &spec.task, spec.mode)
@@ -169,12 +188,14 @@ impl<'s> FolderUse<'s> {
             task.container().filter(|it| service.fields.compose_volumes || it.attached)?;
         let mut folders: Vec<HostFolder> = HostFolder::all(task).collect();
         folders.sort_by_key(|it| !it.is_writable);
-        let is_only_writer = folders.first()?.is_writable && tasks <= 1;
-        let is_device = |it: &Mount| it.kind == MountKind::Volume && HostFolder::of(it).is_some();
         let constraints = task.placement.constraints.as_slice();
         let is_placed = constraints.iter().any(|it| !it.starts_with("node.platform."));
+        // A user who chooses nodes has checked that they have the devices.
+        folders.extend(HostFolder::devices(task).filter(|_| !is_placed));
+        let is_only_writer = folders.first()?.is_writable && tasks <= 1;
+        let is_disk = |it: &Mount| it.kind == MountKind::Volume && HostFolder::of(it).is_some();
         let needs_tie = !container.attached
-            && (!is_placed || is_only_writer || container.mounts.iter().any(is_device));
+            && (!is_placed || is_only_writer || container.mounts.iter().any(is_disk));
         let stack = service.stack();
         let service = service.name.as_str();
         let image = container.image.as_str();
@@ -182,12 +203,13 @@ impl<'s> FolderUse<'s> {
     }
 
     /// The service's folder that must be on one node with `others`. A user who chooses nodes has put the
-    /// read-only files on each of them.
+    /// read-only files on each of them. The job of `swarm run --like` follows the device of its service.
     #[must_use]
     pub fn shared(&self, others: &[HostFolder]) -> Option<&HostFolder> {
         self.folders.iter().find(|own| {
             let counts = |it: &HostFolder| own.is_writable || it.is_writable || !self.is_placed;
-            others.iter().any(|it| it.overlaps(own) && counts(it))
+            let follows_device = own.is_device && !self.needs_tie && others.contains(own);
+            follows_device || others.iter().any(|it| it.overlaps(own) && counts(it))
         })
     }
 

@@ -45,13 +45,13 @@ pub(super) fn on(node: NodeId) -> DeployOptions {
 }
 
 /// Returns the warnings.
-fn up(rig: &mut Rig, files: &StackSpec, node: NodeId) -> String {
+pub(super) fn up(rig: &mut Rig, files: &StackSpec, node: NodeId) -> String {
     let plan = rig.submit(files, on(node));
     assert_eq!(rig.finish(), DeploymentState::Completed);
     plan.warnings.join("\n")
 }
 
-fn task(rig: &Rig, name: &str) -> Arc<Task> {
+pub(super) fn task(rig: &Rig, name: &str) -> Arc<Task> {
     rig.world.wanted(rig.service(name).id).remove(0)
 }
 

@@ -5,6 +5,7 @@ mod builds;
 mod convergence;
 mod crashes;
 mod deploy;
+mod devices;
 mod disk;
 mod external_volumes;
 mod failures;

@@ -103,7 +103,7 @@ fields! {
     RunResult { iteration, outcome, ended_at, failures, succeeded_at }
     Gap { after, until }
     FolderTie { stack, service, node, hostname, folders, image }
-    HostFolder { path, target, is_writable }
+    HostFolder { path, target, is_writable, is_device }
     Task {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,
         networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move,
