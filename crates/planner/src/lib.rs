@@ -14,6 +14,7 @@
 //! [`explain`] shows whether each node can run a task, with the same filters. [`replaced_tasks`] returns the
 //! tasks that an update would replace. [`admit`] turns a request with specs into one group of changes.
 //! [`service_progress`] says whether a service has converged. [`problems()`] lists what is wrong.
+//! [`plan_restore`] chooses the snapshots for the volumes of a restored cluster.
 //!
 //! The leader's driver proposes the changes, retries and waits.
 //!
@@ -89,6 +90,7 @@ mod reap;
 mod rebalance;
 mod removal;
 mod requests;
+mod restore;
 mod rollback_target;
 mod round;
 mod route_status;
@@ -120,10 +122,14 @@ pub use problems::{Observations, cluster_backup_faults, problems};
 pub use proxy::{ProxyRefusal, check_proxy};
 pub use removal::remove_stack;
 pub use requests::RequestHistory;
+pub use restore::{
+    RecordedVolume, RepositoryListing, RestoreSource, Survivor, SurvivorSearch, VolumeRestore,
+    catalog_source, constraints_to_waive, has_new_copy, plan_restore, unreported_address,
+    unsaved_data,
+};
 pub use rollback_target::update_service;
 pub use round::{plan, round};
 pub use route_status::{add_requests, route_statuses};
-pub use schedule::constraint::met as meets_constraints;
 pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
 pub use sidecars::review_sidecars;
 pub use versions::{Rotation, Version, rotation};

@@ -46,6 +46,7 @@
 
 pub mod apparmor;
 pub mod archive;
+pub mod backup_snapshot;
 pub mod cdi;
 mod change;
 pub mod compose_labels;

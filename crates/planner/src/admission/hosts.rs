@@ -15,7 +15,7 @@ use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec}
 use swarm_types::{Node, defaults};
 
 use crate::deployment::jobs::removal_command;
-use crate::meets_constraints;
+use crate::schedule::constraint;
 
 /// Rejects a published port if a process of any node listens on it, or a container without a
 /// service publishes it. Otherwise that process, such as sshd, would lose its clients.
@@ -86,7 +86,7 @@ fn proxy_conflict(snapshot: &Snapshot, spec: &ServiceSpec) -> Option<ProxyConfli
 }
 
 fn is_for_proxy(snapshot: &Snapshot, node: &Node) -> bool {
-    snapshot.cluster().is_none_or(|it| meets_constraints(&it.spec.https.proxy_constraints, node))
+    snapshot.cluster().is_none_or(|it| constraint::met(&it.spec.https.proxy_constraints, node))
 }
 
 /// Warns about nodes whose firewall may block published ports.

@@ -44,8 +44,7 @@ impl Constraints {
 }
 
 /// True if the node satisfies every constraint. For a single check: it parses them each time.
-#[must_use]
-pub fn met(constraints: &[String], node: &Node) -> bool {
+pub(crate) fn met(constraints: &[String], node: &Node) -> bool {
     Constraints::read(constraints).met_by(node)
 }
 

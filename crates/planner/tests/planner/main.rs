@@ -34,6 +34,7 @@ mod replaced;
 mod replicated;
 mod reservations;
 mod restart;
+mod restore;
 mod rotation;
 mod route_status;
 mod schedule;

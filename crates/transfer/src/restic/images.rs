@@ -13,13 +13,6 @@ use super::{DATA, Repository, Snapshot, Tags};
 use crate::Error;
 use crate::sandbox::Sandbox;
 
-impl Snapshot {
-    /// The newest of `snapshots` that has the image with this name.
-    pub fn of_image<'s>(snapshots: &'s [Self], name: &str) -> Option<&'s Self> {
-        snapshots.iter().rfind(|it| it.images.iter().any(|image| image == name))
-    }
-}
-
 impl Repository {
     /// Saves the archive that `write` produces, with `names` as [`Snapshot::images`].
     ///

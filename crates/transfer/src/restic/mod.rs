@@ -28,8 +28,10 @@ pub use self::catalog::Catalog;
 use self::environment::Environment;
 use self::owner::Writer;
 pub use self::retention::{DEPLOYER_SERIES, expired};
-pub use self::snapshot::{Snapshot, Tags, select, select_for};
+pub use self::snapshot::{Tags, select, select_for};
 use crate::Error;
+
+pub use swarm_types::backup_snapshot::BackupSnapshot as Snapshot;
 
 /// Where a volume is in the sandbox, and so in each snapshot.
 const DATA: &str = "/data";

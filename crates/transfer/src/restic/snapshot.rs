@@ -1,11 +1,9 @@
 //! Snapshots, their tags, and the rules that select one.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use serde::Deserialize;
 use swarm_types::object::volume_image::{ImageOrder, ImageRecord};
 
-use super::DATA;
+use super::{DATA, Snapshot};
 use crate::Error;
 
 pub(super) const BACKUP_TAG: &str = "swarm.backup=";
@@ -59,68 +57,6 @@ impl Tags<'_> {
         let tags = tags.chain(records.iter().map(|it| (RECORD_TAG, it.as_str())));
         // restic begins another tag at each comma.
         tags.map(|(tag, value)| format!("--tag={tag}{}", value.replace(',', ";"))).collect()
-    }
-}
-
-/// One saved state of a volume.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Snapshot {
-    /// The full id that restic gave it.
-    pub id: String,
-    /// When the backup started, on the clock of its node.
-    pub time: SystemTime,
-    /// [`BackupOptions::id`](super::BackupOptions::id), or empty if the snapshot has none.
-    pub backup: String,
-    /// The folder that was saved, or `None` for the whole volume.
-    pub path: Option<String>,
-    /// Size of the saved files on disk, or zero if unknown.
-    pub bytes: u64,
-    /// The id under which its cluster owned the repository. Missing tags read as empty or zero.
-    pub cluster: String,
-    /// The stack of the volume.
-    pub stack: String,
-    /// The id of the volume.
-    pub volume: String,
-    /// The generation of the volume.
-    pub generation: u64,
-    /// The last generation in which the volume's data was replaced with unrelated data, such as by a reset.
-    pub lineage: u64,
-    /// [`DEPLOYER_SERIES`](super::DEPLOYER_SERIES), or else the schedules that its group had.
-    pub series: String,
-    /// The images of the tasks that mounted the volume.
-    pub images: Vec<String>,
-    /// The image records of the copy, for managers whose restored state is older.
-    pub records: Vec<ImageRecord>,
-}
-
-impl Default for Snapshot {
-    fn default() -> Self {
-        let (id, backup, path, bytes, cluster, stack, volume) = Default::default();
-        let (generation, lineage, series, images) = Default::default();
-        Self {
-            id,
-            time: UNIX_EPOCH,
-            records: Vec::new(),
-            backup,
-            path,
-            bytes,
-            cluster,
-            stack,
-            volume,
-            generation,
-            lineage,
-            series,
-            images,
-        }
-    }
-}
-
-impl Snapshot {
-    /// Such as `shop/k3f09xq2.0`. Snapshots of one origin show the same data at different times.
-    pub fn origin(&self) -> String {
-        let slash = if self.stack.is_empty() { "" } else { "/" };
-        let volume = if self.volume.is_empty() { "unknown" } else { self.volume.as_str() };
-        format!("{}{slash}{volume:.8}.{}", self.stack, self.lineage)
     }
 }
 

@@ -115,6 +115,12 @@ pub struct Node {
 }
 
 impl Node {
+    /// False while the node hasn't reported its volumes since the cluster was restored.
+    #[must_use]
+    pub const fn has_reported(&self) -> bool {
+        self.unreported_since == 0
+    }
+
     /// The volume with that name that the node reports.
     #[must_use]
     pub fn volume(&self, name: &str) -> Option<&ReportedVolume> {

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use anyhow::{Context, bail};
 use swarm_client::Client;
 use swarm_crypto::backup::FILE_IN_REPOSITORY;
+use swarm_planner::catalog_source;
 use swarm_transfer::restic::{Root, Snapshot, select};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::text::human_duration;
@@ -35,7 +36,7 @@ impl Source {
         &self.root
     }
 
-    /// Returns the `wanted` snapshot of the swarm, and the one that [`newest_of_others`] selects.
+    /// Returns the `wanted` snapshot of the swarm, and the one that [`catalog_source`] selects.
     pub(super) async fn choose(
         &self,
         wanted: Option<&str>,
@@ -50,7 +51,7 @@ impl Source {
             let newest = Vec::from_iter(newest).join("\n  ");
             bail!("--snapshot must match exactly one backup: choose one of these:\n  {newest}");
         };
-        Ok((snapshot.clone(), newest_of_others(&snapshots, snapshot, last_saved).clone()))
+        Ok((snapshot.clone(), catalog_source(&snapshots, snapshot, last_saved).clone()))
     }
 
     /// Returns the sealed backup in a file without a name.
@@ -72,43 +73,8 @@ impl Source {
     }
 }
 
-/// The newest snapshot that the restored swarm has not saved: its own catalogs lack the volumes that
-/// are still missing. `last_saved` is the id in its status, which at first precedes `restored`.
-fn newest_of_others<'s>(
-    all: &'s [Snapshot],
-    restored: &'s Snapshot,
-    last_saved: &str,
-) -> &'s Snapshot {
-    let own = all.iter().find(|it| {
-        it.id == last_saved && it.time > restored.time && it.cluster != restored.cluster
-    });
-    let others = all.iter().filter(|it| own.is_none_or(|own| own.cluster != it.cluster));
-    others.max_by_key(|it| it.time).unwrap_or(restored)
-}
-
 /// For example "snapshot 4f1c9a02, taken 2 hours ago".
 pub(super) fn describe(snapshot: &Snapshot) -> String {
     let age = SystemTime::now().duration_since(snapshot.time).unwrap_or_default();
     format!("snapshot {:.8}, taken {} ago", snapshot.id, human_duration(age).to_lowercase())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
-
-    use super::*;
-
-    #[test]
-    fn catalog_is_not_one_of_the_restored_swarm() {
-        let all =
-            [(0_u64, "a"), (1, "a"), (2, "a"), (3, "b"), (4, "b")].map(|(at, cluster)| Snapshot {
-                id: at.to_string(),
-                time: UNIX_EPOCH + Duration::from_secs(at),
-                cluster: cluster.to_owned(),
-                ..Snapshot::default()
-            });
-        for (last_saved, expected) in [("", "4"), ("0", "4"), ("3", "2"), ("4", "2")] {
-            assert_eq!(newest_of_others(&all, &all[1], last_saved).id, expected, "{last_saved}");
-        }
-    }
 }

@@ -11,7 +11,7 @@ use swarm_client::Consistency::Linearizable;
 use swarm_client::{Client, TaskFilter};
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::ProblemKind::{CrashLoop, ShortOfTasks, SkippedInDrill};
-use swarm_types::{Task, TaskState};
+use swarm_types::{ServiceKind, Task};
 use tokio::time::{Instant, sleep};
 
 use crate::cmd::volume::operation::interrupted;
@@ -86,7 +86,7 @@ async fn settle(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> {
 async fn late_services(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> {
     let nodes = client.nodes(Linearizable).await?.value;
     let connected =
-        BTreeSet::from_iter(nodes.iter().filter(|it| it.unreported_since == 0).map(|it| it.id));
+        BTreeSet::from_iter(nodes.iter().filter(|it| it.has_reported()).map(|it| it.id));
     let has_node =
         nodes.iter().any(|it| connected.contains(&it.id) && it.status.state == NodeState::Ready);
     let tasks = client.tasks(&TaskFilter::default(), Linearizable).await?.value;
@@ -106,11 +106,7 @@ async fn late_services(client: &Client) -> anyhow::Result<Vec<(Delay, String)>> 
                 && task.node.is_some_and(|it| connected.contains(&it))
         };
         let running = own.iter().filter(|it| runs(it)).count() as u64;
-        // A migration has ended before the backup. Managers report a server that has ended.
-        let has_completed = own.iter().any(|it| it.status.state == TaskState::Complete)
-            && own
-                .iter()
-                .all(|it| it.desired != TaskState::Running || it.status.state.is_terminal());
+        let has_completed = row.is_completed || row.service.kind == ServiceKind::Periodic;
         let problem = find(ShortOfTasks).or(find(CrashLoop));
         if running >= row.desired.max(1) || problem.is_none() && (row.desired == 0 || has_completed)
         {

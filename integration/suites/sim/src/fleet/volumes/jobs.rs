@@ -107,11 +107,18 @@ impl Fleet {
             (Stage::Starting | Stage::Precopied, Move, _) => Stage::Precopied,
             (Stage::Starting, Standby, _) => self.send(agent, job, Copying)?,
             (Stage::Starting, Backup, _) => {
-                let sources = self.sources(agent, job)?.into_iter();
-                done(Copying, sources.map(|writes| self.ledger.back_up(writes)).collect())
+                let sources = job.volumes.iter().zip(self.sources(agent, job)?);
+                let now = self.cluster.now;
+                let repository = &mut self.ledger.repository;
+                let ids =
+                    sources.map(|(it, writes)| repository.save(it, job.id, writes, now)).collect();
+                repository.rehearse_restore(&self.cluster.view());
+                done(Copying, ids)
             }
             (Stage::Starting, Restore, _) => {
-                self.publish(agent, &job.volumes[0], self.ledger.snapshot(&operation.snapshot));
+                self.ledger.repository.rehearse_restore(&self.cluster.view());
+                let writes = self.ledger.repository.writes(&operation.snapshot);
+                self.publish(agent, &job.volumes[0], writes);
                 done(Copying, Vec::new())
             }
             (Stage::Starting, Failover, _) => done(Copying, Vec::new()),

@@ -7,6 +7,7 @@ use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{CopyId, TaskId, Volume, VolumeId};
 
+use super::repository::Repository;
 use super::{Disk, Writes};
 use crate::fleet::agent::Agent;
 
@@ -17,8 +18,7 @@ pub(crate) struct Ledger {
     acknowledged: BTreeMap<VolumeId, Writes>,
     /// The content of the copies that jobs have made, by name.
     published: BTreeMap<String, Writes>,
-    /// The backup repository. The id of a snapshot is its index.
-    snapshots: Vec<Writes>,
+    pub(super) repository: Repository,
     /// Tasks on nodes that were down at a forced switch. They may write to the old copy.
     given_up: BTreeSet<TaskId>,
     /// The task that made each write. The number of a write is its index.
@@ -36,16 +36,6 @@ impl Ledger {
     pub(crate) fn writers(&self, disk: &Disk, id: CopyId) -> impl Iterator<Item = TaskId> {
         let copy = disk.copies.values().find(|it| it.mark.id == id).unwrap();
         copy.writes.iter().rev().map(|write| self.authors[*write])
-    }
-
-    /// Returns the id of the snapshot.
-    pub(super) fn back_up(&mut self, writes: Writes) -> String {
-        self.snapshots.push(writes);
-        (self.snapshots.len() - 1).to_string()
-    }
-
-    pub(super) fn snapshot(&self, id: &str) -> Writes {
-        self.snapshots[id.parse::<usize>().unwrap()].clone()
     }
 
     pub(super) fn note_published(&mut self, name: &str, writes: &Writes) {

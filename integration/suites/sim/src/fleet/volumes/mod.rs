@@ -2,10 +2,12 @@
 //!
 //! [`disk`] has the copies of a node, and [`jobs`] carries out the work that the managers list for
 //! it. Both follow the rules of the agent. [`ledger`] knows all writes, and has the invariants.
+//! [`repository`] has the snapshots, and checks which of them a restored cluster would choose.
 
 mod disk;
 mod jobs;
 mod ledger;
+mod repository;
 
 use swarm_planner::{OperationRequest, VolumeDecision, cancel_operation, start_operation};
 use swarm_types::labels::Kind;

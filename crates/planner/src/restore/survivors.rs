@@ -1,0 +1,84 @@
+//! Finds data that has survived the loss of the managers.
+//!
+//! A backup is older than the data on a surviving node. So a volume is restored only if its node neither
+//! connects nor answers at its address, and no other node has a copy.
+
+use std::net::SocketAddr;
+
+use swarm_types::object::cluster::RestorePoint;
+use swarm_types::object::volume::CurrentCopy;
+use swarm_types::{Node, Volume};
+
+use super::RecordedVolume;
+
+/// Why a volume must not be restored from a backup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Survivor<'a> {
+    /// Its node has connected, and has the volume.
+    OwnNode(&'a Node),
+    /// Another node has a copy that the volume can adopt.
+    Copy(&'a Node),
+    /// The restored state doesn't know the volume, but this node has it.
+    UnrecordedCopy(&'a Node),
+    /// This node has a standby copy that is newer than the last backup.
+    Standby(&'a Node),
+    /// Its node still answers at this address, but doesn't know the restored manager.
+    UnconnectedNode(&'a Node, SocketAddr),
+}
+
+/// What is known about a volume just before its restore. Earlier volumes may have taken hours.
+#[derive(Clone, Copy, Debug)]
+pub struct SurvivorSearch<'a> {
+    /// The volume's name.
+    pub name: &'a str,
+    /// `None` if the restored state doesn't know the volume.
+    pub record: Option<RecordedVolume<'a>>,
+    /// All nodes.
+    pub nodes: &'a [Node],
+    /// The restored manager, if it has a volume of this name. It may not have reported that yet.
+    pub local_holder: Option<&'a Node>,
+    /// Whether something accepts connections at the [`unreported_address`].
+    pub is_answering: bool,
+}
+
+impl<'a> SurvivorSearch<'a> {
+    /// The best surviving data; `None` if only a backup can bring the volume back.
+    #[must_use]
+    pub fn survivor(&self) -> Option<Survivor<'a>> {
+        let connected = || self.nodes.iter().filter(|it| it.has_reported());
+        let reporting = connected().filter(|it| it.volume(self.name).is_some());
+        let holders: Vec<&Node> = reporting.chain(self.local_holder).collect();
+        let Some(RecordedVolume { volume, is_standby_usable, .. }) = self.record else {
+            return holders.first().copied().map(Survivor::UnrecordedCopy);
+        };
+        let own = holders.iter().copied().find(|it| volume.node == Some(it.id));
+        let standby = || {
+            let standby = volume.activity.standby_unless_older().filter(|_| is_standby_usable)?;
+            connected().find(|it| it.id == standby.node && it.volume(&standby.name).is_some())
+        };
+        let unconnected = unreported_address(volume, self.nodes).filter(|_| self.is_answering);
+        own.map(Survivor::OwnNode)
+            .or_else(|| holders.first().copied().map(Survivor::Copy))
+            .or_else(|| standby().map(Survivor::Standby))
+            .or_else(|| unconnected.map(|(node, address)| Survivor::UnconnectedNode(node, address)))
+    }
+}
+
+/// The volume's node and its address, if that node hasn't connected since the restore and may still run.
+#[must_use]
+pub fn unreported_address<'n>(
+    volume: &Volume,
+    nodes: &'n [Node],
+) -> Option<(&'n Node, SocketAddr)> {
+    let node = nodes.iter().find(|it| volume.node == Some(it.id) && !it.has_reported())?;
+    let address = node.peer_addr()?;
+    let is_reused = nodes.iter().any(|it| it.has_reported() && it.peer_addr() == Some(address));
+    (!is_reused).then_some((node, address))
+}
+
+/// Whether a user or an earlier run has chosen the volume's copy since the cluster was restored. Such a
+/// volume stays as it is.
+#[must_use]
+pub fn has_new_copy(volume: &Volume, point: &RestorePoint) -> bool {
+    volume.meta.spec_version > point.index && volume.copy != CurrentCopy::Initial
+}

@@ -1,0 +1,79 @@
+//! Lets the restored manager run the services whose constraints select lost nodes.
+
+use std::slice;
+
+use swarm_types::Node;
+use swarm_types::constraint::{Constraint, Key};
+use swarm_types::object::folder::HostFolder;
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::spec::service::ServiceSpec;
+
+use super::RecordedVolume;
+use crate::schedule::constraint::met;
+
+/// The constraints that only lost nodes satisfy, and that the restored manager `here` may ignore.
+#[must_use]
+pub fn constraints_to_waive(
+    specs: &[&ServiceSpec],
+    volumes: &[RecordedVolume<'_>],
+    nodes: &[Node],
+    here: &Node,
+    is_drill: bool,
+) -> Vec<Constraint> {
+    let parse = |text: &String| text.parse::<Constraint>().ok();
+    let mut unmet = Vec::new();
+    let mut guards = Vec::new();
+    for spec in specs {
+        let texts = &spec.task.placement.constraints;
+        if !is_drill && !unsaved_data(spec, volumes).is_empty() {
+            guards.extend(texts.iter().filter_map(parse));
+        }
+        let suitable: Vec<&Node> = nodes.iter().filter(|it| met(texts, it)).collect();
+        // A service that had no node before stays without one. A drill knows no former nodes.
+        if (is_drill || !suitable.is_empty()) && !suitable.into_iter().any(Node::has_reported) {
+            let broken = texts.iter().filter(|it| !met(slice::from_ref(*it), here));
+            unmet.extend(broken.filter_map(parse));
+        }
+    }
+    unmet.retain(|it| may_waive(it, &guards));
+    unmet
+}
+
+/// The host folders and `per-node` volumes of a service, which no backup has.
+#[must_use]
+pub fn unsaved_data(spec: &ServiceSpec, volumes: &[RecordedVolume<'_>]) -> Vec<String> {
+    let folders = HostFolder::all(&spec.task).map(|it| format!("folder {}", it.path));
+    let own = volumes.iter().filter(|it| it.services.contains(&spec.annotations.name));
+    let per_node = own.filter(|it| it.volume.scope == VolumeScope::PerNode);
+    folders.chain(per_node.map(|it| format!("volume {}", it.volume.name()))).collect()
+}
+
+/// `guards` are the constraints of services with unsaved data. A waiver would start them empty.
+fn may_waive(constraint: &Constraint, guards: &[Constraint]) -> bool {
+    match constraint.key {
+        Key::PlatformOs | Key::PlatformArch | Key::Unknown(_) => false,
+        // A role selects no particular host.
+        Key::NodeRole => true,
+        _ => !guards.contains(constraint),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn platforms_and_guards_of_data_are_not_waived() {
+        let parse = |text: &str| text.parse::<Constraint>().unwrap();
+        let guards = ["node.role==worker", "node.hostname == db1"].map(parse);
+        for (text, is_waived) in [
+            ("node.role==worker", true),
+            ("node.labels.disk==ssd", true),
+            ("node.hostname==web1", true),
+            ("node.hostname==db1", false),
+            ("node.platform.arch==aarch64", false),
+        ] {
+            assert_eq!(may_waive(&parse(text), &guards), is_waived, "{text}");
+        }
+    }
+}

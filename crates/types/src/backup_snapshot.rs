@@ -1,0 +1,72 @@
+//! A snapshot in the backup repository.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use crate::object::volume_image::ImageRecord;
+
+/// One saved state of a volume or of the cluster, as restic lists it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupSnapshot {
+    /// The full id that restic gave it.
+    pub id: String,
+    /// When the backup started, on the clock of its node.
+    pub time: SystemTime,
+    /// The id of the backup, which all volumes of a group share; empty if the snapshot has none.
+    pub backup: String,
+    /// The folder that was saved, or `None` for the whole volume.
+    pub path: Option<String>,
+    /// Size of the saved files on disk, or zero if unknown.
+    pub bytes: u64,
+    /// The id under which its cluster owned the repository. Missing tags read as empty or zero.
+    pub cluster: String,
+    /// The stack of the volume.
+    pub stack: String,
+    /// The id of the volume.
+    pub volume: String,
+    /// The generation of the volume.
+    pub generation: u64,
+    /// The last generation in which the volume's data was replaced with unrelated data, such as by a reset.
+    pub lineage: u64,
+    /// Its retention series: the one for backups by deployers, or else the schedules that its group had.
+    pub series: String,
+    /// The images of the tasks that mounted the volume.
+    pub images: Vec<String>,
+    /// The image records of the copy, for managers whose restored state is older.
+    pub records: Vec<ImageRecord>,
+}
+
+impl Default for BackupSnapshot {
+    fn default() -> Self {
+        Self {
+            id: String::new(),
+            time: UNIX_EPOCH,
+            backup: String::new(),
+            path: None,
+            bytes: 0,
+            cluster: String::new(),
+            stack: String::new(),
+            volume: String::new(),
+            generation: 0,
+            lineage: 0,
+            series: String::new(),
+            images: Vec::new(),
+            records: Vec::new(),
+        }
+    }
+}
+
+impl BackupSnapshot {
+    /// The newest of `snapshots` that has the image with this name.
+    #[must_use]
+    pub fn of_image<'s>(snapshots: &'s [Self], name: &str) -> Option<&'s Self> {
+        snapshots.iter().rfind(|it| it.images.iter().any(|image| image == name))
+    }
+
+    /// Such as `shop/k3f09xq2.0`. Snapshots of one origin show the same data at different times.
+    #[must_use]
+    pub fn origin(&self) -> String {
+        let slash = if self.stack.is_empty() { "" } else { "/" };
+        let volume = if self.volume.is_empty() { "unknown" } else { self.volume.as_str() };
+        format!("{}{slash}{volume:.8}.{}", self.stack, self.lineage)
+    }
+}
