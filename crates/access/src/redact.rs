@@ -62,11 +62,9 @@ pub(crate) fn option_values(options: &mut BTreeMap<String, String>) {
 pub(crate) fn service(service: &mut v1::Service) {
     let v1::Service {
         spec,
-        previous,
-        update_status,
+        revisions,
         id: _,
         meta: _,
-        ordered_images: _,
         endpoint: _,
         job: _,
         deployer: _,
@@ -74,12 +72,15 @@ pub(crate) fn service(service: &mut v1::Service) {
         kind: _,
         is_awaited: _,
     } = service;
-    let previous = previous.as_mut().and_then(|it| it.spec.as_mut());
-    for spec in spec.iter_mut().chain(previous) {
+    for update in revisions.iter_mut().filter_map(|it| it.update.as_mut()) {
+        fault(&mut update.cause);
+        fault(&mut update.obstacle);
+    }
+    let earlier = revisions.iter_mut().filter_map(|it| it.spec.as_mut());
+    for spec in spec.iter_mut().chain(earlier) {
         spec.task.iter_mut().for_each(task_spec);
         spec.annotations.iter_mut().for_each(readiness_command);
     }
-    update_status.iter_mut().for_each(|it| health_output(&mut it.message));
 }
 
 /// The command often has the password of a database.
@@ -132,7 +133,7 @@ pub(crate) fn health(health: &mut v1::ContainerHealth) {
 }
 
 pub(crate) fn deployment(view: &mut v1::DeploymentView) {
-    view.failures.iter_mut().for_each(|it| health_output(&mut it.message));
+    view.failures.iter_mut().for_each(|it| fault(&mut it.fault));
     view.services.iter_mut().for_each(|it| health_output(&mut it.waits_for));
 }
 
@@ -165,8 +166,6 @@ pub(crate) fn progress(answer: &mut v1::GetServiceResponse) {
         let errors = slots.iter_mut().map(|slot| &mut slot.error);
         errors.chain(rolling_back).chain([failure]).for_each(health_output);
     }
-    // The rest of the cursor has numbers, and the caller's own input.
-    answer.cursor.iter_mut().flat_map(|it| &mut it.rollback_message).for_each(health_output);
 }
 
 pub(crate) fn plain_container(container: &mut v1::LocalContainer) {

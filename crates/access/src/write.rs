@@ -100,11 +100,10 @@ fn check_update(
     new: &Service,
 ) -> Result<(), Denied> {
     service::check_write(own, after, Some(&old.spec), &new.spec)?;
-    let state = new.update_status.as_ref().map(|it| it.state);
-    let has_ended = matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
-    match &new.previous {
+    let has_ended = new.update_state().is_some_and(UpdateState::is_completed);
+    match new.previous_spec() {
         Some(target) if !has_ended && !service::is_scaled_or_restarted(&old.spec, &new.spec) => {
-            service::check_rollback_target(own, after, Some(&old.spec), &target.spec)
+            service::check_rollback_target(own, after, Some(&old.spec), target)
         }
         _ => Ok(()),
     }

@@ -1,9 +1,9 @@
 //! The table of a deployment, and the sentences about its result.
 
+use swarm_types::fault::RolloutFault;
 use swarm_types::image::familiar;
 use swarm_types::object::deployment::{
-    DeployAction, DeploymentFailure, DeploymentState, DeploymentView, FailureReason, RolloutState,
-    ServiceView,
+    DeployAction, DeploymentFailure, DeploymentState, DeploymentView, RolloutState, ServiceView,
 };
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::text::short_id;
@@ -85,34 +85,18 @@ pub fn result(deployment: &DeploymentView) -> Vec<String> {
 /// The failures, and what a rollback could not undo.
 #[must_use]
 pub fn failures(deployment: &DeploymentView) -> Vec<String> {
-    let is_listed =
-        |it: &&DeploymentFailure| it.reason != FailureReason::Superseded || !it.service.is_empty();
+    let is_listed = |it: &&DeploymentFailure| !matches!(it.fault, RolloutFault::Superseded { .. });
     let mut lines: Vec<String> =
-        deployment.failures.iter().filter(is_listed).map(failure).collect();
+        deployment.failures.iter().filter(is_listed).map(ToString::to_string).collect();
     if deployment.state != DeploymentState::Completed && !deployment.failures.is_empty() {
         lines.extend(deployment.services.iter().filter_map(not_undone));
     }
     lines
 }
 
-fn failure(failure: &DeploymentFailure) -> String {
-    match failure.reason {
-        FailureReason::RollbackRefused => format!("the rollback was refused: {}", failure.message),
-        _ if failure.is_of_rollback => {
-            format!("the rollback of service {} failed: {}", failure.service, failure.message)
-        }
-        _ => format!("service {}: {}", failure.service, failure.message),
-    }
-}
-
 fn not_undone(service: &ServiceView) -> Option<String> {
     let name = &service.name;
     match service.state {
-        RolloutState::Retained => Some(format!(
-            "service {name} was not rolled back: {} has started on its volume, whose files may \
-             have changed; a volume of plain files can have the label swarm.volume.shared=true",
-            familiar(&service.new_image)
-        )),
         RolloutState::Healthy if service.is_job && service.is_irreversible => {
             Some(format!("job {name} has already run, and its work is not undone"))
         }
@@ -131,13 +115,14 @@ fn last_line(deployment: &DeploymentView) -> String {
     let revision = deployment.revision;
     let subject = format!("Revision {revision} of stack {stack}");
     let inspect = match deployment.failures.iter().find(|it| !it.service.is_empty()) {
-        Some(it) if it.task.is_some() || it.reason == FailureReason::RequestsFailed => {
+        Some(it)
+            if it.task.is_some() || matches!(it.fault, RolloutFault::RequestsFailed { .. }) =>
+        {
             format!("`swarm service logs {}`", it.service)
         }
         Some(it) => format!("`swarm service ps {}`", it.service),
         None => format!("`swarm stack ps {stack}`"),
     };
-    let has = |state| deployment.services.iter().any(|it| it.state == state);
     match deployment.state {
         DeploymentState::Running => {
             format!("{subject} continues: follow it with `swarm stack status --wait {stack}`")
@@ -154,17 +139,22 @@ fn last_line(deployment: &DeploymentView) -> String {
                 "{subject} failed and rolls back: follow it with `swarm stack status --wait {stack}`"
             )
         }
-        DeploymentState::RolledBack if has(RolloutState::Retained) => format!(
-            "{subject} failed and was partly rolled back: see {inspect}, and return the rest with \
-             `swarm stack rollback {stack}`"
-        ),
+        DeploymentState::NotRolledBack => {
+            let retained =
+                deployment.services.iter().filter(|it| it.state == RolloutState::Retained);
+            let retained = Vec::from_iter(retained.map(|it| it.name.as_str())).join(", ");
+            format!(
+                "{subject} failed and was not rolled back for {retained}: see {inspect}, and go back \
+                 with `swarm stack rollback {stack}`"
+            )
+        }
         DeploymentState::RolledBack => {
             format!("{subject} failed and was rolled back: see {inspect}")
         }
         DeploymentState::Failed => format!("{subject}{}", failed(deployment, &inspect)),
         DeploymentState::Superseded => {
             let by = deployment.failures.last().filter(|it| it.service.is_empty());
-            let by = by.map(|it| format!(" ({})", it.message)).unwrap_or_default();
+            let by = by.map(|it| format!(" ({})", it.fault)).unwrap_or_default();
             format!("{subject} was superseded{by}: see `swarm stack status --wait {stack}`")
         }
     }
@@ -176,13 +166,14 @@ fn failed(deployment: &DeploymentView, inspect: &str) -> String {
         let kind = if deployment.is_rollback { ", a rollback," } else { "" };
         return format!("{kind} failed and stays in place: see {inspect}, and deploy again");
     }
-    let and = if deployment.failures.iter().any(|it| it.is_of_rollback) {
-        "and so did its rollback. Its"
+    let has_tried = |it: &DeploymentFailure| it.is_of_rollback && !it.fault.prevents_rollback();
+    let and = if deployment.failures.iter().any(has_tried) {
+        ", and so did its rollback"
     } else {
-        "and its"
+        " and was not rolled back"
     };
     format!(
-        " failed, {and} services may run mixed versions: see {inspect}, and deploy again or run \
+        " failed{and}. Its services may run mixed versions: see {inspect}, and deploy again or run \
          `swarm stack rollback {}`",
         deployment.stack
     )
@@ -222,7 +213,9 @@ pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
     let ready = service.ready;
     let desired = service.desired;
     let failure = deployment.failures.iter().rfind(|it| it.service == service.name);
-    let failure = failure.filter(|it| it.reason != FailureReason::Superseded);
+    let failure = failure.filter(|it| {
+        !matches!(it.fault, RolloutFault::ServiceChanged | RolloutFault::ServiceRemoved)
+    });
     let state = match service.state {
         RolloutState::InProgress | RolloutState::RollingBack if !deployment.state.is_active() => {
             "unfinished".to_owned()
@@ -343,29 +336,25 @@ mod tests {
         let db = service("db", ["pg:16", "pg:17"], RolloutState::Retained);
         let migrate = service("migrate", ["app:7", "app:8"], RolloutState::Healthy);
         let migrate = ServiceView { is_job: true, is_irreversible: true, ..migrate };
-        let mut failed = deployment(DeploymentState::RolledBack, vec![db, migrate]);
-        failed.failures.push(DeploymentFailure {
-            reason: FailureReason::TasksFailed,
-            service: "app".to_owned(),
-            message: "a task failed once".to_owned(),
-            task: None,
-            is_of_rollback: false,
-        });
+        let mut failed = deployment(DeploymentState::NotRolledBack, vec![db, migrate]);
+        let service = "db".to_owned();
+        let changed =
+            RolloutFault::DataChanged { service, volume: "pg".into(), image: "pg:17".into() };
+        failed.failures = vec![failure_of("app", false), DeploymentFailure::new("db", changed)];
 
-        let lines = result(&failed);
-
-        assert_eq!(lines[0], "service app: a task failed once");
-        assert!(lines[1].starts_with("service db was not rolled back: pg:17 has started"));
-        assert!(lines[2].starts_with("job migrate has already run"));
-        assert!(
-            lines[3].contains("partly rolled back") && lines[3].contains("stack rollback shop")
-        );
+        let expected = [
+            "service app: why",
+            "service db was not rolled back: volume pg may have changed since pg:17 started",
+            "job migrate has already run, and its work is not undone",
+            "Revision 8 of stack shop failed and was not rolled back for db: see `swarm service ps \
+             app`, and go back with `swarm stack rollback shop`",
+        ];
+        assert_eq!(result(&failed), expected);
     }
 
     fn failure_of(service: &str, is_of_rollback: bool) -> DeploymentFailure {
-        let reason = FailureReason::TasksFailed;
-        let service = service.to_owned();
-        DeploymentFailure { reason, service, message: "why".to_owned(), task: None, is_of_rollback }
+        let fault = RolloutFault::NoNodeForSpec { why: "why".to_owned() };
+        DeploymentFailure { is_of_rollback, ..DeploymentFailure::new(service, fault) }
     }
 
     #[test]

@@ -319,7 +319,7 @@ impl Client {
         let cursor = cursor.map(WaitCursor::try_from).transpose();
         let cursor = cursor.map_err(|error| self.unreadable(error))?;
         let mut cursor = cursor.unwrap_or_else(|| WaitCursor::after_change(&service));
-        cursor.initial_update = before.and_then(|it| it.update_status.clone());
+        cursor.initial_update = before.and_then(|it| it.update_status().cloned());
         Ok(Changed { service, warnings, cursor })
     }
 }

@@ -88,7 +88,6 @@ pub mod pure {
     pub use crate::dispatcher::sessions::ChangeSet;
     pub use crate::leader::eviction_limiter::{EvictionLimiter, Verdicts, lost};
     pub use crate::leader::heartbeat_timeout::{Liveness, MISSED_HEARTBEATS, Observation, Silent};
-    pub use swarm_planner::update_service;
 }
 
 /// Largest accepted request in bytes.

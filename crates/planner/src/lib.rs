@@ -91,7 +91,6 @@ mod rebalance;
 mod removal;
 mod requests;
 mod restore;
-mod rollback_target;
 mod round;
 mod route_status;
 mod scale_up_cursor;
@@ -127,7 +126,6 @@ pub use restore::{
     catalog_source, constraints_to_waive, has_new_copy, plan_restore, unreported_address,
     unsaved_data,
 };
-pub use rollback_target::update_service;
 pub use round::{plan, round};
 pub use route_status::{add_requests, route_statuses};
 pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};

@@ -7,7 +7,6 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::object::service::UpdateStatus;
 use swarm_types::proxy::{DIAL_TIMEOUT, FOLDER, NAME, RELAY, TARGET_PORTS, is_name};
 use swarm_types::route::{LABEL, PROXY_PORTS};
 use swarm_types::spec::Annotations;
@@ -255,17 +254,12 @@ pub fn check_proxy(view: &Snapshot, changes: &[Change]) -> Result<(), ProxyRefus
     };
     changes.iter().try_for_each(|change| match change {
         Change::CreateService(service) => check_other(&service.spec),
-        Change::UpdateService(id, spec) => match proxy(id) {
+        Change::UpdateService(id, spec) | Change::ReviseService(id, spec, _) => match proxy(id) {
             Some(stored) if with_restart_of(spec, stored.spec.clone()) == **spec => Ok(()),
             Some(_) => Err(ProxyRefusal::Update),
             None => check_other(spec),
         },
-        // A swap is the first part of an update, which is checked above.
-        Change::RollbackService(id, status)
-            if proxy(id).is_some() && **status != UpdateStatus::swapped() =>
-        {
-            Err(ProxyRefusal::Update)
-        }
+        Change::RollbackService(id, _) if proxy(id).is_some() => Err(ProxyRefusal::Update),
         Change::RemoveService(id) if proxy(id).is_some() => Err(ProxyRefusal::Removal),
         Change::CreateNetwork(new) if is_name(&new.spec.annotations.name) => {
             Err(ProxyRefusal::Name)

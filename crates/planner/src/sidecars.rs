@@ -28,7 +28,7 @@ pub(crate) fn is_primary(view: &Snapshot, service: &Annotations) -> bool {
 
 /// The primaries that tasks of the service may have: those of its present and its previous spec.
 pub(crate) fn primary_names(service: &Service) -> impl Iterator<Item = &str> {
-    let previous = service.previous.as_ref().and_then(|it| it.spec.task.primary());
+    let previous = service.previous_spec().and_then(|it| it.task.primary());
     service.spec.task.primary().into_iter().chain(previous)
 }
 

@@ -76,8 +76,8 @@ fn of_source(name: &str) -> Attribute {
 
 /// A deployer can make an update fail, whose rollback attaches the sidecar again.
 pub(crate) fn possible_primaries(sidecar: &Service) -> impl Iterator<Item = &str> {
-    let previous = sidecar.previous.as_ref().filter(|_| !sidecar.deployer.is_empty());
-    sidecar.spec.task.primary().into_iter().chain(previous.and_then(|it| it.spec.task.primary()))
+    let previous = sidecar.previous_spec().filter(|_| !sidecar.deployer.is_empty());
+    sidecar.spec.task.primary().into_iter().chain(previous.and_then(|it| it.task.primary()))
 }
 
 pub(crate) fn of_task(task: &Task) -> Vec<Attribute> {

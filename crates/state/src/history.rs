@@ -60,7 +60,7 @@ impl History {
     }
 
     /// The changes of an object by the entry at `index` and by later ones, newest first.
-    pub(crate) fn since(&self, index: u64, object: ObjectId) -> impl Iterator<Item = &PastChange> {
+    fn since(&self, index: u64, object: ObjectId) -> impl Iterator<Item = &PastChange> {
         let newest = (0..self.next).rev().map_while(|key| self.changes.get(&key)).map(Arc::as_ref);
         newest.take_while(move |it| it.index >= index).filter(move |it| it.object == object)
     }
@@ -189,24 +189,7 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
             if let TaskRuntime::Container(container) = &mut spec.task.runtime {
                 container.pull.registry_auth = Sensitive::default();
             }
-            let id = it.id;
-            let meta = it.meta;
-            let endpoint = Default::default();
-            let service = Service {
-                id,
-                meta,
-                spec,
-                previous: None,
-                ordered_images: Vec::new(),
-                endpoint,
-                update_status: None,
-                job: None,
-                deployer: String::new(),
-                removal: None,
-                kind: Default::default(),
-                is_awaited: false,
-            };
-            Object::Service(service.into())
+            Object::Service(Service { meta: it.meta, ..Service::new(it.id, spec) }.into())
         }
         Object::Secret(it) => {
             let mut secret = Secret::clone(it);

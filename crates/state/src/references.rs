@@ -154,7 +154,7 @@ impl Tables {
             deployment.retained_specs().map(|spec| Referrer::Revision(deployment, spec))
         });
         let previous =
-            services().filter_map(|it| Some(Referrer::Previous(it, &it.previous.as_ref()?.spec)));
+            services().filter_map(|it| Some(Referrer::Previous(it, it.previous_spec()?)));
         let tasks = self.templates.into_iter().filter_map(|(&(service, version), _)| {
             let mut tasks = self.tasks.at_rows(self.in_slots(service, 0, u64::MAX));
             tasks.find(|it| it.spec_version() == version && !it.status.state.is_terminal())

@@ -6,16 +6,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use swarm_proto::canonical;
-use swarm_proto::records::decode_object;
 use swarm_types::object::alert::Alert;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use swarm_types::{
     Certificate, CertificateId, Change, Cluster, ClusterTime, Config, ConfigId, Deployment,
-    DeploymentId, Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, PageSession,
-    PastChange, Record, Refusal, RememberedRequest, RequestId, Secret, SecretId, Service,
-    ServiceId, SnapshotHeader, Task, TaskId, Template, User, UserId, Volume, VolumeId, known_level,
+    DeploymentId, Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, PageSession, Record,
+    Refusal, RememberedRequest, RequestId, Secret, SecretId, Service, ServiceId, SnapshotHeader,
+    Task, TaskId, Template, User, UserId, Volume, VolumeId, known_level,
 };
 
 use crate::apply::{self, Txn, exists};
@@ -257,15 +256,7 @@ impl Snapshot {
     /// and routes are free.
     #[must_use]
     pub fn can_take(&self, service: ServiceId, spec: &ServiceSpec) -> bool {
-        let tables = &self.0.tables;
-        let is_free = |port: &PortConfig| {
-            let has_mesh = port.mode == PublishMode::Host || self.ingress().is_some();
-            port.published == 0
-                || has_mesh && tables.check_port(&PortKey::of(service, port)).is_ok()
-        };
-        service_references(spec).iter().all(|object| exists(tables, object))
-            && spec.endpoint.ports.iter().all(is_free)
-            && tables.check_routes(service, spec).is_ok()
+        self.0.tables.can_take(service, spec)
     }
 
     /// True when the node is down or was removed.
@@ -352,20 +343,6 @@ impl Snapshot {
         entries(&self.0.tables)
     }
 
-    /// The updates of a service by the entry at `index` and by later ones, newest first. Each comes with
-    /// the service before it, which has only its spec and versions.
-    pub fn updates_since(
-        &self,
-        index: u64,
-        service: ServiceId,
-    ) -> impl Iterator<Item = (&PastChange, Arc<Service>)> {
-        let changes = self.0.tables.history.since(index, ObjectId::Service(service));
-        changes.filter_map(|change| match decode_object(&change.before).ok()? {
-            Object::Service(before) => Some((change, before)),
-            _ => None,
-        })
-    }
-
     /// The origin of a recorded change, by the index of its log entry.
     #[must_use]
     pub fn origin(&self, index: u64, object: ObjectId) -> Option<&Origin> {
@@ -409,5 +386,19 @@ impl Snapshot {
 impl fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Snapshot").field("applied", &self.0.applied).finish_non_exhaustive()
+    }
+}
+
+impl Tables {
+    /// As [`Snapshot::can_take`].
+    pub(crate) fn can_take(&self, service: ServiceId, spec: &ServiceSpec) -> bool {
+        let is_free = |port: &PortConfig| {
+            let has_mesh =
+                port.mode == PublishMode::Host || self.claims.get(&Claim::Ingress).is_some();
+            port.published == 0 || has_mesh && self.check_port(&PortKey::of(service, port)).is_ok()
+        };
+        service_references(spec).iter().all(|object| exists(self, object))
+            && spec.endpoint.ports.iter().all(is_free)
+            && self.check_routes(service, spec).is_ok()
     }
 }

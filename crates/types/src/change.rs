@@ -22,6 +22,7 @@ use crate::object::kind::ServiceKind;
 use crate::object::network::Network;
 use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
 use crate::object::page_session::PageSession;
+use crate::object::revision::RevisionKind;
 use crate::object::secret::{Config, Secret};
 use crate::object::service::{Endpoint, PendingRemoval, Service, UpdateStatus};
 use crate::object::task::{NetworkAttachment, TaskStatus};
@@ -218,9 +219,11 @@ pub enum Change {
 
     /// A user creates a service.
     CreateService(Box<Service>),
-    /// A user changes a service; the spec before it can be rolled back to.
+    /// A user changes a service. The difference between the specs decides the kind of the new revision.
     UpdateService(ServiceId, Box<ServiceSpec>),
-    /// Rolls back by swapping the current and the previous spec.
+    /// Changes a service for a reason that the specs don't show, such as the rollback of its stack.
+    ReviseService(ServiceId, Box<ServiceSpec>, RevisionKind),
+    /// Restores the [rollback target](Service::rollback_target) as a new revision with this status.
     RollbackService(ServiceId, Box<UpdateStatus>),
     /// A user removes a service; the planner ends its tasks.
     RemoveService(ServiceId),

@@ -41,8 +41,6 @@ pub struct WaitCursor {
     pub counted_until: ClusterTime,
     /// Upper bound of how far the answering manager's clock is ahead of the leader's.
     pub max_clock_skew: Duration,
-    /// The message of the last rollback. The status of a completed rollback does not name the cause.
-    pub rollback_message: Option<String>,
     /// Whether all slots were ready in an earlier answer.
     pub was_ready: bool,
 }
@@ -52,7 +50,7 @@ impl WaitCursor {
     #[must_use]
     pub fn after_change(service: &Service) -> Self {
         let changed_at = service.meta.updated_at;
-        let initial_update = service.update_status.clone();
+        let initial_update = service.update_status().cloned();
         Self { index: service.meta.version, changed_at, initial_update, ..Self::default() }
     }
 }

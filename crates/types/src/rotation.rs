@@ -22,6 +22,19 @@ impl ServiceSpec {
         }
         (spec != *self).then_some(spec)
     }
+
+    /// This spec with the forced restarts of `other`, and with its versions of secrets and configs.
+    #[must_use]
+    pub fn with_restarts_and_rotations(mut self, other: &Self) -> Self {
+        self.task.force_update = other.task.force_update;
+        if let (TaskRuntime::Container(container), Some(other)) =
+            (&mut self.task.runtime, other.task.container())
+        {
+            container.secrets.iter_mut().zip(&other.secrets).for_each(|(it, now)| it.id = now.id);
+            container.configs.iter_mut().zip(&other.configs).for_each(|(it, now)| it.id = now.id);
+        }
+        self
+    }
 }
 
 impl Service {
@@ -30,7 +43,13 @@ impl Service {
     #[must_use]
     pub fn previous_in_use(&self) -> Option<&ServiceSpec> {
         let is_in_use = self.job.is_none() && (self.is_updating() || self.is_paused());
-        self.previous.as_ref().filter(|_| is_in_use).map(|previous| &previous.spec)
+        self.previous_spec().filter(|_| is_in_use)
+    }
+
+    /// Whether tasks of the two specs differ at most by forced restarts, and by rotated secrets and configs.
+    #[must_use]
+    pub fn is_same_release(&self, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+        self.runs_alike(&old.clone().with_restarts_and_rotations(new), new)
     }
 
     /// True if the service gets `version` when `name` passes to that secret or config.

@@ -1,6 +1,6 @@
 //! Only admins write and enter services with host access.
 
-use swarm_types::object::service::UpdateStatus;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::Driver;
 use swarm_types::spec::container::{Device, Seccomp, Ulimit};
 use swarm_types::spec::mount::VolumeOptions;
@@ -77,7 +77,13 @@ fn a_service_with_host_access_can_only_be_scaled_and_restarted() {
             (world.update("shop_web", |it| container(it).image = "evil".into()), refused),
             (world.update("shop_web", |it| it.task.placement.max_replicas = 1), refused),
             (world.update("shop_web", |it| *it = spec("shop_web", "shop")), refused),
-            (Change::RollbackService(service, Box::new(UpdateStatus::swapped())), refused),
+            (
+                Change::RollbackService(
+                    service,
+                    Box::new(UpdateStatus::new(UpdateState::RollbackStarted, world.0.at())),
+                ),
+                refused,
+            ),
             (Change::RemoveService(service), refused),
         ] {
             assert_verdict(world.write(&ann(), &[change]), expected, setting);
@@ -92,7 +98,7 @@ fn a_rollback_does_not_bring_host_access_back() {
     world.apply(&[world.update("shop_web", |it| container(it).privileged = true)]);
     world.apply(&[world.update("shop_web", |it| *it = spec("shop_web", "shop"))]);
 
-    let status = Box::new(UpdateStatus::swapped());
+    let status = Box::new(UpdateStatus::new(UpdateState::RollbackStarted, world.0.at()));
     let rollback = Change::RollbackService(world.service("shop_web").id, status);
     assert_verdict(world.write(&ann(), &[rollback]), "host access (privileged)", "rollback");
     // After an admin's rollback, the privileged service would run the deployer's files.

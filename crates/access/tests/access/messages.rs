@@ -5,7 +5,9 @@ use swarm_access::{Caller, Context, Denied, Filter, call};
 use swarm_proto::records::encode_object;
 use swarm_proto::shared::{TemplateReader, TemplateWriter};
 use swarm_proto::{field, v1};
-use swarm_types::fault::{Output, TaskFault};
+use swarm_types::fault::{Output, RolloutFault, TaskFault};
+use swarm_types::object::deployment::DeploymentFailure;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::task::UNHEALTHY;
 use swarm_types::spec::{Driver, NAMESPACE_LABEL};
 use swarm_types::{Object, Role};
@@ -317,7 +319,13 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
     let fault = TaskFault::LastTry { cause: Box::new(sick) };
     task.status.fault = Some(fault.clone());
     let fault = Some(v1::Fault::from(&fault.to_fault()));
-    let service = || Some(v1::Service::from(stored.as_ref()));
+    let failed =
+        RolloutFault::TasksFailed { count: 1, cause: task.status.fault.clone().map(Box::new) };
+    let paused = UpdateStatus::new(UpdateState::Paused, world.0.at());
+    let mut revised = stored.as_ref().clone();
+    revised.spec.task.force_update += 1;
+    revised.revisions[0].update = Some(UpdateStatus { cause: Some(failed.clone()), ..paused });
+    let service = || Some(v1::Service::from(&revised));
     let one_task = || v1::Task::from(&task);
     let listed = || v1::ListedService { service: service(), ..Default::default() };
     let mut writer = TemplateWriter::new();
@@ -334,9 +342,7 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
         slots: vec![v1::SlotProgress { error: error.clone(), ..Default::default() }],
         ..Default::default()
     });
-    let cursor =
-        Some(v1::WaitCursor { rollback_message: Some(error.clone()), ..Default::default() });
-    let failure = v1::DeploymentFailure { message: error.clone(), ..Default::default() };
+    let failure = v1::DeploymentFailure::from(&DeploymentFailure::new(name, failed));
     let view =
         v1::DeploymentView { stack: stack.into(), failures: vec![failure], ..Default::default() };
     let kind = v1::ObjectKind::Task.into();
@@ -357,13 +363,8 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
         ),
         (
             "Control/GetService",
-            v1::GetServiceResponse {
-                service: Some(listed()),
-                progress,
-                cursor,
-                ..Default::default()
-            }
-            .encode_to_vec(),
+            v1::GetServiceResponse { service: Some(listed()), progress, ..Default::default() }
+                .encode_to_vec(),
         ),
         // A repeated request id makes the manager answer with any service that the request names.
         (

@@ -1,7 +1,7 @@
 //! Host names are granted, and the secrets of certificates follow the rules of secrets.
 
 use swarm_types::Change;
-use swarm_types::object::service::UpdateStatus;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::route::{BASIC_AUTH_LABEL, CERTIFICATE_LABEL, KEY_LABEL, LABEL};
 use swarm_types::spec::service::ServiceSpec;
 
@@ -69,8 +69,10 @@ fn rollback_restores_no_host_name_without_a_grant() {
     world.apply(&[world.update("shop_web", |spec| label(spec, LABEL, "bank.example"))]);
     world.apply(&[world.update("shop_web", |spec| label(spec, LABEL, "shop.example"))]);
 
-    let back =
-        Change::RollbackService(world.service("shop_web").id, Box::new(UpdateStatus::swapped()));
+    let back = Change::RollbackService(
+        world.service("shop_web").id,
+        Box::new(UpdateStatus::new(UpdateState::RollbackStarted, world.0.at())),
+    );
 
     assert_verdict(world.write(&ann(), &[back]), "--hostname-add bank.example", "rollback");
 }

@@ -7,7 +7,6 @@ use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, ServiceStatus,
 };
-use swarm_types::object::service::UpdateStatus;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::PREDEFINED_LABEL;
 use swarm_types::spec::service::{PublishMode, ServiceMode, ServiceSpec};
@@ -300,14 +299,10 @@ fn update_keeps_no_rollback_target_that_an_admin_has_withdrawn() {
         world.apply(&[world.update("shop_new", |it| give(&world, it))]);
         world.apply(&[Change::UpdateService(id, Box::new(plain))]);
         let update = |edit: Edit| world.update("shop_new", edit);
-        let keep_target = || Change::RollbackService(id, Box::new(UpdateStatus::swapped()));
         let release: Edit = |it| container(it).args = vec!["false".into()];
         let scale: Edit = |it| it.mode = ServiceMode::Replicated { replicas: 3 };
 
-        for (changes, expected) in [
-            (vec![keep_target(), update(release)], RESTORES),
-            (vec![keep_target(), update(scale)], ""),
-        ] {
+        for (changes, expected) in [(vec![update(release)], RESTORES), (vec![update(scale)], "")] {
             assert_verdict(world.write(&ann(), &changes), expected, case);
         }
     }

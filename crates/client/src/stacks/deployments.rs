@@ -60,7 +60,9 @@ impl Client {
                     let is_over = match view.state {
                         DeploymentState::Running | DeploymentState::RollingBack => false,
                         DeploymentState::Failed | DeploymentState::Superseded => true,
-                        DeploymentState::Completed | DeploymentState::RolledBack => {
+                        DeploymentState::Completed
+                        | DeploymentState::RolledBack
+                        | DeploymentState::NotRolledBack => {
                             let since = *ended.get_or_insert(answered);
                             networks_applied || since.elapsed() > NETWORKS_TIMEOUT
                         }

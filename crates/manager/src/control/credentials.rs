@@ -2,11 +2,15 @@
 //! its image.
 
 use swarm_proto::v1;
+use swarm_types::Service;
 
-/// A service without its credentials.
-pub(super) fn without(mut service: v1::Service) -> v1::Service {
-    let previous = service.previous.as_mut().and_then(|previous| previous.spec.as_mut());
-    for spec in service.spec.iter_mut().chain(previous) {
+/// A service without its credentials, and without the revisions that no client reads.
+pub(super) fn without(service: &Service) -> v1::Service {
+    let mut service = service.clone();
+    service.trim_revisions(0);
+    let mut service = v1::Service::from(&service);
+    let earlier = service.revisions.iter_mut().filter_map(|it| it.spec.as_mut());
+    for spec in service.spec.iter_mut().chain(earlier) {
         blank(spec.task.as_mut());
     }
     service

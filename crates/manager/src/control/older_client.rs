@@ -6,6 +6,7 @@
 use swarm_proto::levels::{erased, level_of};
 use swarm_proto::version::Version;
 use swarm_state::Snapshot;
+use swarm_types::object::revision::RevisionKind;
 use swarm_types::spec::Annotations;
 use swarm_types::{Change, Group, known_level};
 use tonic::Status;
@@ -51,7 +52,9 @@ fn erased_by(state: &Snapshot, change: &Change, level: u32) -> Option<String> {
     match change {
         Change::UpdateCluster(new) => erased(level, &state.cluster()?.spec, new),
         Change::UpdateNode(id, new) => erased(level, &state.node(id)?.spec, new),
-        Change::UpdateService(id, new) => erased(level, &state.service(id)?.spec, new),
+        Change::UpdateService(id, new) | Change::ReviseService(id, new, RevisionKind::Revival) => {
+            erased(level, &state.service(id)?.spec, new)
+        }
         Change::UpdateSecret(id, new) => erased(level, &state.secret(id)?.spec, new),
         Change::UpdateConfig(id, new) => erased(level, &state.config(id)?.spec, new),
         Change::SetUser(new) => erased(level, state.user(&new.id)?.as_ref(), new),

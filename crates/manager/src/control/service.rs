@@ -123,7 +123,7 @@ impl Control {
     fn listed(&self, snapshot: &Snapshot, service: &Service) -> v1::ListedService {
         let TaskCounts { running, desired, outdated, .. } = TaskCounts::of(snapshot, service);
         v1::ListedService {
-            service: Some(credentials::without(service.into())),
+            service: Some(credentials::without(service)),
             running,
             desired,
             outdated,
@@ -165,7 +165,7 @@ impl Control {
         let service = snapshot.service(id).ok_or_else(|| {
             Status::aborted(format!("service {id} was changed, and removed right after that"))
         })?;
-        Ok(Some(credentials::without(service.as_ref().into())))
+        Ok(Some(credentials::without(service)))
     }
 }
 

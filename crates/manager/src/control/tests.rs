@@ -1,7 +1,6 @@
 use swarm_proto::{field, v1};
 mod admission;
 mod outcome;
-mod rollback_target;
 
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{
@@ -275,7 +274,7 @@ async fn credentials_survive_update_without_them_and_are_never_returned() {
     for mut returned in [web.spec.take(), updated.service.unwrap().spec, read.spec] {
         assert!(credentials_of(returned.as_mut().unwrap()).value.is_empty());
     }
-    let mut previous = read.previous.unwrap().spec.unwrap();
+    let mut previous = read.revisions[0].spec.clone().unwrap();
     assert!(credentials_of(&mut previous).value.is_empty());
 }
 
@@ -382,6 +381,6 @@ async fn rollback_restores_previous_spec_at_expected_version() {
     let done = control.roll_back(IdSource::system().draw(), id, rollback(version())).await.unwrap();
     let service = done.service.unwrap();
     assert_eq!(service.spec, web.spec);
-    let state = service.update_status.unwrap().state();
+    let state = service.revisions.last().unwrap().update.as_ref().unwrap().state();
     assert_eq!(state, v1::UpdateState::RollbackStarted);
 }

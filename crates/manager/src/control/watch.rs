@@ -290,7 +290,7 @@ fn service_differences(old: &Service, new: &Service) -> Attributes {
         ServiceMode::Replicated { replicas } => Some(replicas.to_string()),
         _ => None,
     };
-    let update = |it: &Service| it.update_status.as_ref().map(|it| it.state.as_str().to_owned());
+    let update = |it: &Service| it.update_state().map(|it| it.as_str().to_owned());
     [
         changed("image.old", image(old), "image.new", image(new)),
         changed("replicas.old", replicas(old), "replicas.new", replicas(new)),

@@ -37,8 +37,7 @@ pub(super) fn name(image: &ImageRef) -> String {
 pub fn pinned_images(snapshot: &Snapshot) -> BTreeMap<String, BTreeSet<String>> {
     let mut images = BTreeMap::<String, BTreeSet<String>>::new();
     for service in snapshot.services() {
-        for spec in [&service.spec].into_iter().chain(service.previous.as_ref().map(|it| &it.spec))
-        {
+        for spec in [&service.spec].into_iter().chain(service.previous_spec()) {
             if let Some(image) =
                 spec.image().parse::<ImageRef>().ok().and_then(|it| it.pinned_name())
             {

@@ -168,14 +168,11 @@ impl Review {
         }
     }
 
-    /// The conflicts and the data left behind, as a suffix for the status message of an automatic rollback.
-    /// They are only warnings, because no user is there to fix them and retry.
-    pub(crate) fn conflicts_as_warnings(&self) -> String {
-        self.conflicts
-            .iter()
-            .map(|it| format!("; warning: {}: {}", it.object, it.message))
-            .chain(self.left_data.iter().take(MAX_LEFT_DATA).map(|it| format!("; warning: {it}")))
-            .collect()
+    /// The conflicts and the data left behind, for the status of an automatic rollback. They are only
+    /// warnings, because no user is there to fix them and retry.
+    pub(crate) fn conflicts_as_warnings(&self) -> Vec<String> {
+        let conflicts = self.conflicts.iter().map(|it| format!("{}: {}", it.object, it.message));
+        conflicts.chain(self.left_data.iter().take(MAX_LEFT_DATA).cloned()).collect()
     }
 }
 

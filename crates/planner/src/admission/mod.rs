@@ -31,9 +31,10 @@ use std::time::Duration;
 
 use swarm_access::{Caller, Denied};
 use swarm_state::Snapshot;
-use swarm_types::object::service::UpdateState;
+use swarm_types::object::revision::RevisionKind;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::network::NetworkSpec;
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::update::may_update;
 use swarm_types::{
@@ -50,10 +51,9 @@ pub use spec::{Submitted, admit_spec};
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
     DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, draft_rollback,
-    external_volumes, images, is_revival, update_status,
+    external_volumes, images, is_revival,
 };
-use crate::rollback_target::{revive_service, update_service};
-use crate::volumes::images::order_again;
+use crate::volumes::images::{order_again, release_warning, return_warning};
 
 /// A request that writes specs.
 #[derive(Clone, Debug)]
@@ -150,6 +150,7 @@ fn plan(
     submission: Submission,
     ids: &mut IdSource,
 ) -> Result<DeployPlan, Rejection> {
+    let mut data_warning = None;
     let (object, what, changes) = match submission {
         Submission::Deploy(mut stack, options, origin) => {
             if !cx.caller.is_admin() && stack.services.iter().any(|it| !it.move_to.is_empty()) {
@@ -179,22 +180,27 @@ fn plan(
             let change = Change::CreateService(Box::new(Service::new(id, spec)));
             (ObjectId::Service(id), Expected::Absent, vec![change])
         }
-        Submission::UpdateService(id, version, spec) => {
+        Submission::UpdateService(id, version, mut spec) => {
             let stored = service_at(cx.view, id, version)?;
             may_update(&stored.spec, &spec).map_err(|it| Rejection::Unsupported(it.to_string()))?;
             let order = cx.policy.allow_older_image.then(|| order_again(cx.view, stored, &spec));
-            let mut changes = if is_revival(cx.view, stored, &spec, cx.now) {
-                revive_service(cx.view, stored, spec)
+            if spec.update.as_ref().is_some_and(|it| it.failure_action == FailureAction::Rollback) {
+                data_warning = release_warning(cx.view, stored, &spec);
+            }
+            let change = if is_revival(cx.view, stored, &spec, cx.now) {
+                spec.task.force_update = spec.task.force_update.saturating_add(1);
+                Change::ReviseService(id, Box::new(spec), RevisionKind::Revival)
             } else {
-                update_service(cx.view, stored, spec)
+                Change::UpdateService(id, Box::new(spec))
             };
-            changes.extend(order.flatten());
+            let changes = [change].into_iter().chain(order.flatten()).collect();
             (ObjectId::Service(id), Expected::SpecVersion(version), changes)
         }
         Submission::RollBackService(id, version) => {
-            service_at(cx.view, id, version)?;
-            let message = "manually requested rollback".to_owned();
-            let status = update_status(UpdateState::RollbackStarted, message, cx.now);
+            let stored = service_at(cx.view, id, version)?;
+            data_warning =
+                stored.previous_spec().and_then(|it| return_warning(cx.view, stored, it));
+            let status = UpdateStatus::new(UpdateState::RollbackStarted, cx.now);
             let change = Change::RollbackService(id, Box::new(status));
             (ObjectId::Service(id), Expected::SpecVersion(version), vec![change])
         }
@@ -204,6 +210,7 @@ fn plan(
     review
         .warnings
         .extend(effect.services().filter_map(|(old, new)| unwatched_warning(old, &new.spec)));
+    review.warnings.extend(data_warning);
     if let Some(conflict) = review.conflicts.into_iter().next() {
         return Err(Rejection::Conflict(conflict.message));
     }

@@ -171,7 +171,7 @@ fn free(
 /// Reads the fixed addresses of all services, once in each plan. A rollback needs those of previous specs.
 fn find_fixed(builder: &mut PlanBuilder<'_>) {
     let services = builder.view.services();
-    let specs = services.flat_map(|it| it.previous.iter().map(|it| &it.spec).chain([&it.spec]));
+    let specs = services.flat_map(|it| it.previous_spec().into_iter().chain([&it.spec]));
     let fixed = || specs.flat_map(|it| it.task.fixed_addresses()).collect();
     builder.given.fixed.get_or_insert_with(fixed);
 }

@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::convergence::{
-    ConvergenceState, ServiceProgress, SlotProgress, WaitCursor, ending, reasons,
+    ConvergenceState, ServiceProgress, SlotProgress, WaitCursor, reasons,
 };
-use swarm_types::object::deployment::FailureReason;
-use swarm_types::object::service::UpdateState;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::{ClusterTime, Service, Task, TaskState};
 
@@ -39,16 +38,14 @@ pub fn service_progress(
         &mut cursor.counted_until,
         cursor.changed_at,
     );
-    let rollback =
-        service.update_status.as_ref().filter(|it| it.state == UpdateState::RollbackStarted);
-    let rolling_back = rollback.map(|it| it.message.clone());
-    cursor.rollback_message = rolling_back.clone().or(cursor.rollback_message.take());
+    let rollback = service.update_status().filter(|it| it.state == UpdateState::RollbackStarted);
+    let rolling_back = rollback.map(UpdateStatus::message);
 
     // A deployment does not wait for paused nodes. A command has no result until a task has started.
     let is_global = service.spec.mode.is_global();
     let has_no_node = is_global && health.desired == 0 && !has_tasks(view, service);
-    let later = LaterChanges::of(view, service, cursor.index);
-    let is_updated = service.update_status.as_ref().is_some_and(|it| {
+    let later = LaterChanges::of(service, cursor.index);
+    let is_updated = service.update_status().is_some_and(|it| {
         matches!(it.state, UpdateState::Updating | UpdateState::Completed)
             && it.started_at >= Some(cursor.changed_at)
     });
@@ -62,7 +59,8 @@ pub fn service_progress(
         verdict => verdict,
     };
     let is_reachable = networks_applied && !has_no_node;
-    let (state, failure) = match outcome(view, service, verdict, is_reachable, &later, cursor) {
+    let failed_update = health.failed_update(cursor.changed_at);
+    let (state, failure) = match outcome(verdict, failed_update, is_reachable, &later) {
         None => (ConvergenceState::Pending, String::new()),
         Some(Ok(())) => (ConvergenceState::Converged, String::new()),
         Some(Err(message)) => (ConvergenceState::Failed, message),
@@ -94,25 +92,24 @@ pub fn service_progress(
 /// The end of the wait, with the message of a failure; `None` while it goes on. Healthy tasks end it only
 /// if the service `is_reachable`.
 fn outcome(
-    view: &Snapshot,
-    service: &Service,
     verdict: Verdict,
+    failed_update: Option<&UpdateStatus>,
     is_reachable: bool,
-    later: &LaterChanges,
-    cursor: &WaitCursor,
+    later: &LaterChanges<'_>,
 ) -> Option<Result<(), String>> {
-    if let Some(caller) = &later.superseded_by {
-        return Some(Err(format!("this change was superseded by an update from {caller}")));
+    if let Some(revision) = later.superseded_by {
+        let author = &revision.author;
+        return Some(Err(format!("this change was superseded by an update from {author}")));
     }
     match verdict {
-        Verdict::Failed(FailureReason::UpdateFailed, message) => {
-            Some(Err(service.update_status.as_ref().map_or(message, |it| it.message.clone())))
+        Verdict::Failed(fault) => {
+            let message = failed_update.map(UpdateStatus::message);
+            Some(Err(message.unwrap_or_else(|| fault.to_fault().with_advice())))
         }
-        Verdict::Failed(_, message) => Some(Err(message)),
-        Verdict::Healthy if is_reachable && later.is_rolled_back => {
-            Some(Err(rollback_message(view, service, cursor)))
+        Verdict::Healthy if is_reachable => {
+            let rollback = later.rollback.and_then(|it| it.update.as_ref());
+            Some(rollback.map_or(Ok(()), |it| Err(it.outcome())))
         }
-        Verdict::Healthy if is_reachable => Some(Ok(())),
         Verdict::Healthy | Verdict::Pending(_) => None,
     }
 }
@@ -133,16 +130,6 @@ fn leader_time(view: &Snapshot, cursor: &mut WaitCursor, now: ClusterTime) -> Cl
 fn has_tasks(view: &Snapshot, service: &Service) -> bool {
     let iteration = service.job.map(|job| job.iteration);
     view.tasks_of_service(&service.id).any(|task| task.job_iteration == iteration)
-}
-
-/// The cause of the automatic rollback that has undone the change.
-fn rollback_message(view: &Snapshot, service: &Service, cursor: &WaitCursor) -> String {
-    // The rollback may have started and ended between two requests.
-    let tasks = view.tasks_of_service(&service.id);
-    let failed = tasks.filter(|task| task.has_failed() && !task.is_up_to_date(service));
-    let last = failed.max_by_key(|task| task.status.applied_at);
-    let cause = last.map(|task| format!(": {}", ending(task))).unwrap_or_default();
-    cursor.rollback_message.clone().unwrap_or(format!("update rolled back{cause}"))
 }
 
 /// The last task of any spec that has failed since `since`. After a time-out, the last task of the run.

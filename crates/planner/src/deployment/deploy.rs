@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::host_access::gains_host_access;
 use swarm_types::object::deployment::{DeployAction, DeployedService};
 use swarm_types::object::job::RunOutcome;
-use swarm_types::object::service::UpdateState;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::spec::service::{DependencyCondition, FailureAction, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
@@ -18,17 +18,13 @@ use super::folders::FolderPlan;
 use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
-use super::{
-    DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial, services_of,
-    update_status,
-};
+use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial, services_of};
 use crate::admission::ConflictPolicy;
 use crate::crash::CrashRule;
 use crate::one_shot::{is_cancelled, is_migration};
 use crate::orchestrate::slot::has_stopped_slot;
-use crate::rollback_target::update_service;
 use crate::stack::{is_same_release, newest};
-use crate::volumes::images::order_again;
+use crate::volumes::images::{order_again, release_warning};
 
 /// A service of the compose files, with the stored service of the same name.
 struct Candidate<'a> {
@@ -271,13 +267,22 @@ impl<'a> Candidate<'a> {
         let named = self.spec.update.as_ref().filter(|_| self.file.names_failure_action);
         let named = named.map(|it| it.failure_action).filter(|it| *it != FailureAction::Rollback);
         let named = named.or(was_broken.then_some(FailureAction::Continue));
+        let failure_action = named.unwrap_or(options.failure_action);
+        let may_roll_back = |it: &&Service| {
+            failure_action == FailureAction::Rollback && it.kind != ServiceKind::OneShot
+        };
+        let present = self.present.filter(may_roll_back);
+        release
+            .objects
+            .warnings
+            .extend(present.and_then(|it| release_warning(view, it, &self.spec)));
         let entry = DeployedService {
             name: self.spec.annotations.name.clone(),
             action: self.action,
             spec: Some(self.spec),
             before: None,
             keeps_scale: self.file.keeps_scale,
-            failure_action: named.unwrap_or(options.failure_action),
+            failure_action,
             kind: ServiceKind::Undecided,
             deployer: String::new(),
             is_declared: false,
@@ -312,22 +317,20 @@ impl<'a> Candidate<'a> {
         // New credentials alone are no reason to run a job.
         let has_new_login = self.spec != present.spec && !present.spec.mode.is_job();
         let mut changes = if self.action == DeployAction::Update || has_new_login {
-            update_service(view, present, self.spec.clone())
+            vec![Change::UpdateService(present.id, Box::new(self.spec.clone()))]
         } else {
             Vec::new()
         };
-        let resumed = match present.update_status.as_ref().map(|status| status.state) {
-            Some(UpdateState::Paused) => Some((UpdateState::Updating, "update in progress")),
-            Some(UpdateState::RollbackPaused) => {
-                Some((UpdateState::RollbackStarted, "rollback in progress"))
-            }
-            _ => None,
-        };
-        let resumed = resumed.filter(|_| present.runs_alike(&present.spec, &self.spec));
-        changes.extend(resumed.map(|(state, message)| {
-            let status = update_status(state, message.to_owned(), now);
-            Change::SetUpdateStatus(present.id, Box::new(status))
-        }));
+        let paused = present.update_status().filter(|it| it.state.is_paused());
+        if let Some(paused) = paused.filter(|_| present.runs_alike(&present.spec, &self.spec)) {
+            let state = if paused.state.is_rollback() {
+                UpdateState::RollbackStarted
+            } else {
+                UpdateState::Updating
+            };
+            let status = Box::new(UpdateStatus::new(state, now));
+            changes.push(Change::SetUpdateStatus(present.id, status));
+        }
         changes.extend(order_again(view, present, &self.spec));
         changes
     }

@@ -14,13 +14,13 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::{Output, RolloutFault};
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    FailureReason, RolloutState,
+    RolloutState,
 };
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::FailureAction;
-use swarm_types::text::format_duration;
 use swarm_types::{
     Change, ClusterTime, Deployment, Expect, Expected, IdSource, ObjectId, Reason, Service, Task,
     TaskState,
@@ -120,9 +120,9 @@ impl<'v> Step<'v> {
                 RolloutState::RollingBack | RolloutState::RolledBack => entry.before.is_some(),
                 _ => false,
             };
-            if is_awaited && let Err(message) = self.observe(position, entry) {
+            if is_awaited && let Some(fault) = self.observe(position, entry) {
                 self.status.state = DeploymentState::Superseded;
-                return self.report(FailureReason::Superseded, &entry.name, message);
+                return self.status.failures.push(DeploymentFailure::new(&entry.name, fault));
             }
         }
         let is_watching = self.watch_requests(requests);
@@ -134,12 +134,14 @@ impl<'v> Step<'v> {
                     .status
                     .failures
                     .iter()
-                    .any(|it| it.reason == FailureReason::RequestsFailed));
+                    .any(|it| matches!(it.fault, RolloutFault::RequestsFailed { .. })));
         let is_first = self.deployment.is_first;
+        let has_retained = self.status.services.iter().any(|it| it.state == RolloutState::Retained);
         if self.rolls_back() || self.actions.iter().all(|it| *it == FailureAction::Continue) {
             self.status.state = match (is_going_on, has_failed) {
                 (true, _) => self.status.state,
                 (false, true) => DeploymentState::Failed,
+                (false, false) if has_retained => DeploymentState::NotRolledBack,
                 (false, false) if self.rolls_back() => DeploymentState::RolledBack,
                 (false, false) => DeploymentState::Completed,
             };
@@ -150,36 +152,35 @@ impl<'v> Step<'v> {
         }
     }
 
-    /// Updates the status of one service.
-    ///
-    /// # Errors
-    ///
-    /// A sentence about a change by hand that replaced the service.
-    fn observe(&mut self, position: usize, entry: &'v DeployedService) -> Result<(), String> {
+    /// Updates the status of one service. Returns the change by hand that has superseded the deployment.
+    fn observe(&mut self, position: usize, entry: &'v DeployedService) -> Option<RolloutFault> {
         let service = service_of(self.view, self.deployment.stack(), &entry.name);
-        let service =
-            service.filter(|it| it.removal.is_none()).ok_or("it was removed meanwhile")?;
+        let Some(service) = service.filter(|it| it.removal.is_none()) else {
+            return Some(RolloutFault::ServiceRemoved);
+        };
         let spec = if self.rolls_back() { &entry.before } else { &entry.spec };
-        // A node has refused the earlier image, and the service has the newer one again.
-        let is_retained = self.rolls_back()
-            && service.update_status.as_ref().is_some_and(|it| it.state == UpdateState::Paused)
-            && spec.as_ref().is_some_and(|it| it.image() != service.spec.image());
-        if is_retained {
-            self.status.services[position].state = RolloutState::Retained;
-            return Ok(());
-        }
         let is_replaced = service.meta.spec_version != self.deployment.meta.spec_version
             && !spec.as_ref().is_some_and(|spec| is_same_release(service, spec));
+        let update = service.update_status();
+        // A node has refused the earlier image, and the service has the newer one again.
+        if self.rolls_back()
+            && spec.as_ref().is_some_and(|it| it.image() != service.spec.image())
+            && let Some(obstacle @ RolloutFault::DataChanged { .. }) =
+                update.and_then(|it| it.obstacle.clone())
+        {
+            self.status.services[position].state = RolloutState::Retained;
+            self.status.failures.push(DeploymentFailure::new(&entry.name, obstacle));
+            return None;
+        }
         if is_replaced {
-            let update = service.update_status.as_ref();
-            let update = update.filter(|it| it.state == UpdateState::RollbackStarted);
-            let update = update.ok_or("it was updated meanwhile")?;
-            self.fail(position, FailureReason::UpdateFailed, update.message.clone());
-            return Ok(());
+            let rollback = update.filter(|it| it.state == UpdateState::RollbackStarted);
+            let Some(rollback) = rollback else { return Some(RolloutFault::ServiceChanged) };
+            self.fail(position, rollback.cause.clone().unwrap_or(RolloutFault::ServiceChanged));
+            return None;
         }
         let health = Health::of(self.view, service);
         let since = self.deployment.meta.created_at;
-        let Some(mut status) = self.status.services.get(position).cloned() else { return Ok(()) };
+        let mut status = self.status.services.get(position)?.clone();
         let mut counted_until = status.counted_until.max(since);
         let health = health.count_failures(&mut status.failed_tasks, &mut counted_until, since);
         if counted_until > since {
@@ -195,8 +196,7 @@ impl<'v> Step<'v> {
         };
         let verdict = match health.verdict(&crashes, since, self.now) {
             Verdict::Pending(_) if self.is_half_migrated(service, &health) => {
-                let message = "the migration was interrupted by a drain or an outage of its node";
-                Verdict::Failed(FailureReason::TasksFailed, message.to_owned())
+                Verdict::Failed(RolloutFault::MigrationInterrupted)
             }
             verdict => verdict,
         };
@@ -221,12 +221,12 @@ impl<'v> Step<'v> {
                 self.watched_until = self.watched_until.max(until.unwrap_or_default());
                 self.pending.push((position, service));
             }
-            Verdict::Failed(reason, message) => {
+            Verdict::Failed(fault) => {
                 self.crashed.extend(matches!(crashes, Crashes::Fatal(_)).then_some(service));
-                self.fail(position, reason, message);
+                self.fail(position, fault);
             }
         }
-        Ok(())
+        None
     }
 
     /// Judges the requests of the services that have a limit. Returns whether a watch goes on.
@@ -261,15 +261,15 @@ impl<'v> Step<'v> {
                 }
             }
             self.wake = self.wake.min(now.after(request_watch::INTERVAL));
-            match outcome {
+            match outcome.map_err(|why| RolloutFault::RequestsFailed { why }) {
                 Ok(()) => {}
-                Err(message) if entry.action == DeployAction::Keep => {
+                Err(fault) if entry.action == DeployAction::Keep => {
                     let changed =
                         deployment.services.iter().filter(|it| it.action != DeployAction::Keep);
                     self.actions.extend(changed.map(|it| it.failure_action));
-                    self.report(FailureReason::RequestsFailed, &entry.name, message);
+                    self.report(&entry.name, fault);
                 }
-                Err(message) => self.fail(position, FailureReason::RequestsFailed, message),
+                Err(fault) => self.fail(position, fault),
             }
         }
         is_watching
@@ -328,23 +328,20 @@ impl<'v> Step<'v> {
             (self.pending, late) = late.into_iter().partition(|(_, service)| waits(service));
         }
         for (position, service) in late {
-            let cause = Health::of(self.view, service).waits_for();
-            let separator = if cause.is_empty() { "" } else { ": " };
-            let message =
-                format!("no progress for {}{separator}{cause}", format_duration(deadline));
-            self.fail(position, FailureReason::DeadlineExceeded, message);
+            let waits_for = Output(Health::of(self.view, service).waits_for());
+            self.fail(position, RolloutFault::NoProgress { deadline, waits_for });
         }
     }
 
-    fn fail(&mut self, position: usize, reason: FailureReason, message: String) {
+    fn fail(&mut self, position: usize, fault: RolloutFault) {
         let entry = &self.deployment.services[position];
         self.status.services[position].state = RolloutState::Failed;
         self.actions.push(entry.failure_action);
-        self.report(reason, &entry.name, message);
+        self.report(&entry.name, fault);
     }
 
     /// Adds a failure, with the last task of the service that ended during the deployment.
-    fn report(&mut self, reason: FailureReason, name: &str, message: String) {
+    fn report(&mut self, name: &str, fault: RolloutFault) {
         let service = service_of(self.view, self.deployment.stack(), name);
         let tasks = service.into_iter().flat_map(|it| self.view.tasks_of_service(&it.id));
         let ended = tasks.filter(|it| {
@@ -353,25 +350,19 @@ impl<'v> Step<'v> {
         });
         let task =
             ended.max_by_key(|it| (it.status.state != TaskState::Complete, it.status.applied_at));
-        let service = name.to_owned();
         let task = task.map(|task| task.id);
-        let is_of_rollback = match reason {
-            FailureReason::Superseded => false,
-            FailureReason::RollbackRefused => true,
-            _ => self.rolls_back(),
-        };
-        let failure = DeploymentFailure { reason, service, message, task, is_of_rollback };
+        let is_of_rollback = self.rolls_back();
+        let failure =
+            DeploymentFailure { task, is_of_rollback, ..DeploymentFailure::new(name, fault) };
         self.status.failures.push(failure);
     }
 
     /// Ends the deployment where it is.
     fn stop(&mut self) {
         self.status.state = DeploymentState::Failed;
-        let stack = self.deployment.stack();
-        let revision = self.deployment.revision;
-        let reason = format!("revision {revision} of stack {stack} failed");
+        let cause = rollback::stack_failed(self.deployment);
         for service in self.pending.iter().map(|(_, it)| it).chain(&self.crashed) {
-            if let Some(change) = rollback::pause(service, &reason) {
+            if let Some(change) = rollback::pause(service, &cause, None) {
                 self.expect.extend(decided_service(service));
                 self.changes.push(change);
             }
@@ -390,7 +381,8 @@ impl<'v> Step<'v> {
             }
             Err(error) => {
                 self.stop();
-                self.report(FailureReason::RollbackRefused, "", error.to_string());
+                let fault = RolloutFault::RollbackRefused { why: error.to_string() };
+                self.status.failures.push(DeploymentFailure::new("", fault));
             }
         }
     }

@@ -10,13 +10,12 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::convergence::{FailedTasks, LAST_TRY, ending};
-use swarm_types::object::deployment::FailureReason;
+use swarm_types::fault::RolloutFault;
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::node::NodeState;
-use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::object::service::UpdateStatus;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
-use swarm_types::text::format_duration;
 use swarm_types::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
 
 use super::crashes::Crashes;
@@ -71,8 +70,8 @@ pub(super) enum Verdict {
     Pending(Option<ClusterTime>),
     /// Healthy.
     Healthy,
-    /// It will not become healthy, with the details for people.
-    Failed(FailureReason, String),
+    /// It will not become healthy.
+    Failed(RolloutFault),
 }
 
 impl<'v> Health<'v> {
@@ -126,7 +125,7 @@ impl<'v> Health<'v> {
     /// Judges a change of this service alone, which left its update with the status `initial`. The present
     /// run of a job must complete, also if the job has a schedule.
     pub(super) fn after_change(self, initial: Option<&UpdateStatus>) -> Self {
-        let has_earlier_update = self.service.update_status.as_ref() == initial;
+        let has_earlier_update = self.service.update_status() == initial;
         let stays_paused = has_earlier_update && self.service.is_paused();
         let must_complete = self.must_complete || self.service.spec.mode.is_job();
         Self { must_complete, has_earlier_update, stays_paused, ..self }
@@ -221,16 +220,13 @@ impl<'v> Health<'v> {
             return Verdict::Healthy;
         }
         if self.has_timed_out() {
-            let message =
-                "the run timed out; fix the job, or raise its --job-timeout (swarm.job.timeout)";
-            return Verdict::Failed(FailureReason::TasksFailed, message.to_owned());
+            return Verdict::Failed(RolloutFault::RunTimedOut);
         }
         if self.was_interrupted() {
-            let message = "the run was interrupted by a drain or an outage of its node";
-            return Verdict::Failed(FailureReason::TasksFailed, message.to_owned());
+            return Verdict::Failed(RolloutFault::RunInterrupted);
         }
-        if let Some(message) = awaited_order(self.view, self.service) {
-            return Verdict::Failed(FailureReason::TasksFailed, message);
+        if let Some(why) = awaited_order(self.view, self.service) {
+            return Verdict::Failed(RolloutFault::ImageAwaitsOrder { why });
         }
         let stable_at = self.stable_at_all();
         if self.must_complete && stable_at.is_some() {
@@ -239,24 +235,17 @@ impl<'v> Health<'v> {
         let count =
             |task: &Task| self.failures.by_slot.get(&slot_key(task)).copied().unwrap_or_default();
         let last = self.failed_tasks().max_by_key(|task| task.status.applied_at);
-        let update = self.service.update_status.as_ref();
-        if let Some(update) = update.filter(|_| !self.has_earlier_update) {
-            let has_unplaced =
-                matches!(update.state, UpdateState::Completed | UpdateState::RollbackCompleted)
-                    && update.unplaced_tasks > 0
-                    && update.completed_at >= Some(since);
-            if update.state.is_paused() || has_unplaced && stable_at.is_none() {
-                let last =
-                    last.filter(|it| update.state.is_paused() && it.status.applied_at >= since);
-                let message = last.map_or(update.message.clone(), |it| failed(it, count(it)));
-                return Verdict::Failed(FailureReason::UpdateFailed, message);
-            }
+        if let Some(update) = self.failed_update(since) {
+            let last = last.filter(|it| update.state.is_paused() && it.status.applied_at >= since);
+            let recorded = if update.state.is_paused() { update.cause.as_ref() } else { None };
+            let recorded = recorded.or(update.obstacle.as_ref()).cloned();
+            let fault = last.map(|it| failed(it, count(it))).or(recorded);
+            return Verdict::Failed(
+                fault.unwrap_or(RolloutFault::TasksFailed { count: 1, cause: None }),
+            );
         }
         if let Crashes::Fatal(task) = crashes {
-            return Verdict::Failed(
-                FailureReason::TasksFailed,
-                failed(task, self.failures.crashes),
-            );
+            return Verdict::Failed(failed(task, self.failures.crashes));
         }
         // A running update judges its failed tasks itself. However, it would repeat a migration forever.
         let is_judged =
@@ -269,12 +258,20 @@ impl<'v> Health<'v> {
             self.exhausted().filter(|task| self.is_failure(task) || task.was_interrupted());
         let task = exhausted.chain(looping).find(is_judged);
         if let Some(task) = task.filter(|_| stable_at.is_none() && !self.stays_paused) {
-            return Verdict::Failed(FailureReason::TasksFailed, failed(task, count(task)));
+            return Verdict::Failed(failed(task, count(task)));
         }
         match stable_at.filter(|_| !self.service.is_updating() && !self.has_leaving_task()) {
             Some(at) if is_over(at, self.watch(), now) => Verdict::Healthy,
             at => Verdict::Pending(at),
         }
+    }
+
+    /// The status of the update if it has paused, or has left tasks without a node since `since`.
+    pub(super) fn failed_update(&self, since: ClusterTime) -> Option<&'v UpdateStatus> {
+        let update = self.service.update_status().filter(|_| !self.has_earlier_update)?;
+        let has_unplaced = update.has_unplaced_tasks() && update.completed_at >= Some(since);
+        let is_failed = update.state.is_paused() || has_unplaced && self.stable_at_all().is_none();
+        is_failed.then_some(update)
     }
 
     /// The failure of a service with a task that has failed its probe for the progress deadline, counted from
@@ -287,11 +284,13 @@ impl<'v> Health<'v> {
             };
             task.wanted() && task.fails_probe() && is_late()
         })?;
-        let limit = format_duration(progress_deadline(self.view, task));
-        let state = if task.awaits_port() { "starting" } else { "unhealthy" };
-        let message = format!("a task has been {state} for {limit}: {}", ending(task));
+        let fault = RolloutFault::TaskOverdue {
+            is_starting: task.awaits_port(),
+            deadline: progress_deadline(self.view, task),
+            cause: task.status.fault.clone().map(Box::new),
+        };
         let is_judged = !self.must_complete && !self.service.is_updating();
-        is_judged.then_some(Verdict::Failed(FailureReason::DeadlineExceeded, message))
+        is_judged.then_some(Verdict::Failed(fault))
     }
 
     /// What a service that is not healthy waits for, for people.
@@ -447,11 +446,13 @@ fn runs(task: &Task) -> bool {
     task.wanted() && task.status.is_healthy()
 }
 
-fn failed(last: &Task, count: u64) -> String {
+fn failed(last: &Task, count: u64) -> RolloutFault {
+    let cause = last.status.fault.clone().map(Box::new);
     if last.was_interrupted() {
-        return format!("its restart policy does not restart a task: {}", ending(last));
+        RolloutFault::TaskNotRestarted { cause }
+    } else if last.has_failed() {
+        RolloutFault::TasksFailed { count, cause }
+    } else {
+        RolloutFault::TasksExited { count }
     }
-    let verb = if last.has_failed() { "failed" } else { "ended" };
-    let times = if count <= 1 { "once".to_owned() } else { format!("{count} times") };
-    format!("a task {verb} {times}: {}", ending(last))
 }

@@ -32,14 +32,10 @@ mod view;
 use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{
-    DataEffect, DeploymentState, FailureReason, PlannedObject, RolloutState,
-};
-use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::fault::RolloutFault;
+use swarm_types::object::deployment::{DataEffect, DeploymentState, PlannedObject, RolloutState};
 use swarm_types::update::NotUpdatable;
-use swarm_types::{
-    Change, ClusterTime, Deployment, DeploymentId, Expect, Principal, Refusal, Service,
-};
+use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, Service};
 
 pub use convergence::service_progress;
 pub(crate) use deploy::{DeployDraft, is_revival};
@@ -163,23 +159,17 @@ fn service_of<'v>(view: &'v Snapshot, stack: &str, name: &str) -> Option<&'v Ser
 
 /// True for a deployment that may have left some of its specs in place without completing.
 const fn is_unfinished(deployment: &Deployment) -> bool {
-    !matches!(deployment.status.state, DeploymentState::Completed | DeploymentState::RolledBack)
+    !deployment.status.state.is_settled()
 }
 
 /// True if the managers have restored the specs from before this deployment, even if those specs then failed.
 fn is_undone(deployment: &Deployment) -> bool {
     let mut services = deployment.status.services.iter();
-    matches!(deployment.status.state, DeploymentState::RollingBack | DeploymentState::RolledBack)
-        || services
-            .any(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack))
-        || deployment
-            .status
-            .failures
-            .iter()
-            .any(|it| it.is_of_rollback && it.reason != FailureReason::RollbackRefused)
-}
-
-/// The status of an update or a rollback that enters `state` at `now`.
-pub(crate) fn update_status(state: UpdateState, message: String, now: ClusterTime) -> UpdateStatus {
-    UpdateStatus { state, started_at: Some(now), completed_at: None, unplaced_tasks: 0, message }
+    matches!(
+        deployment.status.state,
+        DeploymentState::RollingBack | DeploymentState::RolledBack | DeploymentState::NotRolledBack
+    ) || services.any(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack))
+        || deployment.status.failures.iter().any(|it| {
+            it.is_of_rollback && !matches!(it.fault, RolloutFault::RollbackRefused { .. })
+        })
 }

@@ -8,7 +8,6 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 
 use super::is_undone;
-use crate::stack::with_restarts_and_rotations;
 
 /// The newest completed revision whose specs differ from the last of `all`, which are sorted by revision.
 /// After an automatic rollback, it is the revision to which the stack has already returned. `None` if no
@@ -65,5 +64,5 @@ fn is_same(old: &ServiceSpec, entry: &DeployedService, new: &ServiceSpec) -> boo
     {
         old.pull.clone_from(&new.pull);
     }
-    with_restarts_and_rotations(old, new) == *new
+    old.with_restarts_and_rotations(new) == *new
 }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
-    FailureReason, PlannedObject, RolloutState, ServiceStatus,
+    PlannedObject, RolloutState, ServiceStatus,
 };
-use swarm_types::object::service::UpdateState;
 use swarm_types::provenance::Provenance;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
@@ -117,7 +117,7 @@ impl<'v> Release<'v> {
             }));
             entry.before = match unfinished {
                 Some((earlier, _)) => earlier.before.clone(),
-                None => present.map(|service| stable_spec(self.view, service, last).clone()),
+                None => present.map(|service| proven_spec(self.view, service).clone()),
             };
             status.is_irreversible = unfinished.is_some_and(|(_, it)| it.is_irreversible);
             status.state = match entry.action {
@@ -205,11 +205,7 @@ impl<'v> Release<'v> {
         plan.target_revision = header.target_revision.unwrap_or_default();
         let last = newest(view, stack);
         let is_settled = last.is_some_and(|it| match it.status.state {
-            DeploymentState::RolledBack => {
-                let mut services = it.status.services.iter();
-                header.target_revision.is_some()
-                    && services.all(|service| service.state != RolloutState::Retained)
-            }
+            DeploymentState::RolledBack => header.target_revision.is_some(),
             state => state == DeploymentState::Completed,
         });
         if is_same && is_settled || services_of(&after, stack).is_empty() {
@@ -319,20 +315,10 @@ impl<'v> Release<'v> {
     }
 }
 
-/// The current spec of the service, or the previous spec while a manual update made after the `last`
-/// deployment is running or paused.
-fn stable_spec<'s>(
-    view: &Snapshot,
-    service: &'s Service,
-    last: Option<&Deployment>,
-) -> &'s ServiceSpec {
-    let state = service.update_status.as_ref().map(|status| status.state);
-    let entry = last.and_then(|it| it.service(&service.spec.annotations.name));
-    let mut recorded = entry.into_iter().flat_map(|(it, _)| it.spec.iter().chain(&it.before));
-    let is_unproven = matches!(state, Some(UpdateState::Updating | UpdateState::Paused))
-        && !recorded.any(|spec| is_same_release(service, spec));
-    let previous = service.previous.as_ref().map(|previous| &previous.spec);
-    previous.filter(|spec| is_unproven && view.can_take(service.id, spec)).unwrap_or(&service.spec)
+/// The current spec of the service, or its rollback target while the update to it hasn't completed.
+fn proven_spec<'s>(view: &Snapshot, service: &'s Service) -> &'s ServiceSpec {
+    let target = service.previous_spec().filter(|_| service.is_unproven());
+    target.filter(|spec| view.can_take(service.id, spec)).unwrap_or(&service.spec)
 }
 
 /// `None` for a service that an earlier deployment has removed.
@@ -361,13 +347,8 @@ fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option
 
 fn supersede(last: &Deployment, revision: u64, caller: &str) -> Change {
     let mut status = DeploymentStatus { state: DeploymentState::Superseded, ..last.status.clone() };
-    status.failures.push(DeploymentFailure {
-        reason: FailureReason::Superseded,
-        service: String::new(),
-        message: format!("revision {revision} by {caller} replaced it"),
-        task: None,
-        is_of_rollback: false,
-    });
+    let fault = RolloutFault::Superseded { revision, caller: caller.to_owned() };
+    status.failures.push(DeploymentFailure::new("", fault));
     Change::SetDeploymentStatus(last.id, Box::new(status))
 }
 

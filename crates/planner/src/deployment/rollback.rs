@@ -7,10 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::{
-    DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, VersionChange,
+    DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
+    RolloutState, VersionChange,
 };
-use swarm_types::object::service::UpdateState;
+use swarm_types::object::revision::RevisionKind;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::{FailureAction, LoginScope, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
@@ -25,11 +28,11 @@ use super::release::{Header, Release};
 use super::rollback_rules::{displaced, keeps_image};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, previous,
-    service_of, services_of, update_status,
+    service_of, services_of,
 };
 use crate::admission::{ConflictPolicy, Effect, conflicts, rights};
 use crate::stack::is_same_release;
-use crate::volumes::images::{newer_tasks, order_again, successor};
+use crate::volumes::images::{order_again, return_warning, successor};
 
 /// The state to which a user returns a stack.
 #[derive(Clone, Debug)]
@@ -93,20 +96,15 @@ pub(crate) fn draft_rollback<'v>(
             (Some(_), Some(_)) => DeployAction::Keep,
         };
         if action != DeployAction::Keep {
-            release.changes.extend(write(view, spec.clone(), present, "stack rollback", ids, now));
+            release.changes.extend(write(view, spec.clone(), present, None, ids, now));
             release
                 .objects
                 .warnings
                 .extend(spec.as_ref().and_then(|it| rollback_warning(view, it)));
         }
-        let newer = present.zip(spec.as_ref()).map(|(it, spec)| newer_tasks(view, it, spec));
-        if order.is_some() || newer.iter().flatten().any(|(task, _)| task.may_have_started()) {
-            release.objects.warnings.push(format!(
-                "service {name} returns to an earlier image, but its volume keeps what the newer \
-                 one wrote: if the service cannot read that, restore an earlier backup with `swarm \
-                 volume restore --snapshot ID VOLUME`"
-            ));
-        }
+        let warning =
+            present.zip(spec.as_ref()).and_then(|(it, spec)| return_warning(view, it, spec));
+        release.objects.warnings.extend(warning);
         release.changes.extend(order);
         let keeps_scale = earlier.keeps_scale;
         let failure_action = FailureAction::Continue;
@@ -140,12 +138,13 @@ pub(super) fn after_failure(
     let objects = ObjectChanges::undoing(view, deployment.versions.iter());
     let mut release = Release::new(view, stack, objects);
     let bound = view.after(&release.objects.changes)?;
-    let reason = format!("revision {} of stack {stack} failed", deployment.revision);
+    let cause = stack_failed(deployment);
+    let mut retained = Vec::new();
     let entries = deployment.services.iter().zip(&mut status.services);
     for (entry, status) in entries.filter(|(entry, _)| entry.action != DeployAction::Keep) {
         let present = service_of(view, stack, &entry.name);
         if let Some(pruned) = present.and_then(|it| displaced(view, deployment, it)) {
-            return Err(volume_taken_over(stack, pruned, &entry.name));
+            return Err(volume_taken_over(pruned, &entry.name));
         }
         if entry.is_one_shot(present) {
             // A service that is not awaited counts as healthy while it runs.
@@ -155,9 +154,12 @@ pub(super) fn after_failure(
             }
         } else if present.is_some_and(|it| was_only_awaited(entry, it)) {
             status.state = RolloutState::Unchanged;
-        } else if let Some(service) = present.filter(|it| keeps_image(view, entry, it)) {
+        } else if let Some(service) = present
+            && let Some(obstacle) = keeps_image(view, entry, service)
+        {
             status.state = RolloutState::Retained;
-            release.changes.extend(pause(service, &reason));
+            retained.push(DeploymentFailure::new(&entry.name, obstacle.clone()));
+            release.changes.extend(pause(service, &cause, Some(obstacle)));
         } else {
             let keeps_scale = is_scaled_by_hand(entry, entry.spec.as_ref(), present);
             let earlier = EarlierSpec { spec: entry.before.clone(), keeps_scale };
@@ -165,7 +167,7 @@ pub(super) fn after_failure(
             if let Some(spec) = &spec
                 && let Some(successor) = successor(view, present, spec)
             {
-                return Err(volume_taken_over(stack, spec, successor));
+                return Err(volume_taken_over(spec, successor));
             }
             status.state = match spec {
                 Some(_) => RolloutState::RollingBack,
@@ -181,7 +183,7 @@ pub(super) fn after_failure(
                     && !it.is_paused()
             });
             if !follows {
-                release.changes.extend(write(view, spec, present, &reason, ids, now));
+                release.changes.extend(write(view, spec, present, Some(&cause), ids, now));
             }
         }
     }
@@ -192,17 +194,15 @@ pub(super) fn after_failure(
         return Err(DeployError::Conflict { object, message });
     }
     if let Some(failure) = status.failures.last_mut() {
-        failure.message.push_str(&review.conflicts_as_warnings());
+        failure.warnings = review.conflicts_as_warnings();
     }
+    status.failures.extend(retained);
     Ok(release.plan(review).0)
 }
 
-fn volume_taken_over(stack: &str, earlier: &ServiceSpec, successor: &str) -> DeployError {
-    let message = format!(
-        "its volume may have changed since service {successor} started with another image; `swarm \
-         stack rollback {stack}` goes back; a volume of plain files can have the label \
-         swarm.volume.shared=true"
-    );
+fn volume_taken_over(earlier: &ServiceSpec, successor: &str) -> DeployError {
+    let message =
+        format!("its volume may have changed since service {successor} started with another image");
     DeployError::Conflict { object: format!("service {}", earlier.annotations.name), message }
 }
 
@@ -215,14 +215,28 @@ fn was_only_awaited(entry: &DeployedService, present: &Service) -> bool {
         && present.spec.task.primary().is_none()
 }
 
-/// Pauses the update of a service if one runs.
-pub(super) fn pause(service: &Service, reason: &str) -> Option<Change> {
-    let mut status = service.update_status.clone()?;
-    if status.state != UpdateState::Updating {
-        return None;
+/// The cause of the pauses and rollbacks that follow the failure of a deployment.
+pub(super) fn stack_failed(deployment: &Deployment) -> RolloutFault {
+    RolloutFault::StackFailed {
+        stack: deployment.stack().to_owned(),
+        revision: deployment.revision,
+    }
+}
+
+/// Pauses the update of a service unless it has completed. The `obstacle` says why it is not rolled back.
+pub(super) fn pause(
+    service: &Service,
+    cause: &RolloutFault,
+    obstacle: Option<RolloutFault>,
+) -> Option<Change> {
+    let mut status = service.update_status()?.clone();
+    match status.state {
+        UpdateState::Updating => status.cause = Some(cause.clone()),
+        UpdateState::Paused if obstacle.is_some() => {}
+        _ => return None,
     }
     status.state = UpdateState::Paused;
-    status.message = format!("update paused: {reason}");
+    status.obstacle = obstacle;
     Some(Change::SetUpdateStatus(service.id, Box::new(status)))
 }
 
@@ -366,8 +380,8 @@ fn restored(
 
 /// Avoids replacing running tasks that differ from `spec` only by a forced restart.
 fn keep_tasks(spec: &mut ServiceSpec, present: &Service) {
-    let previous = present.previous.as_ref().filter(|_| !spec.mode.is_job());
-    let previous = previous.map(|it| Service { spec: it.spec.clone(), ..present.clone() });
+    let previous = present.previous_spec().filter(|_| !spec.mode.is_job());
+    let previous = previous.map(|it| Service { spec: it.clone(), ..present.clone() });
     let mut running = [Some(present), previous.as_ref()].into_iter().flatten();
     if let Some(running) = running.find(|service| is_same_release(service, spec)) {
         spec.task.force_update = running.spec.task.force_update;
@@ -380,7 +394,7 @@ fn write(
     view: &Snapshot,
     spec: Option<ServiceSpec>,
     present: Option<&Service>,
-    reason: &str,
+    cause: Option<&RolloutFault>,
     ids: &mut IdSource,
     now: ClusterTime,
 ) -> Vec<Change> {
@@ -391,7 +405,7 @@ fn write(
     let is_job = spec.mode.is_job();
     let change = match present {
         Some(present) if present.spec == spec => None,
-        Some(_) => Some(Change::UpdateService(id, Box::new(spec))),
+        Some(_) => Some(Change::ReviseService(id, Box::new(spec), RevisionKind::Rollback)),
         None => {
             let deployments = view.deployments_of(spec.annotations.stack());
             let records = deployments.filter_map(|it| it.service(&spec.annotations.name));
@@ -399,7 +413,10 @@ fn write(
             Some(Change::CreateService(Box::new(Service { deployer, ..Service::new(id, spec) })))
         }
     };
-    let status = update_status(UpdateState::RollbackStarted, format!("rollback: {reason}"), now);
+    let status = UpdateStatus {
+        cause: cause.cloned(),
+        ..UpdateStatus::new(UpdateState::RollbackStarted, now)
+    };
     let status = (!is_job).then(|| Change::SetUpdateStatus(id, Box::new(status)));
     change.into_iter().chain(status).collect()
 }

@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::{DeployAction, DeployedService, DeploymentState};
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::{Deployment, Service, Task, defaults};
 
 use crate::one_shot::is_migration;
 use crate::stack::newest;
-use crate::volumes::images::{blocks_return, newer_tasks};
+use crate::volumes::images::{blocks_return, data_changed, newer_tasks};
 
 /// Whether a deployment decides on the rollback of a service whose update has failed. The update then pauses,
 /// and does not roll back by itself. The update of a migration always pauses.
@@ -34,9 +35,14 @@ pub(crate) fn progress_deadline(view: &Snapshot, task: &Task) -> Duration {
     active.map_or(defaults::PROGRESS_DEADLINE, |it| it.progress_deadline)
 }
 
-/// Whether the rollback of a deployment leaves a service on its new image because of a volume.
-pub(super) fn keeps_image(view: &Snapshot, entry: &DeployedService, service: &Service) -> bool {
-    entry.before.as_ref().is_some_and(|it| blocks_return(view, service, it).is_some())
+/// Why the rollback of a deployment leaves a service on its new image; `None` if it can go back.
+pub(super) fn keeps_image(
+    view: &Snapshot,
+    entry: &DeployedService,
+    service: &Service,
+) -> Option<RolloutFault> {
+    let volume = blocks_return(view, service, entry.before.as_ref()?)?;
+    Some(data_changed(service, volume, service.spec.image()))
 }
 
 /// A pruned service that cannot return, because `service` has used its volume with another image.

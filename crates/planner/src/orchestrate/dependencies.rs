@@ -35,7 +35,8 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
     // Only the newest task counts, because an earlier release may have had the same spec. A rollback
     // returns to a spec whose migration has already completed.
     let newest = started.iter().max_by_key(|task| task.meta.spec_version);
-    let is_first_run = !rolled_back(service) && !newest.is_some_and(|it| it.is_up_to_date(service));
+    let is_rollback = service.update_state().is_some_and(UpdateState::is_rollback);
+    let is_first_run = !is_rollback && !newest.is_some_and(|it| it.is_up_to_date(service));
     // If a migration service was removed, a service that has run before does not wait for it.
     let awaits_run = |it: &Dependency| {
         is_first_run && (started.is_empty() || view.service_by_name(&it.service).is_some())
@@ -64,7 +65,10 @@ fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool
                 if is_sidecar { is_healthy_for_sidecars(task) } else { task.status.is_healthy() }
             })
         }
-        DependencyCondition::Completed => !rolled_back(service) && has_completed(view, service),
+        DependencyCondition::Completed => {
+            !service.update_state().is_some_and(UpdateState::is_rollback)
+                && has_completed(view, service)
+        }
     }
 }
 
@@ -92,12 +96,6 @@ fn has_completed(view: &Snapshot, service: &Service) -> bool {
             ServiceMode::ReplicatedJob { .. } => service.completions(),
             ServiceMode::Global | ServiceMode::GlobalJob => (slots.len() as u64).max(1),
         }
-}
-
-fn rolled_back(service: &Service) -> bool {
-    use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
-    let state = service.update_status.as_ref().map(|status| status.state);
-    matches!(state, Some(RollbackStarted | RollbackPaused | RollbackCompleted))
 }
 
 /// Holds a sidecar back while its primary has no task at all.

@@ -100,7 +100,7 @@ impl<'a> DesiredService<'a> {
 
     /// State of the update; `None` before the first one.
     pub(super) fn state(&self) -> Option<UpdateState> {
-        self.service.update_status.as_ref().map(|status| status.state)
+        self.service.update_state()
     }
 
     /// True while a rollback is running or paused.
@@ -110,8 +110,7 @@ impl<'a> DesiredService<'a> {
 
     /// True after the update of a global service. Nodes that missed it get their tasks without a new update.
     pub(super) fn catches_up(&self) -> bool {
-        self.service.spec.mode.is_global()
-            && matches!(self.state(), Some(UpdateState::Completed | UpdateState::RollbackCompleted))
+        self.service.spec.mode.is_global() && self.state().is_some_and(UpdateState::is_completed)
     }
 
     /// True while an update or a rollback is paused.
@@ -130,11 +129,11 @@ impl<'a> DesiredService<'a> {
     }
 
     /// True if an ended task is replaced by one with the same old spec, because the update is
-    /// paused or waits for another service. Managers only store two specs of a service.
+    /// paused or waits for another service. Only the rollback target can get new tasks.
     pub(super) fn keeps_spec(&self, builder: &PlanBuilder<'_>, task: &Task) -> bool {
         let waits = self.is_paused() || builder.held_back(self.service.id).is_some();
         let has_previous = || {
-            self.service.previous.as_ref().is_some_and(|previous| {
+            self.service.rollback_target().is_some_and(|previous| {
                 previous.spec_version == task.spec_version()
                     || task.template.is_rotated_in(&previous.spec)
             })
@@ -150,7 +149,7 @@ impl<'a> DesiredService<'a> {
 
     /// The template for the successor of a task that keeps its spec, with rotated secrets and configs.
     pub(super) fn successor_template(&self, task: &Task) -> Arc<Template> {
-        match self.service.previous.as_ref().filter(|it| it.spec_version != task.spec_version()) {
+        match self.service.rollback_target().filter(|it| it.spec_version != task.spec_version()) {
             Some(it) => Arc::new(Template::of(self.service.id, it.spec_version, &it.spec)),
             None => Arc::clone(&task.template),
         }
@@ -185,7 +184,7 @@ fn spec_of_run<'s>(
     tasks: &[Arc<Task>],
 ) -> Option<(u64, &'s ServiceSpec)> {
     let job = service.job.filter(|job| job.outcome().is_none())?;
-    let previous = service.previous.as_ref()?;
+    let previous = service.rollback_target()?;
     let of_run = || tasks.iter().filter(|task| task.job_iteration == Some(job.iteration));
     let found_node = |task: &Task| {
         task.status.state >= TaskState::Assigned && task.desired_reason != Some(Reason::RunAgain)
@@ -193,5 +192,5 @@ fn spec_of_run<'s>(
     let goes_on = of_run().any(|task| task.spec_version() == previous.spec_version)
         && of_run().all(|task| found_node(task))
         && view.can_take(service.id, &previous.spec);
-    goes_on.then_some((previous.spec_version, &previous.spec))
+    goes_on.then_some((previous.spec_version, &*previous.spec))
 }

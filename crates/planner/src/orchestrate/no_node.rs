@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::RolloutFault;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::task::TaskSpec;
@@ -56,7 +57,7 @@ pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) 
     let spec = &desired.service.spec.task;
     let why =
         unmet_constraints(builder.view, spec).unwrap_or_else(|| other_cause(builder.view, spec));
-    update::fail(builder, desired, &format!("because {why}"));
+    update::fail(builder, desired, RolloutFault::NoNodeForSpec { why });
 }
 
 /// Fails the update of a job without a node, and resumes the job when it has one. Returns true if
@@ -106,7 +107,7 @@ fn stop_drained(builder: &mut PlanBuilder<'_>, tasks: &[Arc<Task>]) {
 /// earlier spec, and a rollback starts no job.
 fn is_withdrawn(desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
     let service = desired.service;
-    let (Some(job), Some(update)) = (service.job, &service.update_status) else { return false };
+    let (Some(job), Some(update)) = (service.job, service.update_status()) else { return false };
     matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
         && update.started_at.is_some_and(|at| job.last_execution < at)
         && !service.waits_for_schedule()
@@ -117,7 +118,7 @@ fn is_withdrawn(desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
 fn is_mistyped(view: &Snapshot, desired: &DesiredService<'_>, tasks: &[Arc<Task>]) -> bool {
     let service = desired.service;
     let spec = &desired.service.spec.task;
-    service.previous.as_ref().is_some_and(|it| it.spec.task.placement != spec.placement)
+    service.previous_spec().is_some_and(|it| it.task.placement != spec.placement)
         && matches!(desired.state(), None | Some(UpdateState::Updating))
         && tasks.iter().all(|task| task.job_iteration != desired.iteration())
         && unmet_constraints(view, spec).is_some()

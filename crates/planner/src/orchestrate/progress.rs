@@ -80,7 +80,7 @@ pub(super) fn progress(
     // Another manager may have accepted the rollback, with a clock ahead of the leader's.
     let written = desired.service.meta.updated_at;
     let began = |status: &UpdateStatus| status.started_at.unwrap_or_default().min(written);
-    let started = desired.service.update_status.as_ref().map(began);
+    let started = desired.service.update_status().map(began);
     let first = started.and_then(|since| {
         let task = first(builder, desired, slot, since)?;
         // The deadline does not apply to a task that waits for another service.

@@ -2,18 +2,15 @@
 
 use swarm_state::Snapshot;
 use swarm_types::image::ImageRef;
-use swarm_types::object::service::UpdateState;
-use swarm_types::object::volume_image::{ImageRecord, is_same_image};
+use swarm_types::object::revision::RevisionKind;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::object::volume_image::{ImageOrder, ImageRecord, is_same_image};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Change, ClusterTime, Service, Volume};
 
 use crate::admission::conflicts::{self, ConflictPolicy};
 use crate::admission::effect::Effect;
-use crate::deployment::update_status;
-use crate::volumes::images::{refused_task, retention_message};
-
-/// Start of the message of an automatic rollback. Its cause follows.
-pub(super) const ROLLED_BACK: &str = "update rolled back";
+use crate::volumes::images::{data_changed, refused_task};
 
 /// Why a task of the service cannot start until a user chooses an image, with the command.
 pub(crate) fn awaited_order(view: &Snapshot, service: &Service) -> Option<String> {
@@ -32,17 +29,18 @@ pub(super) fn roll_forward(
     now: ClusterTime,
 ) -> Option<Vec<Change>> {
     let id = service.id;
-    let update = service.update_status.as_ref();
+    let update = service.update_status();
     // Two volumes with different images would change the spec back and forth.
     if update.is_some_and(|it| it.state == UpdateState::Paused) {
         return None;
     }
-    let cause = update.and_then(|it| it.message.strip_prefix(ROLLED_BACK)).unwrap_or_default();
-    let retention = retention_message(service, volume, &record.image);
-    let message = format!("update paused{cause}; {retention}");
-    let status = Box::new(update_status(UpdateState::Paused, message, now));
-    let changes = match &service.previous {
-        Some(it) if is_same_image(it.spec.image(), &record.image) => {
+    let status = Box::new(UpdateStatus {
+        cause: update.and_then(|it| it.cause.clone()),
+        obstacle: Some(data_changed(service, volume, &record.image)),
+        ..UpdateStatus::new(UpdateState::Paused, now)
+    });
+    let changes = match service.previous_spec() {
+        Some(it) if is_same_image(it.image(), &record.image) => {
             vec![Change::RollbackService(id, status)]
         }
         _ if is_trusted(view, service, volume, record) => {
@@ -50,7 +48,8 @@ pub(super) fn roll_forward(
             if let TaskRuntime::Container(container) = &mut spec.task.runtime {
                 container.image.clone_from(&record.image);
             }
-            vec![Change::UpdateService(id, spec), Change::SetUpdateStatus(id, status)]
+            let revision = Change::ReviseService(id, spec, RevisionKind::RollForward);
+            vec![revision, Change::SetUpdateStatus(id, status)]
         }
         _ => return None,
     };
@@ -62,7 +61,7 @@ pub(super) fn roll_forward(
 /// A compromised node must not choose what other nodes run. So an image without a known order counts
 /// only after a restore, from the same repository, and for a service that runs on that node alone.
 fn is_trusted(view: &Snapshot, service: &Service, volume: &Volume, record: &ImageRecord) -> bool {
-    if service.ordered_images.iter().any(|it| it.image == record.image) {
+    if service.order_of(&record.image) != ImageOrder::default() {
         return true;
     }
     let repository = |image: &str| image.parse().ok().map(|it: ImageRef| it.repository());

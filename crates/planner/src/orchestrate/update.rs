@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use swarm_types::fault::TaskFault;
+use swarm_types::fault::{RolloutFault, TaskFault};
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::{FailureAction, UpdateConfig};
@@ -25,16 +25,14 @@ use super::desired::DesiredService;
 use super::occupants::Occupants;
 use super::progress::{Due, Progress, defer_ready, is_busy, progress};
 use super::reconcile_slot::Turn;
-use super::roll_forward::ROLLED_BACK;
 use super::slot::Slot;
 use crate::admission::{ConflictPolicy, Effect, conflicts};
 use crate::deployment::rollback_rules::decides_rollback;
-use crate::deployment::update_status;
 use crate::disruption::{self, broken_slots, max_parallelism};
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::schedule::constraint::unmet_constraints;
 use crate::timing::is_over;
-use crate::volumes::images::{blocks_return, retention_message};
+use crate::volumes::images::{blocks_return, data_changed};
 
 /// Progress of the replacements in all slots of a service.
 pub(super) struct Rollout {
@@ -108,7 +106,7 @@ impl Rollout {
             }
             Some(UpdateState::Updating | UpdateState::RollbackStarted) => {
                 if let Some(task) = self.failed() {
-                    return fail(builder, desired, &reason_of(builder, task));
+                    return fail(builder, desired, failure_of(builder, task));
                 }
                 // The last member may wait for the disruption budget with its successor prepared.
                 let may_wait = dirty || max_parallelism(builder.view, desired.service).is_some();
@@ -149,27 +147,27 @@ impl Rollout {
             builder.wake(desired.service.id, over);
             return false;
         }
-        let (state, done) = if desired.rolls_back() {
-            (UpdateState::RollbackCompleted, "rollback completed")
+        let state = if desired.rolls_back() {
+            UpdateState::RollbackCompleted
         } else {
-            (UpdateState::Completed, "update completed")
+            UpdateState::Completed
         };
-        let (unplaced_tasks, rest) = self.unplaced(builder);
-        let status = status(builder, desired, state, format!("{done}{rest}"));
-        let status = UpdateStatus { unplaced_tasks, ..status };
-        decide(builder, desired, Change::SetUpdateStatus(desired.service.id, Box::new(status)))
+        let completed_at = Some(builder.now);
+        let obstacle = self.unplaced(builder);
+        let status = UpdateStatus { completed_at, obstacle, ..entering(builder, desired, state) };
+        set(builder, desired, status)
     }
 
-    /// The number of tasks without a node, and the part of the message about them.
-    fn unplaced(&self, builder: &PlanBuilder<'_>) -> (u64, String) {
+    /// The fault of the new tasks that have no node.
+    fn unplaced(&self, builder: &PlanBuilder<'_>) -> Option<RolloutFault> {
         let firsts = self.slots.iter().filter_map(|slot| slot.first.as_ref());
         let waiting: Vec<TaskId> = firsts.filter(|it| it.waits).map(|it| it.task).collect();
-        let Some(task) = waiting.first().and_then(|task| builder.view.task(task)) else {
-            return (0, String::new());
-        };
-        let count = waiting.len() as u64;
-        let all = self.slots.len();
-        (count, format!(", but {count} of {all} tasks cannot be placed: {}", task.status.error()))
+        let task = builder.view.task(waiting.first()?)?;
+        Some(RolloutFault::TasksUnplaced {
+            count: waiting.len() as u64,
+            slots: self.slots.len() as u64,
+            cause: task.status.fault.clone().map(Box::new),
+        })
     }
 
     /// Decides for each slot whether its task is replaced now.
@@ -255,95 +253,90 @@ impl Rollout {
 
 /// Starts an update.
 pub(super) fn begin(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool {
-    let message = message(builder, desired);
-    set(builder, desired, UpdateState::Updating, message)
+    let status = UpdateStatus::new(UpdateState::Updating, start(builder, desired));
+    let obstacle = waits_for(builder, desired);
+    set(builder, desired, UpdateStatus { obstacle, ..status })
 }
 
-/// Pauses the update or starts a rollback. `why` ends the message.
-pub(super) fn fail(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, why: &str) -> bool {
-    // There is no rollback of a rollback.
-    if desired.rolls_back() {
-        return set(
-            builder,
-            desired,
-            UpdateState::RollbackPaused,
-            format!("rollback paused {why}"),
-        );
-    }
-    let rolls_back = desired.config().failure_action == FailureAction::Rollback
-        && !decides_rollback(builder.view, desired.service);
+/// Pauses the update or starts a rollback.
+pub(super) fn fail(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    cause: RolloutFault,
+) -> bool {
     let service = desired.service;
-    let previous = service.previous.as_ref().filter(|_| rolls_back);
-    if let Some(volume) = previous.and_then(|it| blocks_return(builder.view, service, &it.spec)) {
-        let retention = retention_message(service, volume, service.spec.image());
-        let message = format!("update paused {why}; {retention}");
-        return set(builder, desired, UpdateState::Paused, message);
+    let state =
+        if desired.rolls_back() { UpdateState::RollbackPaused } else { UpdateState::Paused };
+    let mut paused =
+        UpdateStatus { cause: Some(cause.clone()), ..entering(builder, desired, state) };
+    // There is no rollback of a rollback.
+    if !desired.rolls_back()
+        && desired.config().failure_action == FailureAction::Rollback
+        && !decides_rollback(builder.view, service)
+    {
+        match rollback(builder, desired, cause) {
+            Ok(changes) => return decide(builder, desired, changes),
+            Err(obstacle) => paused.obstacle = Some(*obstacle),
+        }
     }
-    let Some(changes) = rolls_back.then(|| rollback(builder, desired, why)).flatten() else {
-        return set(builder, desired, UpdateState::Paused, format!("update paused {why}"));
-    };
-    let about = ObjectId::Service(desired.service.id);
-    builder.decide(Reason::Update, about, decided_service(desired.service).into(), changes);
-    true
+    set(builder, desired, paused)
 }
 
-/// `None` if the state would refuse the previous spec, as when another service has taken its port.
+/// The changes of an automatic rollback, or why there is none.
 fn rollback(
     builder: &PlanBuilder<'_>,
     desired: &DesiredService<'_>,
-    why: &str,
-) -> Option<Vec<Change>> {
-    let change = |warnings: &str| {
-        let message = format!("{ROLLED_BACK} {why}{warnings}");
-        let status = update_status(UpdateState::RollbackStarted, message, start(builder, desired));
-        Change::RollbackService(desired.service.id, Box::new(status))
-    };
-    let effect = Effect::of(builder.view, &[change("")]).ok()?;
-    let review = conflicts::review(&effect, &ConflictPolicy::default()).ok()?;
-    if let Some(conflict) = &review.hazard {
-        let message = format!("update paused {why}; not rolled back: {}", conflict.message);
-        let status = status(builder, desired, UpdateState::Paused, message);
-        return Some(vec![Change::SetUpdateStatus(desired.service.id, Box::new(status))]);
+    cause: RolloutFault,
+) -> Result<Vec<Change>, Box<RolloutFault>> {
+    let view = builder.view;
+    let service = desired.service;
+    if let Some(volume) = service.previous_spec().and_then(|it| blocks_return(view, service, it)) {
+        return Err(Box::new(data_changed(service, volume, service.spec.image())));
     }
-    Some([change(&review.conflicts_as_warnings())].into_iter().chain(review.changes).collect())
+    let refused = |why: String| Box::new(RolloutFault::RollbackRefused { why });
+    let mut status = UpdateStatus::new(UpdateState::RollbackStarted, start(builder, desired));
+    status.cause = Some(cause);
+    let trial = [Change::RollbackService(service.id, Box::new(status.clone()))];
+    let review = Effect::of(view, &trial)
+        .and_then(|effect| conflicts::review(&effect, &ConflictPolicy::default()))
+        .map_err(|refusal| refused(refusal.to_string()))?;
+    if let Some(conflict) = review.hazard {
+        return Err(refused(conflict.message));
+    }
+    status.warnings = review.conflicts_as_warnings();
+    let change = Change::RollbackService(service.id, Box::new(status));
+    Ok([change].into_iter().chain(review.changes).collect())
 }
 
-/// Why an update stops at a task, in Docker's words, with the error of the task.
-fn reason_of(builder: &PlanBuilder<'_>, task: TaskId) -> String {
-    let why = format!("due to failure or early termination of task {task}");
-    let Some(task) = builder.view.task(&task).filter(|it| it.status.fault.is_some()) else {
-        return why;
-    };
-    let is_unplaced = task.status.state < TaskState::Assigned;
-    match is_unplaced.then(|| unmet_constraints(builder.view, task.spec())).flatten() {
-        Some(unmet) => format!("{why}: {}; {unmet}", task.status.error()),
-        None => format!("{why}: {}", task.status.error()),
+/// Why an update stops at a task.
+fn failure_of(builder: &PlanBuilder<'_>, task: TaskId) -> RolloutFault {
+    let failed = builder.view.task(&task);
+    let unplaced = failed.filter(|it| it.status.state < TaskState::Assigned);
+    RolloutFault::NewTaskFailed {
+        task,
+        unmet_constraint: unplaced.and_then(|it| unmet_constraints(builder.view, it.spec())),
+        cause: failed.and_then(|it| it.status.fault.clone()).map(Box::new),
     }
 }
 
-/// The message of a running update.
-fn message(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>) -> String {
+/// What holds a running update back.
+fn waits_for(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>) -> Option<RolloutFault> {
     let budget = || Some(blocked_update(builder.view, desired.service, builder.now)?.status());
-    let waits = builder.held_back(desired.service.id).map(TaskFault::message).or_else(budget);
-    let waits = waits.map(|why| format!(": {why}"));
-    format!("update in progress{}", waits.unwrap_or_default())
+    let why = builder.held_back(desired.service.id).map(TaskFault::message).or_else(budget)?;
+    Some(RolloutFault::UpdateWaits { why })
 }
 
-/// Updates the message of the update: what it waits for, or that it continues. Returns true if the
-/// message has changed.
+/// Records what the update waits for, or that it continues. Returns true if that has changed.
 fn explain(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool {
-    let message = message(builder, desired);
-    let status = desired.service.update_status.clone();
+    let status = desired.service.update_status();
     let Some(status) = status.filter(|it| it.state == UpdateState::Updating) else { return false };
     if max_parallelism(builder.view, desired.service).is_some() {
         // The budget changes with health and with time, and neither marks the service.
         builder.wake(desired.service.id, builder.now.after(disruption::RETRY));
     }
-    if status.message == message {
-        return false;
-    }
-    let status = UpdateStatus { message, ..status };
-    decide(builder, desired, Change::SetUpdateStatus(desired.service.id, Box::new(status)))
+    let obstacle = waits_for(builder, desired);
+    status.obstacle != obstacle
+        && set(builder, desired, UpdateStatus { obstacle, ..status.clone() })
 }
 
 /// The start time of an update: `now`, but not before the time of the spec. The clock of this
@@ -353,37 +346,28 @@ fn start(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>) -> ClusterTime
     builder.now.max(desired.service.meta.updated_at)
 }
 
-fn set(
-    builder: &mut PlanBuilder<'_>,
-    desired: &DesiredService<'_>,
-    state: UpdateState,
-    message: String,
-) -> bool {
-    let status = status(builder, desired, state, message);
-    decide(builder, desired, Change::SetUpdateStatus(desired.service.id, Box::new(status)))
-}
-
-/// The status of an update that enters `state` now.
-fn status(
+/// The status of the running update or rollback as it enters `state`.
+fn entering(
     builder: &PlanBuilder<'_>,
     desired: &DesiredService<'_>,
     state: UpdateState,
-    message: String,
 ) -> UpdateStatus {
-    let before = desired.service.update_status.as_ref().and_then(|status| status.started_at);
-    let begins = state == UpdateState::Updating;
-    let ends = matches!(state, UpdateState::Completed | UpdateState::RollbackCompleted);
-    UpdateStatus {
-        state,
-        started_at: if begins { Some(start(builder, desired)) } else { before },
-        completed_at: ends.then_some(builder.now),
-        unplaced_tasks: 0,
-        message,
+    match desired.service.update_status() {
+        Some(running) => UpdateStatus { state, obstacle: None, ..running.clone() },
+        None => UpdateStatus::new(state, start(builder, desired)),
     }
 }
 
-fn decide(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, change: Change) -> bool {
+fn set(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, status: UpdateStatus) -> bool {
+    decide(builder, desired, vec![Change::SetUpdateStatus(desired.service.id, Box::new(status))])
+}
+
+fn decide(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    changes: Vec<Change>,
+) -> bool {
     let about = ObjectId::Service(desired.service.id);
-    builder.decide(Reason::Update, about, decided_service(desired.service).into(), vec![change]);
+    builder.decide(Reason::Update, about, decided_service(desired.service).into(), changes);
     true
 }

@@ -53,9 +53,9 @@ fn failed(job: &Service, wall: Timestamp) -> Option<Problem> {
 
 /// A job starts no run while its update is paused. No run fails, so no other problem shows that.
 fn paused(job: &Service) -> Option<Problem> {
-    let update = job.update_status.as_ref().filter(|_| job.is_paused())?;
+    let update = job.update_status().filter(|_| job.is_paused())?;
     let name = &job.spec.annotations.name;
-    let text = format!("job {name} starts no run: {}", update.message);
+    let text = format!("job {name} starts no run: {}", update.message());
     let advice = format!("correct its placement, or run `swarm service rollback {name}`");
     Some(of_job(job, ProblemKind::JobOverdue, &text, advice))
 }

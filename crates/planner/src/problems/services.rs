@@ -249,9 +249,9 @@ fn start_timeout(service: &Service) -> Duration {
 }
 
 fn paused_update(service: &Service) -> Option<Problem> {
-    let update = service.update_status.as_ref().filter(|_| service.is_paused())?;
+    let update = service.update_status().filter(|_| service.is_paused())?;
     let name = &service.spec.annotations.name;
-    let text = format!("the update of service {name} is paused: {}", update.message);
+    let text = format!("the update of service {name} is paused: {}", update.message());
     let advice = format!("update the service again, or run `swarm service rollback {name}`");
     Some(update_warning(service, &text, advice))
 }
@@ -328,27 +328,33 @@ fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option
     let revision = deployment.revision;
     let status = &deployment.status;
     let outcome = match status.state {
-        DeploymentState::Failed => "was not rolled back",
+        DeploymentState::Failed | DeploymentState::NotRolledBack => "was not rolled back",
         DeploymentState::RolledBack => "was rolled back",
         _ => return None,
     };
     let mut text = format!("revision {revision} of stack {stack} failed and {outcome}");
     let failure = status.failures.first();
-    text.extend(failure.map(|it| match it.service.as_str() {
-        "" => format!(": {}", it.message),
-        service => format!(": service {service}: {}", it.message),
-    }));
+    text.extend(failure.map(|it| format!(": {it}")));
+    text.extend(status.failures.iter().filter(|it| it.is_of_rollback).map(|it| format!("; {it}")));
+    let advice = if status.state == DeploymentState::RolledBack
+        || deployment.is_first
+        || deployment.is_rollback
+    {
+        format!(
+            "`swarm stack status {stack}` says what to do; the next deployment clears this problem"
+        )
+    } else {
+        format!("deploy a fix, or go back with `swarm stack rollback {stack}`")
+    };
     let candidates = failure.map(|it| service_key(&it.service));
     let mut candidates = candidates.into_iter().flat_map(|key| [key.clone(), key + "/update"]);
     let cause = candidates.find(|key| keys.contains(key));
-    let is_broken = status.state == DeploymentState::Failed && cause.is_some();
+    let is_broken = status.state != DeploymentState::RolledBack && cause.is_some();
     Some(Problem {
         severity: if is_broken { Severity::Fault } else { Severity::Warning },
         stack: stack.to_owned(),
         since: Some(deployment.meta.wall_updated_at()),
-        advice: format!(
-            "`swarm stack status {stack}` says what to do; the next deployment clears this problem"
-        ),
+        advice,
         cause,
         ..fault(format!("stack/{stack}"), ProblemKind::DeploymentFailed, stack, &text)
     })

@@ -3,8 +3,9 @@
 //! The node checks again before each start. So a mistake here starts no image on newer files.
 
 use swarm_state::Snapshot;
-use swarm_types::image::familiar;
+use swarm_types::fault::RolloutFault;
 use swarm_types::object::node::NodeState;
+use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_image::{ImageRecord, is_same_image};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, Service, ServiceId, Task, Volume};
@@ -113,16 +114,63 @@ pub(crate) fn newer_tasks<'v>(
     found
 }
 
-/// The end of the message of an update that stays on the `newer` image.
-pub(crate) fn retention_message(service: &Service, volume: &Volume, newer: &str) -> String {
-    let name = &service.spec.annotations.name;
-    let volume = volume.name();
-    let newer = familiar(newer);
-    format!(
-        "service {name} was not rolled back: volume {volume} may have changed since {newer} \
-         started; `swarm service rollback {name}` goes back; a volume of plain files can have the \
-         label swarm.volume.shared=true"
-    )
+/// Why the service stays on the `newer` image.
+pub(crate) fn data_changed(service: &Service, volume: &Volume, newer: &str) -> RolloutFault {
+    RolloutFault::DataChanged {
+        service: service.spec.annotations.name.clone(),
+        volume: volume.name().to_owned(),
+        image: newer.to_owned(),
+    }
+}
+
+/// Warns that a release to `spec` will not roll back automatically once its image has written to a volume.
+pub(crate) fn release_warning(
+    view: &Snapshot,
+    service: &Service,
+    spec: &ServiceSpec,
+) -> Option<String> {
+    if is_same_image(service.spec.image(), spec.image()) {
+        return None;
+    }
+    let before = written(view, service.id, &service.spec);
+    let kept = written(view, service.id, spec).into_keys().filter(|it| before.contains_key(it));
+    let mut volumes = kept.filter_map(|data| match data {
+        Data::Volume(name) => view.volume_by_name(&name),
+        Data::Unmanaged(_) | Data::Path(_) => None,
+    });
+    let volume = volumes.find(|it| {
+        it.scope == VolumeScope::Single && !it.policy().is_shared && it.copy.has_data()
+    })?;
+    Some(format!(
+        "service {} cannot roll back by itself once the new image has written to volume {}",
+        spec.annotations.name,
+        volume.name()
+    ))
+}
+
+/// Warns that a manual rollback to the `earlier` spec leaves the data as a newer image wrote it.
+pub(crate) fn return_warning(
+    view: &Snapshot,
+    service: &Service,
+    earlier: &ServiceSpec,
+) -> Option<String> {
+    let refused = refused_task(view, service).filter(|_| earlier.image() == service.spec.image());
+    let started =
+        newer_tasks(view, service, earlier).into_iter().find(|(it, _)| it.may_have_started());
+    let volume = refused.map(|(_, volume, _)| volume).or(started.map(|(_, volume)| volume))?;
+    let name = volume.name();
+    let advice = match volume.activity.last_backup {
+        Some(_) => format!(
+            ": if the service cannot read that, restore a backup with `swarm volume restore \
+             --snapshot ID {name}`"
+        ),
+        None => String::new(),
+    };
+    Some(format!(
+        "service {} returns to an earlier image, but volume {name} keeps what the newer one \
+         wrote{advice}",
+        service.spec.annotations.name
+    ))
 }
 
 fn guarded<'v>(view: &'v Snapshot, task: &Task) -> Vec<&'v Volume> {

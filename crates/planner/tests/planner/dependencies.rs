@@ -194,7 +194,7 @@ fn each_release_runs_its_migration_first() {
         }
         assert_eq!(world.wanted_in(api, 1).id, old, "the migration runs");
         let why = "update in progress: waiting for service db to complete";
-        assert_eq!(world.status(api).message, why);
+        assert_eq!(world.status(api).message(), why);
         world.report(world.wanted_in(migrate, 1).id, TaskState::Complete);
 
         assert_eq!(world.finish(migrate), Some(UpdateState::Completed), "{fails} failures");

@@ -21,7 +21,7 @@ fn a_failure_pauses_an_update_and_a_paused_one_does_nothing() {
     assert_eq!(world.finish_failing(web, "web:2", 1), Some(UpdateState::Paused));
 
     let text = "update paused due to failure or early termination of task ";
-    assert!(world.status(web).message.starts_with(text));
+    assert!(world.status(web).message().starts_with(text));
     let left = world.of(web, "web").len();
     assert!(left >= 2, "{left} of 4 are old");
     world.pass(3600 * SECOND);
@@ -129,7 +129,7 @@ fn with_rollback_a_failure_brings_the_old_spec_back() {
     assert_eq!(world.finish_failing(web, "web:2", 1), Some(UpdateState::RollbackCompleted));
 
     assert_eq!(world.of(web, "web").len(), 4);
-    assert_eq!(world.status(web).message, "rollback completed");
+    assert_eq!(world.status(web).message(), "rollback completed");
     assert!(world.plan(Scope::All).groups.is_empty());
 }
 
@@ -178,7 +178,7 @@ fn a_rollback_that_fails_is_paused_and_never_rolled_back() {
     }
 
     assert_eq!(world.update_state(web), Some(UpdateState::RollbackPaused));
-    assert!(world.status(web).message.starts_with("rollback paused due to failure"));
+    assert!(world.status(web).message().starts_with("rollback paused due to failure"));
     world.run();
     assert!(world.plan(Scope::All).groups.is_empty());
 }
@@ -186,13 +186,7 @@ fn a_rollback_that_fails_is_paused_and_never_rolled_back() {
 /// A rollback by a user. It started at that time, according to the clock of the manager that
 /// accepted it.
 fn asked_for(at: ClusterTime) -> Box<UpdateStatus> {
-    Box::new(UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: Some(at),
-        completed_at: None,
-        unplaced_tasks: 0,
-        message: "manually requested rollback".to_owned(),
-    })
+    Box::new(UpdateStatus::new(UpdateState::RollbackStarted, at))
 }
 
 #[test]

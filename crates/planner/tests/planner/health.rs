@@ -27,14 +27,7 @@ fn begin(config: UpdateConfig) -> (World, ServiceId, TaskId) {
 }
 
 fn state(world: &World, service: ServiceId) -> UpdateState {
-    world
-        .view()
-        .service(&service)
-        .expect("a service")
-        .update_status
-        .as_ref()
-        .expect("an update")
-        .state
+    world.view().service(&service).expect("a service").update_status().expect("an update").state
 }
 
 #[test]

@@ -111,13 +111,7 @@ impl World {
             }
             ClusterEvent::Rollback { service } => {
                 if let Some(service) = pick(&services, service) {
-                    let status = UpdateStatus {
-                        state: UpdateState::RollbackStarted,
-                        started_at: Some(self.now),
-                        completed_at: None,
-                        unplaced_tasks: 0,
-                        message: "manually requested rollback".to_owned(),
-                    };
+                    let status = UpdateStatus::new(UpdateState::RollbackStarted, self.now);
                     let back = Change::RollbackService(service, Box::new(status));
                     // A service without an update has no previous spec, so this may fail.
                     let _ = self.try_change(back);
@@ -272,10 +266,10 @@ proptest! {
         let view = world.view();
         for service in view.services() {
             let tasks = world.tasks(service.id);
-            let status = service.update_status.as_ref().map(|status| status.state);
+            let status = service.update_state();
             let moves = matches!(status, Some(UpdateState::Updating | UpdateState::RollbackStarted));
             let waits = tasks.iter().any(|it| it.status.error().contains("no suitable node ("));
-            prop_assert!(!moves || waits, "{:?}: {:?}", service.update_status, tasks);
+            prop_assert!(!moves || waits, "{:?}: {:?}", service.update_status(), tasks);
             let ServiceMode::Replicated { replicas } = service.spec.mode else {
                 everywhere(&world, service)?;
                 continue;

@@ -68,7 +68,7 @@ fn update_without_a_node_fails_by_its_action_and_the_old_tasks_stay() {
             world.run();
             assert_eq!((serving(&world, web), before.len()), (before, 2), "{case}");
             assert!(world.plan(Scope::All).groups.is_empty(), "{case}");
-            let message = world.status(web).message;
+            let message = world.status(web).message();
             let names_it = message.ends_with(&format!("no node satisfies the constraint {TYPO}"));
             assert!(names_it || end == RollbackCompleted, "{case}: {message}");
         }
@@ -103,7 +103,7 @@ fn message_names_each_cause_that_leaves_no_node() {
         world.update(web, edit);
         world.finish(web);
 
-        assert_eq!(world.status(web).message, format!("update paused because {why}"));
+        assert_eq!(world.status(web).message(), format!("update paused because {why}"));
         assert_eq!(serving(&world, web).len(), 2, "{why}");
     }
 }
@@ -152,9 +152,7 @@ fn rollback_of_a_paused_job_neither_stops_nor_repeats_its_earlier_run() {
         world.update(job, |spec| constrain(spec, &[TYPO]));
         assert_eq!(world.finish(job), Some(UpdateState::Paused), "{mode:?}");
         world.pass(SECOND);
-        let state = UpdateState::RollbackStarted;
-        let started_at = Some(world.now);
-        let status = UpdateStatus { state, started_at, ..UpdateStatus::swapped() };
+        let status = UpdateStatus::new(UpdateState::RollbackStarted, world.now);
 
         world.change(Change::RollbackService(job, Box::new(status)));
 

@@ -1,6 +1,6 @@
 //! The service and the network of the proxy.
 
-use swarm_planner::{ProxyRefusal, check_proxy, update_service};
+use swarm_planner::{ProxyRefusal, check_proxy};
 use swarm_types::spec::cluster::HttpsConfig;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
@@ -120,7 +120,7 @@ fn users_may_only_restart_the_proxy() {
         let mut spec = service.spec.clone();
         spec.task.force_update += 1;
         edit(&mut spec);
-        update_service(&view, service, spec)
+        vec![Change::UpdateService(service.id, Box::new(spec))]
     };
     let target = NetworkTarget::Network(network.id);
     let attachment = NetworkAttachmentConfig { target, ..Default::default() };

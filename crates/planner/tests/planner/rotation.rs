@@ -84,7 +84,7 @@ impl Shop {
     }
 
     fn roll_back(&mut self, service: ServiceId) {
-        let status = UpdateStatus { started_at: Some(self.world.now), ..UpdateStatus::swapped() };
+        let status = UpdateStatus::new(UpdateState::RollbackStarted, self.world.now);
         self.world.change(Change::RollbackService(service, Box::new(status)));
         self.rest();
     }
@@ -118,7 +118,7 @@ impl Shop {
     }
 
     fn state(&self, service: ServiceId) -> Option<UpdateState> {
-        self.world.view().service(&service)?.update_status.as_ref().map(|it| it.state)
+        self.world.view().service(&service)?.update_state()
     }
 }
 
@@ -270,7 +270,7 @@ fn rollback_of_a_paused_update_replaces_tasks_that_have_the_version_before_a_rot
     for mut shop in Shop::both() {
         let web = shop.service(TWO, |_| {});
         shop.world.update(web, |spec| spec.task.force_update = 1);
-        let paused = UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::swapped() };
+        let paused = UpdateStatus::new(UpdateState::Paused, shop.world.now);
         shop.world.change(Change::SetUpdateStatus(web, Box::new(paused)));
         shop.rotate();
         assert_eq!(shop.releases(web), [(0, false); 2]);

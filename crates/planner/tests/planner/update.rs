@@ -57,7 +57,7 @@ impl World {
     pub(crate) fn update_state(&self, service: ServiceId) -> Option<UpdateState> {
         let view = self.view();
         let service = view.service(&service).expect("the service is there");
-        service.update_status.as_ref().map(|status| status.state)
+        service.update_state()
     }
 
     pub(crate) fn roll(&mut self, web: ServiceId, to: &str) {
@@ -71,7 +71,7 @@ impl World {
 
     pub(crate) fn status(&self, web: ServiceId) -> UpdateStatus {
         let view = self.view();
-        view.service(&web).expect("it is there").update_status.clone().expect("an update began")
+        view.service(&web).expect("it is there").update_status().cloned().expect("an update began")
     }
 
     /// Runs the cluster until the update has ended or paused. Every task with that image ends as
@@ -128,12 +128,12 @@ fn every_parallelism_leads_to_the_end_and_is_never_exceeded() {
             }
         }
         assert_eq!(most, limit.min(5));
-        assert_eq!(world.status(web).message, "update in progress");
+        assert_eq!(world.status(web).message(), "update in progress");
         assert_eq!(world.finish(web), Some(UpdateState::Completed));
 
         assert_eq!((world.of(web, "web:2").len(), world.slots(web)), (5, vec![1, 2, 3, 4, 5]));
         let status = world.status(web);
-        assert_eq!(status.message, "update completed");
+        assert_eq!(status.message(), "update completed");
         assert!(status.completed_at > status.started_at);
     }
 }
@@ -320,7 +320,7 @@ fn a_spec_that_no_node_can_run_stops_the_update_and_no_task() {
 
     assert_eq!(world.finish(web), Some(UpdateState::Paused));
     let why = "no suitable node (insufficient resources on 3 nodes)";
-    assert!(world.status(web).message.ends_with(why), "{}", world.status(web).message);
+    assert!(world.status(web).message().ends_with(why), "{}", world.status(web).message());
     world.run();
     assert_eq!(world.wanted_in(web, 1).id, old, "the new task was withdrawn");
     assert!(world.plan(Scope::All).groups.is_empty());
@@ -361,7 +361,7 @@ fn a_slot_that_cannot_be_placed_does_not_hold_up_the_others() {
     assert_eq!(world.finish(web), Some(UpdateState::Completed));
     let runs = |it: &&Arc<Task>| it.status.state == TaskState::Running;
     assert_eq!(world.of(web, "web:2").iter().filter(runs).count(), 4);
-    let message = world.status(web).message;
+    let message = world.status(web).message();
     assert!(
         message.starts_with("update completed, but 1 of 5 tasks cannot be placed"),
         "{message}"
@@ -419,7 +419,7 @@ fn with_start_first_the_old_task_outlives_new_ones_that_fail() {
     assert_eq!(world.update_state(web), Some(UpdateState::Paused));
     let old = world.of(web, "web");
     assert!(old.iter().all(|task| task.status.state == TaskState::Running));
-    assert!(world.status(web).message.ends_with(&new.id.to_string()));
+    assert!(world.status(web).message().ends_with(&new.id.to_string()));
 }
 
 /// The state may reject single groups of a plan. If it rejects the one that stops an old task,

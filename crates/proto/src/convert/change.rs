@@ -124,6 +124,7 @@ changes! {
         SetManagerKey SetManagerKey "set_manager_key" { node: id, fingerprint: same }
         SetNodeAddresses SetNodeAddresses "set_node_addresses" { node: id, attachments: list }
         UpdateService UpdateService "update_service" { service: id, spec: boxed }
+        ReviseService ReviseService "revise_service" { service: id, spec: boxed, kind: word }
         RollbackService RollbackService "rollback_service" { service: id, status: boxed }
         UpdateSecret UpdateSecret "update_secret" { secret: id, spec: boxed }
         UpdateConfig UpdateConfigObject "update_config" { config: id, spec: boxed }

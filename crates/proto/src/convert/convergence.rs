@@ -15,7 +15,6 @@ mirror!(WaitCursor {
     index: same,
     initial_update: maybe,
     failed_tasks: need,
-    rollback_message: same,
     was_ready: same,
 } as {
     changed_at_ns = changed_at: time,

@@ -2,8 +2,8 @@
 
 use swarm_types::object::deployment::{
     DataEffect, DataEffectKind, DeployAction, DeployedService, Deployment, DeploymentFailure,
-    DeploymentState, DeploymentStatus, DeploymentView, FailureReason, PlannedObject, RolloutState,
-    ServiceStatus, ServiceView, VersionChange,
+    DeploymentState, DeploymentStatus, DeploymentView, PlannedObject, RolloutState, ServiceStatus,
+    ServiceView, VersionChange,
 };
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::spec::stack::{
@@ -15,12 +15,11 @@ use crate::codec::{mirror, words};
 words! {
     DataEffectKind { Interrupted, StartsEmpty, LeftBehind, Unprotected }
     DeployAction { Keep, Await, Create, Update, Remove }
-    DeploymentState { Running, Completed, RollingBack, RolledBack, Failed, Superseded }
+    DeploymentState {
+        Running, Completed, RollingBack, RolledBack, NotRolledBack, Failed, Superseded
+    }
     RolloutState {
         Unchanged, InProgress, Healthy, Failed, RollingBack, RolledBack, Retained, Cancelled
-    }
-    FailureReason {
-        UpdateFailed, TasksFailed, RequestsFailed, DeadlineExceeded, RollbackRefused, Superseded
     }
 }
 
@@ -58,9 +57,9 @@ mirror!(DeploymentStatus { state: word, services: list, progress: same, failures
 mirror!(ServiceStatus { state: word, failed_tasks: need, is_irreversible: same, watch: maybe }
     as { counted_until_ns = counted_until: time });
 mirror!(DeploymentFailure {
-    reason: word,
+    fault: fault,
     service: same,
-    message: same,
+    warnings: same,
     task: maybe_id,
     is_of_rollback: same,
 });

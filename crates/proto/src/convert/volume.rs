@@ -6,9 +6,7 @@ use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, TaskVolume, VolumeMount, VolumeScope,
 };
-use swarm_types::object::volume_image::{
-    ImageGuard, ImageOrder, ImageRecord, OrderedImage, Predecessor,
-};
+use swarm_types::object::volume_image::{ImageGuard, ImageOrder, ImageRecord, Predecessor};
 
 use crate::codec::{id, mirror, words};
 use crate::v1::current_copy::{Copy as Wire, Recorded, Unrecorded};
@@ -47,7 +45,6 @@ mirror!(VolumeMount { name: same, target: same });
 mirror!(TaskVolume { mount: need, copy: maybe, image_guard: maybe, lease: maybe });
 mirror!(VolumeLease { index: same } as { duration_ns = duration: span });
 mirror!(ImageOrder { epoch: same, index: same });
-mirror!(OrderedImage { image: same, order: need });
 mirror!(ImageRecord {
     service: same,
     writer: same,

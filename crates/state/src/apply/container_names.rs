@@ -27,7 +27,9 @@ impl Txn {
         for change in changes {
             let (id, name) = match change {
                 Change::CreateService(service) => (service.id, service.spec.container_name()),
-                Change::UpdateService(id, spec) => (*id, spec.container_name()),
+                Change::UpdateService(id, spec) | Change::ReviseService(id, spec, _) => {
+                    (*id, spec.container_name())
+                }
                 _ => continue,
             };
             let Some(name) = name else { continue };

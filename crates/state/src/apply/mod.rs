@@ -18,6 +18,7 @@ mod open;
 mod page_session;
 mod payload;
 mod readiness;
+mod revision;
 mod rotation;
 mod route;
 mod service;
@@ -63,8 +64,8 @@ pub(crate) struct Txn {
     defers_ports: bool,
     /// The caller that asked for the present group, if it is a deployer.
     deployer: Option<String>,
-    /// Whether a user asked for the present group, and not the leader.
-    is_from_user: bool,
+    /// The caller that asked for the present group; `None` for the leader.
+    author: Option<String>,
 }
 
 /// Author of a change, which decides which versions of the object increase.
@@ -96,7 +97,7 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
         _ => None,
     });
     txn.deployer = origin.filter(|it| it.is_deployer).map(|it| it.caller.clone());
-    txn.is_from_user = origin.is_some();
+    txn.author = origin.map(|it| it.caller.clone());
     txn.defers_ports = changes.iter().filter(|change| writes_spec(change)).nth(1).is_some();
     changes.iter().try_for_each(|change| {
         txn.turn_to(change);
@@ -119,7 +120,10 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
 const fn writes_spec(change: &Change) -> bool {
     matches!(
         change,
-        Change::CreateService(_) | Change::UpdateService(..) | Change::RollbackService(..)
+        Change::CreateService(_)
+            | Change::UpdateService(..)
+            | Change::ReviseService(..)
+            | Change::RollbackService(..)
     )
 }
 
@@ -170,7 +174,7 @@ impl Txn {
             open: None,
             defers_ports: false,
             deployer: None,
-            is_from_user: false,
+            author: None,
         }
     }
 
@@ -330,6 +334,7 @@ impl Txn {
             Change::SetNodeAddresses(id, all) => self.set_node_addresses(*id, all),
             Change::CreateService(service) => self.create_service(service),
             Change::UpdateService(id, spec) => self.update_service(*id, spec),
+            Change::ReviseService(id, spec, kind) => self.revise_service(*id, spec, *kind),
             Change::RollbackService(id, status) => self.rollback_service(*id, status),
             Change::RemoveService(id) => self.remove_service(*id),
             Change::DeferRemoval(id, removal) => self.defer_removal(*id, removal),

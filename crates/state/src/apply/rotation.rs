@@ -3,9 +3,12 @@
 //! A rotation is neither an order to run a job nor a decision about a release. So an unfinished
 //! update keeps its state, and the target of its rollback gets the version too.
 
-use swarm_types::object::service::PreviousSpec;
+use std::sync::Arc;
+
+use swarm_types::object::revision::RevisionKind;
 use swarm_types::{Config, ObjectId, Refusal, Secret, Service, ServiceId};
 
+use super::revision::{continue_rollout, rollback_target_mut};
 use super::{Txn, Writer, invalid};
 
 impl Txn {
@@ -20,26 +23,27 @@ impl Txn {
         let Some(old) = old else { return Ok(()) };
         self.need_new_version(old)?;
         let mut service = Service::clone(old);
-        if let Some(spec) = old.previous_in_use().and_then(|it| it.with_version(name, version)) {
-            service.previous = Some(PreviousSpec { spec, spec_version: self.unused_version(old) });
+        let rotated = old.previous_in_use().and_then(|it| it.with_version(name, version));
+        if let Some((target, spec)) = rollback_target_mut(&mut service).zip(rotated) {
+            target.spec = Arc::new(spec);
+            target.spec_version = self.unused_version(old);
         }
         let Some(spec) = old.spec.with_version(name, version) else {
             return self.update(service, Writer::Planner);
         };
-        if old.previous_in_use().is_none() {
-            let spec_version = old.meta.spec_version;
-            service.previous = Some(PreviousSpec { spec: old.spec.clone(), spec_version });
-            service.update_status = None;
+        let mut revision = self.next_revision(old, &spec, RevisionKind::Rotation);
+        if old.previous_in_use().is_some() {
+            continue_rollout(old, &mut revision);
+            revision.rollback_target = old.rollback_target().map(|it| it.number);
         }
         service.job = self.same_run(old, &spec);
-        self.update(Service { spec, ..service }, Writer::User)
+        self.append_revision(service, revision, Writer::User)
     }
 
-    /// A version for a second spec in this entry. No spec or task of the service has it.
+    /// A version for a second spec in this entry. No revision or task of the service has it.
     fn unused_version(&self, service: &Service) -> u64 {
-        let previous = service.previous.as_ref().map(|previous| previous.spec_version);
         let is_unused = |version: &u64| {
-            ![Some(service.meta.spec_version), previous].contains(&Some(*version))
+            service.revisions.iter().all(|it| it.spec_version != *version)
                 && self.tables.templates.get(&(service.id, *version)).is_none()
         };
         (1..self.index).rev().find(is_unused).unwrap_or_default()

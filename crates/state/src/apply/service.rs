@@ -1,11 +1,15 @@
 //! Services. Users write the spec, and the planner writes the rest of the object.
 
+use std::sync::Arc;
+
 use swarm_types::object::job::{Gaps, JobStatus};
-use swarm_types::object::service::{Endpoint, PendingRemoval, PreviousSpec, UpdateStatus};
+use swarm_types::object::revision::{Revision, RevisionKind};
+use swarm_types::object::service::{Endpoint, PendingRemoval, UpdateStatus};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSpec};
 use swarm_types::{Config, ObjectId, Refusal, Secret, Service, ServiceId};
 
+use super::revision::{continue_rollout, rollback_target_mut};
 use super::{Txn, Writer, invalid};
 use crate::claims::Claim;
 use crate::kind::service_references;
@@ -23,9 +27,9 @@ impl Txn {
             }
         });
         let deployer = self.deployer.as_ref().unwrap_or(&service.deployer).clone();
-        let mut service =
-            Service { previous: None, update_status: None, job, deployer, ..service.clone() };
-        self.order_image(&mut service, "");
+        let mut service = Service { revisions: Vec::new(), job, deployer, ..service.clone() };
+        let first = self.next_revision(&service, &service.spec, RevisionKind::Release);
+        service.revisions.push(first);
         self.create(service)
     }
 
@@ -44,71 +48,70 @@ impl Txn {
         id: ServiceId,
         spec: &ServiceSpec,
     ) -> Result<(), Refusal> {
+        let kind = RevisionKind::of_update(self.need::<Service>(id)?, spec);
+        self.revise_service(id, spec, kind)
+    }
+
+    pub(super) fn revise_service(
+        &mut self,
+        id: ServiceId,
+        spec: &ServiceSpec,
+        kind: RevisionKind,
+    ) -> Result<(), Refusal> {
         let old = self.need::<Service>(id)?;
         self.need_new_version(old)?;
         self.need_referenced(spec)?;
-        let mut previous =
-            PreviousSpec { spec: old.spec.clone(), spec_version: old.meta.spec_version };
-        if is_scaled(old, spec) {
-            previous.spec.mode = spec.mode;
-        }
-        // After a swap, the previous spec is the one that this update really replaces.
-        let is_swapped = old.update_status == Some(UpdateStatus::swapped());
-        let present = old.previous.as_ref().filter(|_| is_swapped).map_or(&old.spec, |it| &it.spec);
-        let replaced_image = present.image().to_owned();
-        let replaced = old.previous.as_ref().filter(|_| is_swapped && old.job.is_some());
-        let replaced = replaced.map(|it| Service { spec: it.spec.clone(), ..(**old).clone() });
-        let service = Service {
-            spec: spec.clone(),
-            previous: Some(previous),
+        let mut service = Service {
             endpoint: retained_endpoint(old, spec),
-            update_status: None,
-            job: self.next_run(replaced.as_ref().unwrap_or(old), spec),
+            job: self.next_run(old, spec),
             deployer: self.deployer_after(old, spec),
             ..(**old).clone()
         };
-        self.update_spec(service, &replaced_image, Writer::User)
-    }
-
-    /// A version must identify exactly one spec, because tasks with the same version share a template.
-    pub(super) fn need_new_version(&self, old: &Service) -> Result<(), Refusal> {
-        let previous = old.previous.as_ref().map(|previous| previous.spec_version);
-        if old.meta.spec_version == self.index || previous == Some(self.index) {
-            return invalid(format!("service {} was changed at the same moment: retry", old.id));
+        let mut revision = self.next_revision(old, spec, kind);
+        if kind == RevisionKind::Adjustment {
+            continue_rollout(old, &mut revision);
         }
-        Ok(())
+        if let Some(target) = self.inherited_target(old, &revision) {
+            revision.rollback_target = Some(target.number);
+            // A rollback of a release that left the number of tasks alone keeps the new number.
+            let keeps_scale = kind == RevisionKind::Adjustment
+                && revision.scales
+                && target.spec.mode == old.spec.mode;
+            if let Some(target) = rollback_target_mut(&mut service).filter(|_| keeps_scale) {
+                Arc::make_mut(&mut target.spec).mode = spec.mode;
+            }
+        }
+        self.append_revision(service, revision, Writer::User)
     }
 
-    /// Swaps the two specs and their versions, so that tasks of the earlier spec are up to date again.
+    /// A `status` that is not that of a rollback undoes a rollback which a node has refused.
     pub(super) fn rollback_service(
         &mut self,
         id: ServiceId,
         status: &UpdateStatus,
     ) -> Result<(), Refusal> {
         let old = self.need::<Service>(id)?;
-        let Some(PreviousSpec { spec, spec_version }) = old.previous.clone() else {
+        let Some(target) = old.rollback_target() else {
             return invalid(format!("service {id} does not have a previous spec"));
         };
-        self.need_referenced(&spec)?;
-        let previous = PreviousSpec { spec: old.spec.clone(), spec_version: old.meta.spec_version };
-        let mut service = Service {
-            endpoint: retained_endpoint(old, &spec),
-            job: if *status == UpdateStatus::swapped() {
-                old.job
-            } else {
-                self.same_run(old, &spec)
-            },
-            spec,
-            previous: Some(previous),
-            update_status: Some(status.clone()),
+        self.need_referenced(&target.spec)?;
+        let kind = if status.state.is_rollback() {
+            RevisionKind::Rollback
+        } else {
+            RevisionKind::RollForward
+        };
+        let revision = Revision {
+            spec_version: target.spec_version,
+            restored: Some(target.number),
+            update: Some(status.clone()),
+            ..self.next_revision(old, &target.spec, kind)
+        };
+        let service = Service {
+            endpoint: retained_endpoint(old, &target.spec),
+            job: self.same_run(old, &target.spec),
             ..(**old).clone()
         };
-        service.meta.spec_version = spec_version;
-        if *status == UpdateStatus::swapped() {
-            return self.update(service, Writer::Planner);
-        }
-        let replaced_image = old.spec.image().to_owned();
-        self.update_spec(service, &replaced_image, Writer::Planner)
+        self.append_revision(service, revision, Writer::Planner)
     }
 
     /// An update runs a job again if it changes the tasks or their number. A job with a schedule runs only when
@@ -186,8 +189,11 @@ impl Txn {
         id: ServiceId,
         status: &UpdateStatus,
     ) -> Result<(), Refusal> {
-        let old = self.need::<Service>(id)?;
-        let service = Service { update_status: Some(status.clone()), ..(**old).clone() };
+        let mut service = Service::clone(self.need::<Service>(id)?);
+        if let Some(current) = service.revisions.last_mut() {
+            current.has_completed |= status.state.is_completed();
+            current.update = Some(status.clone());
+        }
         self.update(service, Writer::Planner)
     }
 
@@ -273,12 +279,4 @@ fn need_name(object: ObjectId, stored: &Annotations, named: &str) -> Result<(), 
         return Ok(());
     }
     invalid(format!("the reference says {named:?}, but {object} is named {:?}", stored.name))
-}
-
-/// Whether the update scales a service after a release that left the number of tasks alone. A rollback of that
-/// release then keeps the new number.
-fn is_scaled(old: &Service, new: &ServiceSpec) -> bool {
-    let is_swapped = old.update_status.as_ref() == Some(&UpdateStatus::swapped());
-    let release = old.previous.as_ref().filter(|_| is_swapped);
-    release.is_some_and(|it| it.spec.mode == old.spec.mode && old.runs_alike(&it.spec, new))
 }

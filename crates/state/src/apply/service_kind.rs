@@ -36,7 +36,7 @@ impl Txn {
             } else if before.is_some_and(|it| self.keeps_kind(&it.spec, service)) {
                 service.kind
             } else {
-                ServiceKind::declared_by(&service.spec)
+                restored_kind(service).unwrap_or_else(|| ServiceKind::declared_by(&service.spec))
             };
             if kind != service.kind || is_awaited != service.is_awaited {
                 let service = Service { kind, is_awaited, ..Service::clone(service) };
@@ -93,4 +93,10 @@ impl Txn {
         };
         says_the_same && (!service.is_awaited || has_run_once())
     }
+}
+
+/// After a rollback, the kind that the service had with the restored spec.
+fn restored_kind(service: &Service) -> Option<ServiceKind> {
+    let restored = service.revision(service.current_revision()?.restored?)?;
+    Some(restored.service_kind).filter(|kind| *kind != ServiceKind::Undecided)
 }

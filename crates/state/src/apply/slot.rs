@@ -41,10 +41,10 @@ impl Txn {
     fn template(&self, id: ServiceId, version: u64) -> Result<Arc<Template>, Refusal> {
         let service = self.need::<Service>(id)?;
         let found = service.meta.spec_version;
-        let previous = service.previous.as_ref().filter(|it| it.spec_version == version);
+        let previous = service.rollback_target().filter(|it| it.spec_version == version);
         let spec = match previous {
             _ if found == version => &service.spec,
-            Some(previous) => &previous.spec,
+            Some(previous) => &*previous.spec,
             None => {
                 let object = ObjectId::Service(id);
                 return Err(Refusal::Stale { object, expected: version, found });

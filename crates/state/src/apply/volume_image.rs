@@ -1,60 +1,41 @@
 //! Records which images users order, and gives each task the guards for its volumes.
 
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::object::volume_image::{
-    ImageGuard, ImageOrder, ImageRecord, MAX_IMAGES, OrderedImage,
-};
+use swarm_types::object::volume_image::{ImageGuard, ImageOrder, ImageRecord};
 use swarm_types::{Refusal, Service, ServiceId, Task, TaskState};
 
 use super::{Txn, Writer};
 use crate::claims::{Claim, NameOf};
 
 impl Txn {
-    /// Records an order if a user gives the service another image than `replaced`. Returns true then.
-    pub(super) fn order_image(&self, service: &mut Service, replaced: &str) -> bool {
-        let image = service.spec.image().to_owned();
-        if !self.is_from_user || image == replaced {
-            return false;
-        }
-        let order = self.next_order(service);
-        service.ordered_images.retain(|it| it.image != image);
-        service.ordered_images.insert(0, OrderedImage { image, order });
-        service.ordered_images.truncate(MAX_IMAGES);
-        true
-    }
-
     /// Resumes a paused update, just as ordering a different image does.
     pub(super) fn order_present_image(&mut self, id: ServiceId) -> Result<(), Refusal> {
         let old = self.need::<Service>(id)?;
-        let update_status = old.update_status.clone().filter(|_| !old.is_paused());
-        let service = Service { update_status, ..Service::clone(old) };
-        self.update_spec(service, "", Writer::Planner)
+        let mut service = Service::clone(old);
+        if let Some(current) = service.revisions.last_mut() {
+            if self.author.is_some() {
+                current.image_order = self.next_order(old);
+            }
+            if old.is_paused() {
+                current.rollout = current.number;
+                current.update = None;
+            }
+        }
+        self.update(service, Writer::Planner)?;
+        self.renew_image_guards(id)
     }
 
     /// The present log entry, unless a copy has a later order, as from a snapshot that a restored
     /// cluster has saved. A user's order must outrank that too.
-    fn next_order(&self, service: &Service) -> ImageOrder {
+    pub(super) fn next_order(&self, service: &Service) -> ImageOrder {
         let tasks = self.tables.tasks.at_rows(self.tables.in_slots(service.id, 0, u64::MAX));
         let mounts = tasks.flat_map(|it| &it.volumes);
         let volumes = mounts.filter_map(|it| self.tables.volume_by_name(&it.mount.name));
         let recorded = volumes.flat_map(|it| &it.images).map(|it| it.order);
-        let known = recorded.chain(service.ordered_images.iter().map(|it| it.order));
+        let known = recorded.chain(service.revisions.iter().map(|it| it.image_order));
         let later = known.map(|it| ImageOrder { index: it.index.saturating_add(1), ..it });
         let epoch = self.tables.cluster.as_ref().map_or(0, |it| it.epoch);
         later.fold(ImageOrder { epoch, index: self.index }, ImageOrder::max)
-    }
-
-    /// Stores a service whose image was `replaced`. An order also applies to its waiting tasks.
-    pub(super) fn update_spec(
-        &mut self,
-        mut service: Service,
-        replaced: &str,
-        writer: Writer,
-    ) -> Result<(), Refusal> {
-        let id = service.id;
-        let is_ordered = self.order_image(&mut service, replaced);
-        self.update(service, writer)?;
-        if is_ordered { self.renew_image_guards(id) } else { Ok(()) }
     }
 
     /// Updates the guards of the service's tasks that have not started.

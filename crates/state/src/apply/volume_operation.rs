@@ -36,7 +36,7 @@ impl Txn {
         }
         self.update(volume.clone(), Writer::Planner)?;
         self.update_leases(&volume)?;
-        let is_by_admin = self.is_from_user && self.deployer.is_none();
+        let is_by_admin = self.author.is_some() && self.deployer.is_none();
         if is_by_admin && volume.policy().retention != old_retention {
             self.reset_min_retention(&volume)?;
         }

@@ -211,7 +211,5 @@ pub(crate) fn cluster(id: ClusterId) -> Cluster {
 }
 
 pub(crate) fn rollback() -> UpdateStatus {
-    let state = UpdateState::RollbackStarted;
-    let message = String::new();
-    UpdateStatus { state, started_at: None, completed_at: None, unplaced_tasks: 0, message }
+    UpdateStatus::new(UpdateState::RollbackStarted, swarm_types::ClusterTime::default())
 }

@@ -14,6 +14,7 @@ mod objects;
 mod processes;
 mod refusals;
 mod restores;
+mod revisions;
 mod routes;
 mod scenarios;
 mod side_tables;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::IpNetwork;
 use swarm_types::fault::NodeFault;
-use swarm_types::object::service::{Endpoint, UpdateState, UpdateStatus, VirtualIp};
+use swarm_types::object::service::{Endpoint, VirtualIp};
 use swarm_types::object::task::NetworkAttachment;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::network::IpamConfig;
@@ -330,14 +330,7 @@ fn change_of_immutable_field_is_refused() {
     let other = SecretSpec { data: Sensitive::new(vec![1]), ..secret(key, "key").spec };
     refuse(&mut world, Change::UpdateSecret(key, Box::new(other)), "only updates to labels");
     let web = world.service("web");
-    let status = UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: None,
-        completed_at: None,
-        unplaced_tasks: 0,
-        message: String::new(),
-    };
-    refuse(&mut world, Change::RollbackService(web, Box::new(status)), "previous spec");
+    refuse(&mut world, Change::RollbackService(web, Box::new(rollback())), "previous spec");
     let node = world.node(NodeRole::Worker);
     let waits = NodeSpec { membership: Membership::Pending, ..NodeSpec::default() };
     world.must(Change::UpdateNode(node, waits));

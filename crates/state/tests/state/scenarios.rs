@@ -323,20 +323,13 @@ fn a_rollback_swaps_specs_and_versions() {
     let first = world.view().service(&id).unwrap().meta.spec_version;
     world.must(Change::UpdateService(id, Box::new(global("web"))));
     let second = world.index;
-    let status = object::service::UpdateStatus {
-        state: object::service::UpdateState::RollbackStarted,
-        started_at: None,
-        completed_at: None,
-        unplaced_tasks: 0,
-        message: String::new(),
-    };
 
-    world.must(Change::RollbackService(id, Box::new(status)));
+    world.must(Change::RollbackService(id, Box::new(rollback())));
 
     let service = world.view().service(&id).unwrap().clone();
     assert_eq!((service.meta.spec_version, service.spec.clone()), (first, spec("web")));
-    let previous = service.previous.as_ref().unwrap();
-    assert_eq!((previous.spec_version, &previous.spec), (second, &global("web")));
+    let previous = service.rollback_target().unwrap();
+    assert_eq!((previous.spec_version, &*previous.spec), (second, &global("web")));
 }
 
 /// Each copy of a leaf raises the reference counts of the tasks in it.

@@ -15,6 +15,7 @@ mod operation;
 mod placement;
 #[cfg(test)]
 mod reference;
+mod rollout;
 mod route;
 mod table;
 mod task;
@@ -31,6 +32,7 @@ pub use failover::FailoverFault;
 pub use node::{HostFault, NodeFault};
 pub use operation::{JobFault, OperationFault, OperationWarning};
 pub use placement::{Filter, Refusals, Tie};
+pub use rollout::RolloutFault;
 pub use route::{CertificateFault, RouteFault};
 pub use table::Entry;
 pub use task::TaskFault;
@@ -39,6 +41,7 @@ pub use volume::VolumeFault;
 /// All tables of faults, each with its heading in `docs/reference/faults.md`.
 pub const TABLES: &[(&str, &[Entry])] = &[
     ("Tasks", TaskFault::ENTRIES),
+    ("Updates and deployments", RolloutFault::ENTRIES),
     ("Nodes", NodeFault::ENTRIES),
     ("Hosts", HostFault::ENTRIES),
     ("Routes", RouteFault::ENTRIES),

@@ -3,10 +3,12 @@
 //! The managers write a deployment together with the specs of its services. After that, only the
 //! planner changes it, and only its [`DeploymentStatus`]. Decision 29 has the rules.
 
+use std::fmt;
 use std::time::Duration;
 
 use super::Meta;
 use crate::convergence::FailedTasks;
+use crate::fault::RolloutFault;
 use crate::provenance::{Commit, Provenance};
 use crate::route::requests::RequestWatch;
 use crate::spec::Annotations;
@@ -77,8 +79,7 @@ impl Deployment {
     pub fn retained_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         let state = self.status.state;
         let keeps_after = matches!(state, DeploymentState::Running | DeploymentState::Completed);
-        let keeps_before =
-            !matches!(state, DeploymentState::Completed | DeploymentState::RolledBack);
+        let keeps_before = !state.is_settled();
         self.services.iter().flat_map(move |service| {
             let after = service.spec.as_ref().filter(|_| keeps_after);
             after.into_iter().chain(service.before.as_ref().filter(|_| keeps_before))
@@ -210,7 +211,7 @@ pub struct DeploymentStatus {
     pub progress: u64,
     /// When that number last grew, on the cluster's clock; 0 before the planner's first look.
     pub progressed_at: ClusterTime,
-    /// Why it did not complete. A second entry says why the rollback failed too.
+    /// Why it did not complete. Further entries say what the rollback could not undo.
     pub failures: Vec<DeploymentFailure>,
 }
 
@@ -225,6 +226,9 @@ pub enum DeploymentState {
     RollingBack,
     /// It has failed, and its services are healthy with their earlier specs.
     RolledBack,
+    /// It has failed, and some services keep their new image because it may have changed their data. The
+    /// other services are healthy with their earlier specs.
+    NotRolledBack,
     /// It has failed and stays in place, or its rollback has failed too.
     Failed,
     /// A later deployment or a change by hand replaced it before it ended.
@@ -233,11 +237,12 @@ pub enum DeploymentState {
 
 impl DeploymentState {
     /// All states.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Running,
         Self::Completed,
         Self::RollingBack,
         Self::RolledBack,
+        Self::NotRolledBack,
         Self::Failed,
         Self::Superseded,
     ];
@@ -248,6 +253,12 @@ impl DeploymentState {
         matches!(self, Self::Running | Self::RollingBack)
     }
 
+    /// True if the deployment or its rollback ran to the end.
+    #[must_use]
+    pub const fn is_settled(self) -> bool {
+        matches!(self, Self::Completed | Self::RolledBack | Self::NotRolledBack)
+    }
+
     /// The name in lists and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -256,6 +267,7 @@ impl DeploymentState {
             Self::Completed => "completed",
             Self::RollingBack => "rolling back",
             Self::RolledBack => "rolled back",
+            Self::NotRolledBack => "not rolled back",
             Self::Failed => "failed",
             Self::Superseded => "superseded",
         }
@@ -302,33 +314,47 @@ pub enum RolloutState {
 /// Why a deployment did not complete.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeploymentFailure {
-    /// The kind of failure.
-    pub reason: FailureReason,
+    /// What happened.
+    pub fault: RolloutFault,
     /// The service that caused it; empty if none did.
     pub service: String,
-    /// The details, for people.
-    pub message: String,
     /// A failed task, whose output may show the cause.
     pub task: Option<TaskId>,
-    /// Whether it happened while the deployment was rolling back.
+    /// Whether it stopped the rollback, or a part of it.
     pub is_of_rollback: bool,
+    /// The conflicts that the rollback after it has ignored.
+    pub warnings: Vec<String>,
 }
 
-/// Kind of a [`DeploymentFailure`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum FailureReason {
-    /// The rolling update of the service paused or rolled back.
-    UpdateFailed,
-    /// Tasks keep failing, or the restart policy allows no further attempt.
-    TasksFailed,
-    /// Too many requests to the routes of the service got a 5xx answer.
-    RequestsFailed,
-    /// The deployment made no progress within its deadline.
-    DeadlineExceeded,
-    /// The cluster refused the earlier specs, for example because another service has their port.
-    RollbackRefused,
-    /// A later deployment or a change by hand replaced it.
-    Superseded,
+impl DeploymentFailure {
+    /// A failure of the deployment itself, without a task.
+    #[must_use]
+    pub fn new(service: &str, fault: RolloutFault) -> Self {
+        let is_of_rollback = fault.prevents_rollback();
+        let service = service.to_owned();
+        Self { fault, service, task: None, is_of_rollback, warnings: Vec::new() }
+    }
+}
+
+/// One sentence that names the service.
+impl fmt::Display for DeploymentFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { fault, service, .. } = self;
+        if fault.prevents_rollback() {
+            // The fault's advice is about one service, but the whole stack has to go back.
+            write!(f, "{fault}")?;
+        } else {
+            match service.as_str() {
+                "" => {}
+                _ if self.is_of_rollback => {
+                    write!(f, "the rollback of service {service} failed: ")?
+                }
+                _ => write!(f, "service {service}: ")?,
+            }
+            f.write_str(&fault.to_fault().with_advice())?;
+        }
+        self.warnings.iter().try_for_each(|it| write!(f, "; warning: {it}"))
+    }
 }
 
 /// A deployment as users see it. It has no specs, and so no credentials.

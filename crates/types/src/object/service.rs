@@ -5,7 +5,8 @@ use ipnetwork::IpNetwork;
 use super::Meta;
 use super::job::JobStatus;
 use super::kind::ServiceKind;
-use super::volume_image::{ImageOrder, OrderedImage};
+use super::revision::Revision;
+use crate::fault::RolloutFault;
 use crate::spec::service::{PortConfig, ServiceMode, ServiceSpec};
 use crate::{ClusterTime, NetworkId, Origin, ServiceId, Timestamp};
 
@@ -29,19 +30,12 @@ pub struct Service {
     /// Another service waits for its completion, which makes it a migration. Its kind is then
     /// [`ServiceKind::OneShot`], whatever its own spec declares.
     pub is_awaited: bool,
-    /// The spec that a rollback restores; `None` until the first update. A rollback swaps it with
-    /// [`spec`](Self::spec), so a second rollback undoes the first.
-    pub previous: Option<PreviousSpec>,
-    /// The last images that users gave it, newest first. An automatic rollback does not count.
-    pub ordered_images: Vec<OrderedImage>,
+    /// The last changes of the spec, oldest first. The last revision has [`spec`](Self::spec).
+    pub revisions: Vec<Revision>,
     /// The published ports and virtual IPs, written by the allocator. It can lag behind
     /// `spec.endpoint`: an update keeps the ports that the new spec still asks for, and the
     /// allocator adds the others in a later log entry.
     pub endpoint: Endpoint,
-    /// The progress of the current or last rolling update; `None` if there was none.
-    /// [`Change::UpdateService`](crate::Change::UpdateService) clears it, and the planner sets it
-    /// again.
-    pub update_status: Option<UpdateStatus>,
     /// The current run and the schedule of a job; `None` for replicated and global services.
     pub job: Option<JobStatus>,
     /// The last deployer that chose what its containers run; empty if only admins did. An admin's update
@@ -76,34 +70,24 @@ impl Service {
             kind: ServiceKind::declared_by(&spec),
             is_awaited: false,
             spec,
-            previous: None,
-            ordered_images: Vec::new(),
+            revisions: Vec::new(),
             endpoint,
-            update_status: None,
             job: None,
             deployer,
             removal: None,
         }
     }
 
-    /// When a user last gave the service that image.
-    #[must_use]
-    pub fn order_of(&self, image: &str) -> ImageOrder {
-        let ordered = self.ordered_images.iter().find(|it| it.image == image);
-        ordered.map(|it| it.order).unwrap_or_default()
-    }
-
     /// True while an update or a rollback is under way.
     #[must_use]
     pub fn is_updating(&self) -> bool {
-        let state = self.update_status.as_ref().map(|status| status.state);
-        matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
+        matches!(self.update_state(), Some(UpdateState::Updating | UpdateState::RollbackStarted))
     }
 
     /// True while an update or a rollback is paused.
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        self.update_status.as_ref().is_some_and(|status| status.state.is_paused())
+        self.update_state().is_some_and(UpdateState::is_paused)
     }
 
     /// Whether a release waits until its tasks have completed. A one-shot that only its first run has
@@ -126,16 +110,6 @@ impl Service {
         let of_run = self.job.map(|job| job.completions).filter(|count| *count > 0);
         of_run.unwrap_or(total_completions)
     }
-}
-
-/// The target of a rollback.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PreviousSpec {
-    /// The spec that the last update or rollback replaced.
-    pub spec: ServiceSpec,
-    /// The service's [`Meta::spec_version`] while it had that spec. A rollback restores it, so the
-    /// remaining tasks of that spec are up to date again.
-    pub spec_version: u64,
 }
 
 /// What the allocator has reserved for a service. The request is in
@@ -166,40 +140,64 @@ pub struct UpdateStatus {
     pub state: UpdateState,
     /// When it began.
     pub started_at: Option<ClusterTime>,
-    /// When it ended; see also [`Self::predates_spec`].
+    /// When it ended.
     pub completed_at: Option<ClusterTime>,
-    /// Number of new tasks that had no node when the update or rollback completed.
-    pub unplaced_tasks: u64,
-    /// Human-readable reason for the state. Don't parse it.
-    pub message: String,
+    /// Why it paused or rolled back; `None` if nothing has failed, as in a manual rollback.
+    pub cause: Option<RolloutFault>,
+    /// What it waits for, what it left undone, or why the failed update was not rolled back.
+    pub obstacle: Option<RolloutFault>,
+    /// The conflicts that an automatic rollback has ignored.
+    pub warnings: Vec<String>,
 }
 
 impl UpdateStatus {
-    /// The status between the two changes of an update that keeps the target of a rollback. The first change
-    /// swaps the present and the previous spec, and the second one replaces the present spec.
+    /// The status of an update or a rollback that begins at `now`.
     #[must_use]
-    pub const fn swapped() -> Self {
+    pub const fn new(state: UpdateState, now: ClusterTime) -> Self {
         Self {
-            state: UpdateState::RollbackStarted,
-            started_at: None,
+            state,
+            started_at: Some(now),
             completed_at: None,
-            unplaced_tasks: 0,
-            message: String::new(),
+            cause: None,
+            obstacle: None,
+            warnings: Vec::new(),
         }
     }
 
-    /// The status after a later change that replaces no task. A completed update keeps its state, which
-    /// decides the target of a rollback, and loses `completed_at`.
+    /// Whether it completed although some new tasks had no node.
     #[must_use]
-    pub fn carried_over(self) -> Self {
-        let completed_at = self.completed_at.filter(|_| self.state != UpdateState::Completed);
-        Self { completed_at, ..self }
+    pub const fn has_unplaced_tasks(&self) -> bool {
+        matches!(self.obstacle, Some(RolloutFault::TasksUnplaced { .. }))
     }
 
-    /// Whether the update completed before the last change of the spec, and so is not its result.
+    /// Docker's `UpdateStatus.Message`.
     #[must_use]
-    pub const fn predates_spec(&self) -> bool {
-        matches!(self.state, UpdateState::Completed) && self.completed_at.is_none()
+    pub fn message(&self) -> String {
+        match self.state {
+            UpdateState::RollbackCompleted => self.describe("rollback completed", None),
+            _ => self.outcome(),
+        }
+    }
+
+    /// As [`Self::message`], but a completed rollback still names its cause.
+    #[must_use]
+    pub fn outcome(&self) -> String {
+        let state = match self.state {
+            UpdateState::Updating => "update in progress",
+            UpdateState::Paused => "update paused",
+            UpdateState::Completed => "update completed",
+            UpdateState::RollbackPaused => "rollback paused",
+            _ if self.cause.is_some() => "update rolled back",
+            UpdateState::RollbackStarted => "manually requested rollback",
+            UpdateState::RollbackCompleted => "rollback completed",
+        };
+        self.describe(state, self.cause.as_ref())
+    }
+
+    fn describe(&self, state: &str, cause: Option<&RolloutFault>) -> String {
+        let faults = cause.into_iter().chain(&self.obstacle).map(RolloutFault::clause);
+        let warnings = self.warnings.iter().map(|it| format!("; warning: {it}"));
+        [state.to_owned()].into_iter().chain(faults).chain(warnings).collect()
     }
 }
 
@@ -226,6 +224,18 @@ impl UpdateState {
     #[must_use]
     pub const fn is_paused(self) -> bool {
         matches!(self, Self::Paused | Self::RollbackPaused)
+    }
+
+    /// True for a rollback in any phase.
+    #[must_use]
+    pub const fn is_rollback(self) -> bool {
+        matches!(self, Self::RollbackStarted | Self::RollbackPaused | Self::RollbackCompleted)
+    }
+
+    /// True for an update or a rollback that has reached all slots.
+    #[must_use]
+    pub const fn is_completed(self) -> bool {
+        matches!(self, Self::Completed | Self::RollbackCompleted)
     }
 
     /// The name in events and in Docker's API.

@@ -7,7 +7,7 @@ use crate::fault::TaskFault;
 
 /// Maximum number of records of a copy.
 pub const MAX_RECORDS: usize = 32;
-/// Maximum number of predecessors in a record, and of [`OrderedImage`]s of a service.
+/// Maximum number of predecessors in a record.
 pub const MAX_IMAGES: usize = 8;
 
 /// The log entry in which a user chose an image. The default value sorts before all others.
@@ -17,15 +17,6 @@ pub struct ImageOrder {
     pub epoch: u64,
     /// Index of the entry.
     pub index: u64,
-}
-
-/// An image that a user gave a service.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct OrderedImage {
-    /// Its reference.
-    pub image: String,
-    /// The last order for it.
-    pub order: ImageOrder,
 }
 
 /// The image with which a service last started on a copy.

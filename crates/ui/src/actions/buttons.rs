@@ -68,7 +68,7 @@ fn offered(target: Target<'_>) -> (&str, &str, Vec<Action>) {
             let actions = [
                 matches!(mode, ServiceMode::Replicated { .. }).then_some(Action::Scale),
                 Some(if mode.is_job() { Action::RunJob } else { Action::Restart }),
-                service.previous.is_some().then_some(Action::RollBackService),
+                service.rollback_target().is_some().then_some(Action::RollBackService),
             ];
             // Only the managers write the proxy.
             let is_proxy = proxy::is_name(&service.spec.annotations.name);

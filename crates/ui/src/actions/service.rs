@@ -84,10 +84,10 @@ pub(super) fn restart(row: ServiceRow) -> Result<Question, Refusal> {
 
 pub(super) fn roll_back(row: ServiceRow) -> Result<Question, Refusal> {
     let name = name(&row);
-    let Some(previous) = &row.service.previous else {
+    let Some(previous) = row.service.previous_spec() else {
         return Err(Refusal::conflict(format!("{name} has no earlier spec.")));
     };
-    let earlier = Service { spec: previous.spec.clone(), ..row.service.clone() };
+    let earlier = Service { spec: previous.clone(), ..row.service.clone() };
     let [old, new] = [row.service.clone(), earlier].map(|it| spec(&Object::Service(it.into())));
     let mut effects = vec!["The service returns to the spec before its last update.".to_owned()];
     effects.extend(differences(&old, &new).iter().map(ToString::to_string));

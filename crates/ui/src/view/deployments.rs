@@ -31,7 +31,7 @@ fn state(deployment: &DeploymentView) -> Markup {
         DeploymentState::Completed => Tone::Good,
         DeploymentState::Running | DeploymentState::RollingBack => Tone::Busy,
         DeploymentState::RolledBack => Tone::Warning,
-        DeploymentState::Failed => Tone::Bad,
+        DeploymentState::NotRolledBack | DeploymentState::Failed => Tone::Bad,
         DeploymentState::Superseded => Tone::Neutral,
     };
     badge(tone, deployment.state.as_str())
@@ -102,8 +102,8 @@ const fn tone(deployment: &DeploymentView, state: RolloutState) -> Tone {
         RolloutState::InProgress | RolloutState::RollingBack if deployment.state.is_active() => {
             Tone::Busy
         }
-        RolloutState::RolledBack | RolloutState::Retained => Tone::Warning,
-        RolloutState::Failed => Tone::Bad,
+        RolloutState::RolledBack => Tone::Warning,
+        RolloutState::Retained | RolloutState::Failed => Tone::Bad,
         _ => Tone::Neutral,
     }
 }

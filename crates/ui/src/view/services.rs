@@ -46,7 +46,7 @@ fn routes_of<'a>(cluster: &'a Cluster, row: &ServiceRow) -> Vec<&'a RouteStatus>
 pub(super) fn state(cluster: &Cluster, row: &ServiceRow) -> Markup {
     let service = &row.service;
     problems::worst(&cluster.problems_of(Subject::Service, name(row))).unwrap_or_else(|| {
-        match service.update_status.as_ref().map(|update| update.state) {
+        match service.update_state() {
             _ if service.spec.mode.is_job() => jobs::state(service),
             Some(UpdateState::Updating) => badge(Tone::Busy, "updating"),
             Some(UpdateState::RollbackStarted) => badge(Tone::Busy, "rolling back"),
@@ -148,8 +148,8 @@ fn facts(scene: &Scene<'_>, row: &ServiceRow) -> Markup {
             (fact("Ports", ports(service)))
             (jobs::facts(service, scene.now))
             (fact("Created", time(service.meta.wall_created_at())))
-            @if let Some(update) = &service.update_status {
-                (fact("Last update", message(&update.message)))
+            @if let Some(update) = service.update_status() {
+                (fact("Last update", message(&update.outcome())))
             }
         }
     }

@@ -28,7 +28,6 @@ fn main() -> ExitCode {
             nodes: 4,
             steps: 250,
             churn: true,
-            api: false,
             even,
             volumes: false,
             stacks: false,

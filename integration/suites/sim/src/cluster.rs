@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_access::Caller;
-use swarm_manager::pure::update_service;
 use swarm_planner::{AdmissionContext, ConflictPolicy, DeployPlan, Rejection, Submission, admit};
 use swarm_state::{Applied, Snapshot, State};
 use swarm_types::fault::NodeFault;
@@ -53,8 +52,6 @@ pub struct Cluster {
     /// Its clock.
     pub now: ClusterTime,
     pub(crate) ids: IdSource,
-    /// Whether users update services by way of the control API, which keeps the spec to return to.
-    pub(crate) has_api: bool,
     /// Whether services mount volumes, and nodes have a port for peers.
     pub(crate) has_volumes: bool,
     /// Committed entries, from the first one.
@@ -74,8 +71,7 @@ impl Cluster {
         let state = State::new();
         let ids = IdSource::seeded(1);
         let now = ClusterTime(1_000_000_000_000_000_000);
-        let mut cluster =
-            Self { state, now, ids, has_api: false, has_volumes: false, log: Vec::new() };
+        let mut cluster = Self { state, now, ids, has_volumes: false, log: Vec::new() };
         for number in 0..nodes {
             let node = cluster.fresh(number);
             let id = node.id;
@@ -180,14 +176,7 @@ impl Cluster {
 
     /// A group of one change.
     pub fn group(&mut self, change: Change) -> Group {
-        let view = self.view();
-        let changes = match change {
-            Change::UpdateService(id, spec) if self.has_api => {
-                update_service(&view, view.service(&id).unwrap(), *spec)
-            }
-            change => vec![change],
-        };
-        Group { request: self.ids.draw(), expect: Vec::new(), changes }
+        Group { request: self.ids.draw(), expect: Vec::new(), changes: vec![change] }
     }
 
     /// Applies groups as one entry.

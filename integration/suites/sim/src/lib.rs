@@ -62,9 +62,8 @@ impl Sim {
     /// The cluster of a scenario, to which nothing has happened yet.
     #[must_use]
     pub fn new(scenario: &Scenario) -> Self {
-        let Scenario { seed, nodes, churn, api, even, stacks, .. } = *scenario;
+        let Scenario { seed, nodes, churn, even, stacks, .. } = *scenario;
         let mut cluster = Cluster::new(nodes);
-        cluster.has_api = api;
         if even {
             let found = cluster.moving_tasks();
             let group = cluster.group(found);
@@ -74,7 +73,7 @@ impl Sim {
             dice: Dice(seed),
             cluster,
             driver: Driver::new(IdSource::seeded(seed)),
-            rules: Rules::new(api),
+            rules: Rules::new(!stacks),
             steps: 0,
             late: Vec::new(),
             faults: true,

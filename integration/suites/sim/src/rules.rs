@@ -20,8 +20,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The rules, and what they have to remember of the history.
 #[derive(Debug)]
 pub(crate) struct Rules {
-    /// Whether updates keep the spec that a rollback returns to.
-    has_api: bool,
+    /// False in histories with a stack, whose deployments choose the spec that a rollback returns to.
+    checks_targets: bool,
     /// The task settings with which an update of each service last completed, or its first ones.
     completed: BTreeMap<ServiceId, TaskSpec>,
     /// Tasks for which one that served had to stop, and whether that one had another spec.
@@ -39,8 +39,8 @@ pub(crate) struct Step<'a> {
 }
 
 impl Rules {
-    pub(crate) const fn new(has_api: bool) -> Self {
-        Self { has_api, completed: BTreeMap::new(), exchanged: BTreeMap::new() }
+    pub(crate) const fn new(checks_targets: bool) -> Self {
+        Self { checks_targets, completed: BTreeMap::new(), exchanged: BTreeMap::new() }
     }
 
     /// Checks one entry.
@@ -75,6 +75,7 @@ impl Rules {
                 }
                 Event::Updated { old: Object::Service(old), new: Object::Service(new) } => {
                     self.rolls_back_to_what_completed(step.before, old, new);
+                    revisions_agree_with_spec(new);
                     continue;
                 }
                 Event::Removed(Object::Node(node)) => {
@@ -96,7 +97,7 @@ impl Rules {
     /// A rollback returns to the last spec whose update completed.
     fn rolls_back_to_what_completed(&mut self, before: &Snapshot, old: &Service, new: &Service) {
         use UpdateState::{Completed, RollbackCompleted, RollbackStarted};
-        let state = |service: &Service| service.update_status.as_ref().map(|it| it.state);
+        let state = Service::update_state;
         let has_run = |task: &Arc<Task>| {
             task.ran_at != ClusterTime::default() && task.spec() == &old.spec.task
         };
@@ -110,9 +111,7 @@ impl Rules {
                 self.completed.insert(new.id, old.spec.task.clone());
             }
         }
-        // The control API sets a status without a start in the midst of an update.
-        let started = new.update_status.as_ref().and_then(|status| status.started_at);
-        if self.has_api && started.is_some() && state(new) == Some(RollbackStarted) {
+        if self.checks_targets && state(new) == Some(RollbackStarted) {
             let completed = self.completed.get(&new.id);
             assert_eq!(Some(&new.spec.task), completed, "{new:?} does not return to it");
         }
@@ -174,6 +173,13 @@ impl Rules {
     }
 }
 
+/// The last revision has the service's spec, and no change drops its rollback target.
+fn revisions_agree_with_spec(service: &Service) {
+    let current = service.current_revision().unwrap();
+    assert_eq!((&*current.spec, current.spec_version), (&service.spec, service.meta.spec_version));
+    assert_eq!(service.rollback_target().is_some(), current.number > 1, "{service:?}");
+}
+
 /// The rules that also hold while users change the policies of services and restart tasks.
 pub(crate) fn check_placement(step: &Step<'_>) {
     for event in &step.batch.events {
@@ -204,7 +210,7 @@ fn flies(task: &Task) -> bool {
 fn rests_between_exchanges(step: &Step<'_>, id: ServiceId, exchanged: &BTreeMap<TaskId, bool>) {
     let service = step.before.service(&id).filter(|_| step.clock >= step.now);
     let Some(service) = service else { return };
-    let state = service.update_status.as_ref().map(|status| status.state);
+    let state = service.update_state();
     let rolls_back = state == Some(UpdateState::RollbackStarted);
     let config = if rolls_back { &service.spec.rollback } else { &service.spec.update };
     let Some(config) = config else { return };

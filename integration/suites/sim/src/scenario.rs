@@ -1,6 +1,6 @@
 //! A history that can be played again, as a failing test prints it: `seed 17 nodes 4 steps 250`, or
-//! `seed 17 managers 3 nodes 4 steps 250`; with `churn` behind it, nodes come and go. With `api`, the
-//! control API updates services. With `even`, the cluster moves tasks to nodes with fewer tasks.
+//! `seed 17 managers 3 nodes 4 steps 250`; with `churn` behind it, nodes come and go.
+//! With `even`, the cluster moves tasks to nodes with fewer tasks.
 //! With `volumes`, services mount volumes, which users move, save and restore. With `stacks`, users deploy
 //! releases of a stack.
 
@@ -23,9 +23,6 @@ pub struct Scenario {
     pub steps: u64,
     /// Whether nodes are removed, join and get other labels, and go in the midst of updates.
     pub churn: bool,
-    /// Whether users update services by way of the control API, which keeps the spec to return to. Only for
-    /// histories without managers, whose requests are never late.
-    pub api: bool,
     /// Whether the cluster moves tasks to nodes with fewer tasks. Only for histories without managers.
     pub even: bool,
     /// Whether services mount volumes. Only for histories with managers.
@@ -76,7 +73,6 @@ impl fmt::Display for Scenario {
         }
         write!(f, "nodes {} steps {}", self.nodes, self.steps)?;
         f.write_str(if self.churn { " churn" } else { "" })?;
-        f.write_str(if self.api { " api" } else { "" })?;
         f.write_str(if self.even { " even" } else { "" })?;
         f.write_str(if self.volumes { " volumes" } else { "" })?;
         f.write_str(if self.stacks { " stacks" } else { "" })
@@ -95,8 +91,6 @@ impl FromStr for Scenario {
         let words = &words[..words.len() - usize::from(volumes)];
         let even = ends_with(words, "even");
         let words = &words[..words.len() - usize::from(even)];
-        let api = ends_with(words, "api");
-        let words = &words[..words.len() - usize::from(api)];
         let churn = ends_with(words, "churn");
         let words = &words[..words.len() - usize::from(churn)];
         let (seed, managers, nodes, steps) = match *words {
@@ -116,7 +110,6 @@ impl FromStr for Scenario {
             nodes,
             steps: number(steps)?,
             churn,
-            api,
             even,
             volumes,
             stacks,

@@ -31,7 +31,6 @@ fn fresh(seed: u64, managers: usize) -> Scenario {
         nodes: 4,
         steps: 250,
         churn: true,
-        api: is_lone,
         even,
         volumes: false,
         stacks: false,
@@ -44,7 +43,7 @@ fn with_volumes(seed: u64) -> Scenario {
 }
 
 fn with_stack(seed: u64) -> Scenario {
-    Scenario { steps: 500, churn: false, api: false, even: false, stacks: true, ..fresh(seed, 0) }
+    Scenario { steps: 500, churn: false, even: false, stacks: true, ..fresh(seed, 0) }
 }
 
 fn with_operator(seed: u64) -> Scenario {
@@ -191,7 +190,7 @@ fn past_failing_scripts_pass() {
 #[test]
 fn one_seed_gives_one_history() {
     for text in [
-        "seed 99 nodes 3 steps 100 churn api even",
+        "seed 99 nodes 3 steps 100 churn even",
         "seed 99 managers 3 nodes 4 steps 100 churn",
         "seed 99 managers 3 nodes 4 steps 200 volumes",
         "seed 99 managers 3 nodes 4 steps 100 stacks",
@@ -204,7 +203,7 @@ fn one_seed_gives_one_history() {
     for text in [
         "",
         "churn",
-        "seed 1 nodes 3 steps 1 api churn",
+        "seed 1 nodes 3 steps 1 even churn",
         "seed 1",
         "seed x nodes 3 steps 1",
         "seed 1 nodes 3 steps 1 more",

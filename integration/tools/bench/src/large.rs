@@ -173,7 +173,7 @@ impl Cluster<'_> {
                 v1::GetServiceRequest { id: field::put_id(service.id), ..Default::default() };
             let listed = control.client.get_service(request).await?.into_inner().service;
             let present: Service = field::part(listed.and_then(|it| it.service), "service")?;
-            if present.update_status.is_some_and(|it| it.state == UpdateState::Completed) {
+            if present.update_state() == Some(UpdateState::Completed) {
                 return self.settle(tasks).await;
             }
         }

@@ -3,7 +3,6 @@
 use serde_json::Value;
 use swarm_client::ServiceRow;
 use swarm_types::Service;
-use swarm_types::object::service::UpdateStatus;
 use swarm_types::spec::service::{
     EndpointSpec, PortConfig, ServiceMode, ServiceSpec, UpdateConfig,
 };
@@ -48,17 +47,17 @@ fn typed(service: &Service) -> docker::Service {
         created_at: service.meta.wall_created_at().into(),
         updated_at: service.meta.wall_updated_at().into(),
         spec: spec(&with_defaults(&service.spec)),
-        previous_spec: service.previous.as_ref().map(|previous| spec(&previous.spec)),
+        previous_spec: service.previous_spec().map(spec),
         endpoint: docker::Endpoint {
             spec: endpoint(&service.spec.endpoint),
             ports: ports(&published(service)),
             virtual_ips: virtual_ips.collect(),
         },
-        update_status: current_update(service).map(|it| docker::UpdateStatus {
+        update_status: service.docker_update_status().map(|it| docker::UpdateStatus {
             state: it.state.as_str().to_owned(),
             started_at: it.started_at.map(|at| service.meta.wall_time(at).into()),
             completed_at: it.completed_at.map(|at| service.meta.wall_time(at).into()),
-            message: it.message.clone(),
+            message: it.message(),
         }),
         status: None,
         job_status: service.job.as_ref().map(|job| docker::JobStatus {
@@ -66,12 +65,6 @@ fn typed(service: &Service) -> docker::Service {
             last_execution: Time(job.started_at()),
         }),
     }
-}
-
-/// Leaves out an update that completed before the last change of the spec.
-/// Docker's CLI exits with 0 as soon as it sees `completed`, and does not look at the tasks.
-fn current_update(service: &Service) -> Option<&UpdateStatus> {
-    service.update_status.as_ref().filter(|it| !it.predates_spec())
 }
 
 /// The spec of a service.
@@ -214,7 +207,8 @@ fn placement(placement: Placement) -> task_spec::Placement {
 mod tests {
     use serde_json::json;
     use swarm_template::VisibleJson;
-    use swarm_types::object::service::UpdateState;
+    use swarm_types::object::revision::Revision;
+    use swarm_types::object::service::{UpdateState, UpdateStatus};
 
     use super::*;
     use crate::view::fixture;
@@ -222,13 +216,17 @@ mod tests {
     #[test]
     fn completed_update_is_left_out_after_a_later_change() {
         let mut it = fixture::service("web", 1);
-        for (state, completed_at, shown) in [
-            (UpdateState::Completed, Some(it.meta.updated_at), Some("completed")),
-            (UpdateState::Completed, None, None),
-            (UpdateState::Paused, None, Some("paused")),
+        for (state, reported_on, shown) in [
+            (UpdateState::Completed, 2, Some("completed")),
+            (UpdateState::Completed, 1, None),
+            (UpdateState::Paused, 1, Some("paused")),
         ] {
-            it.update_status =
-                Some(UpdateStatus { state, completed_at, ..UpdateStatus::swapped() });
+            let status = UpdateStatus::new(state, it.meta.updated_at);
+            let revision = |number| {
+                let update = (number == reported_on).then(|| status.clone());
+                Revision { number, rollout: 1, update, ..Revision::default() }
+            };
+            it.revisions = vec![revision(1), revision(2)];
 
             let rendered = serde_json::to_value(VisibleJson(&service_as_stored(&it))).unwrap();
 

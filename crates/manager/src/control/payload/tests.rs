@@ -90,7 +90,7 @@ async fn repeated_rotation_keeps_the_version_for_the_rollback() {
         control.create_payload::<Secret>(create, Some(spec("key", b"good"))).await.unwrap();
         let web = service_with_secret(&mut world, good).await;
         control.rotate_payload::<Secret>(rotate, good, Some(spec("key", b"bad"))).await.unwrap();
-        let status = Box::new(UpdateStatus { state, ..UpdateStatus::swapped() });
+        let status = Box::new(UpdateStatus::new(state, world.core.raft.now()));
         let change = if matches!(state, Updating | Paused) {
             Change::SetUpdateStatus(web, status)
         } else {
@@ -106,7 +106,7 @@ async fn repeated_rotation_keeps_the_version_for_the_rollback() {
 
         let snapshot = world.core.raft.snapshot();
         let service = snapshot.service(&web).unwrap();
-        let previous = &service.previous.as_ref().unwrap().spec;
+        let previous = service.previous_spec().unwrap();
         let versions =
             [&service.spec, previous].map(|it| it.task.container().unwrap().secrets[0].id);
         let is_rolling_back = matches!(state, RollbackStarted | RollbackPaused);

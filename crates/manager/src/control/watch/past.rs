@@ -30,7 +30,7 @@ pub(super) fn events(
         (at > Timestamp::default()).then(|| update(&task, at, facts(&task))).flatten()
     });
     let updates = snapshot.services().filter_map(|service| {
-        let status = service.update_status.as_ref().filter(|it| !it.predates_spec())?;
+        let status = service.docker_update_status()?;
         let state = vec![("updatestate.new", status.state.as_str().to_owned())];
         let at = service.meta.wall_time(status.completed_at.or(status.started_at)?);
         update(&Object::Service(service.clone()), at, state)

@@ -139,11 +139,11 @@ fn automatic_rollback_gets_a_warning_for_a_conflict() {
     start_sshd(&mut rig);
 
     assert_eq!(rig.deploy(&web(crash_without_port)), DeploymentState::RolledBack);
-    let mut messages = vec![format!("{:?}", rig.newest())];
+    let mut messages = vec![rig.newest().failures[0].to_string()];
     rig.update("s_web", crash_without_port);
     let statuses = (0..60).map(|_| {
         rig.pass(1);
-        format!("{:?}", rig.service("s_web").update_status)
+        rig.service("s_web").update_status().map(|it| it.message()).unwrap_or_default()
     });
     messages.push(statuses.collect());
 
@@ -540,7 +540,7 @@ fn no_automatic_rollback_opens_a_route() {
         rig.pass(60);
 
         let service = rig.service("s_web");
-        let said = format!("{:?} {:?}", service.update_status, rig.newest().failures);
+        let said = format!("{:?} {:?}", service.update_status(), rig.newest().failures);
         assert!(said.contains("protection of its routes"), "{said}");
         assert!(service.spec.annotations.labels.contains_key("swarm.https.allow"));
     }
@@ -573,15 +573,15 @@ fn scaling_is_not_completed_by_an_earlier_update() {
     rig.pass(60);
     rig.update("s_new", |it| "web:2".clone_into(&mut container(it).image));
     rig.pass(120);
-    assert!(rig.service("s_new").update_status.as_ref().unwrap().completed_at.is_some());
+    assert!(rig.service("s_new").docker_update_status().unwrap().completed_at.is_some());
 
     for replicas in [3, 2] {
         rig.update("s_new", |it| it.mode = ServiceMode::Replicated { replicas });
         rig.pass(30);
 
         let service = rig.service("s_new");
-        assert_eq!(service.update_status.as_ref().unwrap().completed_at, None);
-        assert_eq!(service.previous.as_ref().map(|it| it.spec.image()), Some("web:1"));
+        assert_eq!(service.docker_update_status(), None);
+        assert_eq!(service.previous_spec().map(ServiceSpec::image), Some("web:1"));
     }
 }
 
@@ -606,7 +606,7 @@ fn repeated_spec_keeps_the_rollback_target() {
 
     let service = rig.service("s_new");
     assert_eq!(service.spec.task.force_update, 1);
-    assert_eq!(service.previous.as_ref().map(|it| it.spec.image()), Some("web:1"));
+    assert_eq!(service.previous_spec().map(ServiceSpec::image), Some("web:1"));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_planner::{service_progress, update_service};
+use swarm_planner::service_progress;
 use swarm_types::convergence::ConvergenceState::{Converged, Failed, Pending};
 use swarm_types::convergence::{ServiceProgress, WaitCursor};
 use swarm_types::object::service::{UpdateState, UpdateStatus};
@@ -41,7 +41,7 @@ impl Command {
     }
 
     fn update(&mut self, edit: impl FnOnce(&mut ServiceSpec)) {
-        let initial_update = self.rig.service("web").update_status.clone();
+        let initial_update = self.rig.service("web").update_status().cloned();
         self.update_as("ann", edit);
         let cursor = WaitCursor::after_change(&self.rig.service("web"));
         self.cursor = WaitCursor { initial_update, ..cursor };
@@ -53,7 +53,7 @@ impl Command {
         edit(&mut spec);
         let origin = Origin { caller: caller.to_owned(), ..Origin::default() };
         let mut changes = vec![Change::Origin(Box::new(origin))];
-        changes.extend(update_service(&self.rig.world.view(), &stored, spec));
+        changes.push(Change::UpdateService(stored.id, Box::new(spec)));
         self.rig.world.change_all(changes);
     }
 
@@ -180,7 +180,7 @@ fn failed_update_fails_the_wait_also_if_its_rollback_was_never_seen() {
     for (action, unseen_for, failure) in [
         (FailureAction::Pause, 0, "update paused due to failure"),
         (FailureAction::Rollback, 0, "update rolled back due to failure"),
-        (FailureAction::Rollback, 100, "update rolled back: "),
+        (FailureAction::Rollback, 100, "update rolled back due to failure"),
     ] {
         let mut command = Command::converged("web:1", |spec| {
             spec.update.get_or_insert_default().failure_action = action;
@@ -288,9 +288,7 @@ fn update_and_ordered_rollback_converge_when_no_other_task_is_left() {
     assert_eq!(command.wait().state, Converged);
     assert_eq!(command.rig.running(), ["web:2", "web:2"]);
 
-    let mut status = command.rig.service("web").update_status.clone().unwrap();
-    status.state = UpdateState::RollbackStarted;
-    status.started_at = Some(command.rig.world.now);
+    let status = UpdateStatus::new(UpdateState::RollbackStarted, command.rig.world.now);
     command.rig.world.change(Change::RollbackService(command.id, Box::new(status)));
     command.cursor = WaitCursor::after_change(&command.rig.service("web"));
 
@@ -308,10 +306,10 @@ fn ordered_rollback_fails_when_no_node_suits_its_tasks() {
     unplaced.task.placement.constraints = vec!["node.labels.typo==1".to_owned()];
     for spec in [unplaced, spec] {
         command.rig.world.change(Change::UpdateService(command.id, Box::new(spec)));
+        let completed = UpdateStatus::new(UpdateState::Completed, command.rig.world.now);
+        command.rig.world.change(Change::SetUpdateStatus(command.id, Box::new(completed)));
     }
-    let mut status = UpdateStatus::swapped();
-    status.state = UpdateState::RollbackStarted;
-    status.started_at = Some(command.rig.world.now);
+    let status = UpdateStatus::new(UpdateState::RollbackStarted, command.rig.world.now);
     command.rig.world.change(Change::RollbackService(command.id, Box::new(status)));
     command.cursor = WaitCursor::after_change(&command.rig.service("web"));
 

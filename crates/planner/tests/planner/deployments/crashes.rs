@@ -3,8 +3,9 @@
 use swarm_planner::service_progress;
 use swarm_types::TaskState;
 use swarm_types::convergence::{ConvergenceState, WaitCursor};
+use swarm_types::fault::RolloutFault;
+use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::deployment::DeploymentState::{Completed, Failed, RolledBack, Running};
-use swarm_types::object::deployment::{DeploymentState, FailureReason};
 use swarm_types::spec::service::{FailureAction, ServiceMode};
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget};
@@ -55,8 +56,14 @@ impl Rig {
     fn failure(&mut self) -> (DeploymentState, String) {
         let state = self.finish();
         let failure = self.newest().failures.remove(0);
-        assert_eq!(failure.reason, FailureReason::TasksFailed, "{failure:?}");
-        (state, failure.message)
+        assert!(
+            matches!(
+                failure.fault,
+                RolloutFault::TasksFailed { .. } | RolloutFault::TasksExited { .. }
+            ),
+            "{failure:?}"
+        );
+        (state, failure.fault.to_string())
     }
 }
 

@@ -1,10 +1,7 @@
 //! When a deployment fails, and what it does then.
 
 use swarm_types::object::deployment::DeploymentState::{
-    Completed, Failed, RolledBack, Running, Superseded,
-};
-use swarm_types::object::deployment::FailureReason::{
-    DeadlineExceeded, RollbackRefused, TasksFailed, UpdateFailed,
+    Completed, Failed, NotRolledBack, RolledBack, Running, Superseded,
 };
 use swarm_types::object::deployment::RolloutState;
 use swarm_types::spec::mount::Mount;
@@ -48,8 +45,7 @@ fn failure_of_one_service_returns_the_whole_stack_with_its_secrets() {
         |it| name_action(it, FailureAction::Rollback),
     ];
     for (kind, edit) in kinds.into_iter().enumerate() {
-        for (image, reason) in
-            [("worker:crash", UpdateFailed), ("worker:missing", DeadlineExceeded)]
+        for (image, reason) in [("worker:crash", "tasks_failed"), ("worker:missing", "no_progress")]
         {
             let mut rig = Rig::new(2);
             assert_eq!(
@@ -60,7 +56,11 @@ fn failure_of_one_service_returns_the_whole_stack_with_its_secrets() {
             let state = rig.deploy(&with_secret(release("app:8", image, edit), "new"));
 
             let failure = rig.newest().failures.remove(0);
-            assert_eq!((state, failure.reason), (RolledBack, reason), "{kind} {image}");
+            assert_eq!(
+                (state, failure.fault.to_fault().code.as_str()),
+                (RolledBack, reason),
+                "{kind} {image}"
+            );
             assert_eq!(failure.service, "worker");
             assert_eq!(rig.running(), ["app:7", "app:7", "worker:7", "worker:7"], "{kind} {image}");
             assert_eq!(rig.secrets(), ["old"], "{kind} {image}");
@@ -123,7 +123,7 @@ fn first_deployment_that_fails_stays_in_place_also_when_it_is_repeated() {
             assert_eq!(rig.deploy(&release("app:1", "worker:crash", edit)), Failed);
 
             let failure = rig.newest().failures.remove(0);
-            assert!(failure.task.is_some() && (attempt == 2 || failure.reason == TasksFailed));
+            assert!(failure.task.is_some() && failure.fault.to_fault().code == "tasks_failed");
             assert!(rig.started("worker").len() > before, "{attempt}: it is tried again");
             assert_eq!(rig.started("app").len(), 2);
         }
@@ -190,7 +190,7 @@ fn deadline_counts_from_the_last_progress_and_spares_the_delay_of_an_update() {
     rig.pass(3);
 
     let failure = rig.newest().failures.remove(0);
-    assert_eq!(failure.message, "no progress for 20s: a node prepares a task");
+    assert_eq!(failure.fault.to_string(), "no progress for 20s: a node prepares a task");
 }
 
 #[test]
@@ -253,9 +253,12 @@ fn rollback_whose_port_was_taken_meanwhile_is_refused_and_changes_nothing() {
 
     assert_eq!(rig.finish(), Failed);
 
-    let reasons: Vec<_> = rig.newest().failures.iter().map(|it| it.reason).collect();
-    assert_eq!(reasons, [UpdateFailed, RollbackRefused]);
+    let reasons: Vec<_> = rig.newest().failures.iter().map(|it| it.fault.to_fault().code).collect();
+    assert_eq!(reasons, ["tasks_failed", "rollback_refused"]);
     assert_eq!(rig.service("worker").spec.image(), "worker:crash");
+    let problem = rig.world.problems().into_iter().find(|it| it.key == "stack/s").unwrap();
+    assert!(problem.text.contains("; not rolled back: port '80'"), "{problem:?}");
+    assert!(problem.advice.contains("`swarm stack rollback s`"), "{problem:?}");
 }
 
 #[test]
@@ -289,7 +292,8 @@ fn service_whose_new_image_wrote_to_a_single_volume_is_not_rolled_back() {
 
         rig.deploy(&with_secret(release(app, db, edit), "new"));
 
-        assert_eq!((rig.newest().state, rig.state_of("worker")), (RolledBack, state), "{case}");
+        let outcome = if state == Retained { NotRolledBack } else { RolledBack };
+        assert_eq!((rig.newest().state, rig.state_of("worker")), (outcome, state), "{case}");
         assert_eq!(rig.service("worker").spec.image() == "db:16", state == Returned, "{case}");
         assert_eq!(rig.service("app").spec.image(), "app:7", "{case}");
         rig.deploy(&with_secret(release("app:7", "db:missing2", edit), "old"));
@@ -302,7 +306,7 @@ fn service_whose_new_image_wrote_to_a_single_volume_is_not_rolled_back() {
 fn rollback_completes_a_partial_one_whose_service_was_returned_by_hand() {
     let mut rig = Rig::with_disk();
     rig.deploy(&release("app:7", "db:16", database));
-    assert_eq!(rig.deploy(&release("app:7", "db:crash", database)), RolledBack);
+    assert_eq!(rig.deploy(&release("app:7", "db:crash", database)), NotRolledBack);
     assert_eq!(rig.state_of("worker"), RolloutState::Retained);
     rig.update("worker", |it| container(it).image = "db:16".into());
     rig.pass(60);
@@ -366,7 +370,11 @@ fn server_that_exits_with_code_0_fails_under_every_restart_policy() {
 
         assert_eq!(rig.deploy(&release("app:7", "worker:ends", edit)), RolledBack);
 
-        assert!(rig.newest().failures[0].message.ends_with("exit code 0"), "{:?}", rig.newest());
+        assert!(
+            rig.newest().failures[0].to_string().ends_with("exit code 0"),
+            "{:?}",
+            rig.newest()
+        );
         assert_eq!(rig.running(), ["app:7", "app:7", "worker:7", "worker:7"]);
     }
 }

@@ -1,6 +1,7 @@
 //! No automatic way leads to an older image on changed files, and each order of a user does.
 
 use swarm_planner::{AdmissionContext, ConflictPolicy, RollbackTarget, Submission, admit};
+use swarm_types::fault::RolloutFault;
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{DeploymentState, RolloutState};
 use swarm_types::spec::Annotations;
@@ -71,9 +72,13 @@ fn working_database_is_stopped_only_if_unchanged_and_its_last_writes_count() {
     ] {
         let mut rig = deployed();
 
-        assert_eq!(rig.deploy(&files("app:missing", "db", image)), DeploymentState::RolledBack);
+        let outcome = rig.deploy(&files("app:missing", "db", image));
         rig.pass(30);
 
+        let is_retained = state == RolloutState::Retained;
+        let expected =
+            if is_retained { DeploymentState::NotRolledBack } else { DeploymentState::RolledBack };
+        assert_eq!(outcome, expected, "{image}");
         assert_eq!(rig.state_of("db"), state, "{image}");
         assert_eq!(rig.started("db:"), starts, "{image}");
         assert_eq!(rig.running(), ["app:1", "app:1", starts[starts.len() - 1]]);
@@ -196,7 +201,7 @@ fn refused_task_fails_the_rollback_and_starts_only_when_a_user_names_its_image()
         rig.submit(&renamed, prune);
         rig.pass(60);
         assert_eq!(rig.newest().state, DeploymentState::Failed);
-        assert!(rig.newest().failures.last().unwrap().message.contains("--image db:1 db`"));
+        assert!(rig.newest().failures.last().unwrap().to_string().contains("--image db:1 db`"));
         rig.update("db", |_| {});
         rig.pass(30);
         assert_eq!(rig.running(), ["app:1", "app:1"]);
@@ -205,5 +210,81 @@ fn refused_task_fails_the_rollback_and_starts_only_when_a_user_names_its_image()
         rig.pass(30);
 
         assert_eq!(rig.running(), ["app:1", "app:1", "db:1"], "{case}");
+    }
+}
+
+#[test]
+fn retained_image_is_recorded_as_not_rolled_back_also_if_the_node_answers_late() {
+    for (is_deploy, reports_late) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut rig = deployed();
+        rig.disk.as_mut().unwrap().reports_late = reports_late;
+
+        if is_deploy {
+            let state = rig.deploy(&files("app:1", "db", "db:crash"));
+            assert_eq!(state, DeploymentState::NotRolledBack, "{reports_late}");
+        } else {
+            update(&mut rig, "db:crash", FailureAction::Rollback);
+        }
+
+        let case = format!("{is_deploy} {reports_late}");
+        let db = rig.service("db");
+        let status = db.update_status().unwrap();
+        assert_eq!(db.spec.image(), "db:crash", "{case}");
+        assert!(status.cause.is_some(), "{case}");
+        assert!(matches!(status.obstacle, Some(RolloutFault::DataChanged { .. })), "{case}");
+        let problems = rig.world.problems();
+        let keys = ["service/db/update", "stack/s"];
+        for key in &keys[..=usize::from(is_deploy)] {
+            let problem = problems.iter().find(|it| it.key == *key).unwrap();
+            let why = "service db was not rolled back: volume pg may have changed since db:crash";
+            assert!(
+                problem.text.contains(why) && problem.advice.contains(" rollback "),
+                "{problem:?}"
+            );
+        }
+        assert!(problems.iter().all(|it| !it.text.contains("was rolled back")), "{problems:?}");
+    }
+}
+
+#[test]
+fn plan_warns_only_of_a_new_image_whose_rollback_a_volume_can_prevent() {
+    let warns = |warnings: &[String]| warnings.iter().any(|it| it.contains("cannot roll back"));
+    for (image, failure_action, is_shared, expected) in [
+        ("db:2", FailureAction::Rollback, false, true),
+        ("db:1", FailureAction::Rollback, false, false),
+        ("db:2", FailureAction::Pause, false, false),
+        ("db:2", FailureAction::Rollback, true, false),
+    ] {
+        let mut rig = deployed();
+        let labels = [("swarm.volume.shared".to_owned(), is_shared.to_string())].into();
+        let labels = Annotations::of(Kind::Volume, String::new(), labels);
+        let volume = rig.world.view().volume_by_name("pg").unwrap().id;
+        rig.world.change(Change::SetVolumeLabels(volume, labels));
+
+        let options = DeployOptions { failure_action, ..DeployOptions::default() };
+        let deploy = rig.plan(&files("app:2", "db", image), options).unwrap();
+        let update = rig.plan_update("db", |spec| {
+            container(spec).image = image.to_owned();
+            spec.update.get_or_insert_default().failure_action = failure_action;
+        });
+
+        let found = [warns(&deploy.warnings), warns(&update.unwrap().warnings)];
+        assert_eq!(found, [expected; 2], "{image} {failure_action:?} {is_shared}");
+    }
+}
+
+#[test]
+fn manual_rollback_warns_of_newer_data_and_advises_no_missing_backup() {
+    let mut rig = deployed();
+    rig.deploy(&files("app:1", "db", "db:crash"));
+    let db = rig.service("db");
+
+    let of_service = rig.admit(Submission::RollBackService(db.id, db.meta.spec_version));
+    let of_stack = rig.plan_rollback(RollbackTarget::Previous);
+
+    let expected =
+        "service db returns to an earlier image, but volume pg keeps what the newer one wrote";
+    for plan in [of_service.unwrap(), of_stack.unwrap()] {
+        assert!(plan.warnings.iter().any(|it| it == expected), "{:?}", plan.warnings);
     }
 }

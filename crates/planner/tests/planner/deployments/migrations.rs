@@ -118,7 +118,7 @@ fn outdated_migration_is_not_restarted_while_its_update_is_paused() {
         rig.pass(3);
         let id = rig.service("migrate").id;
         rig.world.update(id, |spec| "m:2".clone_into(&mut super::container(spec).image));
-        let paused = UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::swapped() };
+        let paused = UpdateStatus::new(UpdateState::Paused, rig.world.now);
         rig.world.change(Change::SetUpdateStatus(id, Box::new(paused)));
 
         rig.world.report(rig.starts[0].0, TaskState::Failed);

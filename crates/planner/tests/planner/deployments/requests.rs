@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use swarm_planner::{Dirty, RequestHistory, RollbackTarget, Scope};
-use swarm_types::object::deployment::{DeploymentState, FailureReason, RolloutState};
+use swarm_types::object::deployment::{DeploymentState, RolloutState};
 use swarm_types::route::requests::{MAX_ERROR_RATE_LABEL, RequestCounts, Tally};
 use swarm_types::route::{LABEL, PORT_LABEL};
 use swarm_types::spec::service::{FailureAction, ServiceMode, UpdateOrder};
@@ -75,7 +75,7 @@ fn failing_release_goes_back_each_time_and_a_good_one_stays() {
 
     for _ in 0..2 {
         assert_eq!(release(&mut rig, &stack([web("web:500")])).0, DeploymentState::RolledBack);
-        assert_eq!(rig.newest().failures[0].reason, FailureReason::RequestsFailed);
+        assert_eq!(rig.newest().failures[0].fault.to_fault().code, "requests_failed");
     }
     let (state, seconds) = release(&mut rig, &stack([web("web:2")]));
 
@@ -116,9 +116,10 @@ fn gap_of_the_service_or_its_backend_does_not_count() {
 
 #[test]
 fn broken_backend_goes_back_unless_it_has_written_to_its_volume() {
-    for (image, expected) in
-        [("db:idle-500", RolloutState::RolledBack), ("db:500", RolloutState::Retained)]
-    {
+    for (image, outcome, expected) in [
+        ("db:idle-500", DeploymentState::RolledBack, RolloutState::RolledBack),
+        ("db:500", DeploymentState::NotRolledBack, RolloutState::Retained),
+    ] {
         let files = |image| {
             let mut db = service("db", image);
             database(&mut db);
@@ -126,7 +127,7 @@ fn broken_backend_goes_back_unless_it_has_written_to_its_volume() {
         };
         let mut rig = deployed(&files("db:1"));
 
-        assert_eq!(release(&mut rig, &files(image)).0, DeploymentState::RolledBack);
+        assert_eq!(release(&mut rig, &files(image)).0, outcome);
 
         assert_eq!((rig.state_of("db"), rig.started("web").len()), (expected, 2));
     }

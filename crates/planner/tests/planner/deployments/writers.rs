@@ -66,7 +66,7 @@ fn rollback_brings_no_pruned_writer_back_beside_a_retained_one() {
         rig.submit(&stack([writer("new", "db:crash", "pg")]), prune);
 
         assert_eq!(rig.finish(), DeploymentState::Failed);
-        assert!(rig.newest().failures.iter().any(|it| it.message.contains("may have changed")));
+        assert!(rig.newest().failures.iter().any(|it| it.to_string().contains("may have changed")));
         assert!(rig.world.view().service_by_name("db").is_none());
     }
 }
@@ -246,7 +246,8 @@ fn automatic_rollback_names_the_data_that_it_leaves_behind() {
 
     rig.deploy(&stack([writer("db", "db:crash", "two")]));
 
-    let is_named = rig.newest().failures.iter().any(|it| it.message.contains("two stays behind"));
+    let is_named =
+        rig.newest().failures.iter().any(|it| it.to_string().contains("two stays behind"));
     assert!(is_named, "{:#?}", rig.newest());
 }
 

@@ -58,9 +58,9 @@ impl Db {
             .world
             .view()
             .service(&self.id)
-            .and_then(|it| it.update_status.clone())
+            .and_then(|it| it.update_status().cloned())
             .expect("it is updated");
-        (status.state, status.message)
+        (status.state, status.message())
     }
 
     /// Runs planner and nodes in small steps. Returns the lowest number of running members.

@@ -3,7 +3,7 @@
 use swarm_planner::moved_copies;
 use swarm_planner::{JobReport, VolumeState, release_volume, volume_jobs};
 use swarm_state::Removal;
-use swarm_types::object::service::UpdateStatus;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::volume_operation::OperationKind::{
     Backup, Cleanup, Import, Move, Restore, Standby,
 };
@@ -100,7 +100,10 @@ fn move_completes_despite_a_change_of_the_service_in_any_phase() {
     let cases: [(&str, usize, Event); 6] = [
         ("update", 1, |rig, db| rig.world.update(db, |spec| spec.task.force_update += 1)),
         ("rollback", 1, |rig, db| {
-            rig.world.change(Change::RollbackService(db, Box::new(UpdateStatus::swapped())));
+            rig.world.change(Change::RollbackService(
+                db,
+                Box::new(UpdateStatus::new(UpdateState::RollbackStarted, rig.world.now)),
+            ));
         }),
         ("scale up", 2, |rig, db| rig.world.scale(db, 2)),
         ("scale to 0", 0, |rig, db| rig.world.scale(db, 0)),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_planner::{Verdict, VolumeState, explain, image_volumes, moves, scope_change};
 use swarm_types::fault::Filter;
-use swarm_types::object::service::UpdateStatus;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::Driver;
 use swarm_types::spec::mount::VolumeOptions;
@@ -35,7 +35,10 @@ fn every_replacement_runs_on_the_node_of_the_volume() {
         ("rollback", |rig, db| {
             rig.world.update(db, force);
             rig.run();
-            rig.world.change(Change::RollbackService(db, Box::new(UpdateStatus::swapped())));
+            rig.world.change(Change::RollbackService(
+                db,
+                Box::new(UpdateStatus::new(UpdateState::RollbackStarted, rig.world.now)),
+            ));
             db
         }),
         ("crash", |rig, db| {

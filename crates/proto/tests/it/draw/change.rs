@@ -98,6 +98,7 @@ cases! {
         |from| Change::SetNodeAddresses(from.draw(), from.draw()),
         |from| Change::CreateService(from.draw()),
         |from| Change::UpdateService(from.draw(), from.draw()),
+        |from| Change::ReviseService(from.draw(), from.draw(), from.draw()),
         |from| Change::RollbackService(from.draw(), from.draw()),
         |from| Change::RemoveService(from.draw()),
         |from| Change::DeferRemoval(from.draw(), from.draw()),

@@ -2,7 +2,7 @@
 
 use swarm_types::cdi::CdiDevice;
 use swarm_types::convergence::FailedTasks;
-use swarm_types::fault::{Output, TaskFault};
+use swarm_types::fault::{Output, RolloutFault, TaskFault};
 use swarm_types::object::alert::*;
 use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
@@ -14,6 +14,7 @@ use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::node::*;
 use swarm_types::object::old_copy::{LostWrites, OldCopy};
 use swarm_types::object::page_session::PageSession;
+use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::service::*;
 use swarm_types::object::task::*;
 use swarm_types::object::user::*;
@@ -90,12 +91,15 @@ fields! {
     NodeStatus { state, fault, addr, hostname_taken, stopped_at, host_stops, down_at, returned_at }
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
-    Service { id, meta, spec, kind, is_awaited, previous, ordered_images, endpoint, update_status, job, deployer, removal }
+    Service { id, meta, spec, kind, is_awaited, revisions, endpoint, job, deployer, removal }
     PendingRemoval { after, deadline, origin }
-    PreviousSpec { spec, spec_version }
+    Revision {
+        number, kind, spec, spec_version, scales, author, index, created_at, image_order, rollback_target,
+        restored, rollout, has_completed, service_kind, update
+    }
     Endpoint { ports, virtual_ips }
     VirtualIp { network, address }
-    UpdateStatus { state, started_at, completed_at, unplaced_tasks, message }
+    UpdateStatus { state, started_at, completed_at, cause, obstacle, warnings }
     JobStatus {
         iteration, last_execution, scheduled_until, queued, skipped, missed, last_missed, completions,
         clock_ahead, last_run, gaps
@@ -138,7 +142,7 @@ fields! {
     RequestWatch { baseline, counts_from, rolled_out_at, has_ended, warning }
     Tally { requests, errors }
     FailedTasks { by_slot, crashes, longest_run }
-    DeploymentFailure { reason, service, message, task, is_of_rollback }
+    DeploymentFailure { fault, service, task, is_of_rollback, warnings }
     VolumeActivity {
         operation, standby_round, outcomes, last_backup, standby, moved_from, old_copies,
         orphaned_writer, lineage, min_retention, damaged_snapshot, quorum_returned_at, is_retired
@@ -162,7 +166,6 @@ fields! {
     TaskVolume { mount, copy, image_guard, lease }
     VolumeLease { duration, index }
     ImageOrder { epoch, index }
-    OrderedImage { image, order }
     ImageRecord { service, writer, image, order, checkpoint, predecessors }
     Predecessor { image, checkpoint }
     ImageGuard { service, image, order, is_shared, inherited, removed }
@@ -257,6 +260,7 @@ cases! {
         |_| DeploymentState::Completed,
         |_| DeploymentState::RollingBack,
         |_| DeploymentState::RolledBack,
+        |_| DeploymentState::NotRolledBack,
         |_| DeploymentState::Failed,
         |_| DeploymentState::Superseded,
     ]
@@ -270,13 +274,16 @@ cases! {
         |_| RolloutState::Retained,
         |_| RolloutState::Cancelled,
     ]
-    FailureReason [
-        |_| FailureReason::UpdateFailed,
-        |_| FailureReason::TasksFailed,
-        |_| FailureReason::RequestsFailed,
-        |_| FailureReason::DeadlineExceeded,
-        |_| FailureReason::RollbackRefused,
-        |_| FailureReason::Superseded,
+    RolloutFault [
+        |from| RolloutFault::NewTaskFailed { task: from.draw(), unmet_constraint: from.draw(), cause: from.draw() },
+        |from| RolloutFault::TasksFailed { count: from.draw(), cause: from.draw() },
+        |from| RolloutFault::RollbackRefused { why: from.draw() },
+        |_| RolloutFault::RunTimedOut,
+    ]
+    RevisionKind [
+        |_| RevisionKind::Release, |_| RevisionKind::Adjustment, |_| RevisionKind::Restart,
+        |_| RevisionKind::Revival, |_| RevisionKind::Rotation, |_| RevisionKind::Rollback,
+        |_| RevisionKind::RollForward,
     ]
     VolumeScope [|_| VolumeScope::Single, |_| VolumeScope::PerNode]
     CurrentCopy [

@@ -106,11 +106,11 @@ pub(crate) async fn until_done(
         return Ok(());
     }
     out.note(format_args!("verify: Service {} converged", service.id));
-    if let Some(update) = service.update_status.as_ref().filter(|it| it.state.is_paused()) {
-        out.warn(format_args!("an earlier update has stalled: {}", update.message));
+    if let Some(update) = service.update_status().filter(|it| it.state.is_paused()) {
+        out.warn(format_args!("an earlier update has stalled: {}", update.message()));
     }
     // A route that was not served before does not fail an unrelated change.
-    let old = service.previous.as_ref().map(|it| &it.spec.annotations.fields);
+    let old = service.previous_spec().map(|it| &it.annotations.fields);
     let new = &service.spec.annotations.fields;
     if old.is_none_or(|old| old.routes != new.routes || old.route_options != new.route_options) {
         let specs = std::slice::from_ref(&service.spec);

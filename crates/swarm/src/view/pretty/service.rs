@@ -31,7 +31,7 @@ pub(crate) fn service(
     lines.labels("Labels:", " ", &spec.annotations.labels);
     mode(&mut lines, spec.mode);
     schedule::lines(service, now).iter().for_each(|line| _ = lines.line(line));
-    if let Some(status) = &service.update_status {
+    if let Some(status) = service.update_status() {
         update_status(&mut lines, status, &service.meta, now);
     }
     placement(&mut lines, &spec.task.placement);
@@ -92,7 +92,7 @@ fn update_status(
     if status.state == UpdateState::Completed {
         lines.some(" Completed:\t", format_age(status.completed_at));
     }
-    lines.line(format_args!(" Message:\t{}", status.message));
+    lines.line(format_args!(" Message:\t{}", status.message()));
 }
 
 fn placement(lines: &mut Lines, it: &Placement) {

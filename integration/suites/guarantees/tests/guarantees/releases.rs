@@ -39,7 +39,7 @@ pub(crate) fn check(hosts: &Hosts, event: &Event, earlier: &[Event], calm: &[Eve
         claim.check_migration_runs()?;
     }
     if !event.has_succeeded() {
-        let says_rolled_back = ["and was rolled back", "partly rolled back"]
+        let says_rolled_back = ["and was rolled back", "was not rolled back for"]
             .iter()
             .any(|it| event.output.contains(it));
         return match completed.next() {

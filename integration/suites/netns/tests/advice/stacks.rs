@@ -157,7 +157,7 @@ services: {{db: {{image: 'busybox:{tag}', command: [sh, -c, '{script}'], stop_si
     fs::write(&row, "old").unwrap();
     rig.run("volume backup part_data");
     let failed = deploy("next", "echo new >/data/row; false");
-    assert!(failed.refusal().contains("partly rolled back"), "{failed}");
+    assert!(failed.refusal().contains("failed and was not rolled back for"), "{failed}");
 
     let returned = rig.run_advised("m1", &failed, "stack rollback", &[]);
     assert_eq!(
@@ -166,7 +166,7 @@ services: {{db: {{image: 'busybox:{tag}', command: [sh, -c, '{script}'], stop_si
         "{returned}"
     );
     let snapshots = rig.snapshots("part_data");
-    let values = [("ID", snapshots[0].as_str()), ("VOLUME", "part_data")];
+    let values = [("ID", snapshots[0].as_str())];
     let _ = rig.run_advised("m1", &returned, "volume restore", &values).ok();
 
     rig.runs("part_db", "m1");

@@ -149,7 +149,6 @@ mod tests {
                 nodes: 4,
                 steps: 250,
                 churn: true,
-                api: false,
                 even: false,
                 volumes: false,
                 stacks: false,

@@ -184,7 +184,7 @@ fn rollback_keeps_reused_name_off_its_successors_volume() {
     let view = fleet.cluster.view();
     let failures = &view.newest_deployments().next().unwrap().status.failures;
     let refusal = "since service shop_pg started with another image";
-    assert!(failures.iter().any(|it| it.message.contains(refusal)), "{failures:#?}");
+    assert!(failures.iter().any(|it| it.to_string().contains(refusal)), "{failures:#?}");
     let db = view.service_by_name("shop_db").unwrap();
     assert!(view.tasks_of_service(&db.id).any(|task| task.wanted() && runs(task)));
     fleet.heal();

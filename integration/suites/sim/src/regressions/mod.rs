@@ -36,7 +36,7 @@ struct Stage {
 
 impl Stage {
     fn new(nodes: usize) -> Self {
-        Self::of(&format!("seed 0 nodes {nodes} steps 0 api"))
+        Self::of(&format!("seed 0 nodes {nodes} steps 0"))
     }
 
     fn of(scenario: &str) -> Self {
@@ -67,7 +67,7 @@ impl Stage {
     }
 
     fn update_state(&self, service: ServiceId) -> Option<UpdateState> {
-        self.view().service(&service).unwrap().update_status.as_ref().map(|status| status.state)
+        self.view().service(&service).unwrap().update_state()
     }
 
     /// Creates a service, and lets it run for a minute.

@@ -109,9 +109,9 @@ fn deploy_during_resumed_update_rolls_back_to_completed_release() {
     stage.deploy(2, "app");
     stage.sim.settle();
     let service = stage.view().service(&app).unwrap().clone();
-    assert_eq!(service.previous.as_ref().unwrap().spec.image(), "app:2crash");
+    assert_eq!(service.previous_spec().unwrap().image(), "app:2crash");
     // The planner resumes the update like this when it finds a leftover task of the failed release.
-    let status = service.update_status.clone().unwrap();
+    let status = service.update_status().cloned().unwrap();
     let resumed = UpdateStatus { state: UpdateState::Updating, completed_at: None, ..status };
     stage.apply(Change::SetUpdateStatus(app, Box::new(resumed)));
 

@@ -350,9 +350,12 @@ fn jobs_and_global_services_have_no_replicas_to_set() {
 
 #[test]
 fn only_flags_that_replace_the_old_tasks_repeat_a_paused_update() {
-    use swarm_types::object::service::{PreviousSpec, UpdateState, UpdateStatus};
+    use swarm_types::object::revision::Revision;
+    use swarm_types::object::service::{UpdateState, UpdateStatus};
     let mut service = fixture::service("web", 1);
-    service.previous = Some(PreviousSpec { spec: service.spec.clone(), spec_version: 1 });
+    let first = Revision { number: 1, spec: service.spec.clone().into(), ..Revision::default() };
+    let second = Revision { number: 2, rollback_target: Some(1), ..Revision::default() };
+    service.revisions = vec![first, second];
     service.meta.spec_version = 2;
     service.spec = update(service.spec.clone(), &["--image", "bad", "--env-add", "A=1"]).unwrap();
     for (state, flags, expected) in [
@@ -362,7 +365,7 @@ fn only_flags_that_replace_the_old_tasks_repeat_a_paused_update() {
         (UpdateState::Paused, "--image bad --force", false),
         (UpdateState::Completed, "--image bad", false),
     ] {
-        service.update_status = Some(UpdateStatus { state, ..UpdateStatus::swapped() });
+        service.revisions[1].update = Some(UpdateStatus::new(state, service.meta.updated_at));
         let line = Line::try_parse_from(format!("update {flags} web").split(' ')).unwrap();
 
         assert_eq!(repeats_paused_update(&line.update, &service), expected, "{flags}");

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use swarm_types::object::revision::Revision;
 use swarm_types::spec::container::Ulimit;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceSpec;
@@ -49,13 +50,11 @@ fn full() -> Service {
             ..HealthConfig::default()
         });
     }
-    web.update_status = Some(UpdateStatus {
-        state: UpdateState::Completed,
-        started_at: Some(fixture::cluster_time(0)),
+    let update = Some(UpdateStatus {
         completed_at: Some(fixture::cluster_time(60)),
-        unplaced_tasks: 0,
-        message: "update completed".to_owned(),
+        ..UpdateStatus::new(UpdateState::Completed, fixture::cluster_time(0))
     });
+    web.revisions = vec![Revision { update, ..Revision::default() }];
     web
 }
 
@@ -148,7 +147,7 @@ fn a_service_is_laid_out_as_docker_does() {
 #[test]
 fn an_update_that_is_not_done_has_no_end() {
     let mut web = full();
-    if let Some(status) = &mut web.update_status {
+    if let Some(status) = &mut web.revisions[0].update {
         status.state = UpdateState::Paused;
     }
     assert!(!service(&web, fixture::at(0), &BTreeMap::new()).contains("Completed:"));

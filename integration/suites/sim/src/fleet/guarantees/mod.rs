@@ -85,6 +85,7 @@ impl Guarantees {
                     let state = new.status.state.as_str();
                     self.script.push(format!("# revision {} is {state}", new.revision));
                     self.check_deployment(after, new);
+                    self.check_outcome(after, new);
                 }
                 Event::Removed(object) => self.check_removal(after, object, command.as_ref()),
                 _ => {}
@@ -134,6 +135,6 @@ fn describe(view: &Snapshot, service: &Service) -> impl Debug + use<> {
     });
     let name = &service.spec.annotations.name;
     let image = service.spec.image();
-    let update = service.update_status.as_ref().map(|it| it.state);
+    let update = service.update_state();
     (format!("{name} {} x {image}", replicas(service)), update, Vec::from_iter(tasks))
 }

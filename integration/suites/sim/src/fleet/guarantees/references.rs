@@ -43,7 +43,7 @@ impl Guarantees {
                 self.fail("removed-in-use", &(name, user));
             }
             let is_allowed = !service.is_updating() && command.is_some_and(|it| it.warns_of(user));
-            if !is_allowed && service.previous.as_ref().is_some_and(|it| is_needed(&it.spec.task)) {
+            if !is_allowed && service.previous_spec().is_some_and(|it| is_needed(&it.task)) {
                 self.fail(of_previous, &(name, user));
             }
         }

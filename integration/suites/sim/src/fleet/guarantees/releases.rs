@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::service_progress;
 use swarm_state::Snapshot;
 use swarm_types::convergence::{ConvergenceState, WaitCursor};
-use swarm_types::object::deployment::{DeployAction, DeploymentState};
+use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::{ClusterTime, Deployment, Service, ServiceId, TaskState};
@@ -122,6 +122,30 @@ impl Guarantees {
             if action == DeployAction::Update && keeps_crashing {
                 self.fail("complete-after-three-crashes", &describe(view, service));
             }
+        }
+    }
+
+    /// After a rollback, each service has the image that the deployment's outcome claims.
+    pub(super) fn check_outcome(&mut self, view: &Snapshot, deployment: &Deployment) {
+        let state = deployment.status.state;
+        if !matches!(state, DeploymentState::RolledBack | DeploymentState::NotRolledBack) {
+            return;
+        }
+        let mut is_undone = true;
+        for (entry, status) in deployment.entries() {
+            let is_retained = status.state == RolloutState::Retained;
+            is_undone &= !is_retained;
+            let is_exempt = matches!(entry.action, DeployAction::Keep)
+                || matches!(status.state, RolloutState::Cancelled | RolloutState::Healthy)
+                || self.releases.changed.contains(&entry.name);
+            let service = view.service_by_name(&entry.name).filter(|_| !is_exempt);
+            let Some((service, before)) = service.zip(entry.before.as_ref()) else { continue };
+            if (service.spec.image() != before.image()) != is_retained {
+                self.fail("outcome-with-other-spec", &(status.state, describe(view, service)));
+            }
+        }
+        if is_undone != (state == DeploymentState::RolledBack) {
+            self.fail("outcome-with-other-spec", &deployment.status);
         }
     }
 
