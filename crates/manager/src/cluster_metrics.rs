@@ -6,7 +6,7 @@ mod routes;
 use std::collections::BTreeMap;
 
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
-use swarm_planner::{VolumeStatus, volume_statuses};
+use swarm_planner::{TaskCounts, VolumeStatus, volume_statuses};
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::node::NodeState;
@@ -15,7 +15,6 @@ use swarm_types::problem::{Problem, Severity};
 use swarm_types::{ClockReading, ClusterTime, Node, Service, Timestamp};
 
 use crate::Core;
-use crate::control::task_counts::TaskCounts;
 
 /// A gauge or counter, with the values of its labels for each number.
 #[must_use]

@@ -10,7 +10,7 @@ use swarm_state::{Batch, Event, Snapshot};
 use swarm_types::object::node::{NodeDescription, NodeState, NodeStatus};
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::{
-    ClusterTime, Group, NetworkId, Node, NodeId, Object, ObjectId, ServiceId, Task, TaskId,
+    Change, ClusterTime, Group, NetworkId, Node, NodeId, Object, ObjectId, ServiceId, Task, TaskId,
     TaskState, VolumeId,
 };
 
@@ -19,6 +19,7 @@ use crate::comparison::Comparison;
 use crate::plan_builder::task_of;
 use crate::scale_up_cursor::ScaleUpCursor;
 use crate::schedule::{Failures, Goal, NodeSet, SchedulerContext};
+use crate::verdicts::VerdictQueue;
 use crate::volumes::mounts::Mounter;
 
 /// Part of the cluster to plan.
@@ -79,6 +80,7 @@ pub struct Dirty {
     // A node has returned, which may switch the comparisons on.
     has_return: bool,
     pub(crate) comparison: Comparison,
+    pub(crate) verdicts: VerdictQueue,
     node_set: Option<NodeSet>,
     failures: Failures,
     pub(crate) clock_ahead: Duration,
@@ -229,7 +231,8 @@ impl Dirty {
                 &service.spec.annotations.name
             }
             Event::Updated { old: Object::Task(old), new: Object::Task(new) }
-                if (old.desired, old.status.progress()) != (new.desired, new.status.progress()) =>
+                if (old.desired, old.status.progress(), &old.verdict)
+                    != (new.desired, new.status.progress(), &new.verdict) =>
             {
                 &new.template.service_annotations.name
             }
@@ -300,6 +303,7 @@ impl Dirty {
             || self.deployment_wake.is_some_and(|at| at <= now)
             || !self.volumes.is_empty()
             || self.volume_wakes.values().any(|at| *at <= now)
+            || self.verdicts.due_at().is_some_and(|at| at <= now)
             || self.comparison.due_at().is_some_and(|at| at <= now)
     }
 
@@ -353,8 +357,8 @@ impl Dirty {
         fill.is_some() && fresh && task.status.state <= TaskState::Assigned
     }
 
-    /// Marks a task only after a change that affects decisions, which excludes most reports. READY
-    /// and RUNNING matter for a task that replaces an old one: the old task may then stop, and an
+    /// Marks a task only after a change that affects decisions, which excludes most reports. READY,
+    /// RUNNING and the verdict matter for a task that replaces an old one: the old task may then stop, and an
     /// update may continue.
     fn task_changed(&mut self, old: &Task, new: &Task) {
         let step = |task: &Task| {
@@ -364,8 +368,12 @@ impl Dirty {
             let runs = takes_over(TaskState::Running);
             (task.desired, is_ready, runs, state.is_terminal(), state.min(TaskState::Assigned))
         };
-        if step(old) != step(new) || old.fails_probe() != new.fails_probe() {
+        let is_judged = new.replaces.is_some() && old.verdict != new.verdict;
+        if step(old) != step(new) || old.fails_probe() != new.fails_probe() || is_judged {
             self.task(new);
+        }
+        if new.is_under_review() && old.status.progress() != new.status.progress() {
+            self.verdicts.push(new.status.applied_at, new.id);
         }
         // The retry of a failed backup depends on these.
         if (old.status.state, old.status.applied_at) != (new.status.state, new.status.applied_at) {
@@ -511,7 +519,8 @@ impl Dirty {
     /// The earliest time at which something must be planned again.
     pub(crate) fn wake_at(&self) -> Option<ClusterTime> {
         let wakes = self.wakes.values().chain(self.volume_wakes.values());
-        wakes.copied().chain(self.comparison.due_at()).chain(self.deployment_wake).min()
+        let timers = [self.comparison.due_at(), self.verdicts.due_at(), self.deployment_wake];
+        wakes.copied().chain(timers.into_iter().flatten()).min()
     }
 
     /// The node set for the snapshot, and the number of tasks that were counted to build it.
@@ -532,7 +541,11 @@ impl Dirty {
 
 /// The objects that a group changes or depends on.
 fn objects_of(group: &Group) -> impl Iterator<Item = ObjectId> {
-    let tasks = group.changes.iter().filter_map(task_of).map(ObjectId::Task);
+    let judged = group.changes.iter().flat_map(|change| match change {
+        Change::JudgeTasks(tasks) => tasks.as_slice(),
+        _ => &[],
+    });
+    let tasks = group.changes.iter().filter_map(task_of).chain(judged.copied()).map(ObjectId::Task);
     tasks.chain(group.expect.iter().map(|expect| expect.object))
 }
 

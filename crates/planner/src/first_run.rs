@@ -12,13 +12,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_types::verdict::TaskVerdict;
 use swarm_types::{
     Change, ClusterTime, Expect, Expected, ObjectId, Reason, Service, ServiceKind, Task, TaskState,
 };
 
-use crate::crash::run_time;
 use crate::plan_builder::PlanBuilder;
-use crate::timing::monitor_of;
 
 /// A first run that lasts this long belongs to a server, such as a database without published ports.
 const MAX_ONE_SHOT_RUN: Duration = Duration::from_secs(3600);
@@ -41,13 +40,14 @@ fn shown_by(task: &Task, service: &Service, now: ClusterTime) -> Option<ServiceK
     let is_repeated = spec.restarts_after_success();
     // A periodic service may work for as long as it pauses.
     let pause = if is_repeated { spec.task.restart.delay } else { Duration::ZERO };
-    let has_run_for = |time: Duration| run_time(task, now) >= time.max(pause);
+    let has_run_for = |time: Duration| task.run_time(now) >= time.max(pause);
     let is_current = task.is_up_to_date(service) || task.template.is_rotated_in(spec);
+    let is_healthy = matches!(task.verdict, TaskVerdict::Healthy { .. });
     match task.status.state {
         _ if has_run_for(MAX_ONE_SHOT_RUN) => Some(ServiceKind::Server),
         TaskState::Complete if is_current && is_repeated => Some(ServiceKind::Periodic),
         TaskState::Complete if is_current => Some(ServiceKind::OneShot),
-        TaskState::Running if !is_current && has_run_for(monitor_of(service)) => {
+        TaskState::Running if !is_current && is_healthy && has_run_for(Duration::ZERO) => {
             Some(ServiceKind::Server)
         }
         _ => None,

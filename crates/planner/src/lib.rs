@@ -8,7 +8,7 @@
 //! [`round()`] does the same for the objects in [`Dirty`], which collects them from events. So its
 //! cost depends on the number of changes and not on the size of the cluster. The stages of a round
 //! are, in this order: allocate for networks and nodes; evict; operations on volumes; reap, allocate and orchestrate each
-//! service, including updates; schedule; drive deployments; keep the proxy. Each task is decided on at most once in a round. A round with
+//! service, including updates; schedule; ask for verdicts; drive deployments; keep the proxy. Each task is decided on at most once in a round. A round with
 //! nothing to decide may move tasks to nodes with fewer tasks, see [`moves`].
 //!
 //! [`explain`] shows whether each node can run a task, with the same filters. [`replaced_tasks`] returns the
@@ -69,7 +69,6 @@ mod admission;
 mod allocate;
 mod bindings;
 mod comparison;
-mod crash;
 mod deployment;
 mod dirty;
 mod disruption;
@@ -96,8 +95,10 @@ mod route_status;
 mod scale_up_cursor;
 mod schedule;
 mod sidecars;
+mod slots;
 mod stack;
 mod timing;
+mod verdicts;
 mod versions;
 mod volumes;
 
@@ -130,6 +131,7 @@ pub use round::{plan, round};
 pub use route_status::{add_requests, route_statuses};
 pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
 pub use sidecars::review_sidecars;
+pub use slots::TaskCounts;
 pub use versions::{Rotation, Version, rotation};
 pub use volumes::members::{check_per_node, check_reset, lost_with};
 pub use volumes::operations::auto_failover::delay_failovers;

@@ -123,6 +123,8 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) new_volumes: BTreeSet<String>,
     /// The node of the last task that this plan has assigned with each volume.
     pub(crate) bindings: NewBindings,
+    /// The tasks of the planned services that time alone may bring a verdict.
+    pub(crate) under_review: BTreeSet<TaskId>,
     short: BTreeMap<ObjectId, Missing>,
     held_back: BTreeMap<ServiceId, UnmetDependency>,
     followed: BTreeSet<ServiceId>,
@@ -151,6 +153,7 @@ impl<'a> PlanBuilder<'a> {
             given: Given::default(),
             new_volumes: BTreeSet::new(),
             bindings: NewBindings::new(),
+            under_review: BTreeSet::new(),
             short: BTreeMap::new(),
             held_back: BTreeMap::new(),
             followed: BTreeSet::new(),

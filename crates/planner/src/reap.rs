@@ -12,13 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_types::object::node::NodeState;
-use swarm_types::{Change, ClusterTime, NodeId, Reason, Task, TaskId, TaskState, defaults};
+use swarm_types::{Change, ClusterTime, Reason, Task, TaskId, TaskState, defaults};
 
 use crate::allocate::yields_address;
 use crate::ended::{drop_changes, end, is_over};
 use crate::orchestrate::restart_delay::fenced_at;
 use crate::orchestrate::retained_by_update;
 use crate::plan_builder::PlanBuilder;
+use crate::slots::slots;
 
 /// How long a node must be down before its tasks count as ended.
 const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -29,8 +30,8 @@ pub(crate) fn service(builder: &mut PlanBuilder<'_>, tasks: &mut Vec<Arc<Task>>)
     tasks.iter().for_each(|task| wake_to_orphan(builder, task));
     let mut dropped = BTreeSet::new();
     let service = tasks.first().and_then(|task| builder.view.service(&task.service()?).cloned());
-    let all = by_slot(tasks);
-    for slot in all.chunk_by(|left, right| slot_key(left) == slot_key(right)) {
+    for slot in slots(tasks) {
+        let slot = slot.tasks.as_slice();
         // Skip most slots quickly: a single task that should run cannot be deleted.
         if let [only] = slot
             && only.wanted()
@@ -92,19 +93,6 @@ fn orphan(builder: &mut PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
 
 fn is_removable(task: &Task) -> bool {
     task.desired == TaskState::Remove && is_over(task)
-}
-
-/// The tasks ordered by slot, and within a slot by age. Tasks of replicated services already have
-/// this order.
-fn by_slot(tasks: &[Arc<Task>]) -> Vec<&Task> {
-    let mut tasks: Vec<&Task> = tasks.iter().map(Arc::as_ref).collect();
-    tasks.sort_by_key(|task| slot_key(task));
-    tasks
-}
-
-/// Identifies a slot by its number, or for a global service by its node.
-fn slot_key(task: &Task) -> (u64, Option<NodeId>) {
-    (task.slot, if task.template.global { task.node } else { None })
 }
 
 fn reap_slot(

@@ -86,6 +86,7 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Cluste
         builder.examined += counted + waiting.len();
         schedule::place(&mut builder, context, waiting);
     }
+    dirty.verdicts.plan(&mut builder);
     let requests = std::mem::take(&mut dirty.requests);
     if work.deployments {
         dirty.wake_deployments(deployment::drive::plan(&mut builder, &requests));
@@ -197,6 +198,7 @@ fn plan_tasks(
         return;
     }
     reap::service(builder, &mut tasks);
+    builder.under_review.extend(tasks.iter().filter(|it| it.is_under_review()).map(|it| it.id));
     if let Some(found) = builder.view.service(&service).cloned() {
         first_run::decide(builder, &found, &tasks);
         match allocate::service(builder, &found) {

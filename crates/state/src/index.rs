@@ -12,6 +12,7 @@ use swarm_proto::canonical;
 use swarm_types::object::node::NodeState;
 use swarm_types::route::Route;
 use swarm_types::spec::service::{Protocol, PublishMode};
+use swarm_types::verdict::VerdictRule;
 use swarm_types::{
     Certificate, CertificateId, Cluster, Config, ConfigId, Deployment, DeploymentId, Meta, Network,
     NetworkId, Node, NodeId, Object, ObjectId, Refusal, Secret, SecretId, Service, ServiceId, Task,
@@ -201,6 +202,11 @@ impl Tables {
             ObjectId::Deployment(id) => self.deployments.get(id),
             _ => None,
         })
+    }
+
+    pub(crate) fn verdict_rule(&self, service: &Service) -> VerdictRule {
+        let newest = self.deployments_of(service.spec.annotations.stack()).last();
+        VerdictRule::new(service, newest.map(AsRef::as_ref))
     }
 
     /// Tasks that mount a volume on its node, and may run.

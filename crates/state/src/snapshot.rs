@@ -10,6 +10,7 @@ use swarm_types::object::alert::Alert;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
+use swarm_types::verdict::VerdictRule;
 use swarm_types::{
     Certificate, CertificateId, Change, Cluster, ClusterTime, Config, ConfigId, Deployment,
     DeploymentId, Network, NetworkId, Node, NodeId, Object, ObjectId, Origin, PageSession, Record,
@@ -178,6 +179,12 @@ impl Snapshot {
         stack: &str,
     ) -> impl Iterator<Item = &'s Arc<Deployment>> + use<'s> {
         self.0.tables.deployments_of(stack)
+    }
+
+    /// The rule by which the state judges the tasks of a service.
+    #[must_use]
+    pub fn verdict_rule(&self, service: &Service) -> VerdictRule {
+        self.0.tables.verdict_rule(service)
     }
 
     /// The newest deployment of each stack, in no particular order.

@@ -249,6 +249,8 @@ pub enum Change {
     AssignTask(Box<AssignTask>),
     /// The allocator is done: the task becomes PENDING.
     SetTaskPending(TaskId, Vec<NetworkAttachment>),
+    /// Time has brought these tasks their [verdicts](crate::verdict). The state works them out and writes them.
+    JudgeTasks(Vec<TaskId>),
     /// The planner says why a task still waits; `None` for a wait that is part of a normal start.
     ExplainTask(TaskId, Option<TaskFault>),
     /// The planner raises the desired state of a task. Lowering it is refused.

@@ -4,26 +4,10 @@
 //! next request.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use crate::fault::TaskFault;
 use crate::object::service::UpdateStatus;
 use crate::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
-
-/// Begins the reason of a task that starts again after a failure.
-pub const LAST_TRY: &str = "last try: ";
-
-/// The tasks of a service that have failed during a deployment or a wait. The task history is too short to
-/// count them.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct FailedTasks {
-    /// Failure counts, keyed by slot number, or by node for a global service.
-    pub by_slot: BTreeMap<String, u64>,
-    /// Number of those that were created during that time, and that no node has rejected.
-    pub crashes: u64,
-    /// The longest time for which one of the crashed tasks was RUNNING.
-    pub longest_run: Duration,
-}
 
 /// The history of a wait. It begins with the answer to a change, and clients pass it on.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -35,12 +19,6 @@ pub struct WaitCursor {
     /// The status of the update before the change. While it stays the same, the change has neither started
     /// nor paused an update. With `None`, a paused update is a failure of the change.
     pub initial_update: Option<UpdateStatus>,
-    /// The tasks that have failed during the wait.
-    pub failed_tasks: FailedTasks,
-    /// End of the last of these tasks, on the cluster's clock; 0 before the first answer.
-    pub counted_until: ClusterTime,
-    /// Upper bound of how far the answering manager's clock is ahead of the leader's.
-    pub max_clock_skew: Duration,
     /// Whether all slots were ready in an earlier answer.
     pub was_ready: bool,
 }
@@ -88,6 +66,8 @@ pub struct ServiceProgress {
     pub slots: Vec<SlotProgress>,
     /// Why a global service has no tasks.
     pub unplaced: Option<String>,
+    /// Which task is using its grace period, and for how long at most.
+    pub draining: Option<String>,
     /// The rest of the monitor period, in seconds and rounded up; `None` outside of that period.
     pub stable_in_secs: Option<u64>,
     /// A task has failed after all slots were ready. The monitor period starts again with its successor.
@@ -102,7 +82,11 @@ impl ServiceProgress {
     /// The reason of the first task that does not run; `None` without a reason.
     #[must_use]
     pub fn reason(&self) -> Option<&str> {
-        self.slots.iter().find_map(SlotProgress::reason).or(self.unplaced.as_deref())
+        self.slots
+            .iter()
+            .find_map(SlotProgress::reason)
+            .or(self.unplaced.as_deref())
+            .or(self.draining.as_deref())
     }
 }
 
@@ -134,7 +118,7 @@ impl SlotProgress {
 pub fn reasons<'t>(
     tasks: impl IntoIterator<Item = &'t Task> + Clone,
 ) -> BTreeMap<TaskId, TaskFault> {
-    let slot = |it: &Task| (it.service(), it.slot, it.node.filter(|_| it.template.global));
+    let slot = |it: &Task| (it.service(), it.slot_key());
     let mut failed = BTreeMap::new();
     for task in tasks.clone().into_iter().filter(|task| task.has_failed()) {
         let last = failed.entry(slot(task)).or_insert(task);

@@ -91,6 +91,7 @@ mod time;
 pub mod unsupported;
 pub mod update;
 pub mod validate;
+pub mod verdict;
 pub mod volume_names;
 pub mod volume_policy;
 

@@ -31,6 +31,8 @@ pub enum Reason {
     DependencyAway,
     /// The task is replaced because its node is down, drained or removed.
     NodeInvalid,
+    /// The monitor period or the progress deadline of a task is over.
+    VerdictDue,
     /// A drain stops the task of a member. The control API gives the order.
     Drained,
     /// The task's node no longer satisfies the requirements of the service.
@@ -94,6 +96,7 @@ impl fmt::Display for Reason {
             Self::TaskEnded => "task ended",
             Self::DependencyAway => "task ended while a dependency was away",
             Self::NodeInvalid => "node down, drained or gone",
+            Self::VerdictDue => "a verdict is due",
             Self::Drained => "node drained",
             Self::NodeUnfit => "node no longer suits the service",
             Self::Updated => "service updated",

@@ -202,8 +202,7 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
         };
         let status = ServiceStatus {
             state: RolloutState::InProgress,
-            failed_tasks: Default::default(),
-            counted_until: ClusterTime::default(),
+            drained_at: ClusterTime::default(),
             is_irreversible: false,
             watch: None,
         };

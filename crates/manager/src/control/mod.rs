@@ -30,7 +30,6 @@ mod server;
 mod service;
 mod single_calls;
 mod task;
-pub(crate) mod task_counts;
 mod token;
 mod user;
 mod volume;

@@ -1,13 +1,12 @@
 //! Services: create, update, remove, get, list.
 
-use swarm_planner::{ConflictPolicy, Submission, authorize_write, service_progress};
+use swarm_planner::{ConflictPolicy, Submission, TaskCounts, authorize_write, service_progress};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::convergence::WaitCursor;
 use swarm_types::{Change, RequestId, Service, ServiceId, TaskState};
 use tonic::Status;
 
-use super::task_counts::{self, TaskCounts};
 use super::{Control, credentials, invalid, object_id};
 
 impl Control {
@@ -121,13 +120,14 @@ impl Control {
     }
 
     fn listed(&self, snapshot: &Snapshot, service: &Service) -> v1::ListedService {
-        let TaskCounts { running, desired, outdated, .. } = TaskCounts::of(snapshot, service);
+        let TaskCounts { running, desired, outdated, is_completed, .. } =
+            TaskCounts::of(snapshot, service);
         v1::ListedService {
             service: Some(credentials::without(service)),
             running,
             desired,
             outdated,
-            is_completed: task_counts::is_completed(snapshot, service),
+            is_completed,
             has_registry_auth: service.spec.has_login(),
             job: service.job.map(|job| {
                 let tasks = snapshot.tasks_of_service(&service.id);
@@ -144,8 +144,12 @@ impl Control {
 
     /// Whether every READY node has applied the addresses and ports of the service's tasks.
     pub(super) fn networks_applied(&self, snapshot: &Snapshot, service: &Service) -> bool {
-        let connected =
-            task_counts::wanted(snapshot, service).filter(|task| !task.networks.is_empty());
+        let iteration = service.job.map(|job| job.iteration);
+        let connected = snapshot.tasks_of_service(&service.id).filter(|task| {
+            let is_live =
+                task.wanted() && task.job_iteration == iteration && !snapshot.is_lost(task);
+            is_live && !task.networks.is_empty()
+        });
         let newest = connected.map(|task| task.meta.version).max();
         newest.is_none_or(|it| it <= self.core.networks_everywhere())
     }

@@ -1,25 +1,28 @@
 //! Judges one service for a command that waits for it, such as `service update`.
 //!
-//! The rules are those of a deployment, see [`Health`]. A deployment stores its history in its status. A
-//! command sends its history with each request, as a [`WaitCursor`].
+//! The rules are those of a deployment, see [`Health`]. A command says which change it waits for with a
+//! [`WaitCursor`].
 
 use std::cmp::Reverse;
 use std::iter;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::convergence::{
-    ConvergenceState, ServiceProgress, SlotProgress, WaitCursor, reasons,
-};
+use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress, WaitCursor};
+use swarm_types::object::job::RunOutcome;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::{ClusterTime, Service, Task, TaskState};
 
 use super::crashes::{self, Crashes};
-use super::health::{Health, Verdict, no_suitable_node};
+use super::health::{Health, Verdict};
 use super::later_changes::LaterChanges;
 use crate::disruption::OverBudget;
 use crate::orchestrate::budget::blocked_update;
+use crate::slots::eligibility::no_suitable_node;
+
+/// A task that stops within this time is not worth a line of output.
+const QUICK_STOP: Duration = Duration::from_secs(2);
 
 /// Returns the verdict on a service, and advances the cursor. `networks_applied` is true when all nodes
 /// route to its tasks. `now` is the time of any manager's clock.
@@ -31,35 +34,30 @@ pub fn service_progress(
     networks_applied: bool,
     now: ClusterTime,
 ) -> ServiceProgress {
-    let now = leader_time(view, cursor, now);
-    let health = Health::of(view, service).after_change(cursor.initial_update.as_ref());
-    let health = health.count_failures(
-        &mut cursor.failed_tasks,
-        &mut cursor.counted_until,
-        cursor.changed_at,
-    );
+    let health = Health::of(view, service, cursor.changed_at);
+    let health = health.after_change(cursor.initial_update.as_ref());
     let rollback = service.update_status().filter(|it| it.state == UpdateState::RollbackStarted);
     let rolling_back = rollback.map(UpdateStatus::message);
 
     // A deployment does not wait for paused nodes. A command has no result until a task has started.
     let is_global = service.spec.mode.is_global();
-    let has_no_node = is_global && health.desired == 0 && !has_tasks(view, service);
+    let has_no_node = is_global && health.slots.desired == 0 && !has_tasks(view, service);
     let later = LaterChanges::of(service, cursor.index);
     let is_updated = service.update_status().is_some_and(|it| {
         matches!(it.state, UpdateState::Updating | UpdateState::Completed)
             && it.started_at >= Some(cursor.changed_at)
     });
     let crashes = if is_updated {
-        crashes::judge(view, service, &health, iter::empty(), cursor.changed_at, now)
+        crashes::judge(view, service, &health, iter::empty())
     } else {
         Crashes::Tolerated
     };
-    let verdict = match health.verdict(&crashes, cursor.changed_at, now) {
-        pending @ Verdict::Pending(_) => health.overdue(cursor.changed_at, now).unwrap_or(pending),
+    let verdict = match health.verdict(&crashes, now) {
+        pending @ Verdict::Pending(_) => health.overdue(now).unwrap_or(pending),
         verdict => verdict,
     };
     let is_reachable = networks_applied && !has_no_node;
-    let failed_update = health.failed_update(cursor.changed_at);
+    let failed_update = health.failed_update();
     let (state, failure) = match outcome(verdict, failed_update, is_reachable, &later) {
         None => (ConvergenceState::Pending, String::new()),
         Some(Ok(())) => (ConvergenceState::Converged, String::new()),
@@ -72,20 +70,22 @@ pub fn service_progress(
     let since = if state == ConvergenceState::Failed { ClusterTime(0) } else { cursor.changed_at };
     let failed =
         last_failed(view, service, &health, since).filter(|_| later.superseded_by.is_none());
+    let drain = health.drain(now).filter(|it| now.since(it.task.desired_since) >= QUICK_STOP);
     ServiceProgress {
         state,
         failure,
-        running: if health.stays_paused { health.serving() } else { health.ready() },
-        wanted: health.desired,
+        running: if health.stays_paused { health.slots.serving() } else { health.slots.ready() },
+        wanted: health.slots.desired,
         is_global,
         concurrent: concurrent(service, &health),
         rolling_back,
-        slots: slots(&health, blocked_update(view, service, now).as_ref()),
-        unplaced: (has_no_node || health.is_unplaced).then(|| no_suitable_node(service)),
+        slots: slots(&health, blocked_update(view, service, now).as_ref(), now),
+        unplaced: (has_no_node || health.slots.is_unplaced).then(|| no_suitable_node(service)),
+        draining: drain.map(|it| it.to_string()),
         stable_in_secs: rest.map(whole_seconds),
         is_interrupted: cursor.was_ready && stable_at.is_none(),
         failed: failed.map(|task| task.id),
-        warning: health.warning(cursor.changed_at),
+        warning: health.warning(),
     }
 }
 
@@ -114,18 +114,6 @@ fn outcome(
     }
 }
 
-/// A time that the leader's clock has reached. The leader stamps the start of each task, so a manager
-/// whose clock is ahead would shorten the monitor period.
-fn leader_time(view: &Snapshot, cursor: &mut WaitCursor, now: ClusterTime) -> ClusterTime {
-    let skew = now.since(view.at());
-    if cursor.counted_until == ClusterTime::default() {
-        cursor.counted_until = view.at();
-        cursor.max_clock_skew = skew;
-    }
-    cursor.max_clock_skew = cursor.max_clock_skew.min(skew);
-    now.before(cursor.max_clock_skew)
-}
-
 /// Whether the service has a task, for a job in its present run.
 fn has_tasks(view: &Snapshot, service: &Service) -> bool {
     let iteration = service.job.map(|job| job.iteration);
@@ -140,36 +128,37 @@ fn last_failed<'v>(
     since: ClusterTime,
 ) -> Option<&'v Task> {
     let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
-    if health.has_timed_out() {
+    if service.job.and_then(|job| job.outcome()) == Some(RunOutcome::TimedOut) {
         return tasks.max_by_key(|task| task.meta.created_at);
     }
-    let failed = tasks.filter(|task| task.has_failed()).chain(health.failed_tasks());
+    let failed = tasks.filter(|task| task.has_failed()).chain(health.slots.failed_tasks());
     failed.filter(|task| task.status.applied_at >= since).max_by_key(|task| task.status.applied_at)
 }
 
 fn concurrent(service: &Service, health: &Health<'_>) -> Option<u64> {
     match service.spec.mode {
         ServiceMode::ReplicatedJob { max_concurrent, .. } => Some(max_concurrent),
-        ServiceMode::GlobalJob => Some(health.desired),
+        ServiceMode::GlobalJob => Some(health.slots.desired),
         ServiceMode::Replicated { .. } | ServiceMode::Global => None,
     }
 }
 
 /// Selects the task to show for each slot. As in Docker, it is the task with the lowest desired state. Of
 /// several such tasks, one that has not failed comes first, then the one with the highest state.
-fn slots(health: &Health<'_>, over: Option<&OverBudget>) -> Vec<SlotProgress> {
-    let slots = health.slots.iter().zip(1..).filter_map(|(slot, number)| {
-        let outdated = slot.outdated.iter().filter(|_| health.stays_paused);
-        let tasks = slot.fresh.iter().chain(outdated).copied();
-        let task = tasks.clone().rev().min_by_key(|it| {
+fn slots(health: &Health<'_>, over: Option<&OverBudget>, now: ClusterTime) -> Vec<SlotProgress> {
+    let all = &health.slots;
+    let present =
+        all.all.iter().filter(|it| !all.fresh(it).is_empty() || !all.outdated(it).is_empty());
+    let slots = present.zip(1..).filter_map(|(slot, number)| {
+        let outdated = all.outdated(slot).into_iter().filter(|_| health.stays_paused);
+        let task = all.fresh(slot).into_iter().chain(outdated).rev().min_by_key(|it| {
             (it.desired, it.status.state > TaskState::Complete, Reverse(it.status.state))
         })?;
-        let tries = tasks.filter(|it| it.id == task.id || health.has_present_labels(it));
+        let gap =
+            if all.is_current(task) { all.rollout_gap(slot, now) } else { all.gap(slot, now) };
         let waits = over.filter(|_| task.status.state == TaskState::Ready).map(OverBudget::status);
-        let error =
-            waits.or_else(|| Some(reasons(tries).get(&task.id)?.message())).unwrap_or_default();
-        let node = task.node.filter(|_| task.template.global);
-        Some(SlotProgress { number, node, state: task.status.state, error })
+        let error = waits.or_else(|| gap?.obstacle.reason()).unwrap_or_default();
+        Some(SlotProgress { number, node: slot.node, state: task.status.state, error })
     });
     slots.collect()
 }

@@ -4,14 +4,12 @@
 //! crashed task had started after the services that it may need.
 
 use swarm_state::Snapshot;
-use swarm_types::convergence::FailedTasks;
 use swarm_types::spec::task::NetworkTarget;
-use swarm_types::{ClusterTime, Service, Task, TaskState};
+use swarm_types::{ClusterTime, Service, Task};
 
 use super::health::Health;
-use crate::crash::{LOOP_LENGTH, has_run, start_of};
 use crate::orchestrate::dependencies::unmet_dependency;
-use crate::timing::monitor_of;
+use crate::slots::{LOOP_LENGTH, ServiceSlots};
 
 /// What the crashes of a service mean for its verdict.
 pub(super) enum Crashes<'v> {
@@ -23,35 +21,32 @@ pub(super) enum Crashes<'v> {
     Fatal(&'v Task),
 }
 
-/// Judges the crashes of an updated service since `since`. `changing` are the services that change together
-/// with it.
+/// Judges the crashes of an updated service. `changing` are the services that change together with it.
 pub(super) fn judge<'v>(
     view: &'v Snapshot,
     service: &'v Service,
     health: &Health<'v>,
     changing: impl Iterator<Item = &'v Service>,
-    since: ClusterTime,
-    now: ClusterTime,
 ) -> Crashes<'v> {
     let ends = service.spec.mode.is_job() || service.is_awaited;
-    if health.failures.crashes < LOOP_LENGTH
-        || ends
-        || is_within_ratio(service, &health.failures, health.desired)
-    {
+    if health.crashes.len() < LOOP_LENGTH || ends || is_within_ratio(service, health) {
         return Crashes::Tolerated;
     }
     let mut needed = changing.filter(|other| may_need(view, service, other));
-    let ready_at = needed.try_fold(since, |at, it| Some(at.max(started_at(view, it, now)?)));
+    let ready_at = needed.try_fold(health.since, |at, it| Some(at.max(started_at(view, it)?)));
     let Some(ready_at) = ready_at else { return Crashes::Excused };
-    let crashed =
-        health.failed_tasks().filter(|it| health.is_crash(it, since) && start_of(it) >= ready_at);
+    let slots = &health.slots;
+    let crashed = slots.fresh_tasks().filter(|it| {
+        slots.rule.is_crash(it) && it.meta.created_at >= health.since && it.started_at() >= ready_at
+    });
     crashed.max_by_key(|task| task.status.applied_at).map_or(Crashes::Excused, Crashes::Fatal)
 }
 
-/// Whether `max_failure_ratio` allows failures in that many of the `desired` slots.
-fn is_within_ratio(service: &Service, failures: &FailedTasks, desired: u64) -> bool {
+/// Whether `max_failure_ratio` allows failures in that many slots.
+fn is_within_ratio(service: &Service, health: &Health<'_>) -> bool {
     let millionths = service.spec.update.as_ref().map_or(0, |it| it.max_failure_millionths);
-    failures.by_slot.len() as u128 * 1_000_000 <= u128::from(millionths) * u128::from(desired)
+    let failing = health.slots.all.iter().filter(|slot| health.failures_in(slot) > 0).count();
+    failing as u128 * 1_000_000 <= u128::from(millionths) * u128::from(health.slots.desired)
 }
 
 /// Compose files often omit `depends_on`, so each service that the tasks can reach counts too. A service
@@ -71,21 +66,13 @@ fn may_need(view: &Snapshot, service: &Service, other: &Service) -> bool {
     other.id != service.id && (names(service, other) || reaches && !waits)
 }
 
-/// When the first task of the present spec had run for the monitor period, or when the work of a job was done.
-/// `None` until then. A later crash does not count, so two services that keep crashing do not excuse each other.
-fn started_at(view: &Snapshot, service: &Service, now: ClusterTime) -> Option<ClusterTime> {
-    let health = Health::of(view, service);
-    let blocks_release = service.blocks_release();
-    if health.desired == 0 || service.spec.is_scheduled() && !blocks_release {
+/// When the first task of the present spec got the verdict "healthy"; `None` until then. A later crash does not
+/// count, so two services that keep crashing do not excuse each other.
+fn started_at(view: &Snapshot, service: &Service) -> Option<ClusterTime> {
+    let slots = ServiceSlots::of(view, service);
+    if slots.desired == 0 || service.spec.is_scheduled() && !service.blocks_release() {
         return Some(ClusterTime::default());
     }
-    let started = health.slots.iter().flat_map(|slot| &slot.fresh).filter_map(|task| {
-        let state = task.status.state;
-        let reported_at = task.status.applied_at;
-        let until = if state.is_terminal() { reported_at } else { now };
-        let stable_at = task.ran_at.after(monitor_of(service));
-        let is_stable = !blocks_release && has_run(task) && stable_at <= until;
-        is_stable.then_some(stable_at).or((state == TaskState::Complete).then_some(reported_at))
-    });
-    started.min()
+    let healthy = slots.fresh_tasks().filter(|task| !task.verdict.is_failed());
+    healthy.filter_map(|task| task.verdict.at()).min()
 }

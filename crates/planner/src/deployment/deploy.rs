@@ -15,14 +15,13 @@ use swarm_types::update::may_update;
 use swarm_types::{Change, ClusterTime, IdSource, Service, ServiceKind};
 
 use super::folders::FolderPlan;
-use super::health::Health;
+use super::health::cut_short;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
 use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial, services_of};
 use crate::admission::ConflictPolicy;
-use crate::crash::CrashRule;
 use crate::one_shot::{is_cancelled, is_migration};
-use crate::orchestrate::slot::has_stopped_slot;
+use crate::slots::{ServiceSlots, has_stopped_slot};
 use crate::stack::{is_same_release, newest};
 use crate::volumes::images::{order_again, release_warning};
 
@@ -127,7 +126,8 @@ pub(crate) fn is_revival(
     let spares_tasks = present.is_paused()
         && view.tasks_of_service(&present.id).any(|it| it.wanted() && !it.is_up_to_date(present));
     // Scaling must not restart the tasks that still serve.
-    let may_restart = spec.mode == present.spec.mode || Health::of(view, present).ready() == 0;
+    let may_restart =
+        spec.mode == present.spec.mode || ServiceSlots::of(view, present).ready() == 0;
     // A new label is no reason to repeat the work of a one-shot.
     let may_differ =
         present.kind != ServiceKind::OneShot && present.runs_alike(&present.spec, spec);
@@ -145,9 +145,9 @@ fn has_given_up(
     action: DeployAction,
     now: ClusterTime,
 ) -> bool {
-    let rule = CrashRule::of(service);
+    let rule = view.verdict_rule(service);
     action != DeployAction::Update && has_stopped_slot(view, service, now)
-        || Health::of(view, service)
+        || ServiceSlots::of(view, service)
             .exhausted()
             .any(|it| rule.is_failure(it) || it.was_interrupted())
 }
@@ -160,26 +160,26 @@ fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     if service.spec.mode.is_job() || service.is_awaited {
         return false;
     }
-    let health = Health::of(view, service);
-    let has_failed = health.failed_tasks().next().is_some();
-    if health.ready() < health.desired {
-        health.ready() == 0
+    let slots = ServiceSlots::of(view, service);
+    let has_failed = slots.failed_tasks().next().is_some();
+    if slots.ready() < slots.desired {
+        slots.ready() == 0
             || has_failed
-            || health.any_fresh(|it| it.wanted() && it.fails_probe())
+            || slots.any_fresh(|it| it.wanted() && it.fails_probe())
             || has_stopped_slot(view, service, now)
             || service.spec.mode.is_global()
-                && health.slots.iter().any(|it| !it.outdated.is_empty())
+                && slots.all.iter().any(|it| !slots.outdated(it).is_empty())
     } else {
-        has_failed && health.stable_at_all().is_some_and(|at| at > now)
+        has_failed && slots.awaits_verdict()
     }
 }
 
 /// The warning for a server that is short of tasks, and for which the deploy does not wait.
 fn shortage(view: &Snapshot, service: &Service) -> Option<String> {
-    let health = Health::of(view, service);
+    let slots = ServiceSlots::of(view, service);
     let name = &service.spec.annotations.name;
-    let ready = health.ready();
-    let desired = health.desired;
+    let ready = slots.ready();
+    let desired = slots.desired;
     let is_server = !service.spec.mode.is_job() && !service.is_awaited;
     (is_server && ready < desired).then(|| {
         format!(
@@ -303,13 +303,12 @@ impl<'a> Candidate<'a> {
         if present.waits_for_schedule() || !options.run_ended && self.action == DeployAction::Keep {
             return false;
         }
-        let health = Health::of(view, present);
+        let slots = ServiceSlots::of(view, present);
         let has_new_data =
             is_same_release(present, &self.spec) && !present.runs_alike(&present.spec, &self.spec);
-        health.has_timed_out()
-            || health.was_interrupted()
+        cut_short(present).is_some()
             || has_given_up(view, present, self.action, now)
-            || (options.run_ended || has_new_data) && health.exhausted().next().is_some()
+            || (options.run_ended || has_new_data) && slots.exhausted().next().is_some()
     }
 
     /// Writes the spec, and resumes a paused update.
@@ -386,8 +385,8 @@ fn await_migrations(view: &Snapshot, candidates: &mut [Candidate<'_>]) {
             .collect();
         let is_missing = |it: &&mut Candidate<'_>| {
             let is_open = |present| {
-                let health = Health::of(view, present);
-                health.ready() < health.desired
+                let slots = ServiceSlots::of(view, present);
+                slots.ready() < slots.desired
             };
             it.action == DeployAction::Keep
                 && needed.contains(&it.spec.annotations.name)

@@ -7,7 +7,8 @@
 //! | fails with `continue` | fails after the other services have ended their updates |
 //! | gets another spec or is removed by hand | is superseded |
 //!
-//! A missed progress deadline is a failure of the service that blocks the deployment.
+//! A missed progress deadline is a failure of the service that blocks the deployment. The deadline does not
+//! count time that the service's spec grants, such as a grace period.
 //! Too many failed requests are a failure of the service that has the limit. If that one is unchanged,
 //! the actions of the changed services apply.
 
@@ -34,9 +35,10 @@ use crate::RequestHistory;
 use crate::disruption::Outlook;
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
-use crate::orchestrate::restart::{stays_interrupted, was_cut_off};
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::sidecars::has_yet_to_follow;
+use crate::slots::granted::{self, Drain};
+use crate::slots::restart::{stays_interrupted, was_cut_off};
 use crate::stack::is_same_release;
 
 /// Plans all active deployments. Returns when to plan them again; `None` if none is active.
@@ -178,23 +180,19 @@ impl<'v> Step<'v> {
             self.fail(position, rollback.cause.clone().unwrap_or(RolloutFault::ServiceChanged));
             return None;
         }
-        let health = Health::of(self.view, service);
-        let since = self.deployment.meta.created_at;
+        let health = Health::of(self.view, service, self.deployment.meta.created_at);
         let mut status = self.status.services.get(position)?.clone();
-        let mut counted_until = status.counted_until.max(since);
-        let health = health.count_failures(&mut status.failed_tasks, &mut counted_until, since);
-        if counted_until > since {
-            status.counted_until = counted_until;
-        }
+        let drain = health.drain(self.now).or_else(|| self.pruned_drain(&health));
+        status.drained_at = drain.map_or(status.drained_at.min(self.now), |it| it.ends);
         if !self.rolls_back() && entry.is_one_shot(Some(service)) {
-            status.is_irreversible |= health.any_fresh(Task::may_have_started);
+            status.is_irreversible |= health.slots.any_fresh(Task::may_have_started);
         }
         let crashes = if entry.before.is_some() && !self.rolls_back() {
-            crashes::judge(self.view, service, &health, self.changing(), since, self.now)
+            crashes::judge(self.view, service, &health, self.changing())
         } else {
             Crashes::Tolerated
         };
-        let verdict = match health.verdict(&crashes, since, self.now) {
+        let verdict = match health.verdict(&crashes, self.now) {
             Verdict::Pending(_) if self.is_half_migrated(service, &health) => {
                 Verdict::Failed(RolloutFault::MigrationInterrupted)
             }
@@ -212,8 +210,8 @@ impl<'v> Step<'v> {
             (true, true) => RolloutState::RolledBack,
         };
         self.status.services[position] = status;
-        self.progress += health.ready().min(health.desired) + u64::from(is_healthy);
-        self.examined += 1 + usize::try_from(health.serving()).unwrap_or_default();
+        self.progress += health.slots.ready().min(health.slots.desired) + u64::from(is_healthy);
+        self.examined += 1 + usize::try_from(health.slots.serving()).unwrap_or_default();
         match verdict {
             Verdict::Healthy => {}
             Verdict::Pending(until) => {
@@ -279,7 +277,7 @@ impl<'v> Step<'v> {
     fn is_half_migrated(&self, service: &Service, health: &Health<'_>) -> bool {
         let since = self.deployment.meta.created_at;
         !self.rolls_back()
-            && health.any_fresh(|it| was_cut_off(it) && it.status.applied_at > since)
+            && health.slots.any_fresh(|it| was_cut_off(it) && it.status.applied_at > since)
             && service.is_awaited
     }
 
@@ -304,8 +302,8 @@ impl<'v> Step<'v> {
         let pauses = configs.flatten().map(|it| it.delay.saturating_add(it.monitor));
         let deadline = self.deployment.progress_deadline;
         let limit = deadline.saturating_add(pauses.max().unwrap_or(Duration::ZERO));
-        let at = self.status.progressed_at.max(self.deployment.meta.created_at).after(limit);
-        let at = at.max(self.watched_until);
+        let since = self.status.progressed_at.max(self.deployment.meta.created_at);
+        let at = since.after(limit).max(self.watched_until);
         if at > self.now {
             self.wake = self.wake.min(at);
             return;
@@ -319,18 +317,60 @@ impl<'v> Step<'v> {
         let waits =
             |service: &Service| unmet_dependency(view, service).is_some() || is_copied(service);
         let mut late = std::mem::take(&mut self.pending);
-        if late.iter().any(|(_, service)| is_copied(service)) {
+        let mut in_time = Vec::new();
+        late.retain(|&(position, service)| {
+            let start = since.max(self.status.services[position].drained_at);
+            let at = start.after(limit.saturating_add(self.granted_time(service)));
+            if at > now {
+                self.wake = self.wake.min(at);
+                in_time.push((position, service));
+            }
+            at <= now
+        });
+        let has_copy = late.iter().any(|(_, service)| is_copied(service));
+        if has_copy {
             self.status.progressed_at = now;
             self.wake = self.wake.min(now.after(limit));
+        }
+        if has_copy || !in_time.is_empty() {
             (self.pending, late) =
                 late.into_iter().partition(|(_, it)| waits(it) || has_yet_to_follow(view, it));
         } else if !late.iter().all(|(_, service)| waits(service)) {
             (self.pending, late) = late.into_iter().partition(|(_, service)| waits(service));
         }
+        self.pending.append(&mut in_time);
         for (position, service) in late {
-            let waits_for = Output(Health::of(self.view, service).waits_for());
+            let health = Health::of(view, service, self.deployment.meta.created_at);
+            let waits_for = Output(health.waits_for(now));
             self.fail(position, RolloutFault::NoProgress { deadline, waits_for });
         }
+    }
+
+    /// The time that the service's spec grants to the start of a task, and to the restarts so far.
+    fn granted_time(&self, service: &Service) -> Duration {
+        let health = Health::of(self.view, service, self.deployment.meta.created_at);
+        let restarts = health.slots.all.iter().map(|slot| health.failures_in(slot)).max();
+        let restarts = u32::try_from(restarts.unwrap_or(0)).unwrap_or(u32::MAX);
+        let delays = service.spec.task.restart.delay.saturating_mul(restarts);
+        granted::start_time(&service.spec).saturating_add(delays)
+    }
+
+    /// The drain of a service that this deployment has removed. It may hold the volume or the port that a
+    /// task without a node needs.
+    fn pruned_drain(&self, health: &Health<'v>) -> Option<Drain<'v>> {
+        let view = self.view;
+        let removes = self.deployment.entries().any(|(entry, _)| {
+            if self.rolls_back() { entry.before.is_none() } else { entry.spec.is_none() }
+        });
+        let is_unplaced = |task: &Task| task.wanted() && task.status.state < TaskState::Assigned;
+        if !removes || !health.slots.any_fresh(is_unplaced) {
+            return None;
+        }
+        let left = view.tasks().map(AsRef::as_ref).filter(|task: &&Task| {
+            task.template.service_annotations.stack() == self.deployment.stack()
+                && task.service().is_some_and(|id| view.service(&id).is_none())
+        });
+        Drain::current(view, left, self.now)
     }
 
     fn fail(&mut self, position: usize, fault: RolloutFault) {

@@ -7,17 +7,17 @@ use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
 use swarm_types::{Expect, Expected, Node, ObjectId, Service};
 
-use super::health::Health;
 use super::services_of;
 use crate::one_shot::{is_cancelled, is_migration};
 use crate::plan_builder::UnmetDependency;
+use crate::slots::ServiceSlots;
 
 /// Whether the service starts no further task by itself, as a migration that has completed.
 pub(crate) fn is_finished(view: &Snapshot, service: &Service) -> bool {
-    let health = Health::of(view, service);
-    let ended = health.ready().max(health.exhausted().count() as u64);
+    let slots = ServiceSlots::of(view, service);
+    let ended = slots.ready().max(slots.exhausted().count() as u64);
     !service.spec.is_scheduled()
-        && ended >= health.desired
+        && ended >= slots.desired
         && view.tasks_of_service(&service.id).all(|it| it.status.state.is_terminal())
 }
 

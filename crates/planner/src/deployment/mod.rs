@@ -39,7 +39,6 @@ use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, 
 
 pub use convergence::service_progress;
 pub(crate) use deploy::{DeployDraft, is_revival};
-pub(crate) use health::no_suitable_node;
 pub use objects::upload_payload;
 pub(crate) use rollback::draft_rollback;
 pub use rollback::{EarlierSpec, RollbackTarget};

@@ -5,9 +5,9 @@ use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState,
 use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::stack::StackSpec;
 
-use super::health::Health;
 use super::{DeployError, DeploymentState, jobs, service_of, services_of};
 use crate::one_shot::is_cancelled;
+use crate::slots::ServiceSlots;
 use crate::stack::{is_same_release, newest};
 
 fn is_named(stack: &StackSpec, service: &str) -> bool {
@@ -82,9 +82,9 @@ pub(super) fn check_unnamed(
     let needed = changed.filter_map(|it| it.spec.as_ref()).flat_map(|it| &it.depends_on);
     for dependency in needed.filter(|it| it.condition == DependencyCondition::Completed) {
         let Some(job) = view.service_by_name(&dependency.service) else { continue };
-        let health = Health::of(view, job);
+        let slots = ServiceSlots::of(view, job);
         let has_stopped = is_cancelled(view, job) || jobs::is_finished(view, job);
-        if has_stopped && health.ready() < health.desired && !is_named(stack, &dependency.service) {
+        if has_stopped && slots.ready() < slots.desired && !is_named(stack, &dependency.service) {
             return refuse(&dependency.service, "this migration has not completed");
         }
     }

@@ -16,7 +16,6 @@ use swarm_types::{
     Change, ClusterTime, Deployment, Expect, Expected, Meta, ObjectId, Service, ServiceKind,
 };
 
-use super::health::Health;
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, data_effects, is_unfinished,
@@ -27,6 +26,7 @@ use crate::admission::{ConflictPolicy, Effect, Files};
 use crate::one_shot::is_cancelled;
 use crate::orchestrate::desired::replaced_tasks;
 use crate::sidecars::chain;
+use crate::slots::ServiceSlots;
 use crate::stack::{is_same_release, newest};
 use crate::volumes::writers::written;
 
@@ -263,10 +263,10 @@ impl<'v> Release<'v> {
             {
                 continue;
             }
-            let desired = Health::of(after, sidecar).desired;
+            let desired = ServiceSlots::of(after, sidecar).desired;
             let stays_up = |service: &Service| {
-                let health = Health::of(after, service);
-                health.desired >= desired && health.exhausted().next().is_none()
+                let slots = ServiceSlots::of(after, service);
+                slots.desired >= desired && slots.exhausted().next().is_none()
             };
             if desired > 0 && stays_up(sidecar) && primaries.iter().copied().all(stays_up) {
                 awaited.push(DeployedService { action: DeployAction::Await, ..entry.clone() });
@@ -334,8 +334,8 @@ fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option
         None => true,
     };
     let is_released = entry.action == DeployAction::Await && is_cancelled(view, new) && {
-        let health = Health::of(after, new);
-        health.ready() < health.desired
+        let slots = ServiceSlots::of(after, new);
+        slots.ready() < slots.desired
     };
     object.runs_job = (is_new_run || is_released) && new.blocks_release();
     object.spec = Some(new.spec.clone());

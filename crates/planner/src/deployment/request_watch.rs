@@ -12,10 +12,10 @@ use swarm_types::route::requests::{ErrorLimit, MAX_ERROR_RATE_LABEL, RequestWatc
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Deployment, Service};
 
-use super::health::Health;
 use super::service_of;
 use crate::RequestHistory;
 use crate::requests::error_rate::{self, Finding, MIN_REQUESTS};
+use crate::slots::ServiceSlots;
 
 /// Polling interval for the request counts, whose changes cause no events.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
@@ -43,18 +43,18 @@ impl Phase {
         let mut has_job = false;
         for entry in deployment.services.iter().filter(|it| it.action != DeployAction::Keep) {
             let Some(service) = service_of(view, deployment.stack(), &entry.name) else { continue };
-            let health = Health::of(view, service);
+            let slots = ServiceSlots::of(view, service);
             if entry.is_one_shot(Some(service)) {
                 has_job = true;
-            } else if health.desired > 0 && health.serving().max(health.ready()) == 0 {
+            } else if slots.desired > 0 && slots.serving().max(slots.ready()) == 0 {
                 if entry.action == DeployAction::Create && !serves_visitors(deployment, service) {
                     continue;
                 }
                 return Self::Inconclusive;
             } else {
-                has_new |= health.ready() > 0;
+                has_new |= slots.ready() > 0;
             }
-            has_old |= health.ready() < health.desired;
+            has_old |= slots.ready() < slots.desired;
         }
         if !has_new || (has_job && has_old) { Self::Inconclusive } else { Self::Mixed }
     }
@@ -94,7 +94,7 @@ impl Look<'_> {
             Ok(auth) => self.view.service(&auth.service?)?,
             Err(closed) => return Some(closed.with_advice()),
         };
-        (Health::of(self.view, auth).serving() == 0)
+        (ServiceSlots::of(self.view, auth).serving() == 0)
             .then(|| format!("auth service {} has no running task", auth.spec.annotations.name))
     }
 

@@ -22,7 +22,6 @@ use swarm_types::{
 };
 
 use super::folders::rollback_warning;
-use super::health::Health;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
 use super::rollback_rules::{displaced, keeps_image};
@@ -31,6 +30,7 @@ use super::{
     service_of, services_of,
 };
 use crate::admission::{ConflictPolicy, Effect, conflicts, rights};
+use crate::slots::ServiceSlots;
 use crate::stack::is_same_release;
 use crate::volumes::images::{order_again, return_warning, successor};
 
@@ -148,8 +148,8 @@ pub(super) fn after_failure(
         }
         if entry.is_one_shot(present) {
             // A service that is not awaited counts as healthy while it runs.
-            let health = present.map(|service| Health::of(view, service));
-            if status.state != RolloutState::Healthy || health.is_some_and(|it| it.serving() > 0) {
+            let slots = present.map(|service| ServiceSlots::of(view, service));
+            if status.state != RolloutState::Healthy || slots.is_some_and(|it| it.serving() > 0) {
                 status.state = RolloutState::Cancelled;
             }
         } else if present.is_some_and(|it| was_only_awaited(entry, it)) {
@@ -173,8 +173,6 @@ pub(super) fn after_failure(
                 Some(_) => RolloutState::RollingBack,
                 None => RolloutState::RolledBack,
             };
-            status.failed_tasks = Default::default();
-            status.counted_until = now;
             // An unchanged sidecar follows its primary. A rollback of its own could pause before that.
             let follows = present.is_some_and(|it| {
                 it.spec.task.primary().is_some()
@@ -340,12 +338,12 @@ fn leave(release: &mut Release<'_>, job: Option<&Service>, earlier: Option<&Serv
         let warning = format!("job {name} keeps its newer spec, because a rollback starts no job");
         release.objects.warnings.push(warning);
     }
-    let health = Health::of(release.view, job);
-    let is_open = release.unfinished(name, Some(job)).is_some() && health.ready() < health.desired;
+    let slots = ServiceSlots::of(release.view, job);
+    let is_open = release.unfinished(name, Some(job)).is_some() && slots.ready() < slots.desired;
     release.keep(job);
     if let Some((_, status)) = release.services.get_mut(name).filter(|_| is_open) {
         status.state = RolloutState::Cancelled;
-        status.is_irreversible = health.any_fresh(Task::may_have_started);
+        status.is_irreversible = slots.any_fresh(Task::may_have_started);
     }
 }
 

@@ -1,13 +1,10 @@
-//! Who decides on the rollback of a service, how long an unhealthy task delays it, and when the service's
-//! data forbids one.
-
-use std::time::Duration;
+//! Who decides on the rollback of a service, and when the service's data forbids one.
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::{DeployAction, DeployedService, DeploymentState};
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
-use swarm_types::{Deployment, Service, Task, defaults};
+use swarm_types::{Deployment, Service};
 
 use crate::one_shot::is_migration;
 use crate::stack::newest;
@@ -25,14 +22,6 @@ pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
                 && (entry.failure_action == FailureAction::Rollback
                     || entry.is_one_shot(Some(service)))
         })
-}
-
-/// How long a new task may be unhealthy: the progress deadline of the deployment that is active in its
-/// stack, or else the default one.
-pub(crate) fn progress_deadline(view: &Snapshot, task: &Task) -> Duration {
-    let deployment = newest(view, task.template.service_annotations.stack());
-    let active = deployment.filter(|it| it.status.state.is_active());
-    active.map_or(defaults::PROGRESS_DEADLINE, |it| it.progress_deadline)
 }
 
 /// Why the rollback of a deployment leaves a service on its new image; `None` if it can go back.

@@ -13,16 +13,18 @@ use swarm_types::spec::service::ServiceSpec;
 
 use super::health::Health;
 use super::{service_of, services_of};
-use crate::stack::is_same_release;
+use crate::slots::ServiceSlots;
+use crate::stack::{is_same_release, newest};
 
-/// The view of a deployment. It lists the services that change or are watched, and the jobs that a
-/// rollback cancelled.
+/// The view of a deployment. It lists the services that change or are watched, the jobs that a
+/// rollback cancelled, and the services that have gone down since it completed.
 #[must_use]
 pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentView {
     let is_listed = |(entry, status): &(&DeployedService, &ServiceStatus)| {
         entry.action != DeployAction::Keep
             || status.state == RolloutState::Cancelled
             || status.watch.is_some()
+            || is_down(view, deployment, entry)
     };
     let services = deployment.entries().filter(is_listed);
     let commits: BTreeSet<_> =
@@ -71,7 +73,8 @@ fn service_view(
     status: &ServiceStatus,
 ) -> ServiceView {
     let service = service_of(view, deployment.stack(), &entry.name);
-    let health = service.map(|it| Health::of(view, it));
+    let health = service.map(|it| Health::of(view, it, deployment.meta.created_at));
+    let slots = health.as_ref().map(|it| &it.slots);
     let image =
         |spec: &Option<ServiceSpec>| spec.as_ref().map_or("", ServiceSpec::image).to_owned();
     let is_pending = matches!(status.state, RolloutState::InProgress | RolloutState::RollingBack);
@@ -80,7 +83,8 @@ fn service_view(
     let is_watched = deployment.status.state == DeploymentState::Running
         && watch.is_some_and(|it| it.rolled_out_at.is_some() && !it.has_ended);
     let watching = is_watched.then(|| "watching requests".to_owned());
-    let of_task = health.as_ref().map(|it| it.warning(deployment.meta.created_at));
+    let waits_for = awaited.map(|it| it.waits_for(view.at())).or(watching);
+    let of_task = health.as_ref().map(Health::warning);
     let warnings = of_task.into_iter().chain(watch.map(|it| it.warning.clone()));
     ServiceView {
         name: entry.name.clone(),
@@ -92,12 +96,28 @@ fn service_view(
         new_image: image(&entry.spec),
         old_commit: commit(entry.before.as_ref()),
         new_commit: commit(entry.spec.as_ref()),
-        serving: health.as_ref().map_or(0, Health::serving),
-        ready: health.as_ref().map_or(0, Health::ready),
-        desired: health.as_ref().map_or(0, |it| it.desired),
-        waits_for: awaited.map(Health::waits_for).or(watching).unwrap_or_default(),
+        serving: slots.map_or(0, ServiceSlots::serving),
+        ready: slots.map_or(0, ServiceSlots::ready),
+        desired: slots.map_or(0, |it| it.desired),
+        waits_for: waits_for.or_else(|| shortage(view, deployment, entry)).unwrap_or_default(),
         warning: Vec::from_iter(warnings.filter(|it| !it.is_empty())).join("; "),
     }
+}
+
+/// Why a service lacks tasks, although the deployment has completed and is still the newest of its stack.
+fn shortage(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -> Option<String> {
+    let is_live = deployment.status.state == DeploymentState::Completed
+        && newest(view, deployment.stack()).is_some_and(|it| it.id == deployment.id);
+    let service = service_of(view, deployment.stack(), &entry.name);
+    let slots = ServiceSlots::of(view, service.filter(|it| is_live && it.job.is_none())?);
+    let (_, gap) = slots.worst_gap(view.at())?;
+    (!gap.obstacle.is_expected()).then(|| gap.obstacle.to_string())
+}
+
+fn is_down(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -> bool {
+    let service = service_of(view, deployment.stack(), &entry.name);
+    shortage(view, deployment, entry).is_some()
+        && service.is_some_and(|it| ServiceSlots::of(view, it).serving() == 0)
 }
 
 fn commit(spec: Option<&ServiceSpec>) -> Option<Commit> {

@@ -12,7 +12,9 @@ use swarm_types::{
 };
 
 use crate::node_names::hostname;
-use crate::timing::{good_at, is_over, monitor_of, report_due};
+use crate::slots::granted::{self, Drain};
+use crate::slots::is_proven;
+use crate::timing::report_due;
 use crate::{MAX_CHANGES, sidecars};
 
 /// A member that takes longer to start is reported, and no longer delays other members' repair.
@@ -94,7 +96,6 @@ impl<'v> Members<'v> {
     fn doubt(&self, task: &Task) -> Option<(Outlook, String)> {
         let view = self.view;
         let now = self.now;
-        let monitor = monitor_of(self.service);
         let copy = volumes_of(view, task).find_map(|volume| {
             let kind = volume.operations().find(|it| freezes(volume, it.kind))?.kind.as_str();
             Some((
@@ -104,12 +105,12 @@ impl<'v> Members<'v> {
         });
         let node = task.node.and_then(|id| view.node(&id));
         let is_connected = node.is_some_and(|it| it.status.state == NodeState::Ready);
-        let why = match good_at(task, monitor) {
-            _ if !is_connected || report_due(view, task, now).is_some() => {
-                "awaits a report of its node"
-            }
-            Some(at) if !is_over(at, monitor, now) => "has only just started",
-            _ => return copy,
+        let why = if !is_connected || report_due(view, task, now).is_some() {
+            "awaits a report of its node"
+        } else if !is_proven(task) {
+            "has only just started"
+        } else {
+            return copy;
         };
         copy.or_else(|| Some((Outlook::Brief, why.to_owned())))
     }
@@ -121,12 +122,16 @@ impl<'v> Members<'v> {
         }
         let last_ended = tasks.iter().rfind(|task| task.status.state.is_terminal());
         let changed_at = tasks.iter().map(|task| task.meta.updated_at).max();
+        let drain = Drain::current(self.view, tasks.iter().copied(), self.now);
         let (outlook, why) = match changed_at {
             _ if tasks.iter().any(|it| runs(self.view, it) && it.status.unhealthy) => {
                 (Outlook::Lasting, "is unhealthy")
             }
             _ if last_ended.is_some_and(|it| it.has_failed()) => (Outlook::Lasting, "has failed"),
-            Some(at) if self.is_past_start(at) => (Outlook::Lasting, "has no healthy task"),
+            _ if drain.is_some() => (Outlook::Brief, "is draining"),
+            Some(at) if self.is_past_start(at.after(granted::start_time(&self.service.spec))) => {
+                (Outlook::Lasting, "has no healthy task")
+            }
             _ => (Outlook::Brief, "is starting"),
         };
         (outlook, why.to_owned())

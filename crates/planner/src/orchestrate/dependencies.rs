@@ -81,7 +81,7 @@ fn has_completed(view: &Snapshot, service: &Service) -> bool {
     };
     let mut slots = BTreeMap::new();
     for task in view.tasks_of_service(&service.id) {
-        let slot_key = (task.slot, task.node.filter(|_| task.template.global));
+        let slot_key = task.slot_key();
         if task.job_iteration != iteration || iteration.is_none() && !task.is_up_to_date(service) {
             // The tasks before this one belong to an earlier release, which may have had the same spec.
             slots.remove(&slot_key);

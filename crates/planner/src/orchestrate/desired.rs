@@ -6,18 +6,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::service::{ServiceSpec, UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Reason, Service, Task, TaskId, TaskState, Template};
+use swarm_types::{Node, Reason, Service, Task, TaskId, TaskState, Template};
 
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint::Constraints;
 use crate::sidecars;
+use crate::slots::eligibility::{Eligibility, standing};
+use crate::slots::is_proven;
 use crate::volumes::handover::is_handed_over;
 use crate::volumes::images::refusal;
 
@@ -98,6 +99,11 @@ impl<'a> DesiredService<'a> {
         }
     }
 
+    /// Whether the node should run a task of this global service or job.
+    pub(super) fn standing(&self, node: Option<&Node>) -> Eligibility {
+        standing(&self.constraints, &self.template.spec, node)
+    }
+
     /// State of the update; `None` before the first one.
     pub(super) fn state(&self) -> Option<UpdateState> {
         self.service.update_state()
@@ -105,7 +111,7 @@ impl<'a> DesiredService<'a> {
 
     /// True while a rollback is running or paused.
     pub(super) fn rolls_back(&self) -> bool {
-        matches!(self.state(), Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused))
+        self.service.is_rolling_back()
     }
 
     /// True after the update of a global service. Nodes that missed it get their tasks without a new update.
@@ -155,10 +161,14 @@ impl<'a> DesiredService<'a> {
         }
     }
 
-    /// How long the successor of `old` must run before it counts as stable. Returning to a spec
-    /// that has run before needs no time.
-    pub(super) fn monitor(&self, builder: &PlanBuilder<'_>, old: &Task) -> Duration {
-        if self.is_dirty(builder, old) { self.config().monitor } else { Duration::ZERO }
+    /// Whether the successor of `old` can take over. Returning to a spec that has run before needs no proof.
+    pub(super) fn can_take_over(&self, builder: &PlanBuilder<'_>, new: &Task, old: &Task) -> bool {
+        if self.is_dirty(builder, old) { self.is_good(new) } else { new.status.is_healthy() }
+    }
+
+    /// Whether the update may rely on a new task. Without a monitor period it does so at once.
+    pub(super) fn is_good(&self, new: &Task) -> bool {
+        is_proven(new) || new.status.is_healthy() && self.config().monitor.is_zero()
     }
 
     /// The settings for the present update or rollback.

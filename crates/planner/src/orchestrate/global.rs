@@ -11,13 +11,12 @@ use std::sync::Arc;
 use swarm_types::{NodeId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
-use super::eligibility::{Eligibility, standing};
 use super::occupants::Occupants;
 use super::reconcile_slot::{self, Turn};
-use super::slot::{Slot, nodes};
 use super::{Served, Slots, no_node, remove, serve, stop};
 use crate::plan_builder::{PlanBuilder, decided_service};
-use crate::timing::{good_at, is_over};
+use crate::slots::eligibility::Eligibility;
+use crate::slots::{Slot, nodes};
 
 /// Plans one global service, on one node or on all.
 pub(super) fn service(
@@ -37,7 +36,7 @@ pub(super) fn service(
     builder.examined += slots.len();
     let mut by_standing: BTreeMap<u8, Vec<Slot<'_>>> = BTreeMap::new();
     for (node, slot) in slots {
-        let standing = standing(desired, view.node(&node).map(|it| &**it));
+        let standing = desired.standing(view.node(&node).map(|it| &**it));
         by_standing.entry(standing as u8).or_default().push(slot);
     }
     let mut take =
@@ -80,7 +79,6 @@ fn spare_displaced<'s, 't: 's>(
     suitable: impl Iterator<Item = &'s Slot<'t>>,
 ) {
     let view = builder.view;
-    let now = builder.now;
     let id = desired.service.id;
     let serves = |task: &Task| {
         task.status.state == TaskState::Running && no_node::is_displaced(view, desired, task)
@@ -91,13 +89,10 @@ fn spare_displaced<'s, 't: 's>(
     // A rollback returns to a lower version.
     let present = desired.service.meta.spec_version;
     let is_old = |task: &Task| task.spec_version() <= old && task.spec_version() != present;
-    let monitor = desired.config().monitor;
     let mut lacking = 0_usize;
     for slot in suitable.filter(|slot| !slot.wanted().any(is_old)) {
-        let good_at = slot.wanted().filter_map(|task| good_at(task, monitor)).min();
-        if !good_at.is_some_and(|at| is_over(at, monitor, now)) {
+        if !slot.wanted().any(|task| desired.is_good(task)) {
             lacking += 1;
-            good_at.into_iter().for_each(|at| builder.wake(id, at));
             builder.follow(id);
         }
     }

@@ -11,12 +11,12 @@ use swarm_types::object::job::RunOutcome;
 use swarm_types::{NodeId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
-use super::eligibility::{Eligibility, standing};
 use super::job_status::{self, Next, Run};
 use super::replicated::free_numbers;
-use super::slot::{Slot, nodes, slots};
-use super::{Slots, remove, restart, serve, stop};
+use super::{Slots, remove, serve, stop};
 use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::slots::eligibility::Eligibility;
+use crate::slots::{Slot, nodes, restart, slots};
 
 /// Plans a job that needs `total` completed tasks, and runs at most `at_once` of them in parallel.
 pub(super) fn replicated(
@@ -72,7 +72,7 @@ pub(super) fn global(
     let mut is_interrupted = false;
     for (node, slot) in slots {
         is_over &= !runs(builder, desired, &slot);
-        let standing = standing(desired, view.node(&node).map(|it| &**it));
+        let standing = desired.standing(view.node(&node).map(|it| &**it));
         // No other node can do the work of this one.
         let stopped = cut_off(desired, &slot);
         is_interrupted |= stopped.is_some() && standing != Eligibility::Unfit;

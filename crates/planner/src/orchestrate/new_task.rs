@@ -8,11 +8,11 @@ use swarm_types::{
 };
 
 use super::desired::DesiredService;
-use super::restart::{self, Attempts};
 use super::restart_delay;
-use super::slot::Slot;
 use crate::allocate;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_service};
+use crate::slots::Slot;
+use crate::slots::restart::{self, Attempts};
 
 /// A new task in a slot.
 pub(super) struct NewTask<'a> {

@@ -14,11 +14,11 @@ use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Node, Reason, Task};
 
 use super::desired::DesiredService;
-use super::eligibility::{Eligibility, standing};
 use super::{Slots, serve, stop, update};
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint::{self, unmet_constraints};
 use crate::schedule::platform;
+use crate::slots::eligibility::Eligibility;
 
 /// True if the task suits its node, and only an update of its service has excluded that node. A user who
 /// changes the node afterwards wants the task to leave.
@@ -29,7 +29,7 @@ pub(super) fn is_displaced(view: &Snapshot, desired: &DesiredService<'_>, task: 
     let is_by_update = service.is_updating()
         || service.is_paused()
         || node.meta.spec_version < service.meta.spec_version;
-    is_by_update && standing(desired, Some(node)) == Eligibility::Unfit && suits(task.spec(), node)
+    is_by_update && desired.standing(Some(node)) == Eligibility::Unfit && suits(task.spec(), node)
 }
 
 fn suits(spec: &TaskSpec, node: &Node) -> bool {
@@ -39,7 +39,7 @@ fn suits(spec: &TaskSpec, node: &Node) -> bool {
 
 /// True if a node runs a task of the global service with its present spec, or can start one.
 pub(super) fn has_node(view: &Snapshot, desired: &DesiredService<'_>) -> bool {
-    view.nodes().any(|node| match standing(desired, Some(node)) {
+    view.nodes().any(|node| match desired.standing(Some(node)) {
         Eligibility::Serves => true,
         Eligibility::Paused if node.status.state != NodeState::Down => {
             view.tasks_of_service_on_node(&desired.service.id, &node.id).any(|task| task.wanted())

@@ -8,10 +8,10 @@ use swarm_types::spec::node::Availability;
 use swarm_types::{ClusterTime, Expect, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
-use super::slot::Slot;
 use crate::plan_builder::PlanBuilder;
 use crate::schedule::constraint;
 use crate::sidecars;
+use crate::slots::Slot;
 use crate::volumes::folders::is_left_behind;
 
 /// Whether a task can stay on its node.

@@ -9,7 +9,7 @@ use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Reason, Service, Task, TaskState, defaults};
 
-use crate::crash::start_of;
+use crate::slots::serves;
 
 /// Time that a service may need after its return until it answers.
 const RECOVERY: Duration = Duration::from_secs(30);
@@ -41,9 +41,9 @@ pub(super) fn excuses(view: &Snapshot, service: &Service, task: &Task, slot: &[&
     });
     let has_served = |it: &Task| {
         let since = it.status.applied_at;
-        let has_returned = follows_outage || since > start_of(task);
+        let has_returned = follows_outage || since > task.started_at();
         let recovers = has_returned && task.status.applied_at < since.after(RECOVERY);
-        it.wanted() && it.status.is_healthy() && !view.is_lost(it) && !recovers
+        serves(view, it) && !recovers
     };
     servers(view, service).any(|it| !view.tasks_of_service(&it.id).any(|it| has_served(it)))
 }

@@ -1,4 +1,4 @@
-//! Progress of an update in each slot, computed from its tasks.
+//! Progress of an update in each slot, computed from its tasks and their verdicts.
 //!
 //! It is measured by the first new task that has replaced an outdated one since the start of the
 //! update. That task has arrived when it runs, when it ends, or when it misses its [`deadline`].
@@ -13,13 +13,13 @@ use swarm_types::{ClusterTime, Service, Task, TaskId, TaskState};
 
 use super::desired::DesiredService;
 use super::occupants::{Occupants, Outgoing, Tenure};
-use super::slot::Slot;
+use super::outage;
 use super::succession::deadline;
-use super::{outage, restart};
 use crate::disruption::max_parallelism;
 use crate::plan_builder::PlanBuilder;
 use crate::sidecars::sidecars_of;
-use crate::timing::{good_at, is_over, report_due};
+use crate::slots::{Slot, restart};
+use crate::timing::{is_over, report_due};
 
 /// How long an update waits for the sidecars of a new task before it goes on to the next slot.
 const SIDECAR_TIMEOUT: Duration = Duration::from_secs(120);
@@ -85,7 +85,7 @@ pub(super) fn progress(
         let task = first(builder, desired, slot, since)?;
         // The deadline does not apply to a task that waits for another service.
         let may_be_late = task.wanted() && builder.held_back(desired.service.id).is_none();
-        let limit = deadline(builder.view, task, builder.now).filter(|_| may_be_late);
+        let limit = deadline(builder.view, task).filter(|_| may_be_late);
         let missed = limit.filter(|at| *at <= builder.now);
         if let Some(at) = limit.filter(|_| missed.is_none()) {
             builder.wake(desired.service.id, at);
@@ -96,9 +96,9 @@ pub(super) fn progress(
         if ends && let Some(last) = slot.newest() {
             return Some(run(builder, desired.service, slot, last));
         }
-        let failed = in_vain || has_failed(desired.service, task, config.monitor);
+        let failed = in_vain || task.verdict.is_failed();
         let arrived = arrived(task).or(missed);
-        let is_good = good_at(task, config.monitor).is_some_and(|at| at <= builder.now);
+        let is_good = desired.is_good(task);
         let waits = missed.is_some() && !fails_probe;
         Some(First { task: task.id, arrived, failed, is_good, waits })
     });
@@ -119,7 +119,7 @@ pub(super) fn progress(
     let watched = busy
         && occupants.current.is_some_and(|new| {
             new.status.is_healthy()
-                && good_at(new, config.monitor).is_some_and(|at| at > builder.now)
+                && !desired.is_good(new)
                 && !awaits_sidecars(builder, desired.service, new)
         });
     Progress {
@@ -157,12 +157,7 @@ fn delays_catch_up(
     let Some(new) = occupants.current else {
         return occupants.ended.iter().any(|it| restart::allowed(it, &slot.tasks, now, false));
     };
-    let good = good_at(new, config.monitor);
-    if good.is_some_and(|at| is_over(at, config.monitor, now)) {
-        return false;
-    }
-    good.into_iter().for_each(|at| builder.wake(desired.service.id, at));
-    true
+    !desired.is_good(new)
 }
 
 /// Defers the replacement of ready tasks while a task that is not ready is about to be replaced.
@@ -304,24 +299,18 @@ pub(super) fn is_busy(
     let Some(old) = old else { return false };
     // A task that must leave does not wait for a successor without a node.
     let is_homeless = new.status.state < TaskState::Assigned && new.status.fault.is_some();
-    let limit = deadline(builder.view, new, builder.now);
+    let limit = deadline(builder.view, new);
     let missed = limit.is_some_and(|at| at <= builder.now);
     if missed || is_homeless && occupants.outgoing.is_some_and(|it| it.has_to_leave()) {
         return false;
     }
-    let monitor = desired.monitor(builder, old);
-    match good_at(new, monitor) {
-        // The state may have rejected only the group that stops the old task, which then still
-        // runs.
-        Some(at) if is_over(at, monitor, builder.now) => {
-            occupants.outgoing.is_some() || awaits_sidecars(builder, desired.service, new)
-        }
-        // The slot stays busy until the new task is stable or misses its deadline.
-        good => {
-            good.or(limit).into_iter().for_each(|at| builder.wake(desired.service.id, at));
-            true
-        }
+    if desired.can_take_over(builder, new, old) {
+        // The state may have rejected only the group that stops the old task, which then still runs.
+        return occupants.outgoing.is_some() || awaits_sidecars(builder, desired.service, new);
     }
+    // The slot stays busy until the new task is good or misses its deadline.
+    limit.into_iter().for_each(|at| builder.wake(desired.service.id, at));
+    true
 }
 
 /// The last serving task of the slot before `new`, if it was stopped by the managers. If it ended
@@ -401,13 +390,6 @@ fn arrived(task: &Task) -> Option<ClusterTime> {
         at if at != ClusterTime::default() => Some(at),
         _ => task.ended_by_itself().then_some(task.status.applied_at),
     }
-}
-
-/// True if the task ended by itself before it ran, or soon after that. Exit code 0 fails only a server.
-fn has_failed(service: &Service, task: &Task, monitor: Duration) -> bool {
-    let soon = |at: ClusterTime| task.status.applied_at.since(at) <= monitor;
-    let has_finished = task.status.state == TaskState::Complete && service.kind.may_complete();
-    task.ended_by_itself() && !has_finished && arrived(task).is_some_and(soon)
 }
 
 /// Whether sidecars have yet to start in a task that runs. Its slot does not serve before they do.

@@ -7,11 +7,11 @@ use swarm_types::{Change, ClusterTime, Expect, Expected, ObjectId, Reason, Task,
 use super::desired::DesiredService;
 use super::new_task::NewTask;
 use super::occupants::{Occupants, Outgoing, Tenure};
-use super::slot::Slot;
 use super::succession::{self, New, Step};
-use super::{outage, restart, restart_delay, stop};
+use super::{outage, restart_delay, stop};
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
-use crate::timing::{good_at, is_over, report_due};
+use crate::slots::{Slot, restart};
+use crate::timing::{is_over, report_due};
 use crate::volumes::placement::writes_same_copy;
 use crate::{schedule, sidecars};
 
@@ -93,9 +93,12 @@ fn take_over(
 ) {
     let now = builder.now;
     let service = desired.service.id;
-    let monitor =
-        if new.is_move { desired.config().monitor } else { desired.monitor(builder, old.task) };
-    let progress = succession::progress(new, monitor, now);
+    let is_good = if new.is_move {
+        desired.is_good(new)
+    } else {
+        desired.can_take_over(builder, new, old.task)
+    };
+    let progress = if is_good { New::Good } else { succession::progress(new) };
     if old.tenure == Tenure::Stays && desired.is_paused() && progress < New::Good {
         return stop(builder, new, Reason::Paused, Vec::new());
     }
@@ -119,19 +122,17 @@ fn take_over(
         Step::Wait => {
             // A task that could stay does not wait for a node without room.
             let is_move = new.is_move && old.tenure == Tenure::Stays;
-            let cancel_at = succession::deadline(builder.view, new, now).filter(|_| is_move);
+            let cancel_at = succession::deadline(builder.view, new).filter(|_| is_move);
             if cancel_at.is_some_and(|at| at <= now) {
                 return stop(builder, new, Reason::Superseded, Vec::new());
             }
-            let good_at = good_at(new, monitor);
             let waits = progress > New::Unplaced && old.outlasts_failures(builder);
-            let given_up = succession::departure(builder.view, new, now)
-                .filter(|_| old.has_to_leave() && !waits);
+            let given_up =
+                succession::departure(builder.view, new).filter(|_| old.has_to_leave() && !waits);
             if given_up.is_some_and(|at| at <= now) {
                 return leave(builder, new, old);
             }
-            let wakes = good_at.into_iter().chain(given_up).chain(cancel_at);
-            wakes.for_each(|at| builder.wake(service, at));
+            given_up.into_iter().chain(cancel_at).for_each(|at| builder.wake(service, at));
         }
     }
 }

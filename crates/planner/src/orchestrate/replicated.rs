@@ -11,11 +11,11 @@ use std::sync::Arc;
 use swarm_types::{ObjectId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
-use super::slot::{Slot, slots};
 use super::{Served, Slots, removal, remove, scale_down, serve};
 use crate::ended::is_over;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
 use crate::scale_up_cursor::ScaleUpCursor;
+use crate::slots::{Slot, slots};
 use crate::volumes::members::{current_slots, record_slots};
 use crate::{MAX_CHANGES, sidecars};
 

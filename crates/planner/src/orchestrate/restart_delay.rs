@@ -11,17 +11,14 @@ use std::time::Duration;
 use swarm_types::{ClusterTime, Expect, Task, TaskState};
 
 use crate::plan_builder::PlanBuilder;
+use crate::slots::granted::STOP_MARGIN;
+use crate::timing::MAX_CLOCK_SKEW;
 
 /// Shortest limit for the wait for a predecessor.
 const MIN_STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Additional time after the grace period of a predecessor.
-const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// Additional time after a lease. A follower may still answer a heartbeat shortly
 /// after the leader has declared the node down.
 pub(crate) const FENCE_MARGIN: Duration = Duration::from_secs(3);
-
-/// Largest expected difference between the clocks of two managers.
-pub(super) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// When the restart delay of a task is over. `slot` has all tasks of its slot.
 ///
@@ -80,6 +77,5 @@ pub(super) fn not_waited_for(builder: &PlanBuilder<'_>, predecessors: &[&Task]) 
 
 /// Maximum time for a task to end.
 fn stop_timeout(task: &Task) -> Duration {
-    let grace = task.spec().container().map_or(Duration::ZERO, |it| it.stop_grace_period);
-    MIN_STOP_TIMEOUT.max(grace.saturating_add(STOP_MARGIN))
+    MIN_STOP_TIMEOUT.max(task.spec().stop_time().saturating_add(STOP_MARGIN))
 }

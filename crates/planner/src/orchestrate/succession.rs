@@ -12,8 +12,8 @@
 //!
 //! A new task starts with the desired state READY. So it has its address, image and container
 //! before the old task stops. The scheduler takes into account which resources the old task will
-//! release. A task is good when its health check has succeeded. Without a health check, it must run
-//! for the monitor period of the update.
+//! release. A task is good when its health check has succeeded. Without a health check, it needs
+//! its [verdict](swarm_types::verdict).
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ use swarm_types::spec::service::UpdateOrder;
 use swarm_types::{ClusterTime, Task, TaskState};
 
 use crate::allocate::awaits_address;
-use crate::deployment::rollback_rules::progress_deadline;
-use crate::timing::{good_at, is_over};
+use crate::slots::granted::Drain;
+use crate::slots::tasks_in;
 use crate::volumes::mounts::Mounter;
 
 /// How long a new task may wait for a node, since the last change of the reason.
@@ -74,12 +74,11 @@ pub(super) const fn next(order: UpdateOrder, new: New) -> Step {
     }
 }
 
-/// State of the task at `now`. Without a health check, it is good after it has run for `monitor`.
-pub(super) fn progress(task: &Task, monitor: Duration, now: ClusterTime) -> New {
+/// State of a task that does not serve reliably yet.
+pub(super) fn progress(task: &Task) -> New {
     match task.status.state {
         // The task of a job can end before a manager sees it in state RUNNING.
         TaskState::Complete => New::Good,
-        _ if good_at(task, monitor).is_some_and(|at| is_over(at, monitor, now)) => New::Good,
         state if state < TaskState::Assigned => New::Unplaced,
         _ if task.desired > TaskState::Ready => New::Started,
         state if state < TaskState::Ready => New::Placed,
@@ -88,23 +87,30 @@ pub(super) fn progress(task: &Task, monitor: Duration, now: ClusterTime) -> New 
 }
 
 /// When a task that fails its probe, or is not READY yet, counts as failed; `None` for any other task.
-pub(super) fn deadline(view: &Snapshot, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
+pub(super) fn deadline(view: &Snapshot, task: &Task) -> Option<ClusterTime> {
+    let service = view.service(&task.service()?)?;
+    let since = task.status.applied_at;
     let limit = match task.status.state {
-        _ if task.fails_probe() => progress_deadline(view, task),
+        _ if task.fails_probe() => {
+            return Some(since.after(view.verdict_rule(service).probe_limit));
+        }
         // The wait for a node begins when the predecessor has released the address.
         TaskState::New if task.spec().has_fixed_address() => {
-            let tasks = || task.template.service.iter().flat_map(|it| view.tasks_of_service(it));
+            let tasks = || view.tasks_of_service(&service.id);
             if tasks().any(|old| !old.wanted() && awaits_address(task, old)) {
                 return None;
             }
-            return tasks().map(|it| ends(it, PLACEMENT_TIMEOUT, now)).max();
+            return tasks().map(|it| it.status.applied_at.after(PLACEMENT_TIMEOUT)).max();
         }
         state if state < TaskState::Assigned && may_fail_over(view, task) => FAILOVER_TIMEOUT,
         state if state < TaskState::Assigned => PLACEMENT_TIMEOUT,
         state if state < TaskState::Ready => PREPARATION_TIMEOUT,
         _ => return None,
     };
-    Some(ends(task, limit, now))
+    // A predecessor that drains may hold what the task needs.
+    let (number, node) = task.slot_key();
+    let drain = Drain::last(view, tasks_in(view, service, number, node).into_iter());
+    Some(drain.map_or(since, |it| it.ends.max(since)).after(limit))
 }
 
 fn may_fail_over(view: &Snapshot, task: &Task) -> bool {
@@ -116,17 +122,13 @@ fn may_fail_over(view: &Snapshot, task: &Task) -> bool {
         .any(|it| it.policy().auto_failover.is_some())
 }
 
-/// When a task has been in its state for `limit`.
-fn ends(task: &Task, limit: Duration, now: ClusterTime) -> ClusterTime {
-    let at = task.status.applied_at.after(limit);
-    if is_over(at, limit, now) { at.min(now) } else { at }
-}
-
 /// When an outgoing task stops waiting for `new`; `None` once `new` is READY, unless it fails its probe.
-pub(super) fn departure(view: &Snapshot, new: &Task, now: ClusterTime) -> Option<ClusterTime> {
+pub(super) fn departure(view: &Snapshot, new: &Task) -> Option<ClusterTime> {
     match new.status.state {
-        state if state < TaskState::Assigned => Some(ends(new, DEPARTURE_TIMEOUT, now)),
-        _ => deadline(view, new, now),
+        state if state < TaskState::Assigned => {
+            Some(new.status.applied_at.after(DEPARTURE_TIMEOUT))
+        }
+        _ => deadline(view, new),
     }
 }
 

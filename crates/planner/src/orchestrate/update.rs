@@ -25,12 +25,12 @@ use super::desired::DesiredService;
 use super::occupants::Occupants;
 use super::progress::{Due, Progress, defer_ready, is_busy, progress};
 use super::reconcile_slot::Turn;
-use super::slot::Slot;
 use crate::admission::{ConflictPolicy, Effect, conflicts};
 use crate::deployment::rollback_rules::decides_rollback;
 use crate::disruption::{self, broken_slots, max_parallelism};
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::schedule::constraint::unmet_constraints;
+use crate::slots::Slot;
 use crate::timing::is_over;
 use crate::volumes::images::{blocks_return, data_changed};
 

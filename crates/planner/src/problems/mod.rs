@@ -15,7 +15,6 @@ mod nodes;
 mod readiness;
 mod requests;
 mod services;
-mod slot;
 mod survived;
 mod volume_users;
 mod volumes;

@@ -3,7 +3,7 @@
 //! The tasks of a service make at most one problem. Its key stays when a shortage becomes a crash loop.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::iter;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -12,23 +12,21 @@ use swarm_types::fault::{Output, RouteFault, TaskFault};
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::service::{DependencyCondition, ServiceMode};
-use swarm_types::{Deployment, NodeId, Service, Task, TaskState};
+use swarm_types::{Deployment, Service, Task, TaskState};
 
 use super::failovers::ended_lease;
-use super::slot::{Gap, Slot};
 use super::{Observations, fault, nodes, service_fault, service_key, volumes};
-use crate::crash::CrashRule;
 use crate::deployment::jobs::cancellation;
-use crate::deployment::no_suitable_node;
 use crate::node_names::node_name;
 use crate::orchestrate::dependencies::unmet_dependency;
-use crate::orchestrate::eligibility::global_slots;
 use crate::orchestrate::roll_forward::awaited_order;
+use crate::slots::eligibility::no_suitable_node;
+use crate::slots::{Obstacle, ServiceSlots, granted};
 use crate::volumes::folders;
 use crate::{VolumeState, VolumeStatus, route_status};
 
 /// How long a task may take to start while nothing fails: for the pull, and for the services that it
-/// depends on. The start period of its health check is added.
+/// depends on.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Adds the problems of services and deployments. `all` has those of jobs, which can be causes.
@@ -87,21 +85,16 @@ impl<'v> Review<'v> {
     }
 
     fn tasks(&self, service: &'v Service) -> Option<Verdict> {
-        let is_global = service.spec.mode.is_global();
-        let nodes = is_global.then(|| global_slots(self.view, service).unwrap_or_default());
-        let desired = match service.spec.mode {
-            ServiceMode::Replicated { replicas } => replicas,
-            _ => nodes.as_ref().map_or(0, |nodes| nodes.len() as u64),
-        };
-        if desired == 0 {
+        let slots = ServiceSlots::of(self.view, service);
+        if slots.desired == 0 {
+            let is_global = service.spec.mode.is_global();
             return is_global.then(|| self.without_node(service)).flatten().map(Verdict::Problem);
         }
         if let Some(problem) = ended_lease(self.view, service, self.observed.now) {
             return Some(Verdict::Problem(problem));
         }
-        let slots = self.slots(service, nodes.as_ref());
         let problem = self.crash_loop(service, &slots).or_else(|| self.unhealthy(service, &slots));
-        let Some(mut problem) = problem else { return self.shortage(service, &slots, desired) };
+        let Some(mut problem) = problem else { return self.shortage(service, &slots) };
         problem.cause = problem.cause.or_else(|| self.missing_dependency(service));
         Some(Verdict::Problem(problem))
     }
@@ -113,20 +106,6 @@ impl<'v> Review<'v> {
         let mut servers = servers.filter_map(|it| self.view.service_by_name(&it.service));
         let missing = servers.find(|it| !route_status::runs(self.view, it))?;
         Some(service_key(&missing.spec.annotations.name))
-    }
-
-    /// `nodes` are those on which a global service should run.
-    fn slots(&self, service: &'v Service, nodes: Option<&BTreeSet<NodeId>>) -> Vec<Slot<'v>> {
-        let mut slots = BTreeMap::<(u64, Option<NodeId>), Vec<&'v Task>>::new();
-        for task in self.view.tasks_of_service(&service.id).map(Arc::as_ref) {
-            let node = task.node.filter(|_| nodes.is_some());
-            let is_elsewhere = nodes.zip(node).is_some_and(|(nodes, node)| !nodes.contains(&node));
-            if task.desired < TaskState::Remove && !is_elsewhere {
-                slots.entry((task.slot, node)).or_default().push(task);
-            }
-        }
-        let rule = CrashRule::of(service);
-        slots.into_values().filter_map(|tasks| Slot::new(tasks, rule)).collect()
     }
 
     /// A global service for which no node is suitable, ready and active.
@@ -146,27 +125,32 @@ impl<'v> Review<'v> {
         })
     }
 
-    fn crash_loop(&self, service: &Service, slots: &[Slot<'_>]) -> Option<Problem> {
-        let crashes = slots.iter().find_map(|slot| slot.crashes(self.observed.now))?;
+    fn crash_loop(&self, service: &Service, slots: &ServiceSlots<'_>) -> Option<Problem> {
+        let now = self.observed.now;
+        let (slot, since) =
+            slots.all.iter().find_map(|it| Some((it, slots.crash_loop(it, now)?)))?;
         let name = &service.spec.annotations.name;
-        let last = *crashes.first()?;
-        let is_killed = last.status.container.as_ref().is_some_and(|it| it.out_of_memory);
-        let memory = if is_killed { " (out of memory)" } else { "" };
+        // With a short task history, the crashed tasks are gone.
+        let last = slot.tasks.iter().copied().rfind(|task| slots.rule.is_crash(task));
+        let container = last.and_then(|task| task.status.container.as_ref());
+        let memory =
+            if container.is_some_and(|it| it.out_of_memory) { " (out of memory)" } else { "" };
         // A global service often fails on one node only, such as for a port of its host.
-        let node = last.node.filter(|_| service.spec.mode.is_global());
-        let place = node.map(|it| format!(" on {}", node_name(self.view, it))).unwrap_or_default();
-        let text = format!("service {name} is in a crash loop{place}{memory}: {}", ending(last));
+        let place =
+            slot.node.map(|it| format!(" on {}", node_name(self.view, it))).unwrap_or_default();
+        let why = last.map(|task| format!(": {}", ending(task))).unwrap_or_default();
+        let text = format!("service {name} is in a crash loop{place}{memory}{why}");
         Some(Problem {
-            since: crashes.last().map(|first| self.observed.wall(first.status.applied_at)),
+            since: Some(self.observed.wall(since)),
             advice: format!("see `swarm service logs {name}` and `swarm service ps {name}`"),
-            cause: last.node.and_then(|node| nodes::cause(self.view, node)),
+            cause: last.and_then(|task| nodes::cause(self.view, task.node?)),
             ..service_fault(service, ProblemKind::CrashLoop, &text)
         })
     }
 
     /// The output of the health check follows the first colon of the text. Viewers do not get it.
-    fn unhealthy(&self, service: &Service, slots: &[Slot<'_>]) -> Option<Problem> {
-        let mut tasks = slots.iter().filter_map(|slot| slot.unhealthy(self.view));
+    fn unhealthy(&self, service: &Service, slots: &ServiceSlots<'_>) -> Option<Problem> {
+        let mut tasks = slots.all.iter().filter_map(|slot| slots.unhealthy(slot));
         let task = tasks.next()?;
         let name = &service.spec.annotations.name;
         let (reference, of_service) = if task.template.global {
@@ -196,21 +180,18 @@ impl<'v> Review<'v> {
         })
     }
 
-    fn shortage(&self, service: &Service, slots: &[Slot<'_>], desired: u64) -> Option<Verdict> {
+    fn shortage(&self, service: &Service, slots: &ServiceSlots<'_>) -> Option<Verdict> {
         let view = self.view;
+        let now = self.observed.now;
         let name = &service.spec.annotations.name;
-        let gaps: Vec<(&Slot<'_>, Gap)> =
-            slots.iter().filter_map(|slot| Some((slot, slot.gap(view)?))).collect();
-        let running = (slots.len() - gaps.len()) as u64;
-        let (slot, gap) = gaps.into_iter().min_by_key(|(_, gap)| (gap.is_starting, gap.since))?;
-        if running >= desired || cancellation(view, service).is_some() {
-            return None;
-        }
+        let (slot, gap) = slots.worst_gap(now).filter(|_| cancellation(view, service).is_none())?;
+        let running = slots.without_gap(now);
+        let desired = slots.desired;
         let short = |why: &str, cause: Option<String>| {
             let text = format!("service {name} runs {running} of {desired} tasks: {why}");
             Problem {
-                since: Some(self.observed.wall(gap.since)),
-                advice: if slot.has_given_up() {
+                since: Some(self.observed.wall(gap.since.min(now))),
+                advice: if gap.obstacle.is_final() {
                     format!(
                         "see `swarm service ps {name}`; `swarm service update --force {name}` starts it again"
                     )
@@ -224,9 +205,13 @@ impl<'v> Review<'v> {
         if let Some(why) = awaited_order(view, service) {
             return Some(Verdict::Problem(short(&why, None)));
         }
-        let is_late = self.observed.now.since(gap.since) >= start_timeout(service);
+        let is_late = now.since(gap.since) >= start_timeout(view, service);
         if let Some(unmet) = unmet_dependency(view, service) {
             let problem = short(&unmet.fault.message(), Some(service_key(&unmet.service)));
+            // The awaited service may have been removed, and still drain.
+            let is_awaited = |it: &&Task| it.template.service_annotations.name == unmet.service;
+            let awaited = view.tasks().map(AsRef::as_ref).filter(is_awaited);
+            let is_late = is_late && granted::Drain::current(view, awaited, now).is_none();
             return Some(if is_late { Verdict::Problem(problem) } else { Verdict::Waits(problem) });
         }
         let problem = match self.volumes.get(name.as_str()) {
@@ -236,16 +221,35 @@ impl<'v> Review<'v> {
                 let is_due = is_late || status.problem.is_some();
                 is_due.then(|| short(&why, Some(volumes::key(&status.volume))))
             }
-            None => (is_late || !gap.is_starting)
-                .then(|| short(&gap.why, slot.node().and_then(|node| nodes::cause(view, node)))),
+            None => (is_late || !gap.obstacle.is_expected()).then(|| {
+                let node = slot.tasks.iter().rev().find_map(|task| task.node);
+                short(&explain(gap.obstacle), node.and_then(|node| nodes::cause(view, node)))
+            }),
         };
         problem.map(Verdict::Problem)
     }
 }
 
-fn start_timeout(service: &Service) -> Duration {
-    let check = service.spec.task.container().and_then(|it| it.healthcheck.as_ref());
-    START_TIMEOUT.saturating_add(check.map_or(Duration::ZERO, |it| it.start_period))
+/// How long the tasks of a service may take to start. The time that its dependencies were granted is added.
+fn start_timeout(view: &Snapshot, service: &Service) -> Duration {
+    let awaited = |it: &&Service| {
+        view.service_by_name(&unmet_dependency(view, it)?.service).map(AsRef::as_ref)
+    };
+    let mut seen = BTreeSet::from([service.id]);
+    let dependencies =
+        iter::successors(awaited(&service), awaited).take_while(|it| seen.insert(it.id));
+    let granted = dependencies.chain([service]).map(|it| granted::start_time(&it.spec));
+    granted.fold(START_TIMEOUT, Duration::saturating_add)
+}
+
+/// Why a slot has no task. Only a start that takes too long is reported, so its state is the news.
+fn explain(obstacle: Obstacle<'_>) -> String {
+    let Obstacle::Starting(task) = obstacle else { return obstacle.to_string() };
+    let status = &task.status;
+    let fault =
+        obstacle.reason().filter(|_| status.state >= TaskState::Assigned && !status.unhealthy);
+    let fault = fault.map(|it| format!(": {it}")).unwrap_or_default();
+    format!("a task stays in the state {}{fault}", status.state.as_str())
 }
 
 fn paused_update(service: &Service) -> Option<Problem> {

@@ -43,5 +43,6 @@ mod sidecars;
 mod stopped_nodes;
 mod stops;
 mod update;
+mod verdicts;
 mod volumes;
 mod world;

@@ -82,6 +82,7 @@ fn closed_port_of_a_new_service_fails_the_wait_at_the_progress_deadline() {
     start_closed(&mut world, web);
     let mut after = |time| {
         world.pass(time);
+        world.settle();
         service_progress(&world.view(), &service, &mut cursor, true, world.now)
     };
 

@@ -219,7 +219,9 @@ fn the_next_slot_waits_for_the_delay_and_the_end_for_the_monitor() {
     world.run();
     assert_eq!(world.of(web, "web:2").len(), 1);
 
-    world.pass(delay - Duration::from_nanos(1));
+    world.pass(monitor);
+    assert_eq!(world.settle(), 1, "only the verdicts");
+    world.pass(delay - monitor - Duration::from_nanos(1));
     assert_eq!(world.settle(), 0);
     world.pass(Duration::from_nanos(1));
     world.run();
@@ -433,6 +435,8 @@ fn start_first_updates_next_slot_after_old_task_is_asked_to_stop() {
     let new = world.of(web, "web:2").remove(0);
     world.report(new.id, TaskState::Running);
     world.pass(defaults::UPDATE_MONITOR);
+    world.step();
+    assert!(!world.task(new.id).verdict.is_pending());
 
     let plan = world.plan(Scope::Service(web));
 

@@ -112,6 +112,7 @@ changes! {
     parts {
         SetTaskPending SetTaskPending "set_task_pending" { task: id, networks: list }
         RemovePageSession RemovePageSession "remove_page_session" { token_hash: same }
+        JudgeTasks JudgeTasks "judge_tasks" { tasks: ids }
         ExplainTask ExplainTask "explain_task" { task: id, fault: maybe_fault }
         SetUpdateStatus SetUpdateStatus "set_update_status" { service: id, status: boxed }
         SetJobStatus SetJobStatus "set_job_status" { service: id, status: need }

@@ -54,8 +54,8 @@ mirror!(DeployedService {
 mirror!(VersionChange { name: same, before: need, after: need });
 mirror!(DeploymentStatus { state: word, services: list, progress: same, failures: list }
     as { progressed_at_ns = progressed_at: time });
-mirror!(ServiceStatus { state: word, failed_tasks: need, is_irreversible: same, watch: maybe }
-    as { counted_until_ns = counted_until: time });
+mirror!(ServiceStatus { state: word, is_irreversible: same, watch: maybe }
+    as { drained_at_ns = drained_at: time });
 mirror!(DeploymentFailure {
     fault: fault,
     service: same,

@@ -7,9 +7,12 @@ use std::sync::Arc;
 
 use swarm_types::object::task::{ContainerStatus, Interruption, NetworkAttachment};
 use swarm_types::readiness::ReadinessStatus;
+use swarm_types::verdict::{PastFailure, TaskVerdict};
 use swarm_types::{Reason, Task, TaskState, TaskStatus, Template};
 
-use crate::codec::{id, list, maybe_id, maybe_word, mirror, need, same, time, times, word, words};
+use crate::codec::{
+    id, list, maybe_fault, maybe_id, maybe_word, mirror, need, same, time, times, word, words,
+};
 use crate::error::Why;
 use crate::v1::task::Template as WireTemplate;
 use crate::{DecodeError, v1};
@@ -24,7 +27,7 @@ words! {
         ScaledDown, SlotUnused, SlotEmpty, TaskEnded, NodeInvalid, NodeUnfit, Updated, RunDue,
         RunAgain, ClientGone, Superseded, Paused, Update, NotReplaced, MayStart, Placed,
         VolumeMounted, NoNode, Uneven, Restarted, AttachTimeout, VolumeOperation,
-        RunEnded, RunTimedOut, PrimaryEnded, Proxy, DependencyAway, Drained
+        RunEnded, RunTimedOut, PrimaryEnded, Proxy, DependencyAway, Drained, VerdictDue
     }
     Interruption { Shutdown, Lease, Lost }
 }
@@ -64,6 +67,28 @@ mirror!(ContainerStatus {
     has_health_check: same,
 });
 mirror!(NetworkAttachment { network: id, addresses: addrs, aliases: same });
+mirror!(PastFailure { is_crash: same } as {
+    created_at_ns = created_at: time,
+    ended_at_ns = ended_at: time,
+    run_ns = run: span,
+});
+
+fn encode_verdict(it: &TaskVerdict) -> Option<v1::TaskVerdict> {
+    let fault = match it {
+        TaskVerdict::Failed { fault, .. } => Some((&fault.to_fault()).into()),
+        TaskVerdict::Pending | TaskVerdict::Healthy { .. } => None,
+    };
+    Some(v1::TaskVerdict { at_ns: time::enc(&it.at()?), fault })
+}
+
+fn decode_verdict(it: Option<v1::TaskVerdict>) -> Result<TaskVerdict, DecodeError> {
+    let Some(it) = it else { return Ok(TaskVerdict::Pending) };
+    let at = time::dec(it.at_ns, "verdict.at_ns")?;
+    Ok(match maybe_fault::dec(it.fault, "verdict.fault")? {
+        Some(fault) => TaskVerdict::Failed { at, fault },
+        None => TaskVerdict::Healthy { at },
+    })
+}
 
 /// With a template of its own.
 impl From<&Task> for v1::Task {
@@ -102,6 +127,9 @@ pub(crate) fn with_template(it: &Task, template: WireTemplate) -> v1::Task {
         earlier_starts_ns: times::enc(&it.earlier_starts),
         is_move: it.is_move,
         needs_folders: it.needs_folders,
+        desired_since_ns: time::enc(&it.desired_since),
+        verdict: encode_verdict(&it.verdict),
+        earlier_failures: list::enc(&it.earlier_failures),
     }
 }
 
@@ -136,5 +164,8 @@ pub(crate) fn resolve(
         earlier_starts: times::dec(it.earlier_starts_ns, "earlier_starts_ns")?,
         is_move: it.is_move,
         needs_folders: it.needs_folders,
+        desired_since: time::dec(it.desired_since_ns, "desired_since_ns")?,
+        verdict: decode_verdict(it.verdict)?,
+        earlier_failures: list::dec(it.earlier_failures, "earlier_failures")?,
     })
 }

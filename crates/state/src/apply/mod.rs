@@ -27,6 +27,7 @@ mod session;
 mod slot;
 mod task;
 mod user;
+mod verdict;
 mod volume;
 mod volume_image;
 mod volume_lease;
@@ -352,6 +353,7 @@ impl Txn {
             | Change::EndTask { .. }
             | Change::RemoveTask(_)
             | Change::ObserveTask(_) => self.change_task(change),
+            Change::JudgeTasks(ids) => self.judge_tasks(ids),
             Change::CreateNetwork(network) => self.create_network(network),
             Change::SetNetwork { network, ipam, vnis, driver_options } => {
                 self.set_network(*network, ipam, vnis, driver_options)

@@ -58,6 +58,11 @@ impl Txn {
     /// Replaces an existing task.
     pub(super) fn rewrite(&mut self, mut task: Task, writer: Writer) -> Result<(), Refusal> {
         self.stamp(&mut task.meta, writer);
+        self.replace_task(task)
+    }
+
+    /// Replaces an existing task, and leaves its versions and times as they are.
+    pub(super) fn replace_task(&mut self, task: Task) -> Result<(), Refusal> {
         let old = Arc::clone(self.task(task.id)?);
         let new = self.enter(task)?;
         self.events.push(Event::Updated { old: Object::Task(old), new: Object::Task(new) });

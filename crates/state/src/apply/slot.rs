@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use swarm_types::spec::task::{TaskRuntime, TaskSpec};
+use swarm_types::verdict::TaskVerdict;
 use swarm_types::{
     ClusterTime, CreateTask, Meta, NewTemplate, Node, ObjectId, Refusal, Service, ServiceId, Task,
     TaskId, TaskState, TaskStatus, Template, Timestamp,
@@ -34,7 +35,9 @@ impl Txn {
             }
             NewTemplate::Attachment(spec) => self.attachment(new, spec)?,
         };
-        self.open_task(task(new, template, self.wall, self.at))
+        let mut task = task(new, template, self.wall, self.at);
+        task.earlier_failures = self.inherited_failures(&task);
+        self.open_task(task)
     }
 
     /// The template of a service at a spec version. Reuses the shared template, or creates it.
@@ -122,7 +125,10 @@ fn task(new: &CreateTask, template: Arc<Template>, at: Timestamp, applied_at: Cl
         node: new.node,
         desired: new.desired,
         desired_reason: None,
+        desired_since: applied_at,
         status,
+        verdict: TaskVerdict::Pending,
+        earlier_failures: Vec::new(),
         replaces: new.replaces,
         start_after: new.start_after,
         ran_at: ClusterTime::default(),

@@ -2,6 +2,7 @@
 //! to ASSIGNED, and agents the later ones. A manager ends a task only if no agent will.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use swarm_types::fault::TaskFault;
 use swarm_types::object::node::NodeState;
@@ -104,6 +105,10 @@ impl Txn {
         if desired == task.desired {
             return Ok(());
         }
+        self.judge(&mut task);
+        if task.wanted() {
+            task.desired_since = self.at;
+        }
         task.desired = desired;
         task.desired_reason = Some(reason);
         self.rewrite(task, Writer::Planner)
@@ -171,6 +176,8 @@ impl Txn {
         if !status.supersedes(&task.status) {
             return Ok(());
         }
+        // The task may have earned its verdict before this report, while no leader asked for it.
+        self.judge_as_of(&mut task, self.at.before(Duration::from_nanos(1)));
         let is_new_process = found < TaskState::Running || status.restarts > task.status.restarts;
         if is_new_process && status.state == TaskState::Running {
             task.ran_at = self.at;
@@ -181,6 +188,7 @@ impl Txn {
         let was_ready = task.passes_readiness();
         let service = task.service();
         task.status = self.stamped(status, &task.status);
+        self.judge(&mut task);
         let promoted = service.filter(|_| task.passes_readiness() && !was_ready);
         self.rewrite(task, Writer::Report)?;
         promoted.map_or(Ok(()), |service| self.revoke_stale_readiness(service, *id))

@@ -1,5 +1,7 @@
 //! Releases of a service without data.
 
+use std::time::Duration;
+
 use crate::harness::{Image, scenario};
 
 const WEB: &str = "
@@ -12,6 +14,15 @@ services:
       restart_policy: {delay: 1h}
       update_config: {monitor: '${MONITOR:-10ms}'}
       rollback_config: {monitor: 10ms}
+";
+
+const WORKER: &str = "
+services:
+  worker:
+    image: worker:${TAG}
+    stop_grace_period: 30m
+    deploy:
+      update_config: {monitor: 10ms}
 ";
 
 const WITHOUT_RESTART: &str = "
@@ -110,5 +121,18 @@ fn init_container_completes_and_a_label_does_not_run_it_again() {
         shop.given("swarm service update --label-add team=blue shop_web");
         shop.run("swarm service ps shop_web");
         shop.run("swarm doctor");
+    });
+}
+
+#[test]
+fn draining_worker_misses_no_deadline() {
+    scenario("draining_worker", WORKER, |shop| {
+        shop.push("worker:1", Image::default().drains(Duration::from_secs(4)));
+        shop.push("worker:2", Image::default().drains(Duration::from_secs(4)));
+        shop.push("worker:3", Image::default());
+        shop.given("TAG=1 swarm up");
+
+        shop.run("TAG=2 swarm up --progress-deadline 2s");
+        shop.run("TAG=3 swarm up --timeout 2s");
     });
 }

@@ -7,7 +7,6 @@ use std::fmt;
 use std::time::Duration;
 
 use super::Meta;
-use crate::convergence::FailedTasks;
 use crate::fault::RolloutFault;
 use crate::provenance::{Commit, Provenance};
 use crate::route::requests::RequestWatch;
@@ -279,10 +278,8 @@ impl DeploymentState {
 pub struct ServiceStatus {
     /// Its state.
     pub state: RolloutState,
-    /// Its tasks that have failed.
-    pub failed_tasks: FailedTasks,
-    /// End of the last of these tasks, on the cluster's clock.
-    pub counted_until: ClusterTime,
+    /// When its last draining task has ended, or must end. The progress deadline counts from then.
+    pub drained_at: ClusterTime,
     /// A job has started, and a rollback cannot undo its work.
     pub is_irreversible: bool,
     /// `None` unless the deployment watches its requests.
@@ -420,7 +417,8 @@ pub struct ServiceView {
     pub ready: u64,
     /// Number of slots.
     pub desired: u64,
-    /// Human-readable reason why the service is not done; empty if unknown.
+    /// Human-readable reason why the service is not done; empty if unknown. After the deployment has
+    /// completed, why the service lacks tasks now.
     pub waits_for: String,
     /// The warning of a new task, or about its requests; empty without one.
     pub warning: String,

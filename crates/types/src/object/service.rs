@@ -90,6 +90,13 @@ impl Service {
         self.update_state().is_some_and(UpdateState::is_paused)
     }
 
+    /// True while a rollback is running or paused.
+    #[must_use]
+    pub fn is_rolling_back(&self) -> bool {
+        let state = self.update_status().map(|status| status.state);
+        matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused))
+    }
+
     /// Whether a release waits until its tasks have completed. A one-shot that only its first run has
     /// identified doesn't hold up a release: it also counts as healthy while it runs.
     #[must_use]

@@ -16,6 +16,7 @@ use crate::spec::Annotations;
 use crate::spec::mount::VolumeOptions;
 use crate::spec::service::{EndpointSpec, PortConfig, ServiceSpec};
 use crate::spec::task::{GenericResource, TaskRuntime, TaskSpec};
+use crate::verdict::{PastFailure, TaskVerdict};
 use crate::{
     ClusterTime, NetworkId, NodeId, Reason, Service, ServiceId, TaskId, TaskState, Timestamp,
 };
@@ -49,8 +50,14 @@ pub struct Task {
     pub desired: TaskState,
     /// Why they want that; `None` while the task has its first desired state.
     pub desired_reason: Option<Reason>,
+    /// When they last ordered it to be prepared, to start or to stop. Reports don't move this time.
+    pub desired_since: ClusterTime,
     /// Observed state; never decreases.
     pub status: TaskStatus,
+    /// Whether its rollout worked. It is written once, and raises none of the versions in `meta`.
+    pub verdict: TaskVerdict,
+    /// The latest failures of the same spec in the slot before this task, oldest first.
+    pub earlier_failures: Vec<PastFailure>,
     /// The previous task in the slot; `None` if the slot was empty. That task may have been removed
     /// since.
     pub replaces: Option<TaskId>,
@@ -210,6 +217,12 @@ impl Task {
     #[must_use]
     pub fn spec(&self) -> &TaskSpec {
         &self.template.spec
+    }
+
+    /// Identifies its slot within the service: by number, or by node for a global service.
+    #[must_use]
+    pub fn slot_key(&self) -> (u64, Option<NodeId>) {
+        (self.slot, self.node.filter(|_| self.template.global))
     }
 
     /// True while the managers want it to run, to be ready to, or to run until it completes.

@@ -63,6 +63,21 @@ impl Default for TaskRuntime {
 }
 
 impl TaskSpec {
+    /// How long its health check may fail after the start without counting.
+    #[must_use]
+    pub fn start_period(&self) -> Duration {
+        let check = self.container().and_then(|it| it.healthcheck.as_ref());
+        check.map_or(Duration::ZERO, |it| it.start_period)
+    }
+
+    /// How long a task may keep running after the order to stop: its shutdown delay and its grace period.
+    #[must_use]
+    pub fn stop_time(&self) -> Duration {
+        let container = self.container();
+        container
+            .map_or(Duration::ZERO, |it| it.shutdown_delay.saturating_add(it.stop_grace_period))
+    }
+
     /// The container to run, `None` for the other runtimes.
     #[must_use]
     pub fn container(&self) -> Option<&ContainerSpec> {

@@ -10,6 +10,7 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume_operation::OperationPhase;
 use swarm_types::spec::service::{UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::{RestartCondition, TaskSpec};
+use swarm_types::verdict::TaskVerdict;
 use swarm_types::{ClusterTime, NodeId, Object, Service, ServiceId, Task, TaskId, TaskState};
 
 use crate::{cluster, feasibility};
@@ -63,6 +64,7 @@ impl Rules {
                 }
                 Event::Updated { old: Object::Task(old), new: Object::Task(new) } => {
                     grows(old, new);
+                    verdict_is_true_and_final(step, old, new);
                     let stops = old.wanted() && new.desired == TaskState::Shutdown;
                     if stops && !gives_way_to_a_switch(step.before, old) {
                         self.leaves(step, old);
@@ -98,16 +100,15 @@ impl Rules {
     fn rolls_back_to_what_completed(&mut self, before: &Snapshot, old: &Service, new: &Service) {
         use UpdateState::{Completed, RollbackCompleted, RollbackStarted};
         let state = Service::update_state;
-        let has_run = |task: &Arc<Task>| {
-            task.ran_at != ClusterTime::default() && task.spec() == &old.spec.task
-        };
         let completes = matches!(state(new), Some(Completed | RollbackCompleted));
         let is_updated = old.meta.spec_version != new.meta.spec_version;
         if completes {
             self.completed.insert(new.id, new.spec.task.clone());
         } else if is_updated && state(old).is_none() {
-            // There was nothing to exchange.
-            if before.tasks_of_service(&new.id).any(has_run) {
+            // There was nothing to exchange. An earlier update that failed may have had the same spec.
+            let ran = before.tasks_of_service(&new.id).filter(|task| task.has_run());
+            let newest = ran.max_by_key(|task| task.meta.spec_version);
+            if newest.is_some_and(|task| task.spec() == &old.spec.task) {
                 self.completed.insert(new.id, old.spec.task.clone());
             }
         }
@@ -185,6 +186,7 @@ pub(crate) fn check_placement(step: &Step<'_>) {
     for event in &step.batch.events {
         if let Event::Updated { old: Object::Task(old), new: Object::Task(new) } = event {
             grows(old, new);
+            verdict_is_true_and_final(step, old, new);
             fits_where_it_is_put(step, new);
             one_wanted(step.after, new);
             new.node.into_iter().for_each(|node| nothing_given_twice(step.after, node));
@@ -292,6 +294,31 @@ fn gives_way_to_a_switch(view: &Snapshot, task: &Task) -> bool {
 fn grows(old: &Task, new: &Task) {
     assert!(old.desired <= new.desired, "{old:?} to {new:?}");
     assert!(old.status.state <= new.status.state, "{old:?} to {new:?}");
+}
+
+/// A verdict agrees with what the task's node has reported, comes with the task's end, and never changes.
+fn verdict_is_true_and_final(step: &Step<'_>, old: &Task, new: &Task) {
+    if !old.verdict.is_pending() {
+        return assert_eq!(old.verdict, new.verdict, "the verdict of {new:?} has changed");
+    }
+    let service = |view: &Snapshot| view.service(&new.service()?).cloned();
+    let services = [step.before, step.after].map(service);
+    let specs = services.iter().flatten().map(|it| &it.spec);
+    let configs = specs.flat_map(|it| [&it.update, &it.rollback]);
+    let monitor =
+        configs.map(|it| it.clone().unwrap_or_default().monitor).min().unwrap_or_default();
+    let is_true = match new.verdict {
+        TaskVerdict::Pending => {
+            !new.ended_by_itself() || old.ended_by_itself() || services.iter().any(Option::is_none)
+        }
+        TaskVerdict::Healthy { at } => {
+            let has_served = |it: &Task| it.status.is_healthy() && at.since(it.ran_at) >= monitor;
+            new.status.state == TaskState::Complete || has_served(old) || has_served(new)
+        }
+        TaskVerdict::Failed { .. } => new.ended_by_itself() || old.fails_probe(),
+    };
+    let is_past = new.verdict.at().is_none_or(|at| at <= step.after.at());
+    assert!(is_true && is_past, "wrong verdict: {old:?} to {new:?}");
 }
 
 /// Whether the node of a task is down or gone.

@@ -90,13 +90,16 @@ fn tasks_must_run_for_the_monitor_period_also_if_the_managers_clock_is_ahead() {
         let mut command = Command::create("web:1", |_| {});
         let mut after = |seconds| {
             command.rig.pass(seconds);
+            command.rig.world.settle();
             let seen = command.ask(true, skew);
             (seen.state, seen.running, seen.stable_in_secs)
         };
+        // Only the countdown depends on the manager's clock.
+        let left = |seconds| skew.is_zero().then_some(seconds);
 
         assert_eq!(after(0), (Pending, 0, None));
-        assert_eq!(after(1), (Pending, 2, Some(4)));
-        assert_eq!(after(3), (Pending, 2, Some(1)));
+        assert_eq!(after(1), (Pending, 2, left(4)));
+        assert_eq!(after(3), (Pending, 2, left(1)));
         assert_eq!(after(1), (Converged, 2, None));
         assert_eq!(command.ask(false, skew).state, Pending, "a node lacks its addresses");
     }

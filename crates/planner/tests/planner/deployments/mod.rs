@@ -10,6 +10,7 @@ mod disk;
 mod external_volumes;
 mod failures;
 mod folders;
+mod granted;
 mod images;
 mod instances;
 mod kinds;
@@ -238,7 +239,8 @@ impl Rig {
     }
 
     /// Takes each task one step. A task with `crash` in its image fails after its start, one with `ends`
-    /// completes, and one with `missing` never gets its image. A sidecar fails in a `hostile` primary.
+    /// completes, one with `missing` never gets its image, and one with `slow` never stops. A sidecar
+    /// fails in a `hostile` primary.
     fn run_agents(&mut self) {
         let view = self.world.view();
         for task in view.tasks().filter(|task| task.may_run() && !view.is_lost(task)) {
@@ -246,6 +248,7 @@ impl Rig {
             let primary = task.primary.and_then(|id| view.task(&id));
             let is_harmed = primary.is_some_and(|it| image(it).contains("hostile"));
             let next = match (task.status.state, task.desired) {
+                (TaskState::Running, _) if !task.wanted() && has("slow") => continue,
                 _ if !task.wanted() => TaskState::Shutdown,
                 _ if has("missing") => TaskState::Preparing,
                 (TaskState::Running, _) if has("crash") || is_harmed => TaskState::Failed,

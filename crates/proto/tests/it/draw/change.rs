@@ -117,6 +117,7 @@ cases! {
         },
         |from| Change::EndTask { task: from.draw(), state: from.draw(), message: from.draw() },
         |from| Change::RemoveTask(from.draw()),
+        |from| Change::JudgeTasks(from.draw()),
         |from| Change::ObserveTask(from.draw()),
         |from| Change::CreateNetwork(from.draw()),
         |from| Change::SetNetwork {

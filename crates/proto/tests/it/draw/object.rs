@@ -1,8 +1,7 @@
 //! Objects.
 
 use swarm_types::cdi::CdiDevice;
-use swarm_types::convergence::FailedTasks;
-use swarm_types::fault::{Output, RolloutFault, TaskFault};
+use swarm_types::fault::{Output, RolloutFault, TaskFault, VerdictFault};
 use swarm_types::object::alert::*;
 use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
@@ -24,6 +23,7 @@ use swarm_types::object::volume_operation::*;
 use swarm_types::problem::Severity;
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::route::requests::{RequestWatch, Tally};
+use swarm_types::verdict::{PastFailure, TaskVerdict};
 use swarm_types::{
     Config, Meta, Network, Object, Principal, Reason, Secret, ServiceKind, TaskState,
 };
@@ -111,8 +111,9 @@ fields! {
     Task {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,
         networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move,
-        primary, needs_folders
+        primary, needs_folders, desired_since, verdict, earlier_failures
     }
+    PastFailure { created_at, ended_at, run, is_crash }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
     TaskStatus {
         state, at, message, fault, container, ports, applied_at, stopping, unhealthy, revision, warning,
@@ -138,10 +139,9 @@ fields! {
     DeployedService { name, action, spec, before, keeps_scale, failure_action, kind, deployer, is_declared }
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
-    ServiceStatus { state, failed_tasks, counted_until, is_irreversible, watch }
+    ServiceStatus { state, drained_at, is_irreversible, watch }
     RequestWatch { baseline, counts_from, rolled_out_at, has_ended, warning }
     Tally { requests, errors }
-    FailedTasks { by_slot, crashes, longest_run }
     DeploymentFailure { fault, service, task, is_of_rollback, warnings }
     VolumeActivity {
         operation, standby_round, outcomes, last_backup, standby, moved_from, old_copies,
@@ -176,6 +176,10 @@ cases! {
         |_| NodeState::Unknown, |_| NodeState::Down, |_| NodeState::Ready,
         |_| NodeState::Disconnected,
     ]
+    TaskVerdict [
+        |_| TaskVerdict::Pending, |from| TaskVerdict::Healthy { at: from.draw() },
+        |from| TaskVerdict::Failed { at: from.draw(), fault: VerdictFault::EarlyExit },
+    ]
     AlertKind [|_| AlertKind::Json, |_| AlertKind::Text, |_| AlertKind::Heartbeat]
     Severity [|_| Severity::Fault, |_| Severity::Warning]
     StopNotice [|_| StopNotice::Daemon, |_| StopNotice::Host]
@@ -189,6 +193,7 @@ cases! {
         |_| Reason::Placed, |_| Reason::VolumeMounted, |_| Reason::NoNode, |_| Reason::Uneven,
         |_| Reason::Restarted, |_| Reason::AttachTimeout, |_| Reason::VolumeOperation,
         |_| Reason::PrimaryEnded, |_| Reason::Proxy, |_| Reason::DependencyAway, |_| Reason::Drained,
+        |_| Reason::VerdictDue,
         |_| Reason::RunEnded, |_| Reason::RunTimedOut,
     ]
     TaskFault [

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use swarm_client::{Changed, Client};
 use swarm_types::TaskState;
-use swarm_types::convergence::{ConvergenceState, LAST_TRY, ServiceProgress, SlotProgress};
+use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress};
 use swarm_types::text::short_id;
 
 use crate::cmd::route;
@@ -154,14 +154,13 @@ fn lines(progress: &ServiceProgress, width: Option<usize>) -> Vec<String> {
                 None => format!("{}/{}", slot.number, progress.wanted),
             };
             if let Some(error) = slot.reason() {
-                // Without a terminal, a task that fails again and again adds no further lines.
-                let once = error.strip_prefix(LAST_TRY).filter(|_| width.is_none());
-                lines.push(format!("{name}: {}", once.unwrap_or(error)));
+                lines.push(format!("{name}: {error}"));
             } else if let Some(width) = width {
                 lines.push(format!("{name}: {}", bar(slot.state, width)));
             }
         }
     }
+    lines.extend(progress.draining.clone());
     if let Some(seconds) = progress.stable_in_secs {
         let time = if width.is_some() { format!("{seconds} seconds ") } else { String::new() };
         lines.push(format!("verify: Waiting {time}to verify that tasks are stable..."));
@@ -223,9 +222,9 @@ mod tests {
     fn progress_without_terminal_prints_only_totals_and_errors() {
         let expected = ["overall progress: 1 out of 2 tasks", "2/2: no suitable node (x)"];
         assert_eq!(lines(&progress(), None), expected);
-        let mut again = progress();
-        again.slots[1].error = "last try: no suitable node (x)".to_owned();
-        assert_eq!(lines(&again, None), expected);
+        let draining = "task web.1 is draining, for at most 30m0s";
+        let progress = ServiceProgress { draining: Some(draining.to_owned()), ..progress() };
+        assert_eq!(lines(&progress, None).last().unwrap(), draining);
     }
 
     #[test]

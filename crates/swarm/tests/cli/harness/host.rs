@@ -243,7 +243,10 @@ impl Executor for Host {
 
     async fn deregistered(&self, _: &Task) {}
 
-    async fn stop(&self, task: TaskId, _: Duration) -> Result<Option<Exit>, ExecError> {
+    async fn stop(&self, task: TaskId, grace: Duration) -> Result<Option<Exit>, ExecError> {
+        if let Ok(Container { image, state: State::Running }) = self.container(task) {
+            tokio::time::sleep(image.drain.min(grace)).await;
+        }
         Ok(match self.container(task).map(|container| container.state) {
             Ok(State::Running) => {
                 self.set_state(task, State::Exited(TERMINATED));

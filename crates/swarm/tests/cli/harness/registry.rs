@@ -21,6 +21,8 @@ pub(crate) struct Image {
     pub(super) written_paths: Vec<String>,
     pub(super) log: Vec<String>,
     pub(super) exit_code: Option<i32>,
+    /// How long it keeps running after the stop signal.
+    pub(super) drain: Duration,
 }
 
 impl Image {
@@ -63,6 +65,11 @@ impl Image {
         self
     }
 
+    /// Keeps running for that long after the stop signal.
+    pub(crate) fn drains(self, drain: Duration) -> Self {
+        Self { drain, ..self }
+    }
+
     /// Exits right after the start.
     pub(crate) fn exits(self, code: i32) -> Self {
         Self { exit_code: Some(code), ..self }
@@ -81,6 +88,9 @@ impl fmt::Display for Image {
             facts.push("passes its health check".to_owned());
         }
         facts.extend(self.written_paths.iter().map(|path| format!("writes to {path}")));
+        if !self.drain.is_zero() {
+            facts.push(format!("takes {:?} to stop", self.drain));
+        }
         facts.push(match self.exit_code {
             Some(code) => format!("exits with {code}"),
             None => "keeps running".to_owned(),

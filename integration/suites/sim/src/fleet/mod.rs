@@ -215,6 +215,8 @@ impl Fleet {
     /// Brings back what stands aside, with the right time.
     fn heal_faults(&mut self) {
         self.faults = false;
+        // After a leader with a fast clock, the cluster's clock continues from the time that it has written.
+        self.wall = self.wall.max(self.cluster.view().at());
         for manager in &mut self.managers {
             manager.up = true;
             manager.cut = false;

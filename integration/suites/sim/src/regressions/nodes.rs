@@ -1,12 +1,14 @@
 //! Nodes that leave, return or join, mostly during an update.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_types::object::service::UpdateState;
 use swarm_types::spec::node::Availability::{Active, Drain, Pause};
 use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, Task, TaskState};
+use swarm_types::verdict::TaskVerdict;
+use swarm_types::{Change, Task, TaskState, defaults};
 
 use super::{Stage, is_in_flight, is_preparing, is_taking_over, runs_new_spec};
 use crate::end;
@@ -146,7 +148,9 @@ fn once_only_task_is_not_repeated_when_lost_node_returns() {
     stage.up(node);
     stage.sim.heal();
 
-    assert_eq!(stage.wanted(), [new]);
+    // It has got its verdict meanwhile, and nothing else.
+    let verdict = TaskVerdict::Healthy { at: new.ran_at.after(defaults::UPDATE_MONITOR) };
+    assert_eq!(stage.wanted(), [Arc::new(Task { verdict, ..Task::clone(&new) })]);
 }
 
 /// The late report made the slot's replacement look like a restart, and the next slot began at once.

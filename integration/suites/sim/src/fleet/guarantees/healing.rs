@@ -19,8 +19,6 @@ const MAX_CHECKS: u64 = 180;
 
 impl Fleet {
     pub(crate) fn await_healing(&mut self) {
-        // After a leader with a fast clock, deadlines count from the time that it has written.
-        self.wall = self.wall.max(self.cluster.view().at());
         let mut passes = 0;
         let mut last = None;
         for _ in 0..MAX_CHECKS {

@@ -10,39 +10,39 @@ use swarm_types::{ClusterTime, NodeId, Service, Task, TaskState};
 use super::restart;
 
 /// All tasks of one slot.
-pub(super) struct Slot<'t> {
+pub(crate) struct Slot<'t> {
     /// Number of the slot; 0 in a global service.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// The node of a global service's slot.
-    pub(super) node: Option<NodeId>,
+    pub(crate) node: Option<NodeId>,
     /// Its tasks, oldest first.
-    pub(super) tasks: Vec<&'t Task>,
+    pub(crate) tasks: Vec<&'t Task>,
 }
 
 impl<'t> Slot<'t> {
     /// A slot without any tasks.
-    pub(super) const fn new(number: u64) -> Self {
+    pub(crate) const fn new(number: u64) -> Self {
         Self { number, node: None, tasks: Vec::new() }
     }
 
     /// The slot of a global service on a node without any tasks.
-    pub(super) const fn on(node: NodeId) -> Self {
+    pub(crate) const fn on(node: NodeId) -> Self {
         Self { number: 0, node: Some(node), tasks: Vec::new() }
     }
 
     /// The newest task.
-    pub(super) fn newest(&self) -> Option<&'t Task> {
+    pub(crate) fn newest(&self) -> Option<&'t Task> {
         self.tasks.last().copied()
     }
 
     /// The tasks that should run or prepare to run.
-    pub(super) fn wanted(&self) -> impl Iterator<Item = &'t Task> {
+    pub(crate) fn wanted(&self) -> impl Iterator<Item = &'t Task> {
         self.tasks.iter().copied().filter(|task| task.wanted())
     }
 
     /// True if the slot needs no new task, either because it has one, or because its restart policy
     /// allows no further attempt.
-    pub(super) fn is_held(&self, now: ClusterTime) -> bool {
+    pub(crate) fn is_held(&self, now: ClusterTime) -> bool {
         self.wanted().next().is_some() || self.is_exhausted(now)
     }
 
@@ -63,7 +63,7 @@ impl<'t> Slot<'t> {
 
     /// The only task that should run in the slot. Without such a task, the newest one. `None` if
     /// there are several.
-    pub(super) fn only(&self) -> Option<&'t Task> {
+    pub(crate) fn only(&self) -> Option<&'t Task> {
         let mut wanted = self.wanted();
         match (wanted.next(), wanted.next()) {
             (None, _) => self.newest(),
@@ -77,33 +77,48 @@ impl<'t> Slot<'t> {
 pub(crate) fn has_stopped_slot(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     let iteration = service.job.map(|job| job.iteration);
     let tasks = view.tasks_of_service(&service.id).filter(|it| it.job_iteration == iteration);
-    let tasks: Vec<_> = tasks.cloned().collect();
     let is_stopped = |slot: &Slot<'_>| {
         slot.wanted().next().is_none()
             && slot.is_exhausted(now)
             && slot.newest().is_some_and(|it| !it.ended_by_itself())
     };
-    !service.spec.mode.is_global() && slots(&tasks).iter().any(is_stopped)
+    !service.spec.mode.is_global() && group(tasks.map(AsRef::as_ref)).iter().any(is_stopped)
 }
 
-/// The slots of a service by number. `tasks` must be ordered by slot, and within a slot by age.
-pub(super) fn slots(tasks: &[Arc<Task>]) -> Vec<Slot<'_>> {
-    tasks
-        .chunk_by(|left, right| left.slot == right.slot)
-        .map(|tasks| Slot {
-            number: tasks.first().map_or(0, |task| task.slot),
-            node: None,
-            tasks: tasks.iter().map(Arc::as_ref).collect(),
-        })
-        .collect()
+/// Sorts the tasks of one service into slots, ordered by number or node. The tasks of each slot must come
+/// oldest first.
+pub(crate) fn group<'t>(tasks: impl Iterator<Item = &'t Task>) -> Vec<Slot<'t>> {
+    let mut tasks: Vec<&Task> = tasks.collect();
+    tasks.sort_by_key(|task| task.slot_key());
+    let slots = tasks.chunk_by(|left, right| left.slot_key() == right.slot_key());
+    let slot = |tasks: &[&'t Task]| {
+        let (number, node) = tasks.first()?.slot_key();
+        Some(Slot { number, node, tasks: tasks.to_vec() })
+    };
+    slots.filter_map(slot).collect()
 }
 
-/// The slots of a global service by node. `tasks` must be ordered by age.
-pub(super) fn nodes(tasks: &[Arc<Task>]) -> BTreeMap<NodeId, Slot<'_>> {
-    let mut slots = BTreeMap::new();
-    for task in tasks {
-        let Some(node) = task.node else { continue };
-        slots.entry(node).or_insert_with(|| Slot::on(node)).tasks.push(task);
+/// The slots of a replicated service or job, by number.
+pub(crate) fn slots(tasks: &[Arc<Task>]) -> Vec<Slot<'_>> {
+    group(tasks.iter().map(AsRef::as_ref))
+}
+
+/// The slots of a global service or job, by node.
+pub(crate) fn nodes(tasks: &[Arc<Task>]) -> BTreeMap<NodeId, Slot<'_>> {
+    slots(tasks).into_iter().filter_map(|slot| Some((slot.node?, slot))).collect()
+}
+
+/// The tasks of one slot of a service, oldest first. `node` identifies the slot of a global service.
+pub(crate) fn tasks_in<'v>(
+    view: &'v Snapshot,
+    service: &Service,
+    number: u64,
+    node: Option<NodeId>,
+) -> Vec<&'v Task> {
+    match node {
+        Some(node) => {
+            view.tasks_of_service_on_node(&service.id, &node).map(AsRef::as_ref).collect()
+        }
+        None => view.tasks_in_slot(&service.id, number).map(AsRef::as_ref).collect(),
     }
-    slots
 }

@@ -13,22 +13,21 @@ use swarm_types::schedule::DEFAULT_ATTEMPTS;
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
 use swarm_types::{ClusterTime, Reason, Task, TaskState, Template};
 
-use super::restart_delay::MAX_CLOCK_SKEW;
-use crate::crash::start_of;
+use crate::timing::MAX_CLOCK_SKEW;
 
 /// Maximum number of start times in a task. A higher limit within a window can never be reached.
 const MAX_STARTS: usize = 1_000;
 
 /// The tasks of a slot whose attempts count together.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Run {
+pub(crate) enum Run {
     /// Those with this version of the spec.
     Spec(u64),
     /// Those of this run of a job, also if the spec changes during the run.
     Job(u64),
 }
 
-pub(super) fn run(spec_version: u64, iteration: Option<u64>) -> Run {
+pub(crate) fn run(spec_version: u64, iteration: Option<u64>) -> Run {
     iteration.map_or(Run::Spec(spec_version), Run::Job)
 }
 
@@ -50,11 +49,11 @@ fn policy(template: &Template) -> RestartPolicy {
 
 /// Attempts at one spec in one slot. The greater value has more attempts.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Attempts {
+pub(crate) struct Attempts {
     /// Number of attempts.
-    pub(super) count: u64,
+    pub(crate) count: u64,
     /// Start times of the latest attempts, oldest first.
-    pub(super) starts: Vec<ClusterTime>,
+    pub(crate) starts: Vec<ClusterTime>,
 }
 
 impl Attempts {
@@ -71,14 +70,14 @@ impl Attempts {
                 all = Self::default();
             } else if task.ended_by_itself() && !is_restarted(task) && !is_host_oom(task) {
                 all.count += 1;
-                all.starts.push(start_of(task));
+                all.starts.push(task.started_at());
             }
         }
         all
     }
 
     /// The restarts to store in the next task of the slot.
-    pub(super) fn to_remember(
+    pub(crate) fn to_remember(
         slot: &[&Task],
         run: Run,
         template: &Template,
@@ -116,7 +115,7 @@ impl Attempts {
 ///
 /// The leader's clock can be behind the times in the state. So with a window, a restart more than
 /// [`MAX_CLOCK_SKEW`] after `now` is ignored, and restarts with equal times count as one.
-pub(super) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bool) -> bool {
+pub(crate) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bool) -> bool {
     if is_restarted(task) {
         return true;
     }
@@ -149,7 +148,7 @@ pub(super) fn allowed(task: &Task, slot: &[&Task], now: ClusterTime, is_lost: bo
 }
 
 /// True for a task that the planner stopped before it ran.
-pub(super) fn was_cancelled(task: &Task) -> bool {
+pub(crate) fn was_cancelled(task: &Task) -> bool {
     let is_unused = !task.ended_by_itself() && task.ran_at == ClusterTime::default();
     !task.wanted() && is_unused && !is_restarted(task) && !task.was_interrupted()
 }
@@ -185,7 +184,7 @@ fn is_restarted(task: &Task) -> bool {
 }
 
 /// Whether a task that stops for this reason is replaced under every policy, and uses no attempt.
-pub(super) fn is_unconditional(task: &Task, reason: Option<Reason>) -> bool {
+pub(crate) fn is_unconditional(task: &Task, reason: Option<Reason>) -> bool {
     match reason {
         Some(Reason::Drained | Reason::Restarted | Reason::VolumeOperation) => true,
         // Only its restart policy says whether a job may run twice.

@@ -5,14 +5,16 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
+use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Node, NodeId, Service};
 
-use super::desired::DesiredService;
+use crate::schedule::constraint::Constraints;
 use crate::schedule::platform;
+use crate::sidecars;
 
 /// Whether a node runs a task of the service.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Eligibility {
+pub(crate) enum Eligibility {
     /// It should have a task.
     Serves,
     /// It keeps its task, but gets no new one.
@@ -25,11 +27,15 @@ pub(super) enum Eligibility {
     Gone,
 }
 
-pub(super) fn standing(desired: &DesiredService<'_>, node: Option<&Node>) -> Eligibility {
+pub(crate) fn standing(
+    constraints: &Constraints,
+    spec: &TaskSpec,
+    node: Option<&Node>,
+) -> Eligibility {
     let Some(node) = node else { return Eligibility::Gone };
-    let platforms = &desired.template.spec.placement.platforms;
-    let suits = desired.constraints.met_by(node)
-        && platform::supports(platforms, &node.description.platform);
+    let platforms = &spec.placement.platforms;
+    let suits =
+        constraints.met_by(node) && platform::supports(platforms, &node.description.platform);
     let is_down = node.status.state == NodeState::Down;
     match node.spec.availability {
         Availability::Active | Availability::Pause if is_down => Eligibility::Paused,
@@ -43,12 +49,27 @@ pub(super) fn standing(desired: &DesiredService<'_>, node: Option<&Node>) -> Eli
 /// The nodes that should have a task of a global service now. `None` if no node satisfies its
 /// requirements, not even one that is down or paused.
 pub(crate) fn global_slots(view: &Snapshot, service: &Service) -> Option<BTreeSet<NodeId>> {
-    let desired = DesiredService::of(view, service, &[]);
+    let constraints = &constraints_of(view, service);
+    let spec = &service.spec.task;
     let with = |wanted: Eligibility| {
-        let desired = &desired;
-        view.nodes().filter(move |node| standing(desired, Some(node)) == wanted)
+        view.nodes().filter(move |node| standing(constraints, spec, Some(node)) == wanted)
     };
     let serving: BTreeSet<NodeId> = with(Eligibility::Serves).map(|node| node.id).collect();
-    let may_return = || with(Eligibility::Paused).any(|node| desired.constraints.met_by(node));
+    let may_return = || with(Eligibility::Paused).any(|node| constraints.met_by(node));
     (!serving.is_empty() || may_return()).then_some(serving)
+}
+
+/// The constraints of the service's current spec, with those of its sidecars.
+pub(super) fn constraints_of(view: &Snapshot, service: &Service) -> Constraints {
+    Constraints::read(&sidecars::constraints(view, &service.spec))
+}
+
+/// Why a global service has no slot, for people.
+pub(crate) fn no_suitable_node(service: &Service) -> String {
+    let constraints = &service.spec.task.placement.constraints;
+    if constraints.is_empty() {
+        "no suitable node".to_owned()
+    } else {
+        format!("no suitable node (constraints: {})", constraints.join(", "))
+    }
 }

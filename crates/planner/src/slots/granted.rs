@@ -1,0 +1,80 @@
+//! Time that the user has granted in a spec. No deadline counts it, and no problem is reported during it.
+
+use std::fmt;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::text::format_duration;
+use swarm_types::{ClusterTime, Task};
+
+use crate::node_names::node_name;
+
+/// How long a node may take to report the end of a task after its grace period.
+pub(crate) const STOP_MARGIN: Duration = Duration::from_secs(10);
+
+/// How long a task of the spec may take until it serves or completes, beyond the usual: the start period of
+/// its health check, and the time limit of a job.
+pub(crate) fn start_time(spec: &ServiceSpec) -> Duration {
+    spec.task.start_period().saturating_add(spec.job_timeout().unwrap_or_default())
+}
+
+/// The time between the order to stop a task that has started, and its end.
+#[derive(Clone, Copy)]
+pub(crate) struct Drain<'v> {
+    view: &'v Snapshot,
+    pub(crate) task: &'v Task,
+    /// When the task has ended, or else when its time is up.
+    pub(crate) ends: ClusterTime,
+}
+
+impl<'v> Drain<'v> {
+    /// `None` unless the task was ordered to stop, and has a grace period or a shutdown delay.
+    pub(crate) fn of(view: &'v Snapshot, task: &'v Task) -> Option<Self> {
+        let time = task.spec().stop_time();
+        if task.wanted() || !task.may_have_started() || time.is_zero() || view.is_lost(task) {
+            return None;
+        }
+        let limit = task.desired_since.after(time.saturating_add(STOP_MARGIN));
+        let ends = if task.may_run() { limit } else { limit.min(task.status.applied_at) };
+        Some(Self { view, task, ends })
+    }
+
+    /// The drain among `tasks` that ends last.
+    pub(crate) fn last(view: &'v Snapshot, tasks: impl Iterator<Item = &'v Task>) -> Option<Self> {
+        tasks.filter_map(|task| Self::of(view, task)).max_by_key(|drain| drain.ends)
+    }
+
+    /// The drain among `tasks` that is under way at `now`, and may take the longest.
+    pub(crate) fn current(
+        view: &'v Snapshot,
+        tasks: impl Iterator<Item = &'v Task>,
+        now: ClusterTime,
+    ) -> Option<Self> {
+        Self::last(view, tasks.filter(|task| task.may_run())).filter(|drain| drain.ends > now)
+    }
+
+    /// The sentence for a task that still runs after its time.
+    pub(crate) fn overdue(&self) -> String {
+        format!("{} has not stopped within {}", self.subject(), self.limit())
+    }
+
+    fn subject(&self) -> String {
+        let service = &self.task.template.service_annotations.name;
+        match self.task.slot_key() {
+            (_, Some(node)) => format!("the task of {service} on {}", node_name(self.view, node)),
+            (number, None) => format!("task {service}.{number}"),
+        }
+    }
+
+    fn limit(&self) -> String {
+        format_duration(self.task.spec().stop_time())
+    }
+}
+
+/// It has no countdown, so that a log gets the line only once.
+impl fmt::Display for Drain<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} is draining, for at most {}", self.subject(), self.limit())
+    }
+}

@@ -1,0 +1,219 @@
+//! What a slot is, and whether it serves.
+//!
+//! A [`Slot`] holds the tasks of one replica, or those of a global service on one node. [`ServiceSlots`] has
+//! all slots of a service, and answers every question about them:
+//!
+//! | a slot is | if |
+//! |---|---|
+//! | serving | a task of any spec runs and is healthy, on a node that is not down |
+//! | completed | a task of the current spec has exited with 0, and the service is not a server |
+//! | ready | it is completed, or it serves with the current spec and its tasks need not complete |
+//! | starting, draining, retrying or given up | see [`Obstacle`] |
+//!
+//! Updates, deployments, waiting commands, problems, lists and metrics read these answers and the tasks'
+//! [verdicts](swarm_types::verdict). They have no rules of their own for a task or a slot.
+
+mod counts;
+pub(crate) mod eligibility;
+mod gap;
+pub(crate) mod granted;
+pub(crate) mod restart;
+mod slot;
+
+use std::collections::BTreeMap;
+
+use swarm_state::Snapshot;
+use swarm_types::object::task::SpecDiff;
+use swarm_types::spec::service::ServiceMode;
+use swarm_types::verdict::{PastFailure, VerdictRule, crashes_in_a_row};
+use swarm_types::{ClusterTime, Service, Task, TaskState};
+
+pub use counts::TaskCounts;
+pub(crate) use gap::Obstacle;
+pub(crate) use slot::{Slot, has_stopped_slot, nodes, slots, tasks_in};
+
+use self::eligibility::{constraints_of, global_slots};
+use self::slot::group;
+
+/// Number of crashes that count as a crash loop.
+pub(crate) const LOOP_LENGTH: usize = 3;
+
+/// The slots of a service. A job has those of its current run.
+pub(crate) struct ServiceSlots<'v> {
+    view: &'v Snapshot,
+    service: &'v Service,
+    pub(crate) rule: VerdictRule,
+    /// Number of slots that the service should have. A global service has one on each node that accepts tasks.
+    pub(crate) desired: u64,
+    /// No node satisfies the requirements of a global service.
+    pub(crate) is_unplaced: bool,
+    pub(crate) all: Vec<Slot<'v>>,
+    /// The slots of a global service on nodes that get no task now.
+    pub(crate) elsewhere: Vec<Slot<'v>>,
+    /// How the spec versions of the tasks differ from the current spec.
+    versions: BTreeMap<u64, SpecDiff>,
+}
+
+impl<'v> ServiceSlots<'v> {
+    pub(crate) fn of(view: &'v Snapshot, service: &'v Service) -> Self {
+        let iteration = service.job.map(|job| job.iteration);
+        let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
+        let mut all =
+            group(tasks.filter(|it: &&Task| {
+                it.desired < TaskState::Remove && it.job_iteration == iteration
+            }));
+        let mut versions = BTreeMap::new();
+        for task in all.iter().flat_map(|slot| &slot.tasks) {
+            versions
+                .entry(task.spec_version())
+                .or_insert_with(|| task.template.difference(service));
+        }
+        let mut elsewhere = Vec::new();
+        let mut is_unplaced = false;
+        let desired = match service.spec.mode {
+            ServiceMode::Replicated { replicas } => replicas,
+            ServiceMode::ReplicatedJob { .. } => service.completions(),
+            ServiceMode::Global | ServiceMode::GlobalJob => {
+                let nodes = global_slots(view, service);
+                is_unplaced = nodes.is_none();
+                let nodes = nodes.unwrap_or_default();
+                let is_elsewhere =
+                    |it: &mut Slot<'_>| it.node.is_some_and(|id| !nodes.contains(&id));
+                elsewhere.extend(all.extract_if(.., is_elsewhere));
+                nodes.len() as u64
+            }
+        };
+        let rule = view.verdict_rule(service);
+        Self { view, service, rule, desired, is_unplaced, all, elsewhere, versions }
+    }
+
+    /// Whether no update has to replace the task.
+    pub(crate) fn is_current(&self, task: &Task) -> bool {
+        match self.versions.get(&task.spec_version()) {
+            _ if self.service.job.is_some() => true,
+            Some(SpecDiff::Nothing) => true,
+            Some(SpecDiff::Placement) => {
+                let node = task.node.and_then(|node| self.view.node(&node));
+                let constraints = || constraints_of(self.view, self.service);
+                !task.wanted() || node.is_some_and(|node| constraints().met_by(node))
+            }
+            Some(SpecDiff::More) | None => task.has_finished_before_rotation(self.service),
+        }
+    }
+
+    /// The slot's tasks of the current spec, oldest first, without lost ones. An earlier release may have had
+    /// the same spec, so the history before a task of another spec is left out.
+    pub(crate) fn fresh(&self, slot: &Slot<'v>) -> Vec<&'v Task> {
+        let mut fresh: Vec<&Task> = Vec::new();
+        for task in slot.tasks.iter().filter(|task| !self.view.is_lost(task)) {
+            if self.is_current(task) {
+                fresh.push(task);
+            } else {
+                fresh.retain(|it| it.wanted());
+            }
+        }
+        fresh
+    }
+
+    /// [`Self::fresh`] for all slots.
+    pub(crate) fn fresh_tasks(&self) -> impl Iterator<Item = &'v Task> {
+        self.all.iter().flat_map(|slot| self.fresh(slot))
+    }
+
+    /// The slot's tasks of other specs that are still wanted, without lost ones.
+    pub(crate) fn outdated(&self, slot: &Slot<'v>) -> Vec<&'v Task> {
+        slot.wanted().filter(|task| !self.view.is_lost(task) && !self.is_current(task)).collect()
+    }
+
+    pub(crate) fn is_serving(&self, slot: &Slot<'v>) -> bool {
+        slot.tasks.iter().any(|task| serves(self.view, task))
+    }
+
+    pub(crate) fn is_completed(&self, slot: &Slot<'v>) -> bool {
+        self.rule.may_complete
+            && self.fresh(slot).iter().any(|task| task.status.state == TaskState::Complete)
+    }
+
+    /// The task with which the slot is ready, unless it is completed.
+    pub(crate) fn ready_task(&self, slot: &Slot<'v>) -> Option<&'v Task> {
+        let task = slot.wanted().find(|task| serves(self.view, task) && self.is_current(task));
+        task.filter(|_| !self.rule.must_complete)
+    }
+
+    pub(crate) fn is_ready(&self, slot: &Slot<'v>) -> bool {
+        self.ready_task(slot).is_some() || self.is_completed(slot)
+    }
+
+    /// Number of serving slots. A global service serves on its former nodes until the new ones take over.
+    pub(crate) fn serving(&self) -> u64 {
+        let count =
+            |slots: &[Slot<'v>]| slots.iter().filter(|it| self.is_serving(it)).count() as u64;
+        let own = count(&self.all);
+        own.max(self.desired.min(own + count(&self.elsewhere)))
+    }
+
+    /// Number of ready slots.
+    pub(crate) fn ready(&self) -> u64 {
+        self.all.iter().filter(|slot| self.is_ready(slot)).count() as u64
+    }
+
+    /// Whether a slot is ready with a task that has no verdict yet.
+    pub(crate) fn awaits_verdict(&self) -> bool {
+        let running = self.all.iter().filter(|slot| !self.is_completed(slot));
+        running.filter_map(|slot| self.ready_task(slot)).any(|task| task.verdict.is_pending())
+    }
+
+    /// Whether a task of the current spec matches.
+    pub(crate) fn any_fresh(&self, matches: impl Fn(&Task) -> bool) -> bool {
+        self.fresh_tasks().any(matches)
+    }
+
+    /// The tasks of the current spec that have failed.
+    pub(crate) fn failed_tasks(&self) -> impl Iterator<Item = &'v Task> {
+        self.fresh_tasks().filter(|task| self.rule.is_failure(task))
+    }
+
+    /// The slot's latest failures with the current spec, oldest first. Their tasks may have been deleted.
+    pub(crate) fn failures(&self, slot: &Slot<'v>) -> Vec<PastFailure> {
+        let newest = slot.newest().filter(|task| self.is_current(task));
+        newest.map(|task| self.rule.failures(task, self.view.at())).unwrap_or_default()
+    }
+
+    /// When the slot's crash loop began; `None` without one. The loop lasts while its next task runs.
+    pub(crate) fn crash_loop(&self, slot: &Slot<'v>, now: ClusterTime) -> Option<ClusterTime> {
+        let failures = self.rule.failures(slot.wanted().last()?, now);
+        let crashes = crashes_in_a_row(&failures);
+        crashes.first().filter(|_| crashes.len() >= LOOP_LENGTH).map(|first| first.ended_at)
+    }
+
+    /// The slot's task that keeps running while its health check fails.
+    pub(crate) fn unhealthy(&self, slot: &Slot<'v>) -> Option<&'v Task> {
+        let task = slot.wanted().last()?;
+        (task.may_run() && task.status.unhealthy && !self.view.is_lost(task)).then_some(task)
+    }
+
+    /// The last task of each slot whose restart policy allows no further attempt with the current spec.
+    pub(crate) fn exhausted(&self) -> impl Iterator<Item = &'v Task> {
+        let is_final = |task: &&Task| {
+            task.desired >= TaskState::Complete && task.ended_by_itself()
+                || restart::stays_interrupted(task)
+        };
+        let updated = self.all.iter().filter(|slot| self.outdated(slot).is_empty());
+        let last = updated.filter_map(|slot| {
+            let fresh = self.fresh(slot);
+            fresh.last().copied().filter(|_| fresh.iter().all(|it| it.status.state.is_terminal()))
+        });
+        last.filter(is_final).filter(|task| !task.wanted() || !task.has_failed())
+    }
+}
+
+/// Whether the task should run, runs and is healthy, on a node that is not down.
+pub(crate) fn serves(view: &Snapshot, task: &Task) -> bool {
+    task.wanted() && task.status.is_healthy() && !view.is_lost(task)
+}
+
+/// Whether others may rely on a new task: it is healthy now, and a health check or its verdict vouches for it.
+/// With a health check, RUNNING is only reported after the first success.
+pub(crate) fn is_proven(task: &Task) -> bool {
+    task.status.is_healthy() && (task.has_health_check() || !task.verdict.is_pending())
+}
