@@ -11,12 +11,8 @@ use swarm_types::object::service::PendingRemoval;
 use swarm_types::{Change, ClusterTime, ObjectId, Origin, Reason, Service, ServiceId, Task};
 
 use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::slots::granted::STOP_MARGIN;
 
-/// How long a task may take to report its end after its grace period.
-const STOP_MARGIN: Duration = Duration::from_secs(10);
-/// How long a service waits for a chain of dependents, unless one of them may take longer to stop. Otherwise
-/// a long chain could delay the removal for hours.
-const MAX_WAIT: Duration = Duration::from_secs(600);
 /// Interval at which a waiting service looks at its dependents.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -33,7 +29,6 @@ pub fn remove_stack(
     let dependents: BTreeMap<_, _> = own.iter().map(|it| (it.id, dependents(view, it))).collect();
     let stop_times: BTreeMap<_, _> =
         own.iter().filter_map(|it| Some((it.id, stop_time(view, it.id)?))).collect();
-    let latest = now.after(stop_times.values().copied().fold(MAX_WAIT, Duration::max));
     // Cycles aside, a service has more dependents than any of its dependents, so this sorts topologically.
     own.sort_by_key(|it| dependents.get(&it.id).map(BTreeSet::len));
     // When the tasks of each visited service have ended at the latest.
@@ -51,7 +46,6 @@ pub fn remove_stack(
         let start = match (&service.removal, deadline) {
             (Some(pending), _) => pending.deadline,
             (None, Some(&deadline)) => {
-                let deadline = deadline.min(latest);
                 let removal = PendingRemoval { after, deadline, origin: origin.clone() };
                 changes.push(Change::DeferRemoval(id, Box::new(removal)));
                 deadline
@@ -82,8 +76,7 @@ fn dependents(view: &Snapshot, service: &Service) -> BTreeSet<ServiceId> {
 /// How long the tasks of a service may take to end; `None` if none runs on a node that is up.
 fn stop_time(view: &Snapshot, service: ServiceId) -> Option<Duration> {
     let running = view.tasks_of_service(&service).filter(|task| is_running(view, task));
-    let containers = running.filter_map(|task| task.spec().container());
-    let longest = containers.map(|it| it.shutdown_delay.saturating_add(it.stop_grace_period)).max();
+    let longest = running.map(|task| task.spec().stop_time()).max();
     longest.map(|it| it.saturating_add(STOP_MARGIN))
 }
 

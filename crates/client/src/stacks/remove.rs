@@ -244,9 +244,7 @@ fn have_ended(
 
 /// How long a task may take to end.
 fn patience(task: &Task) -> Duration {
-    let container = task.spec().container();
-    let grace = container.map(|it| it.shutdown_delay.saturating_add(it.stop_grace_period));
-    grace.unwrap_or_default().saturating_add(STOP_MARGIN)
+    task.spec().stop_time().saturating_add(STOP_MARGIN)
 }
 
 /// Names and ids of the objects that are removed with the stack, by name.

@@ -5,15 +5,21 @@ use std::time::Duration;
 use swarm_planner::remove_stack;
 use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::Dependency;
-use swarm_types::{Origin, ServiceId, TaskState};
+use swarm_types::{Origin, ServiceId, TaskState, defaults};
 
+use crate::deployments::container;
 use crate::world::World;
 
 /// Runs services such as `app>db`, which depends on `db`, and then removes their stack.
 fn removed<const N: usize>(services: [&str; N]) -> (World, [ServiceId; N]) {
+    removed_with(services, defaults::STOP_GRACE_PERIOD)
+}
+
+fn removed_with<const N: usize>(services: [&str; N], grace: Duration) -> (World, [ServiceId; N]) {
     let mut world = World::new(1);
     let ids = services.map(|text| {
         world.service_of(1, |spec| {
+            container(spec).stop_grace_period = grace;
             spec.annotations.name = text.split('>').next().expect("a name").to_owned();
             spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), "s".to_owned());
         })
@@ -71,4 +77,16 @@ fn services_in_a_cycle_are_removed_together() {
     let (world, ids) = removed(["a>b>db", "b>a", "db"]);
 
     assert_eq!(present(&world, ids), [false, false, true]);
+}
+
+#[test]
+fn each_level_of_a_chain_gets_its_whole_grace_period() {
+    let (mut world, ids) = removed_with(["db", "api>db", "web>api"], Duration::from_secs(1800));
+
+    for (seconds, expected) in [(1809, [true, true]), (2, [true, false]), (1800, [true, false])] {
+        pass(&mut world, seconds);
+        assert_eq!(present(&world, ids)[..2], expected);
+    }
+    pass(&mut world, 10);
+    assert_eq!(present(&world, ids), [false; 3]);
 }

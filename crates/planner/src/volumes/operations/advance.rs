@@ -116,10 +116,9 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
 
 /// How long the tasks may take to end. A node that does not answer stops a task only after its lease.
 fn stop_timeout(view: &Snapshot, tasks: &[&Task]) -> Duration {
-    let needed = tasks.iter().filter_map(|task| {
-        let container = task.spec().container()?;
+    let needed = tasks.iter().map(|task| {
         let lease = task.lease().filter(|_| is_unreachable(view, task));
-        Some(container.stop_grace_period.saturating_add(lease.unwrap_or_default()))
+        task.spec().stop_time().saturating_add(lease.unwrap_or_default())
     });
     STOP_TIMEOUT.saturating_add(needed.max().unwrap_or_default())
 }

@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use swarm_client::{Client, Consistency, TaskFilter};
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
+use swarm_types::text::format_duration;
 use swarm_types::{NodeId, Task};
 
 use crate::output::Printer;
@@ -65,6 +66,10 @@ pub(super) async fn wait(id: NodeId, client: &Client, out: &mut Printer) -> anyh
 }
 
 fn progress(host: &str, task: &Task) -> String {
-    let step = if task.wanted() { "waits for its replacement" } else { "stops" };
+    let step = if task.wanted() {
+        "waits for its replacement".to_owned()
+    } else {
+        format!("is draining, for at most {}", format_duration(task.spec().stop_time()))
+    };
     format!("drain of {host}: task {} {step}", task_table::name(task))
 }

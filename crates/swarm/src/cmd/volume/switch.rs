@@ -17,7 +17,8 @@ use tokio::time::sleep;
 use crate::cmd::waiting;
 use crate::output::Printer;
 
-/// How long a service may take to run on the new copy, and its old tasks to stop.
+/// How long a service may take to run on the new copy, and its old tasks to stop, beyond the time that its
+/// spec grants.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a node may take to rename a new copy.
 const ADOPTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,13 +53,18 @@ async fn wait_for_replacement(
     name: &str,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let deadline = Instant::now() + START_TIMEOUT;
+    let started = Instant::now();
     while let Some(task) = stopping_task(client, name).await? {
+        let stop_time = task.spec().stop_time();
+        let task = task.name();
         ensure!(
-            Instant::now() < deadline,
+            started.elapsed() < START_TIMEOUT.saturating_add(stop_time),
             "task {task} still runs on the old copy of volume {name}: see `swarm explain {task}`"
         );
-        out.progress(vec![format!("task {task} stops")]);
+        out.progress(vec![format!(
+            "task {task} is draining, for at most {}",
+            format_duration(stop_time)
+        )]);
         sleep(POLL_INTERVAL).await;
     }
     let volumes = client.cluster_volumes(Consistency::Linearizable).await?.value;
@@ -68,14 +74,14 @@ async fn wait_for_replacement(
 }
 
 /// The name of a task on the volume that has to stop, on a node that can report its end.
-async fn stopping_task(client: &Client, volume: &str) -> anyhow::Result<Option<String>> {
+async fn stopping_task(client: &Client, volume: &str) -> anyhow::Result<Option<Task>> {
     let tasks = client.tasks(&TaskFilter::default(), Consistency::Linearizable).await?.value;
     let nodes = client.nodes(Consistency::Linearizable).await?.value;
     let answers = |task: &Task| {
         nodes.iter().any(|it| Some(it.id) == task.node && it.status.state == NodeState::Ready)
     };
     let stops = |task: &Task| !task.wanted() && !task.status.state.is_terminal();
-    Ok(tasks.iter().find(|it| it.mounts_volume(volume) && stops(it) && answers(it)).map(Task::name))
+    Ok(tasks.into_iter().find(|it| it.mounts_volume(volume) && stops(it) && answers(it)))
 }
 
 /// Waits until the services run. Skips a service that lacks one of the `volumes`.
@@ -149,11 +155,12 @@ async fn wait_until_running(
         last = Some(progress.clone());
     };
     let unchanged = service.clone().into();
+    let timeout = START_TIMEOUT.saturating_add(service.spec.task.start_period());
     let verdict = tokio::select! {
         verdict = client.wait_converged(&unchanged, show) => verdict?,
         () = all_run.notified() => return Ok(()),
-        () = sleep(START_TIMEOUT) => {
-            let after = format_duration(START_TIMEOUT);
+        () = sleep(timeout) => {
+            let after = format_duration(timeout);
             return Err(waiting::late(name, &after, last.as_ref(), client).await);
         }
     };
