@@ -207,6 +207,25 @@ pub fn tasks(service: &ServiceView) -> String {
     }
 }
 
+/// The sentence about services that have gone down since the deployment completed; `None` without any.
+#[must_use]
+pub fn outage(deployment: &DeploymentView) -> Option<String> {
+    let down = deployment.services.iter().filter(|it| is_short(deployment, it) && it.serving == 0);
+    let names = Vec::from_iter(down.map(|it| it.name.as_str())).join(", ");
+    let DeploymentView { revision, stack, .. } = deployment;
+    (!names.is_empty()).then(|| {
+        format!(
+            "Revision {revision} of stack {stack} had completed, but no task of {names} runs now: \
+             see `swarm doctor`"
+        )
+    })
+}
+
+/// Whether the service has lost tasks since the deployment completed.
+fn is_short(deployment: &DeploymentView, service: &ServiceView) -> bool {
+    deployment.state == DeploymentState::Completed && !service.waits_for.is_empty()
+}
+
 /// How far a service has come, and what it waits for.
 #[must_use]
 pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
@@ -217,6 +236,8 @@ pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
         !matches!(it.fault, RolloutFault::ServiceChanged | RolloutFault::ServiceRemoved)
     });
     let state = match service.state {
+        _ if is_short(deployment, service) && service.serving == 0 => "down".to_owned(),
+        _ if is_short(deployment, service) => "degraded".to_owned(),
         RolloutState::InProgress | RolloutState::RollingBack if !deployment.state.is_active() => {
             "unfinished".to_owned()
         }

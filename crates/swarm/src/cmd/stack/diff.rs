@@ -91,7 +91,7 @@ pub(crate) async fn preview(
     let is_sidecar =
         |it: &PlannedObject| it.spec.as_ref().is_some_and(|spec| spec.task.primary().is_some());
     for (of_sidecars, title) in [
-        (false, "unfinished releases that would be continued"),
+        (false, "unfinished or unhealthy services that the release would wait for"),
         (true, "sidecars that the release would wait for"),
     ] {
         let awaited = outcome.objects.iter().filter(|it| it.action == DeployAction::Await);
@@ -183,8 +183,10 @@ fn lines(preview: &ServicePreview, values: ShowValues) -> Vec<String> {
 /// A line with the names of the tasks; `None` without any.
 fn tasks(fate: &str, tasks: &[Task]) -> Option<String> {
     let mut tasks: Vec<&Task> = tasks.iter().collect();
-    tasks.sort_by_key(|task| task.slot);
+    tasks.sort_by_key(|task| task.slot_key());
     let mut names: Vec<String> = tasks.iter().map(|task| task_table::name(task)).collect();
+    // A slot has two tasks while one replaces the other.
+    names.dedup();
     let more = names.len().saturating_sub(MAX_NAMES);
     names.truncate(MAX_NAMES);
     names.extend((more > 0).then(|| format!("{more} more")));

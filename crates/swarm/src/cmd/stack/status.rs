@@ -4,7 +4,7 @@
 
 use anyhow::Context;
 use swarm_client::Client;
-use swarm_client::deployment_report::{release_name, summary, table};
+use swarm_client::deployment_report::{outage, release_name, summary, table};
 use swarm_types::Timestamp;
 use swarm_types::object::deployment::DeploymentView;
 
@@ -35,7 +35,7 @@ static KIND: ListKind = ListKind {
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "The exit code is 1 if the deployment has failed or was superseded.\n\nExamples:\n  \
+    after_help = "The exit code is 1 if the deployment has failed or was superseded, or if a service is down.\n\nExamples:\n  \
                   swarm stack status --wait shop\n  swarm stack status --all shop"
 )]
 pub(crate) struct Status {
@@ -94,6 +94,9 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
             let name = name.map(|name| format!("Release: {name}"));
             name.into_iter().chain(table(deployment)).try_for_each(|line| out.line(line))?;
         }
+    }
+    if let Some(message) = outage(deployment) {
+        anyhow::bail!(message);
     }
     conclusion(deployment, client, out).await
 }

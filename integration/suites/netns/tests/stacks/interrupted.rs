@@ -55,7 +55,7 @@ fn deployment_outlives_client_and_leader_and_the_next_one_waits_for_its_migratio
     await_migration("1");
     let same = folder.swarm(&["stack", "deploy", "--dry-run", "-c", "v1.yaml", "s"]);
     assert!(same.code == Some(2) && !same.stdout.contains("updated"), "{same}");
-    assert!(same.stdout.contains("would be continued: s_app, s_migrate"), "{same}");
+    assert!(same.stdout.contains("would wait for: s_app, s_migrate"), "{same}");
     client.kill().unwrap();
     let _ = client.wait().unwrap();
     let _ = cluster.dev(&["kill", "--all", &leader]).ok();
