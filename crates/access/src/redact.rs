@@ -39,7 +39,7 @@ fn container(spec: &mut v1::ContainerSpec) {
         stop_grace_period_ns: _, healthcheck: _, hosts: _, dns: _, secrets: _, configs: _,
         isolation: _, sysctls: _, capability_add: _, capability_drop: _, ulimits: _, oom_score_adj: _,
         shutdown_delay_ns: _, privileged: _, devices: _, ipc: _, pid: _, userns_mode: _,
-        network_mode: _, container_name: _, literal_env: _, target_task: _,
+        network_mode: _, container_name: _, literal_env: _, target_task: _, inspected: _,
         shm_size_bytes: _, api_role: _, attached: _, stop_after_disconnect_ns: _, domain_name: _,
     } = spec;
     env.iter_mut().for_each(env_value);

@@ -14,6 +14,7 @@ use tonic::Status;
 
 use crate::clock;
 use crate::dispatcher::sessions::SessionRegistry;
+use crate::image_lookup::ImageLookup;
 use crate::key_file::KeyFileStatus;
 use crate::leader_contact::LeaderContact;
 use crate::metrics::Metrics;
@@ -41,6 +42,7 @@ pub(crate) struct Core {
     pub(crate) metrics: Metrics,
     pub(crate) last_problems: LastProblems,
     pub(crate) requests: Requests,
+    pub(crate) images: Option<ImageLookup>,
     /// Set when the node starts to maintain the file.
     pub(crate) key_file: OnceLock<KeyFileStatus>,
 }
@@ -57,6 +59,7 @@ impl Core {
             leader_contact: Mutex::default(),
             metrics: Metrics::new(),
             last_problems: LastProblems::default(),
+            images: None,
             key_file: OnceLock::new(),
         }
     }

@@ -19,6 +19,7 @@ mod core;
 mod dispatcher;
 mod errors;
 mod http_client;
+mod image_lookup;
 mod image_sources;
 mod key_file;
 mod leader;
@@ -71,6 +72,9 @@ pub use ca::{Authority, sign as sign_certificate};
 pub use cluster_metrics::metric_family;
 use control::Control;
 pub use control::page_session::{PageSessions, PageTokens};
+use image_lookup::ImageLookup;
+/// How a manager reads the metadata of images.
+pub use image_lookup::ImageReader;
 /// The images that specs pin, and the nodes that hold them.
 pub use image_sources::{Holder, pinned_images};
 /// The leader's decisions, for the simulator.
@@ -110,6 +114,8 @@ pub struct Options {
     pub peers: mpsc::Sender<Connection>,
     /// Receives the connections of authenticated users. The manager closes them when it stops.
     pub users: mpsc::Sender<UserConnection>,
+    /// Reads images for admission. Without it, the manager plans without their metadata.
+    pub images: Option<Arc<dyn ImageReader>>,
 }
 
 /// The control service for the node's own API. Each request needs an `Arc<swarm_access::Caller>` in its
@@ -212,7 +218,9 @@ impl Manager {
     /// The listener has no local address.
     pub fn start(options: Options) -> std::io::Result<Self> {
         let address = options.listener.local_addr()?;
-        let core = Arc::new(Core::new(options.node, options.raft));
+        let mut core = Core::new(options.node, options.raft);
+        core.images = options.images.map(|it| ImageLookup::new(it, options.credentials.clone()));
+        let core = Arc::new(core);
         let mut loops = JoinSet::new();
         loops.spawn(dispatcher::sessions::follow::run(core.clone()));
         loops.spawn(leader::control_loop::run(core.clone()));

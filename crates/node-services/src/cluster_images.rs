@@ -166,9 +166,14 @@ pub(crate) async fn here(
         let images = runtime.loaded_digests().await?.into_iter().map(loaded).collect();
         return Ok(v1::FindImageResponse { images });
     }
+    let metadata = match references {
+        [only] => runtime.held_metadata(only).await.ok().flatten(),
+        _ => None,
+    };
     let held = (0..).zip(runtime.held_images(references).await?).filter_map(|(index, held)| {
         let swarm_runtime::HeldImage { digest, is_loaded, is_public } = held?;
-        Some(v1::HeldImage { index, digest, is_loaded, is_public })
+        let metadata = metadata.as_ref().map(Into::into);
+        Some(v1::HeldImage { index, digest, is_loaded, is_public, metadata })
     });
     Ok(v1::FindImageResponse { images: held.collect() })
 }

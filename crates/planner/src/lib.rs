@@ -78,6 +78,7 @@ mod evict;
 mod first_run;
 mod forecast;
 mod given;
+mod known_image;
 mod node_names;
 mod one_shot;
 mod orchestrate;
@@ -102,6 +103,7 @@ mod verdicts;
 mod versions;
 mod volumes;
 
+pub use admission::image_metadata::{ImageReadings, images_to_read};
 pub use admission::route_auth::closed_routes;
 pub use admission::scheduled_jobs::check_scheduled_job;
 pub use admission::{

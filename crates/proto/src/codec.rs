@@ -217,6 +217,24 @@ pub(crate) mod maybe {
     }
 }
 
+/// A part that may be absent, and that comparisons ignore.
+pub(crate) mod uncompared {
+    use swarm_types::image_metadata::Uncompared;
+
+    use super::{DecodeError, Decoded, maybe};
+
+    pub(crate) fn enc<'a, T, W: From<&'a T>>(it: &'a Uncompared<Option<T>>) -> Option<W> {
+        maybe::enc(&it.0)
+    }
+
+    pub(crate) fn dec<W, T: TryFrom<W, Error = DecodeError>>(
+        it: Option<W>,
+        name: &str,
+    ) -> Decoded<Uncompared<Option<T>>> {
+        maybe::dec(it, name).map(Uncompared)
+    }
+}
+
 /// A part that is absent when it is empty.
 pub(crate) mod filled {
     use super::{DecodeError, Decoded, maybe};

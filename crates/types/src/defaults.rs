@@ -17,6 +17,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::image_metadata::Uncompared;
 use crate::route::HostName;
 use crate::spec::Annotations;
 use crate::spec::cluster::{CaConfig, ClusterSpec, HttpsConfig, RaftConfig};
@@ -150,6 +151,7 @@ impl Default for ContainerSpec {
             ulimits: Vec::new(),
             oom_score_adj: 0,
             pull: PullOptions::default(),
+            inspected: Uncompared(None),
             shutdown_delay: Duration::ZERO,
             stop_after_disconnect: Duration::ZERO,
             privileged: false,

@@ -7,7 +7,6 @@
 //! A routed task without a health check has a port probe instead: it stays STARTING until its port accepts
 //! connections. The node never stops a task for that probe.
 
-use crate::spec::container::HealthConfig;
 use crate::spec::service::ServiceSpec;
 use crate::{Task, TaskState, Template};
 
@@ -32,13 +31,14 @@ impl Template {
 }
 
 impl Task {
-    /// True if the task has a health check. A check defined by the image is known only once the node has
-    /// prepared the task.
+    /// True if the spec or the image defines a health check, and the spec doesn't disable it.
     #[must_use]
     pub fn has_health_check(&self) -> bool {
         let in_spec = self.spec().container().and_then(|it| it.healthcheck.as_ref());
-        in_spec.is_some_and(HealthConfig::is_enabled)
-            || self.status.container.as_ref().is_some_and(|it| it.has_health_check)
+        match in_spec.filter(|check| !check.test.is_empty()) {
+            Some(check) => check.is_enabled(),
+            None => self.image_metadata().is_some_and(|image| image.has_health_check),
+        }
     }
 
     /// True if the task serves only after its port has accepted a connection.

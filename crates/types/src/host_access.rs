@@ -123,7 +123,7 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostAccess> {
         init: _, stop_signal: _, tty: _, open_stdin: _, read_only: _, stop_grace_period: _,
         healthcheck: _, hosts: _, dns: _, secrets: _, configs: _, isolation: _, capability_drop: _,
         pull: _, shutdown_delay: _, stop_after_disconnect: _, shm_size_bytes: _, api_role: _,
-        attached: _, domain_name: _, container_name: _, literal_env: _,
+        attached: _, domain_name: _, container_name: _, literal_env: _, inspected: _,
     } = spec;
     let mut settings = Vec::new();
     if *privileged {

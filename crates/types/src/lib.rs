@@ -64,6 +64,7 @@ pub mod host;
 pub mod host_access;
 mod id;
 pub mod image;
+pub mod image_metadata;
 pub mod labels;
 pub mod log;
 pub mod lookup;

@@ -102,7 +102,7 @@ impl ServiceSpec {
         self.build_digest().and(self.annotations.fields.commit.as_ref())
     }
 
-    /// Takes over the image of `source`, with its platforms and the labels of its build.
+    /// Takes over the image of `source`, with its platforms, its metadata and the labels of its build.
     pub fn take_image(&mut self, source: &Self) {
         self.set_build_commit(source.annotations.fields.commit.clone());
         self.task.placement.platforms.clone_from(&source.task.placement.platforms);
@@ -110,6 +110,7 @@ impl ServiceSpec {
             (&mut self.task.runtime, source.task.container())
         {
             container.image.clone_from(&source.image);
+            container.inspected.clone_from(&source.inspected);
             container.labels.remove(BUILD_LABEL);
             let digest = source.labels.get(BUILD_LABEL);
             container.labels.extend(digest.map(|it| (BUILD_LABEL.to_owned(), it.clone())));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::container_api::{DOCKER_SOCKETS, SWARM_SOCKETS};
+use crate::object::volume::has_compose_rules;
 use crate::spec::container::ContainerSpec;
 use crate::spec::mount::{Mount, MountKind};
 use crate::spec::service::{EndpointMode, ServiceMode, ServiceSpec, UpdateOrder};
@@ -27,7 +28,9 @@ pub fn spec_warnings(spec: &ServiceSpec) -> Vec<String> {
     spec_warnings.extend(spec.unused_budget());
     let is_alone = spec.mode == ServiceMode::Replicated { replicas: 1 };
     let stops_first = spec.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StopFirst);
-    if is_alone && stops_first && spec.default_update_order() == UpdateOrder::StartFirst {
+    let could_start_first =
+        spec.default_update_order() == UpdateOrder::StartFirst && !keeps_image_volumes(spec);
+    if is_alone && stops_first && could_start_first {
         spec_warnings.push(format!(
             "the requests for service {} wait during each update, because its only task stops \
              first: set the update order start-first",
@@ -69,6 +72,13 @@ pub fn spec_warnings(spec: &ServiceSpec) -> Vec<String> {
         }
     }
     spec_warnings
+}
+
+/// Whether an old and a new task would share a volume for a `VOLUME` of their image.
+fn keeps_image_volumes(spec: &ServiceSpec) -> bool {
+    let image = spec.image_metadata().zip(spec.task.container());
+    has_compose_rules(&spec.annotations)
+        && image.is_some_and(|(image, container)| !image.unmounted(container).is_empty())
 }
 
 /// A user may believe that a login or an allow list in these labels protects the routes.

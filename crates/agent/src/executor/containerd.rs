@@ -13,7 +13,7 @@ use swarm_net::dns::TaskResolver;
 use swarm_net::port_probe::PortState;
 use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime, Signal};
 use swarm_types::object::host_facts::OomCause;
-use swarm_types::route::{self, exposed_tcp_ports};
+use swarm_types::route;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Task, TaskId, TaskState, Timestamp};
@@ -202,7 +202,6 @@ impl Containerd {
         let attached = connected.map(|it| it.attached);
         self.create(spec, &config).await?;
         let unkept = self.unkept_data(&config).await?;
-        let has_image_volumes = unkept.is_some();
         let no_ipv6 = self.networks.as_ref().and_then(|it| it.proxy_warning(task));
         let warnings = Vec::from_iter(unkept.into_iter().chain(outdated).chain(no_ipv6));
         let image_id = self.runtime.image_id_of(task.id.as_str()).await;
@@ -212,23 +211,14 @@ impl Containerd {
         if let Some(volumes) = self.volumes.as_ref().filter(|_| spec.attached) {
             volumes.refuse_second_server(&self.node, task, &image).await?;
         }
-        let exposed_ports = exposed_tcp_ports(&image.exposed);
+        let image = image.metadata();
         // The proxy could not reach this task. It must not replace a task that serves.
         let routes = &task.template.service_annotations.fields.routes;
-        if let Some(Err(error)) = routes.first().map(|it| it.port_among(&exposed_ports)) {
+        if let Some(Err(error)) = routes.first().map(|it| it.port_among(&image.ports)) {
             return Err(ExecError::Spec { field: route::LABEL, why: error.to_string() });
         }
         let ports = config::bound(task, attached.as_ref());
-        let of_image = image.defaults().healthcheck;
-        let has_health_check = Check::of(spec.healthcheck.as_ref(), of_image.as_ref()).is_some();
-        Ok(Prepared {
-            ports,
-            warnings,
-            image_id,
-            exposed_ports,
-            has_image_volumes,
-            has_health_check,
-        })
+        Ok(Prepared { ports, warnings, image_id, image })
     }
 
     /// Warns of `VOLUME` paths in the image that have no mount: their data ends with the task.

@@ -28,6 +28,7 @@ pub use resolv::{bridge_resolv_conf, host_servers};
 use swarm_net::port_probe::PortState;
 use swarm_types::drill::Breach;
 use swarm_types::fault::{Output, TaskFault};
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::text::with_causes;
@@ -121,12 +122,8 @@ pub struct Prepared {
     pub warnings: Vec<String>,
     /// Digest of the container's image.
     pub image_id: String,
-    /// The TCP ports that the image exposes.
-    pub exposed_ports: Vec<u16>,
-    /// The image declares a `VOLUME` that no mount covers.
-    pub has_image_volumes: bool,
-    /// The spec or the image defines a health check.
-    pub has_health_check: bool,
+    /// What that image declares.
+    pub image: ImageMetadata,
 }
 
 /// How a container's first process ended.

@@ -28,7 +28,7 @@ const MAX_LISTED: usize = 8;
 pub(super) fn awaited(task: &Task, status: &TaskStatus) -> Option<u16> {
     let container = status.container.as_ref().filter(|_| status.state == TaskState::Starting)?;
     let route = task.template.service_annotations.fields.routes.first()?;
-    route.port_among(&container.exposed_ports).ok()
+    route.port.or_else(|| route.port_among(&container.image.as_ref()?.ports).ok())
 }
 
 /// Waits until the container ends, the port accepts a connection, or `status` needs another fault.

@@ -299,9 +299,7 @@ impl<E: Executor> Runner<E> {
                 Ok(prepared) => self.apply_outcome(CallOutcome::Prepared, |status| {
                     status.container = Some(ContainerStatus {
                         image_id: prepared.image_id,
-                        exposed_ports: prepared.exposed_ports,
-                        has_image_volumes: prepared.has_image_volumes,
-                        has_health_check: prepared.has_health_check,
+                        image: Some(prepared.image),
                         ..self.container(0)
                     });
                     status.ports = prepared.ports;

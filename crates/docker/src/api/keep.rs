@@ -142,7 +142,7 @@ fn task(new: &mut TaskSpec, stored: &TaskSpec) {
 fn container(new: &mut ContainerSpec, stored: &ContainerSpec) {
     keep! { ContainerSpec: stored => new;
         retained: shutdown_delay stop_after_disconnect privileged devices device_requests network_mode ipc
-            pid userns_mode shm_size_bytes domain_name attached target_task;
+            pid userns_mode shm_size_bytes domain_name attached target_task inspected;
         by_hand: privileges;
         carried: image labels command args hostname env dir user groups init stop_signal tty open_stdin
             read_only mounts stop_grace_period healthcheck hosts dns secrets configs isolation sysctls

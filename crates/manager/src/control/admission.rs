@@ -1,8 +1,8 @@
 //! Runs the planner's admission for a request, on a state that is new enough.
 
 use swarm_planner::{
-    AdmissionContext, ConflictPolicy, DeployPlan, Rejection, Submission, admit, authorize_write,
-    retry_warnings,
+    AdmissionContext, ConflictPolicy, DeployPlan, ImageReadings, Rejection, Submission, admit,
+    authorize_write, images_to_read, retry_warnings,
 };
 use swarm_state::Snapshot;
 use swarm_types::{Group, IdSource, Refusal, RequestId};
@@ -19,30 +19,70 @@ impl Control {
         submission: Submission,
         policy: &ConflictPolicy,
     ) -> Result<Vec<String>, Status> {
-        let decide = |view: &Snapshot, submission| match view.request(&request) {
-            // A retry gets the stored outcome.
-            Some(_) => Ok(self.plan_of_retry(view, submission, policy)),
-            None => self.admit(view, submission, policy),
-        };
-        let plan = match decide(&self.core.raft.snapshot(), submission.clone()) {
+        let mut images = ImageReadings::new();
+        let view = self.core.raft.snapshot();
+        let plan = match self
+            .plan_request(&view, request, submission.clone(), policy, &mut images)
+            .await
+        {
             decided @ (Ok(_) | Err(Rejection::Invalid(_) | Rejection::Unsupported(_))) => decided,
             // This replica may lag behind the state that the caller has seen.
-            Err(_) => decide(&self.view(false).await?.snapshot, submission),
+            Err(_) => {
+                let view = self.view(false).await?.snapshot;
+                self.plan_request(&view, request, submission, policy, &mut images).await
+            }
         };
         let plan = plan.map_err(|rejection| self.with_names(&rejected(&rejection)))?;
         self.change_all(request, plan.expect, plan.changes).await?;
         Ok(plan.warnings)
     }
 
-    pub(super) fn admit(
+    async fn plan_request(
+        &self,
+        view: &Snapshot,
+        request: RequestId,
+        submission: Submission,
+        policy: &ConflictPolicy,
+        images: &mut ImageReadings,
+    ) -> Result<DeployPlan, Rejection> {
+        // A retry gets the stored outcome.
+        if view.request(&request).is_some() {
+            return Ok(self.plan_of_retry(view, submission, policy));
+        }
+        self.admit(view, submission, policy, images).await
+    }
+
+    /// Reads the submission's new images, and then admits it. `images` keeps the results for further
+    /// attempts of the same request.
+    pub(super) async fn admit(
         &self,
         view: &Snapshot,
         submission: Submission,
         policy: &ConflictPolicy,
+        images: &mut ImageReadings,
     ) -> Result<DeployPlan, Rejection> {
-        let cx =
-            AdmissionContext { view, caller: &self.principal, policy, now: self.core.raft.now() };
-        admit(cx, submission, &mut IdSource::system())
+        if let Some(lookup) = &self.core.images {
+            let cx = self.context(view, policy, images);
+            let mut wanted = images_to_read(cx, submission.clone(), &mut IdSource::system());
+            wanted.retain(|image, _| !images.contains_key(image));
+            images.extend(lookup.read_all(&self.core, wanted).await);
+        }
+        admit(self.context(view, policy, images), submission, &mut IdSource::system())
+    }
+
+    fn context<'a>(
+        &'a self,
+        view: &'a Snapshot,
+        policy: &'a ConflictPolicy,
+        images: &'a ImageReadings,
+    ) -> AdmissionContext<'a> {
+        AdmissionContext {
+            view,
+            caller: &self.principal,
+            policy,
+            images,
+            now: self.core.raft.now(),
+        }
     }
 
     /// A plan with warnings, and without changes.
@@ -52,8 +92,8 @@ impl Control {
         submission: Submission,
         policy: &ConflictPolicy,
     ) -> DeployPlan {
-        let cx =
-            AdmissionContext { view, caller: &self.principal, policy, now: self.core.raft.now() };
+        let images = ImageReadings::new();
+        let cx = self.context(view, policy, &images);
         let warnings = retry_warnings(cx, submission, &mut IdSource::system());
         DeployPlan { warnings, ..DeployPlan::default() }
     }

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use swarm_planner::{
-    ConflictPolicy, DeployPlan, DeploymentOrigin, RollbackTarget, Submission, deployment_view,
-    upload_payload,
+    ConflictPolicy, DeployPlan, DeploymentOrigin, ImageReadings, RollbackTarget, Submission,
+    deployment_view, upload_payload,
 };
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
@@ -88,6 +88,7 @@ impl Control {
             principal: self.principal.principal.clone(),
             caller: origin::caller(),
         };
+        let mut images = ImageReadings::new();
         for _ in 0..MAX_ATTEMPTS {
             let submission = submission(&snapshot, origin.clone());
             let written = snapshot.deployment(&id);
@@ -98,7 +99,8 @@ impl Control {
                 return Ok(response(&snapshot, id, plan, false));
             }
             let mut plan = self
-                .admit(&snapshot, submission?, policy)
+                .admit(&snapshot, submission?, policy, &mut images)
+                .await
                 .map_err(|it| self.with_names(&errors::rejected(&it)))?;
             // This check calls the repository of the backups, so sizes and rights come first.
             for spec in std::mem::take(&mut unchecked_secrets) {

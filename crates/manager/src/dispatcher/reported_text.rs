@@ -5,6 +5,7 @@
 use swarm_types::TaskStatus;
 use swarm_types::cdi::CdiDevice;
 use swarm_types::fault::{Fault, HostFault};
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::node::{NodeDescription, TlsInfo};
 use swarm_types::spec::task::GenericResource;
 
@@ -22,7 +23,7 @@ const MAX_DEVICE_NAMES: usize = 1024;
 const MAX_CERTIFICATE_BYTES: usize = 8 * 1024;
 
 /// Cleans a sentence for people.
-pub(super) fn clean_text(text: &mut String) {
+pub(crate) fn clean_text(text: &mut String) {
     clean(text, MAX_TEXT_CHARS);
 }
 
@@ -53,6 +54,7 @@ pub(super) fn clean_status(status: &mut TaskStatus) {
     if let Some(container) = &mut status.container {
         clean(&mut container.id, MAX_NAME_CHARS);
         clean(&mut container.image_id, MAX_NAME_CHARS);
+        container.image = container.image.take().map(ImageMetadata::normalized);
     }
 }
 

@@ -125,6 +125,7 @@ impl Many {
             listener,
             peers,
             users: tokio::sync::mpsc::channel(1).0,
+            images: None,
         };
         let manager = Manager::start(options).unwrap();
         self.seats.push(Seat { node, raft, manager, credentials });

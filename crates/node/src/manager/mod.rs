@@ -6,12 +6,14 @@
 pub(crate) mod address_change;
 pub(crate) mod autolock;
 mod election_timeout;
+mod image_reader;
 pub(crate) mod own_key;
 pub(crate) mod peers;
 pub(crate) mod raft_join;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Instant;
 
 use swarm_crypto::Sealer;
@@ -28,6 +30,7 @@ use crate::identity::NodeIdentity;
 use crate::new_cluster::Content;
 use crate::node_config::{NodeConfig, Part};
 use crate::renewal::{Signer, renew_expired};
+use image_reader::RuntimeImages;
 use raft_join::RaftJoin;
 
 /// Origin of a manager's store.
@@ -89,6 +92,7 @@ impl ManagerParts {
             listener,
             peers,
             users: daemon.users.clone(),
+            images: Some(Arc::new(RuntimeImages(daemon.runtime.clone()))),
         });
         let server = match server {
             Ok(server) => server,

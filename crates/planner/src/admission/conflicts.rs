@@ -12,6 +12,7 @@ use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
 use swarm_types::{Change, Refusal, Service};
 
 use super::effect::is_scaled_down;
+use super::image_metadata::check_route_port;
 use super::scheduled_jobs::check_scheduled_job;
 use super::{Effect, fixed_addresses, hosts, left_behind, route_auth, writers};
 use crate::sidecars::review_sidecars;
@@ -140,6 +141,7 @@ impl Review {
             if policy.allow_port_conflict { Ok(()) } else { hosts::check_ports(view, spec, old) },
             check_heartbeat(spec, period),
             check_issuer(view, old, spec),
+            check_route_port(old, spec),
             fixed_addresses::check(view, old, new),
             old.map_or(Ok(()), |old| check_scheduled_job(view, old, spec)),
         ] {

@@ -11,16 +11,18 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, Service, ServiceId};
 
 use super::Effect;
+use super::data_paths::PathChange;
 use crate::deployment::{data_effects, services_of};
+use crate::known_image::known_image;
 use crate::volumes::members::slot_numbers;
 use crate::volumes::mounts::{Mounter, concurrency, is_socket, users_of};
 use crate::volumes::writers::{Data, how_to_mount, is_one_off, is_same_program};
 
 /// Data, and where a container sees it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Mounted {
-    data: Data,
-    target: PathBuf,
+pub(super) struct Mounted {
+    pub(super) data: Data,
+    pub(super) target: PathBuf,
     subpath: String,
 }
 
@@ -30,13 +32,21 @@ pub(crate) struct LeftData {
     pub(crate) warning: String,
 }
 
-/// The data that services lose by a change of their mounts.
+/// The data that services lose by a change of their mounts or their image.
 pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let view = effect.before;
     let mut found = Vec::new();
     for (old, new) in effect.services() {
-        let Some(old) = old.filter(|old| mounts(old) != mounts(&new.spec)) else { continue };
+        let Some(old) = old else { continue };
+        let path_change = PathChange::of_update(view, old, new);
+        found.extend(path_change.iter().map(|it| it.describe(view)));
+        if mounts(old) == mounts(&new.spec) && old.image() == new.spec.image() {
+            continue;
+        }
         let now = mounted(view, new.id, &new.spec, slots(old));
+        let image = known_image(view, new.id, &new.spec.task);
+        let declares =
+            |path: &Path| image.is_some_and(|it| it.volumes.iter().any(|it| Path::new(it) == path));
         // A slot keeps its anonymous volumes, but without a mount only the image can ask for them.
         let has_mount = |spec: &ServiceSpec, it: &Mounted| {
             mounts(spec).iter().any(|mount| Path::new(&mount.target) == it.target)
@@ -47,7 +57,12 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
                 || matches!(&it.data, Data::Unmanaged(name)
                     if now.contains(&Mounted { data: Data::Volume(name.clone()), ..it.clone() }))
         };
-        let is_left = |it: &Mounted| !stays(it) || has_mount(old, it) && !has_mount(&new.spec, it);
+        let is_left = |it: &Mounted| {
+            let loses_mount = has_mount(old, it) && !has_mount(&new.spec, it);
+            !stays(it) || loses_mount && !declares(&it.target)
+        };
+        let is_reported =
+            |it: &Mounted| path_change.iter().any(|change| change.abandoned.contains(it));
         let before = mounted(view, new.id, old, slots(old));
         // A reader loses nothing of its own while another service mounts the volume.
         let is_only_read = |it: &Mounted| {
@@ -62,15 +77,19 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
                 && secrets.any(|secret| Path::new(&secret.target.name) == it.target)
         };
         let left = stored(view, new.id, old).into_iter();
-        let left = left.filter(|it| is_left(it) && !is_only_read(it) && !is_bundled(it));
-        found.extend(left.map(|it| {
+        let left = left
+            .filter(|it| is_left(it) && !is_reported(it) && !is_only_read(it) && !is_bundled(it));
+        found.extend(left.filter_map(|it| {
             let mut added = now.difference(&before);
             if let Some(moved) = added.find(|to| to.data == it.data && to.subpath == it.subpath) {
-                return moved_data(old, &it, &moved.target, &now);
+                let follows_image = old.image() != new.spec.image()
+                    && declares(&moved.target)
+                    && !declares(&it.target);
+                return (!follows_image).then(|| moved_data(old, &it, &moved.target, &now));
             }
             let successor = now.iter().find(|new| new.data == it.data && new.target == it.target);
             let has_subpath = successor.is_some_and(|new| !new.subpath.is_empty());
-            left_data(old, &it, "no longer mounts it", has_subpath)
+            Some(left_data(old, &it, "no longer mounts it", has_subpath))
         }));
     }
     found
@@ -115,6 +134,8 @@ pub(super) fn of_recreated_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let created = effect.services().filter(|(old, _)| old.is_none() && effect.files.is_some());
     let mut found = Vec::new();
     for (_, service) in created {
+        let view = effect.before;
+        found.extend(PathChange::of_recreated(view, service).map(|it| it.describe(view)));
         let annotations = &service.spec.annotations;
         for data in former_data(effect, service) {
             let advice = match &data {
@@ -197,8 +218,8 @@ fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bo
     LeftData { effects: vec![DataEffect { kind, service, data }], warning }
 }
 
-/// Data whose mount only gets the target `to`. Managers do not know whether the image declares a volume
-/// at the former target, so the effect names that path.
+/// Data whose mount only gets the target `to`. The program may use the former target even if its
+/// image declares no volume there, so the effect names that path.
 fn moved_data(old: &ServiceSpec, left: &Mounted, to: &Path, now: &BTreeSet<Mounted>) -> LeftData {
     let data = &left.data;
     let service = &old.annotations.name;
@@ -221,7 +242,7 @@ fn moved_data(old: &ServiceSpec, left: &Mounted, to: &Path, now: &BTreeSet<Mount
 }
 
 /// The part of [`mounted`] that may hold data of the service. A read-only path holds only its input.
-fn stored(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeSet<Mounted> {
+pub(super) fn stored(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeSet<Mounted> {
     let written = mounts(spec).iter().filter(|it| !it.read_only).filter_map(Data::untracked);
     let written = BTreeSet::from_iter(written);
     let mut all = mounted(view, id, spec, slots(spec));
@@ -232,7 +253,12 @@ fn stored(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeSet<Mounte
     all
 }
 
-fn mounted(view: &Snapshot, id: ServiceId, spec: &ServiceSpec, slots: u64) -> BTreeSet<Mounted> {
+pub(super) fn mounted(
+    view: &Snapshot,
+    id: ServiceId,
+    spec: &ServiceSpec,
+    slots: u64,
+) -> BTreeSet<Mounted> {
     let mounter = Mounter::of_spec(id, spec);
     let at = |data: Data, target: &str| {
         let options = mounter.mount_at(target).and_then(|it| it.volume.as_ref());
@@ -251,6 +277,6 @@ fn mounts(spec: &ServiceSpec) -> &[Mount] {
 }
 
 /// The number of slots to compare; 0 for a global service, whose tasks have slot 0.
-fn slots(spec: &ServiceSpec) -> u64 {
+pub(super) fn slots(spec: &ServiceSpec) -> u64 {
     concurrency(spec).map_or(0, |tasks| tasks.max(1))
 }

@@ -6,18 +6,21 @@
 //! |---|---|---|
 //! | sizes | each submitted spec | `sizes` |
 //! | labels to fields, defaults, validation | each submitted spec | `spec` |
+//! | image metadata | each submitted spec | `image_metadata` |
 //! | rights and quota | the effect on the state | `rights` |
 //! | templates | each spec that changes | `templates` |
-//! | conflicts with the state and with hosts | each spec that changes | `conflicts`, `hosts`, `fixed_addresses`, `writers`, `left_behind` |
+//! | conflicts with the state and with hosts | each spec that changes | `conflicts`, `hosts`, `fixed_addresses`, `writers`, `left_behind`, `data_paths` |
 //!
 //! The last three steps see only the [`Effect`] of the changes. So a rollback has the rules of an update.
 //! An automatic rollback takes the last step too, and gets warnings in place of refusals. It never adds a
 //! second writer, and never opens a route.
 
 pub(crate) mod conflicts;
+mod data_paths;
 pub(crate) mod effect;
 mod fixed_addresses;
 mod hosts;
+pub(crate) mod image_metadata;
 mod left_behind;
 pub(crate) mod rights;
 pub(crate) mod route_auth;
@@ -44,6 +47,7 @@ use swarm_types::{
 
 pub use conflicts::{ConflictPolicy, check_heartbeat};
 pub(crate) use effect::{Effect, Files};
+use image_metadata::ImageReadings;
 pub use rights::authorize_write;
 pub(crate) use sizes::check_volume_labels;
 pub use spec::{Submitted, admit_spec};
@@ -82,6 +86,8 @@ pub struct AdmissionContext<'a> {
     pub caller: &'a Caller,
     /// Which conflicts refuse the request.
     pub policy: &'a ConflictPolicy,
+    /// The images of [`images_to_read`](crate::images_to_read), as the manager has read them.
+    pub images: &'a ImageReadings,
     /// The time of the cluster's clock.
     pub now: ClusterTime,
 }
@@ -124,6 +130,11 @@ pub fn admit(
     ids: &mut IdSource,
 ) -> Result<DeployPlan, Rejection> {
     let mut warnings = spec::complete(cx, &mut submission, ids)?;
+    if let Submission::CreateService(_, spec) | Submission::UpdateService(_, _, spec) =
+        &mut submission
+    {
+        warnings.extend(image_metadata::attach(cx, spec));
+    }
     let mut plan = plan(cx, submission, ids)?;
     warnings.append(&mut plan.warnings);
     Ok(DeployPlan { warnings, ..plan })
@@ -159,6 +170,9 @@ fn plan(
                 ));
             }
             let mut warnings = images::resolve(cx.view, &mut stack)?;
+            for service in &mut stack.services {
+                warnings.extend(image_metadata::attach(cx, &mut service.spec));
+            }
             let draft = DeployDraft::new(cx.view, &stack, &options, ids, cx.now)?;
             screen(cx, &draft.changes())?;
             warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);

@@ -67,7 +67,7 @@ pub(super) fn complete(
         {
             Err(invalid("--progress-deadline must be longer than 0s"))
         }
-        Submission::CreateService(_, spec) => admit_spec(spec, ids),
+        Submission::CreateService(_, spec) => service(cx, None, spec, ids),
         Submission::UpdateService(id, _, spec) => {
             service(cx, cx.view.service(id).map(AsRef::as_ref), spec, ids)
         }
@@ -83,6 +83,8 @@ fn service(
     spec: &mut ServiceSpec,
     ids: &mut IdSource,
 ) -> Result<Vec<String>, Rejection> {
+    // Only the cluster says what an image declares.
+    spec.set_image_metadata(None);
     let Some(stored) = stored.map(|it| &it.spec) else { return admit_spec(spec, ids) };
     labels::drop_times_of_labels(stored, spec);
     // Defaults and the login make a stored spec larger than the one that was admitted.

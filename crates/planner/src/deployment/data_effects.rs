@@ -129,7 +129,7 @@ pub(crate) fn volumes(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTr
     let mounter = Mounter::of_spec(id, spec);
     let slots =
         concurrency(spec).map_or_else(|| vec![0], |tasks| slot_numbers(view, id, spec, tasks));
-    slots.into_iter().flat_map(|slot| mounter.in_slot(view, slot)).map(|it| it.name).collect()
+    slots.into_iter().flat_map(|slot| mounter.planned_in(view, slot)).map(|it| it.name).collect()
 }
 
 pub(crate) fn has_data(view: &Snapshot, volume: &str) -> bool {

@@ -359,6 +359,7 @@ fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
     {
         present.image().clone_into(&mut container.image);
         spec.task.placement.platforms.clone_from(&present.task.placement.platforms);
+        spec.set_image_metadata(present.image_metadata().cloned());
     }
 }
 

@@ -140,6 +140,7 @@ impl Loss<'_> {
             LossEffect::Stops if self.members_keep_data(service, volumes) => {
                 "a member's copy".to_owned()
             }
+            _ if volumes.is_empty() => self.ephemeral_loss(&tasks),
             _ => self.data_loss(volumes),
         };
         let annotations = &service.spec.annotations;
@@ -226,6 +227,13 @@ impl Loss<'_> {
             ),
             left => (LossEffect::Degraded, format!("{left} of {count} tasks stay: {why}")),
         }
+    }
+
+    /// The data in an image's `VOLUME` that no volume keeps. The next task starts without it.
+    fn ephemeral_loss(&self, tasks: &[&Task]) -> String {
+        let lost = tasks.iter().filter(|it| it.node == Some(self.node));
+        let paths = lost.map(|it| it.ephemeral_paths()).find(|paths| !paths.is_empty());
+        paths.map(|paths| format!("all in {}", paths.join(", "))).unwrap_or_default()
     }
 
     /// The largest loss among the volumes.

@@ -219,7 +219,7 @@ impl<'v> Balance<'v> {
             && self.goal.last_return().is_none_or(|at| task.meta.created_at <= at)
             && mounts.iter().all(|mount| mount.kind == MountKind::Tmpfs)
             && task.volumes.is_empty()
-            && task.status.container.as_ref().is_none_or(|it| !it.has_image_volumes)
+            && task.ephemeral_paths().is_empty()
             && ports.all(|port| port.mode != PublishMode::Host)
             && spec.networks.iter().all(|network| network.target != NetworkTarget::Host)
     }

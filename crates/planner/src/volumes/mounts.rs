@@ -5,6 +5,7 @@
 //! its task.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use swarm_state::Snapshot;
 use swarm_template::Placeholders;
@@ -13,11 +14,14 @@ use swarm_types::object::volume::{
     SCOPE_LABEL, VolumeMount, has_compose_rules, is_volume_name, is_volume_option,
 };
 use swarm_types::spec::Annotations;
+use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::volume_names::{SLOT, anonymous_name, anonymous_prefix};
 use swarm_types::{Node, Service, ServiceId, Template};
+
+use crate::known_image::known_image;
 
 /// A tracked volume of a task.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -128,22 +132,52 @@ impl<'s> Mounter<'s> {
         self.volume_mounts().filter_map(tracked).collect()
     }
 
-    /// [`Self::of_spec_in`], and the anonymous volumes that the slot has from before. Without a mount,
-    /// the node mounts one if the image declares it. They stay with a service that loses the rules
-    /// of Compose, because `docker stack deploy` removes that label.
+    /// [`Self::of_spec_in`], and the anonymous volumes that the slot has from before, unless neither the
+    /// spec nor the image uses their path. They stay with a service that loses the rules of Compose,
+    /// because `docker stack deploy` removes that label.
     pub(crate) fn in_slot(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
         self.of_spec_in(slot).into_iter().chain(self.inherited(view, slot)).collect()
+    }
+
+    /// [`Self::in_slot`], and the volumes that the node will request for the image's `VOLUME` paths.
+    pub(crate) fn planned_in(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
+        let mut mounts = self.in_slot(view, slot);
+        if self.has_compose_rules() {
+            for path in self.image_paths(view) {
+                if mounts.iter().all(|it| it.target != path) {
+                    mounts.push(self.anonymous(path, slot));
+                }
+            }
+        }
+        mounts
+    }
+
+    /// The image's `VOLUME` paths at which the spec mounts nothing; none if the image is unknown.
+    pub(crate) fn image_paths<'a>(&self, view: &'a Snapshot) -> Vec<&'a str>
+    where
+        's: 'a,
+    {
+        let image = known_image(view, self.id, self.task).zip(self.task.container());
+        image.map(|(image, container)| image.unmounted(container)).unwrap_or_default()
+    }
+
+    /// False only if the image certainly has no `VOLUME` at this path. A bare tag may move at any time.
+    fn may_declare(&self, view: &Snapshot, path: &str) -> bool {
+        let path = Path::new(path);
+        !self.task.container().is_some_and(ContainerSpec::is_pinned)
+            || known_image(view, self.id, self.task)
+                .is_none_or(|image| image.volumes.iter().any(|it| Path::new(it) == path))
     }
 
     fn inherited(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
         let mut mounts = Vec::new();
         for path in self.anonymous_paths(view, slot) {
             let tracked = match self.mount_at(path) {
-                None => self.anonymous(path, slot),
+                None if self.may_declare(view, path) => self.anonymous(path, slot),
                 Some(it) if is_anonymous(it) && !self.has_compose_rules() => {
                     TrackedMount { read_only: it.read_only, ..self.anonymous(&it.target, slot) }
                 }
-                Some(_) => continue,
+                _ => continue,
             };
             mounts.push(tracked);
         }

@@ -7,6 +7,7 @@ use swarm_types::names::has_better_claim;
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{PublishMode, ServiceSpec, UpdateOrder};
+use swarm_types::spec_warnings::unmounted_volumes;
 use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{Change, Node, NodeId, ServiceId, Volume};
 
@@ -163,7 +164,8 @@ impl Findings {
             let share = data.how_to_share(view, id, spec);
             findings.warnings.push(format!("{}; {share}", stops_first(&data)));
         }
-        if !mounter.may_have_volumes(view) {
+        findings.ephemeral(view, &mounter, spec);
+        if !mounter.may_have_volumes(view) && mounter.planned_in(view, 1).is_empty() {
             return findings;
         }
         findings.errors.extend(ineffective_labels(view, &mounter));
@@ -177,7 +179,7 @@ impl Findings {
             let warns = slot <= findings.last_warned_slot;
             let unmanaged = mounter.unmanaged_in(slot);
             findings.errors.extend(unmanaged.iter().filter_map(|it| options_on_tracked(view, it)));
-            let mounts = mounter.in_slot(view, slot);
+            let mounts = mounter.planned_in(view, slot);
             if mounts.iter().all(|mount| seen.contains(&mount.name)) {
                 continue;
             }
@@ -226,6 +228,18 @@ impl Findings {
             }
         }
         findings
+    }
+
+    /// Warns of the image's `VOLUME` paths whose data is deleted with each task.
+    fn ephemeral(&mut self, view: &Snapshot, mounter: &Mounter<'_>, spec: &ServiceSpec) {
+        let mut paths = mounter.image_paths(view);
+        if paths.is_empty() || spec.task.container().is_some_and(|it| it.attached) {
+            return;
+        }
+        let kept = mounter.planned_in(view, u64::from(!mounter.is_global));
+        paths.retain(|path| kept.iter().all(|it| it.target != *path));
+        let warning = unmounted_volumes(&Vec::from_iter(paths.into_iter().map(str::to_owned)));
+        self.warnings.extend(warning.map(|it| format!("service {}: {it}", spec.annotations.name)));
     }
 
     /// Warns of anonymous volumes whose data the tasks of a slot will not see again.

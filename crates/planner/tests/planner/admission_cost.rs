@@ -35,7 +35,8 @@ fn a_new_service_is_admitted_as_fast_beside_many_as_beside_few() {
     for _ in 0..200 {
         for (view, fastest) in views.iter().zip(&mut fastest) {
             let submission = Submission::CreateService(world.id(), spec("new".to_owned()));
-            let cx = AdmissionContext { view, caller, policy, now: world.now };
+            let images = &Default::default();
+            let cx = AdmissionContext { view, caller, policy, images, now: world.now };
             let start = Instant::now();
             admit(cx, submission, &mut IdSource::seeded(2)).unwrap();
             *fastest = start.elapsed().min(*fastest);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::task::ContainerStatus;
 use swarm_types::spec::mount::Mount;
@@ -126,7 +127,8 @@ fn health_check_of_the_image_makes_a_new_task_good_at_once() {
         world.run();
         let first = world.of(web, "web:2")[0].id;
 
-        let container = Some(ContainerStatus { has_health_check, ..ContainerStatus::default() });
+        let metadata = Some(ImageMetadata { has_health_check, ..ImageMetadata::default() });
+        let container = Some(ContainerStatus { image: metadata, ..ContainerStatus::default() });
         let status = TaskStatus { container, revision: 1, ..world.task(first).status.clone() };
         world.observe(first, status).expect("the report is taken");
         world.dirty.mark(swarm_planner::Scope::Service(web));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use swarm_planner::{Evens, Move, Scope, moves};
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::task::ContainerStatus;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::ContainerSpec;
@@ -142,8 +143,10 @@ fn task_with_a_volume_of_its_image_stays() {
         world.run();
         for task in world.wanted(db) {
             let mut status = task.status.clone();
+            let volumes = Vec::from_iter(has_image_volumes.then(|| "/data".to_owned()));
+            let image = Some(ImageMetadata { volumes, ..ImageMetadata::default() });
             status.container =
-                Some(ContainerStatus { has_image_volumes, pid: 7, ..ContainerStatus::default() });
+                Some(ContainerStatus { image, pid: 7, ..ContainerStatus::default() });
             status.revision += 1;
             world.observe(task.id, status).unwrap();
         }

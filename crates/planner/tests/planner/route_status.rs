@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use swarm_planner::route_statuses;
 use swarm_types::fault::CertificateFault;
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::certificate::{Attempts, Certificate, CertificateSource, Issued, KeyPair};
 use swarm_types::object::task::ContainerStatus;
 use swarm_types::route::{LABEL, PORT_LABEL, RouteNeed, RouteStatus};
@@ -24,7 +25,7 @@ fn routed(exposed_ports: &[u16]) -> (World, ServiceId) {
     world.run();
     let container = Some(ContainerStatus {
         image_id: "sha256:1".to_owned(),
-        exposed_ports: exposed_ports.to_vec(),
+        image: Some(ImageMetadata { ports: exposed_ports.to_vec(), ..ImageMetadata::default() }),
         ..ContainerStatus::default()
     });
     let status =

@@ -1,6 +1,7 @@
 //! Containers: image, process and health.
 
 use swarm_types::cdi::DeviceRequest;
+use swarm_types::image_metadata::{ImageMetadata, InspectedImage};
 use swarm_types::spec::container::{
     ContainerSpec, CredentialSpec, Device, DnsConfig, HealthConfig, Isolation, Privileges,
     PullOptions, SeLinuxContext, Seccomp, Ulimit,
@@ -17,6 +18,7 @@ words! {
 
 mirror!(ContainerSpec {
     image: same,
+    inspected: uncompared,
     labels: same,
     command: same,
     args: same,
@@ -63,6 +65,8 @@ mirror!(ContainerSpec {
     shutdown_delay_ns = shutdown_delay: span,
     stop_after_disconnect_ns = stop_after_disconnect: span,
 });
+mirror!(InspectedImage { reference: same, metadata: need });
+mirror!(ImageMetadata { volumes: same, ports: smalls, has_health_check: same });
 mirror!(Device { source: same, target: same, permissions: same });
 mirror!(DeviceRequest { driver: same, count: same, ids: same, capabilities: same });
 mirror!(PullOptions { registry_auth: need });

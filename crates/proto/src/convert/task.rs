@@ -62,9 +62,7 @@ mirror!(ContainerStatus {
     exit_code: same,
     out_of_memory: same,
     image_id: same,
-    exposed_ports: smalls,
-    has_image_volumes: same,
-    has_health_check: same,
+    image: maybe,
 });
 mirror!(NetworkAttachment { network: id, addresses: addrs, aliases: same });
 mirror!(PastFailure { is_crash: same } as {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::spec::container::{ContainerSpec, HealthConfig};
 
 /// Defaults an image brings for its containers; all of them may be empty.
@@ -43,6 +44,15 @@ pub struct ImageConfig {
 }
 
 impl ImageConfig {
+    /// The parts that plans depend on.
+    #[must_use]
+    pub fn metadata(&self) -> ImageMetadata {
+        let has_health_check = self.healthcheck.as_ref().is_some_and(
+            |check| matches!(&check.test[..], [kind, _, ..] if kind == "CMD" || kind == "CMD-SHELL"),
+        );
+        ImageMetadata::new(&self.volumes, &self.exposed, has_health_check)
+    }
+
     /// These defaults for [`ContainerSpec::inherit`].
     #[must_use]
     pub fn defaults(&self) -> ContainerSpec {
@@ -153,6 +163,9 @@ mod tests {
             healthcheck: Some(healthcheck),
         };
         assert_eq!(config, expected);
+        let volumes = expected.volumes;
+        let metadata = ImageMetadata { volumes, ports: vec![80], has_health_check: true };
+        assert_eq!(config.metadata(), metadata);
         assert_eq!(serde_json::from_str::<ImageConfig>("{}").unwrap(), ImageConfig::default());
     }
 }

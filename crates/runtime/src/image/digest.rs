@@ -1,9 +1,10 @@
-//! Requests to registries that download no image: the digest of a reference, the tags of a
+//! Requests to registries that download no image: the digest and metadata of a reference, the tags of a
 //! repository, and a check of credentials.
 
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::spec::task::Platform;
 use tokio::time::{Instant, timeout_at};
 
@@ -13,7 +14,7 @@ use crate::{Auth, Error, RegistryError, Runtime, reference, registry};
 
 /// Limit for all requests to a registry and its mirrors together.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for a node that checks its image before a task starts.
+/// The same for reading metadata, and for a node that checks its image before a task starts.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit for all requests of a login.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,6 +141,35 @@ impl Runtime {
         let document = &image.facts.document;
         Ok((!image.is_for_this_host())
             .then(|| format!("{}/{}", document.os, document.architecture)))
+    }
+
+    /// The metadata of the image that a task would run. Asks the registry, for at most 5 s, unless this
+    /// node has that digest, or has loaded the image. If the registry fails, a pulled tag counts too.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::resolve`].
+    pub fn image_metadata<'a>(
+        &'a self,
+        reference: &'a str,
+        auth: &'a Auth,
+    ) -> BoxFuture<'a, Result<ImageMetadata, Error>> {
+        Box::pin(async move {
+            let image = reference::parse(reference)?;
+            let held = self.held_metadata(reference).await?;
+            if let Some(held) = &held
+                && (image.digest().is_some()
+                    || self.image_origin(reference).await? == Some(Origin::Archive))
+            {
+                return Ok(held.clone());
+            }
+            let remote = Remote::open(&image, auth, self.options.registries())?;
+            let read = tokio::time::timeout(CHECK_TIMEOUT, pull::configuration(&remote, &image));
+            match read.await.unwrap_or_else(|_| Err(no_answer(image.domain(), CHECK_TIMEOUT))) {
+                Ok(config) => Ok(config.metadata()),
+                Err(error) => held.ok_or_else(|| error.into()),
+            }
+        })
     }
 
     /// Asks the registry for the present digest of a reference, once and for at most 3 s.

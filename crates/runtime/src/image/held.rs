@@ -7,6 +7,7 @@ use containerd_client::services::v1::Image as Record;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use swarm_types::image::ImageRef;
+use swarm_types::image_metadata::ImageMetadata;
 
 use super::store::{Named, Store};
 use super::{DIGEST, pull};
@@ -75,6 +76,24 @@ impl Runtime {
                 images.push(Some(HeldImage { digest: digest.to_owned(), is_loaded, is_public }));
             }
             Ok(images)
+        })
+    }
+
+    /// The metadata of the image that [`Self::held_images`] finds.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::BadReference`], or when containerd does not answer.
+    pub fn held_metadata<'a>(
+        &'a self,
+        reference: &'a str,
+    ) -> BoxFuture<'a, Result<Option<ImageMetadata>, Error>> {
+        Box::pin(async move {
+            let image = reference::parse(reference)?;
+            let records = self.records().await?;
+            let Some(record) = find(&records, &image) else { return Ok(None) };
+            let facts = self.facts(manifest_digest(record)).await?;
+            Ok(facts.map(|facts| facts.document.config.metadata()))
         })
     }
 

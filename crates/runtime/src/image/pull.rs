@@ -25,7 +25,7 @@ pub use built::{BuildLease, BuiltImage};
 pub(super) use fetch::Report;
 pub use peer::BlobSource;
 use resolve::Found;
-pub(super) use resolve::{current, manifests};
+pub(super) use resolve::{configuration, current, manifests};
 
 /// Layers transferred at a time.
 pub(super) const MAX_CONCURRENT_LAYERS: usize = 4;

@@ -46,7 +46,7 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let target = folder::full_name(&args.target, client).await?;
     let task = running(&target, client).await?;
-    let exposed = task.status.container.as_ref().map(|it| it.exposed_ports.as_slice());
+    let exposed = task.image_metadata().map(|image| image.ports.as_slice());
     let (local, port) = match (args.ports, exposed) {
         (Some(ports), _) => ports,
         (None, Some(&[port])) => (port, port),

@@ -39,6 +39,7 @@
 #![cfg(target_os = "linux")]
 
 mod harness;
+mod images;
 mod nodes;
 mod releases;
 mod volumes;

@@ -60,7 +60,7 @@ fn crashing_release_that_declares_another_volume() {
         shop.push("db:2", Image::default().volume("/var/db").writes("/var/db").exits(1));
         shop.given("TAG=1 swarm up");
 
-        shop.run("TAG=2 MONITOR=1h swarm up");
+        shop.run("TAG=2 MONITOR=1h swarm up --yes");
         shop.show_status();
     });
 }

@@ -10,6 +10,7 @@ use super::Meta;
 use super::volume::{TaskVolume, is_volume_option};
 use crate::compose_labels;
 use crate::fault::TaskFault;
+use crate::image_metadata::ImageMetadata;
 use crate::labels::LabelFields;
 use crate::readiness::ReadinessStatus;
 use crate::spec::Annotations;
@@ -455,12 +456,8 @@ pub struct ContainerStatus {
     pub out_of_memory: bool,
     /// Digest of the image that it was made from; empty if unknown.
     pub image_id: String,
-    /// The TCP ports that the image exposes, sorted.
-    pub exposed_ports: Vec<u16>,
-    /// The image declares a `VOLUME` that no mount covers. Its data ends with the task.
-    pub has_image_volumes: bool,
-    /// The spec or the image defines a health check.
-    pub has_health_check: bool,
+    /// What that image declares; `None` until the node has prepared the task.
+    pub image: Option<ImageMetadata>,
 }
 
 /// A task's addresses on a network.

@@ -39,8 +39,6 @@ pub const PROXY_PORTS: [u16; 2] = [80, 443];
 
 /// Maximum number of addresses of one service.
 const MAX_ADDRESSES: usize = 100;
-/// Maximum number of exposed ports that a task reports. An image can expose thousands.
-const MAX_EXPOSED_PORTS: usize = 8;
 /// Longest path, in bytes.
 const MAX_PATH: usize = 255;
 
@@ -96,7 +94,7 @@ pub enum InvalidRoute {
 /// Why the port of a task is not known.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UnknownPort {
-    /// The node has not yet reported the ports of the image.
+    /// No manager could read the image, and the node has not reported its ports yet.
     #[error("the task has no container yet")]
     NotReported,
     /// The image exposes no TCP port.
@@ -237,8 +235,8 @@ impl Route {
     ///
     /// [`UnknownPort::NotReported`] is temporary. For the other errors, the user must set the label.
     pub fn port_of(&self, task: &Task) -> Result<u16, UnknownPort> {
-        match task.status.container.as_ref().filter(|_| task.image_id().is_some()) {
-            Some(container) => self.port_among(&container.exposed_ports),
+        match task.image_metadata() {
+            Some(image) => self.port_among(&image.ports),
             None => self.port.ok_or(UnknownPort::NotReported),
         }
     }
@@ -285,11 +283,11 @@ pub fn is_label(key: &str) -> bool {
     key.strip_prefix(LABEL).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// The lowest TCP ports among the `ExposedPorts` of an image, such as `80/tcp` or `80`.
+/// The TCP ports among the `ExposedPorts` of an image, such as `80/tcp` or `80`.
 #[must_use]
-pub fn exposed_tcp_ports(exposed: &[String]) -> Vec<u16> {
+pub(crate) fn exposed_tcp_ports(exposed: &[String]) -> Vec<u16> {
     let numbers = exposed.iter().filter_map(|it| it.trim_end_matches("/tcp").parse().ok());
-    numbers.collect::<BTreeSet<u16>>().into_iter().take(MAX_EXPOSED_PORTS).collect()
+    numbers.collect::<BTreeSet<u16>>().into_iter().collect()
 }
 
 fn parse_address(address: &str) -> Result<(HostName, String), InvalidRoute> {

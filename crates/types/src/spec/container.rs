@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::mount::Mount;
 use super::secret::{ConfigReference, SecretReference};
 use crate::cdi::DeviceRequest;
+use crate::image_metadata::{InspectedImage, Uncompared};
 use crate::{Role, TaskId, container_api};
 
 /// Settings of a container task. An empty field takes the image's value.
@@ -13,6 +14,8 @@ use crate::{Role, TaskId, container_api};
 pub struct ContainerSpec {
     /// Image reference, as Docker reads it.
     pub image: String,
+    /// Admission sets it, and discards a client's value. Read it with [`Self::image_metadata`].
+    pub inspected: Uncompared<Option<InspectedImage>>,
     /// Labels of the container.
     pub labels: BTreeMap<String, String>,
     /// Replaces the image's entry point when not empty. See also [`Self::drops_entrypoint`].

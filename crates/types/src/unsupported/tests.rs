@@ -222,6 +222,8 @@ fn process_leaves(it: &mut ContainerSpec) -> Vec<Leaf<'_>> {
         container_name: _,
         literal_env: _,
         attached,
+        // Admission sets it.
+        inspected: _,
         // It needs a primary.
         target_task: _,
     } = it;

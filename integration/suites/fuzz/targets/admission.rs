@@ -25,7 +25,8 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let policy = &ConflictPolicy::default();
     let ids = &mut IdSource::seeded(1);
     let id = ids.draw();
-    let cx = AdmissionContext { view, caller, policy, now: view.at() };
+    let images = &Default::default();
+    let cx = AdmissionContext { view, caller, policy, images, now: view.at() };
     let Ok(plan) = admit(cx, Submission::CreateService(id, spec), ids) else { return };
 
     let after = view.after(&plan.changes).expect("the state accepts an admitted spec");

@@ -87,7 +87,12 @@ impl Cluster {
         let view = &self.view();
         let caller = &Caller::local_admin();
         let policy = &ConflictPolicy::default();
-        admit(AdmissionContext { view, caller, policy, now: self.now }, submission, &mut self.ids)
+        let images = &Default::default();
+        admit(
+            AdmissionContext { view, caller, policy, images, now: self.now },
+            submission,
+            &mut self.ids,
+        )
     }
 
     /// The settings of a cluster that moves tasks to nodes with fewer tasks.

@@ -44,6 +44,7 @@ impl Port {
             listener,
             peers,
             users: tokio::sync::mpsc::channel(1).0,
+            images: None,
         };
         Self { manager: Manager::start(options).unwrap(), world, root }
     }

@@ -186,7 +186,9 @@ fn refused_task_fails_the_rollback_and_starts_only_when_a_user_names_its_image()
             let view = &rig.world.view();
             let db = rig.service("db");
             let policy = &ConflictPolicy { allow_older_image: true, ..ConflictPolicy::default() };
-            let cx = AdmissionContext { view, caller: &rig.caller, policy, now: rig.world.now };
+            let images = &Default::default();
+            let cx =
+                AdmissionContext { view, caller: &rig.caller, policy, images, now: rig.world.now };
             let update = Submission::UpdateService(db.id, db.meta.spec_version, db.spec.clone());
             let plan = admit(cx, update, &mut rig.ids).unwrap();
             rig.propose(&plan);

@@ -93,7 +93,8 @@ fn update_by_docker(rig: &mut Rig, option: &str) -> Result<DeployPlan, Rejection
     set(&mut spec, option);
     let policy = &ConflictPolicy { allow_second_writer: true, ..ConflictPolicy::default() };
     let view = &rig.world.view();
-    let cx = AdmissionContext { view, caller: &rig.caller, policy, now: rig.world.now };
+    let images = &Default::default();
+    let cx = AdmissionContext { view, caller: &rig.caller, policy, images, now: rig.world.now };
     admit(cx, Submission::UpdateService(stored.id, stored.meta.spec_version, spec), &mut rig.ids)
 }
 

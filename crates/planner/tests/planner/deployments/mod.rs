@@ -11,6 +11,7 @@ mod external_volumes;
 mod failures;
 mod folders;
 mod granted;
+mod image_metadata;
 mod images;
 mod instances;
 mod kinds;
@@ -29,8 +30,8 @@ use std::time::Duration;
 
 use swarm_access::Caller;
 use swarm_planner::{
-    AdmissionContext, ConflictPolicy, DeployPlan, DeploymentOrigin, Rejection, RollbackTarget,
-    Submission, admit, deployment_view,
+    AdmissionContext, ConflictPolicy, DeployPlan, DeploymentOrigin, ImageReadings, Rejection,
+    RollbackTarget, Submission, admit, deployment_view, image_volumes, images_to_read,
 };
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState};
@@ -54,6 +55,8 @@ pub(crate) struct Rig {
     starts: Vec<(TaskId, String)>,
     /// `None` if the nodes report no volumes.
     disk: Option<disk::Disk>,
+    /// The images that the manager can read, or fails to read.
+    registry: ImageReadings,
 }
 
 fn annotations(name: &str) -> Annotations {
@@ -139,6 +142,7 @@ impl Rig {
             ids: IdSource::seeded(7),
             starts: Vec::new(),
             disk: None,
+            registry: ImageReadings::new(),
         }
     }
 
@@ -153,15 +157,27 @@ impl Rig {
         self.admit(Submission::Deploy(stack.clone(), options, origin))
     }
 
+    /// The images that a manager would read for a submission.
+    fn lookups(&self, submission: Submission) -> Vec<String> {
+        let view = &self.world.view();
+        let policy = &ConflictPolicy::default();
+        let images = &ImageReadings::new();
+        let cx =
+            AdmissionContext { view, caller: &self.caller, policy, images, now: self.world.now };
+        images_to_read(cx, submission, &mut IdSource::seeded(8)).into_keys().collect()
+    }
+
     fn admit(&mut self, submission: Submission) -> Result<DeployPlan, Rejection> {
+        let mut images = self.registry.clone();
+        if !images.is_empty() {
+            let wanted = self.lookups(submission.clone());
+            images.retain(|image, _| wanted.contains(image));
+        }
         let view = &self.world.view();
         let caller = &self.caller;
         let policy = &ConflictPolicy::default();
-        admit(
-            AdmissionContext { view, caller, policy, now: self.world.now },
-            submission,
-            &mut self.ids,
-        )
+        let cx = AdmissionContext { view, caller, policy, images: &images, now: self.world.now };
+        admit(cx, submission, &mut self.ids)
     }
 
     fn propose(&mut self, plan: &DeployPlan) {
@@ -245,6 +261,9 @@ impl Rig {
         let view = self.world.view();
         for task in view.tasks().filter(|task| task.may_run() && !view.is_lost(task)) {
             let has = |word| image(task).contains(word);
+            if self.request_image_volumes(task) {
+                continue;
+            }
             let primary = task.primary.and_then(|id| view.task(&id));
             let is_harmed = primary.is_some_and(|it| image(it).contains("hostile"));
             let next = match (task.status.state, task.desired) {
@@ -262,6 +281,21 @@ impl Rig {
                 self.starts.extend((next == TaskState::Running).then(|| (task.id, image(task))));
             }
         }
+    }
+
+    /// Asks for the volumes of the task's image, as its node does. Returns false if it has all of them.
+    fn request_image_volumes(&mut self, task: &Task) -> bool {
+        let paths = Vec::from_iter(task.ephemeral_paths().into_iter().map(str::to_owned));
+        if paths.is_empty() || !task.wanted() {
+            return false;
+        }
+        let Ok(changes) = image_volumes(&self.world.view(), task, &paths, &mut self.ids) else {
+            return false;
+        };
+        for change in changes {
+            self.world.change(change);
+        }
+        true
     }
 
     pub(crate) fn newest(&self) -> DeploymentView {

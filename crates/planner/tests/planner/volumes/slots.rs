@@ -117,7 +117,14 @@ fn folder_on_the_node_of_a_retired_member_is_refused() {
     rig.run();
     let view = &rig.world.view();
     let policy = &ConflictPolicy::default();
-    let cx = AdmissionContext { view, caller: &Caller::local_admin(), policy, now: rig.world.now };
+    let images = &Default::default();
+    let cx = AdmissionContext {
+        view,
+        caller: &Caller::local_admin(),
+        policy,
+        images,
+        now: rig.world.now,
+    };
     let stored = view.service(&db).unwrap();
     let mut spec = stored.spec.clone();
     add_folder(&mut spec);

@@ -120,7 +120,7 @@ fields! {
         interruption, lease_index, restarts, readiness
     }
     ContainerStatus {
-        id, pid, exit_code, out_of_memory, image_id, exposed_ports, has_image_volumes, has_health_check
+        id, pid, exit_code, out_of_memory, image_id, image
     }
     NetworkAttachment { network, addresses, aliases }
     Network { id, meta, spec, ipam, vnis, driver_options }

@@ -1,6 +1,7 @@
 //! Specs.
 
 use swarm_types::cdi::DeviceRequest;
+use swarm_types::image_metadata::{ImageMetadata, InspectedImage, Uncompared};
 use swarm_types::labels::LabelFields;
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::readiness::{ReadinessCheck, ReadinessStatus};
@@ -19,7 +20,13 @@ use swarm_types::spec::task::*;
 use swarm_types::spec::{Annotations, Driver};
 use swarm_types::volume_policy::{Retention, VolumePolicy};
 
-use super::{cases, fields};
+use super::{Choices, Draw, cases, fields};
+
+impl<T: Draw> Draw for Uncompared<T> {
+    fn draw(from: &mut Choices) -> Self {
+        Self(from.draw())
+    }
+}
 
 fields! {
     Annotations { name, labels, fields }
@@ -60,13 +67,15 @@ fields! {
     Platform { architecture, os }
     NetworkAttachmentConfig { target, aliases, addresses, driver_options }
     ContainerSpec {
-        device_requests,
+        device_requests, inspected,
         image, labels, command, args, hostname, env, dir, user, groups, privileges, init,
         stop_signal, tty, open_stdin, read_only, mounts, stop_grace_period, healthcheck, hosts,
         dns, secrets, configs, isolation, sysctls, capability_add, capability_drop, ulimits,
         oom_score_adj, pull, shutdown_delay, stop_after_disconnect, privileged, devices, ipc, pid, userns_mode,
         network_mode, shm_size_bytes, api_role, attached, target_task, domain_name, container_name, literal_env
     }
+    InspectedImage { reference, metadata }
+    ImageMetadata { volumes, ports, has_health_check }
     Device { source, target, permissions }
     DeviceRequest { driver, count, ids, capabilities }
     PullOptions { registry_auth }

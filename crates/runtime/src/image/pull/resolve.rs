@@ -8,6 +8,7 @@ use crate::RegistryError;
 use crate::archive::{
     self, CONFIGS, Descriptor, INDEXES, ImageDocument, Index, MANIFESTS, Manifest, hex,
 };
+use crate::image::ImageConfig;
 use crate::registry::{Document, Remote};
 
 /// Maximum nesting depth of indexes.
@@ -31,7 +32,29 @@ pub(super) async fn resolve(
     image: &ImageRef,
     platform: &archive::Platform,
 ) -> Result<Found, RegistryError> {
-    let mut document = sorted(remote.manifest(which(image)?).await?)?;
+    descend(remote, sorted(remote.manifest(which(image)?).await?)?, platform).await
+}
+
+/// The configuration of an image for this host's platform, or else for its first Linux platform.
+pub(in crate::image) async fn configuration(
+    remote: &Remote,
+    image: &ImageRef,
+) -> Result<ImageConfig, RegistryError> {
+    let document = current(remote, image).await?;
+    let mut platform = archive::Platform::here();
+    if INDEXES.contains(&document.media_type.as_str()) && pick(&document, &platform).is_err() {
+        let mut offered = entries(&document)?.into_iter().filter_map(|entry| entry.platform);
+        platform = offered.find(|it| it.os == "linux").unwrap_or(platform);
+    }
+    Ok(descend(remote, document, &platform).await?.config.config)
+}
+
+/// Follows the indexes from `document` to the manifest of the platform.
+async fn descend(
+    remote: &Remote,
+    mut document: Document,
+    platform: &archive::Platform,
+) -> Result<Found, RegistryError> {
     let origin = document.digest.clone();
     let mut indexes = Vec::new();
     for _ in 0..DEPTH {

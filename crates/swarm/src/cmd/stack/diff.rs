@@ -64,8 +64,6 @@ pub(crate) async fn preview(
     } else {
         client.tasks(&filter, Linearizable).await?.value
     };
-    let is_written =
-        |it: &&PlannedObject| !matches!(it.action, DeployAction::Keep | DeployAction::Await);
     for object in &outcome.objects {
         let kind = &object.kind;
         let name = &object.name;
@@ -102,8 +100,6 @@ pub(crate) async fn preview(
         }
     }
     outcome.blocked_by.iter().for_each(|it| out.warn(format_args!("The deploy would wait: {it}")));
-    let changed = outcome.objects.iter().filter(is_written).filter_map(|it| it.spec.as_ref());
-    volumes::warn_of_images(&changed.collect::<Vec<_>>(), client, out).await;
     out.line("")?;
     let summary = plan.summary(&stack.name, builds, values, client).await?;
     summary.iter().try_for_each(|line| out.line(line))?;

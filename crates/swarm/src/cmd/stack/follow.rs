@@ -31,12 +31,9 @@ pub(super) async fn follow(
          {stack}`"
     );
     if wait.detach {
-        let mut specs = specs(deployment, client).await;
         if deployment.state == DeploymentState::Completed {
-            locate_volumes(&specs, client, out).await;
+            locate_volumes(&specs(deployment, client).await, client, out).await;
         }
-        specs.retain(|spec| deployment.services.iter().any(|it| it.name == spec.annotations.name));
-        volumes::warn_of_images(&Vec::from_iter(&specs), client, out).await;
         out.note(format_args!("Accepted; {goes_on}"));
         return Ok(());
     }

@@ -76,9 +76,9 @@ impl Cluster {
         let mut changes = vec![Change::CreateCluster(Box::new(cluster_object(cluster, &root)))];
         changes.extend(members.iter().map(|it| Change::CreateNode(Box::new(it.node.clone()))));
         changes.push(Change::CreateNetwork(Box::new(ingress(&mut ids))));
-        let (manager, raft) = start_manager(dir, &members[0], group(changes)).await;
-
         let registry = Registry::default();
+        let (manager, raft) = start_manager(dir, &members[0], group(changes), &registry).await;
+
         let mut nodes = BTreeMap::new();
         for (index, member) in members.into_iter().enumerate() {
             let link = ManagerLink::default();
@@ -254,7 +254,12 @@ fn describe(hostname: &str) -> NodeDescription {
     }
 }
 
-async fn start_manager(dir: &Path, member: &Member, first: Group) -> (Manager, Raft) {
+async fn start_manager(
+    dir: &Path,
+    member: &Member,
+    first: Group,
+    registry: &Registry,
+) -> (Manager, Raft) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let options = swarm_raft::Options::new(dir.join("raft"), member.node.id, addr);
@@ -266,6 +271,7 @@ async fn start_manager(dir: &Path, member: &Member, first: Group) -> (Manager, R
         listener,
         peers: mpsc::channel(1).0,
         users: mpsc::channel(1).0,
+        images: Some(Arc::new(registry.clone())),
     });
     (manager.unwrap(), raft)
 }

@@ -148,9 +148,7 @@ impl Executor for Host {
             ports: Vec::new(),
             warnings: Vec::from_iter(unmounted_volumes(&unmounted)),
             image_id: digest(&spec.image),
-            exposed_ports: image.ports.clone(),
-            has_image_volumes: !unmounted.is_empty(),
-            has_health_check: health_check(task, &image).is_some(),
+            image: image.metadata(),
         };
         self.containers.send_modify(|containers| {
             containers.entry(task.id).or_insert(Container { image, state: State::Created });

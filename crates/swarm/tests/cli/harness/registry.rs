@@ -5,8 +5,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
+use swarm_manager::ImageReader;
+use swarm_types::Sensitive;
 use swarm_types::image::familiar;
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::spec::container::HealthConfig;
 
 /// What an image declares, and what its containers do. By default it declares nothing, and its
@@ -23,6 +27,7 @@ pub(crate) struct Image {
     pub(super) exit_code: Option<i32>,
     /// How long it keeps running after the stop signal.
     pub(super) drain: Duration,
+    is_unreadable: bool,
 }
 
 impl Image {
@@ -70,6 +75,16 @@ impl Image {
         Self { drain, ..self }
     }
 
+    /// The registry fails when the manager reads the image. Nodes can still pull it.
+    pub(crate) fn unreadable(self) -> Self {
+        Self { is_unreadable: true, ..self }
+    }
+
+    pub(super) fn metadata(&self) -> ImageMetadata {
+        let ports = Vec::from_iter(self.ports.iter().map(u16::to_string));
+        ImageMetadata::new(&self.volumes, &ports, self.health_check.is_some())
+    }
+
     /// Exits right after the start.
     pub(crate) fn exits(self, code: i32) -> Self {
         Self { exit_code: Some(code), ..self }
@@ -80,6 +95,7 @@ impl Image {
 impl fmt::Display for Image {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut facts = Vec::new();
+        facts.extend(self.is_unreadable.then(|| "cannot be read by the manager".to_owned()));
         facts.extend(self.ports.iter().map(|port| format!("exposes port {port}")));
         facts.extend(self.volumes.iter().map(|path| format!("declares VOLUME {path}")));
         if self.probe_failure.is_some() {
@@ -100,7 +116,7 @@ impl fmt::Display for Image {
 }
 
 /// Images by name and tag. Clones share them.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Registry(Arc<Mutex<BTreeMap<String, Image>>>);
 
 impl Registry {
@@ -112,6 +128,22 @@ impl Registry {
     /// Finds an image by its tag, and ignores a digest in the reference.
     pub(super) fn pull(&self, reference: &str) -> Option<Image> {
         self.0.lock().unwrap().get(&familiar(reference)).cloned()
+    }
+}
+
+impl ImageReader for Registry {
+    fn read<'a>(
+        &'a self,
+        reference: &'a str,
+        _: &'a Sensitive,
+    ) -> BoxFuture<'a, Result<ImageMetadata, String>> {
+        Box::pin(async move {
+            let image = self.pull(reference).ok_or("not found")?;
+            if image.is_unreadable {
+                return Err("the registry does not answer".to_owned());
+            }
+            Ok(image.metadata())
+        })
     }
 }
 

@@ -185,3 +185,38 @@ mod long {
         assert!(has(&cluster, "w3", &image));
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn manager_reads_metadata_from_a_registry_from_its_own_node_and_from_a_worker() {
+    let cluster = Cluster::up(1);
+    let image = |name: &str, port: u16| {
+        let exposed = vec!["80/tcp".to_owned(), format!("{port}/tcp")];
+        busybox(name, &Config { exposed, ..Config::default() }, Layers::Gzip)
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let registry = cluster.netns("m1").run(|| {
+        let registry = Registry::start(dir.path(), &Front::default());
+        image("pushed:1", 81).push(&registry.host(), "pushed", "1").unwrap();
+        registry
+    });
+    for (node, name, port) in [("m1", "local:1", 82), ("w1", "remote:1", 83)] {
+        let path = dir.path().join("image.tar");
+        image(name, port).write(Format::Oci, fs::File::create(&path).unwrap()).unwrap();
+        let _ = swarm(&cluster, node, &format!("image load -i {}", path.display())).ok();
+    }
+    let create = |image: &str| {
+        let flags = "-d --name web --label swarm.https=web.internal --no-resolve-image";
+        swarm(&cluster, "m1", &format!("service create {flags} {image}"))
+    };
+
+    let pushed = format!("{}/pushed:1", registry.host());
+    for (image, port) in [(pushed.as_str(), 81), ("local:1", 82), ("remote:1", 83)] {
+        let created = create(image);
+        assert!(created.refusal().contains(&format!("several ports [80, {port}]")), "{created}");
+    }
+    assert!(!has(&cluster, "m1", &pushed), "the manager has pulled the image");
+
+    let unknown = create(&format!("{}/missing:1", registry.host()));
+    assert!(unknown.code == Some(0) && unknown.stderr.contains("cannot read image"), "{unknown}");
+}

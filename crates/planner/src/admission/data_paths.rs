@@ -1,0 +1,157 @@
+//! Finds the data that a service still mounts where its new image no longer looks for it.
+//!
+//! An image's `VOLUME` is the only hint at where a program keeps its data. The path has changed if the
+//! image has a new `VOLUME` without a mount, and has none at the existing data. A `VOLUME` that is added
+//! next to the old one, as for logs, changes nothing.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use swarm_state::Snapshot;
+use swarm_types::Service;
+use swarm_types::image::familiar;
+use swarm_types::image_metadata::ImageMetadata;
+use swarm_types::object::deployment::{DataEffect, DataEffectKind};
+use swarm_types::spec::service::ServiceSpec;
+
+use super::left_behind::{LeftData, Mounted, mounted, slots, stored};
+use crate::known_image::known_image;
+use crate::volumes::mounts::Mounter;
+use crate::volumes::writers::{Data, repository};
+
+/// Maximum number of volumes and host paths that the warning names.
+const MAX_NAMED: usize = 3;
+
+/// Existing data, and the paths in which the image keeps its data instead.
+pub(super) struct PathChange<'s> {
+    service: &'s Service,
+    /// Never empty.
+    pub(super) abandoned: Vec<Mounted>,
+    /// Never empty.
+    new_paths: Vec<&'s str>,
+}
+
+impl<'s> PathChange<'s> {
+    /// For an update from the spec `old`.
+    pub(super) fn of_update(
+        view: &'s Snapshot,
+        old: &ServiceSpec,
+        new: &'s Service,
+    ) -> Option<Self> {
+        let image = known_image(view, new.id, &new.spec.task)?;
+        let old_paths = known_image(view, new.id, &old.task).map_or(&[][..], |it| &it.volumes);
+        if old.image() == new.spec.image() && old_paths.is_empty() {
+            return None;
+        }
+        let mut new_paths = image.unmounted(new.spec.task.container()?);
+        new_paths.retain(|path| old_paths.iter().all(|it| it != path));
+        if new_paths.is_empty() {
+            return None;
+        }
+        let before = mounted(view, new.id, old, slots(old));
+        new_paths.retain(|path| !has_target(&before, path));
+        let mut data = written(stored(view, new.id, old), old);
+        // After a rollback the image has its own volumes again. The others are simply left behind.
+        let now = mounted(view, new.id, &new.spec, slots(old));
+        if new_paths.iter().all(|path| has_target(&now, path)) {
+            data.retain(|it| now.contains(it));
+        }
+        // If the old image has declared its data paths, other mounts are the user's own business.
+        let (declared, others): (Vec<_>, Vec<_>) =
+            data.into_iter().partition(|it| old_paths.iter().any(|path| is_nested(it, path)));
+        if declared.is_empty() {
+            return Self::of_unknown_layout(new, image, others, new_paths);
+        }
+        let abandoned = declared.into_iter().filter(|it| {
+            !image.volumes.iter().any(|path| is_nested(it, path) && !new_paths.contains(&&**path))
+        });
+        Self::new(new, abandoned.collect(), new_paths)
+    }
+
+    /// For a service that finds its volumes again after `swarm down`. Its former spec is gone. But under
+    /// Compose's rules each unmounted `VOLUME` has left a volume, so a path without one is new.
+    pub(super) fn of_recreated(view: &'s Snapshot, new: &'s Service) -> Option<Self> {
+        let spec = &new.spec;
+        let image = spec.image_metadata()?;
+        let has_compose_rules = Mounter::of_service(new).has_compose_rules();
+        let now = mounted(view, new.id, spec, slots(spec));
+        let mut new_paths = image.unmounted(spec.task.container()?);
+        new_paths.retain(|path| !has_target(&now, path));
+        let mut data = written(now, spec);
+        data.retain(|it| {
+            let Data::Volume(name) = &it.data else { return false };
+            let mut records = view.volume_by_name(name).into_iter().flat_map(|it| &it.images);
+            records.any(|record| {
+                record.service == spec.annotations.name
+                    && (has_compose_rules || repository(&record.image) != repository(spec.image()))
+            })
+        });
+        Self::of_unknown_layout(new, image, data, new_paths)
+    }
+
+    /// Nothing says which part of `data` is the program's. If the image declares one part, that's the one.
+    fn of_unknown_layout(
+        service: &'s Service,
+        image: &ImageMetadata,
+        data: Vec<Mounted>,
+        new_paths: Vec<&'s str>,
+    ) -> Option<Self> {
+        let mut in_use = image.volumes.iter().filter(|path| !new_paths.contains(&path.as_str()));
+        if in_use.any(|path| data.iter().any(|it| is_nested(it, path))) {
+            return None;
+        }
+        Self::new(service, data, new_paths)
+    }
+
+    fn new(service: &'s Service, abandoned: Vec<Mounted>, new_paths: Vec<&'s str>) -> Option<Self> {
+        let is_change = !abandoned.is_empty() && !new_paths.is_empty();
+        is_change.then_some(Self { service, abandoned, new_paths })
+    }
+
+    /// The warning and the effects. Data that stays mounted above or below a new path gets only the warning,
+    /// because the program may still find it. PostgreSQL 18 does, and refuses to start.
+    pub(super) fn describe(&self, view: &Snapshot) -> LeftData {
+        let spec = &self.service.spec;
+        let name = &spec.annotations.name;
+        let now = mounted(view, self.service.id, spec, slots(spec));
+        let is_within_reach = |it: &Mounted| {
+            now.contains(it) && self.new_paths.iter().any(|path| is_nested(it, path))
+        };
+        let effect = |kind, data: String| DataEffect { kind, service: name.clone(), data };
+        let left = self.abandoned.iter().filter(|it| !is_within_reach(it));
+        let mut effects =
+            Vec::from_iter(left.map(|it| effect(DataEffectKind::LeftBehind, it.data.to_string())));
+        // Under Compose's rules each path gets a volume, which the plan lists like any new volume.
+        if !effects.is_empty() && !Mounter::of_service(self.service).has_compose_rules() {
+            let empty = self.new_paths.iter().map(|path| format!("{path} in {name}"));
+            effects.extend(empty.map(|data| effect(DataEffectKind::StartsEmpty, data)));
+        }
+        let places =
+            self.abandoned.iter().map(|it| format!("{} at {}", it.data, it.target.display()));
+        let warning = format!(
+            "the data path of service {name} changes: image {} keeps its data in {}, but the existing \
+             data is in {}; follow the image's upgrade notes, and mount the data at the new path",
+            familiar(spec.image()),
+            self.new_paths.join(", "),
+            Vec::from_iter(places.take(MAX_NAMED)).join(", ")
+        );
+        LeftData { effects, warning }
+    }
+}
+
+/// The part of `data` that the spec doesn't mount read-only.
+fn written(data: BTreeSet<Mounted>, spec: &ServiceSpec) -> Vec<Mounted> {
+    let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
+    let read_only =
+        Vec::from_iter(mounts.filter(|it| it.read_only).map(|it| Path::new(&it.target)));
+    data.into_iter().filter(|it| !read_only.contains(&it.target.as_path())).collect()
+}
+
+fn has_target(data: &BTreeSet<Mounted>, path: &str) -> bool {
+    data.iter().any(|it| it.target == Path::new(path))
+}
+
+/// Whether the data is mounted at `path`, above it or below it.
+fn is_nested(data: &Mounted, path: &str) -> bool {
+    data.target.starts_with(path) || Path::new(path).starts_with(&data.target)
+}

@@ -1,0 +1,111 @@
+//! Gives each spec the metadata of its image.
+//!
+//! The planner does no I/O. So a manager first calls [`images_to_read`], reads these images, and then
+//! passes the results to [`admit`](super::admit).
+
+use std::collections::BTreeMap;
+
+use swarm_state::Snapshot;
+use swarm_types::image::familiar;
+use swarm_types::image_metadata::ImageMetadata;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Change, IdSource, Sensitive, Service};
+
+use super::{AdmissionContext, Rejection, Submission, screen, spec};
+use crate::deployment::{DeployDraft, images};
+
+/// For each image reference, its metadata, or why the manager could not read it.
+pub type ImageReadings = BTreeMap<String, Result<ImageMetadata, String>>;
+
+/// The images that must be read for a submission, each with a registry login. There are none if the
+/// submission is invalid or not permitted, so only an authorized caller makes a manager use a login.
+#[must_use]
+pub fn images_to_read(
+    cx: AdmissionContext<'_>,
+    submission: Submission,
+    ids: &mut IdSource,
+) -> BTreeMap<String, Sensitive> {
+    let mut wanted = BTreeMap::<String, Sensitive>::new();
+    let Ok(effect) = draft(cx, submission, ids).and_then(|changes| screen(cx, &changes)) else {
+        return wanted;
+    };
+    for (old, new) in effect.services() {
+        let Some(container) = new.spec.task.container() else { continue };
+        let is_known = container.is_pinned() && container.image_metadata().is_some();
+        // Scaling must not wait for a registry.
+        let keeps_tasks = old.is_some_and(|old| new.runs_alike(old, &new.spec));
+        if !is_known && !keeps_tasks {
+            let login = wanted.entry(container.image.clone()).or_default();
+            if new.spec.has_login() {
+                login.clone_from(&container.pull.registry_auth);
+            }
+        }
+    }
+    wanted
+}
+
+/// The specs that a submission would write. A rollback restores specs together with their metadata.
+fn draft(
+    cx: AdmissionContext<'_>,
+    mut submission: Submission,
+    ids: &mut IdSource,
+) -> Result<Vec<Change>, Rejection> {
+    spec::complete(cx, &mut submission, ids)?;
+    Ok(match submission {
+        Submission::CreateService(id, spec) => {
+            vec![Change::CreateService(Box::new(Service::new(id, spec)))]
+        }
+        Submission::UpdateService(id, _, mut spec) => {
+            attach(cx, &mut spec);
+            vec![Change::UpdateService(id, Box::new(spec))]
+        }
+        Submission::Deploy(mut stack, options, _) => {
+            images::resolve(cx.view, &mut stack)?;
+            for service in &mut stack.services {
+                attach(cx, &mut service.spec);
+            }
+            DeployDraft::new(cx.view, &stack, &options, ids, cx.now)?.changes()
+        }
+        Submission::CreateNetwork(..)
+        | Submission::RollBackService(..)
+        | Submission::RollBackStack(..) => Vec::new(),
+    })
+}
+
+/// Records the metadata in a spec whose image is final. Returns a warning if the image was unreadable.
+pub(super) fn attach(cx: AdmissionContext<'_>, spec: &mut ServiceSpec) -> Option<String> {
+    let reading = cx.images.get(spec.image());
+    let read = reading.and_then(|it| it.as_ref().ok());
+    let metadata = read.or(spec.image_metadata()).or_else(|| stored(cx.view, spec)).cloned();
+    spec.set_image_metadata(metadata);
+    let cause = reading?.as_ref().err().filter(|_| spec.image_metadata().is_none())?;
+    Some(format!(
+        "cannot read image {} of service {}, so its VOLUME and EXPOSE were not checked: {cause}",
+        familiar(spec.image()),
+        spec.annotations.name
+    ))
+}
+
+/// The record of the stored service, if it has the same image.
+fn stored<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Option<&'v ImageMetadata> {
+    let current = &view.service_by_name(&spec.annotations.name)?.spec;
+    current.image_metadata().filter(|_| current.image() == spec.image())
+}
+
+/// Refuses a route for which the proxy would have no port. If the image is unknown, the node checks
+/// this when it prepares the task, while the old task still runs.
+pub(super) fn check_route_port(
+    old: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), String> {
+    let port = |spec: &ServiceSpec| Some(spec.annotations.fields.routes.first()?.port);
+    if old.is_some_and(|old| old.image() == spec.image() && port(old) == port(spec)) {
+        return Ok(());
+    }
+    let route = spec.annotations.fields.routes.first();
+    let Some((route, image)) = route.zip(spec.image_metadata()) else { return Ok(()) };
+    match route.port_among(&image.ports) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(format!("cannot route {}: {error}", route.address())),
+    }
+}
