@@ -7,6 +7,7 @@ pub mod fixture;
 pub mod json;
 pub mod moment;
 pub mod patterns;
+pub mod spec;
 
 use swarm_client::Standing;
 use swarm_types::Service;

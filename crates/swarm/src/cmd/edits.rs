@@ -4,7 +4,7 @@
 //! command then repeats its edit on the newer version. If both edits set the same value
 //! differently, it fails, and the user decides.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
 use serde_json::Value;
@@ -14,8 +14,10 @@ use swarm_types::spec::node::NodeSpec;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Node, Service};
 
-use crate::view::differences::{ORDERED, parts};
 use crate::view::json;
+
+/// Lists whose order and repetitions matter, so that they are one value.
+const ORDERED: [&str; 3] = ["Args", "Command", "Test"];
 
 /// Maximum number of attempts. When several commands edit one object, one of them succeeds in each
 /// round.
@@ -122,6 +124,25 @@ fn collision(before: &Value, mine: &Value, theirs: &Value) -> Option<Vec<String>
         path.insert(0, key.clone());
         Some(path)
     })
+}
+
+/// The values of an object, or the entries of a list: those of the form KEY=VALUE by key. `None` for any other
+/// value.
+fn parts(value: &Value) -> Option<BTreeMap<String, Value>> {
+    let entry = |item: &Value| match item.as_str() {
+        Some(text) => {
+            let (key, value) = text.split_once('=').unwrap_or((text, text));
+            (key.to_owned(), value.into())
+        }
+        None => (item.to_string(), item.clone()),
+    };
+    match value {
+        Value::Object(fields) => {
+            Some(fields.iter().map(|(key, value)| (key.clone(), value.clone())).collect())
+        }
+        Value::Array(items) => Some(items.iter().map(entry).collect()),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -11,8 +11,9 @@ use swarm_types::{Object, Timestamp};
 
 use crate::flags::show_values::ShowValues;
 use crate::output::{Printer, Row};
-use crate::view::differences::{differences, remove_variable_values, spec};
+use crate::view::differences::differences;
 use crate::view::moment::{self, Moment};
+use crate::view::spec::{remove_secret_values, spec};
 use crate::view::{ReadArgs, ago, json, user};
 
 #[derive(clap::Args, Debug)]
@@ -94,7 +95,7 @@ fn lines(change: &StackChange, values: ShowValues, now: Timestamp) -> Vec<String
 /// A line for each value of an object that has changed.
 fn edits(change: &StackChange, object: &SpecChange, values: ShowValues) -> Vec<String> {
     let Some((old, new)) = change.comparable(object) else { return Vec::new() };
-    differences(&spec_of(old), &spec_of(new)).iter().map(|it| values.line(it)).collect()
+    differences(old, new).iter().map(|it| values.line(it)).collect()
 }
 
 fn spec_of(object: &Object) -> Value {
@@ -105,7 +106,7 @@ fn row(change: &StackChange, values: ShowValues) -> Row {
     let object = |object: &Option<Object>| {
         let mut spec = object.as_ref().map_or(Value::Null, spec_of);
         if !values.show_values {
-            remove_variable_values(&mut spec);
+            remove_secret_values(&mut spec);
         }
         spec
     };
@@ -163,7 +164,7 @@ mod tests {
         };
 
         let scaled = ["changed by ann", "  service web: updated"];
-        let difference = "    Mode.Replicated.Replicas: 2 -> 3";
+        let difference = "    replicas: 2 -> 3";
         assert_eq!(
             render_change(change("ann", service(2), service(3))),
             [&scaled[..], &[difference]].concat()

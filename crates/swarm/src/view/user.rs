@@ -44,7 +44,7 @@ pub(crate) fn list(users: &[User], now: Timestamp) -> List {
     List::new(&USERS, users.iter().map(row).collect())
 }
 
-/// The settings that the history compares.
+/// The settings that the history shows as JSON.
 pub(crate) fn settings(user: &User) -> Value {
     let time = |at: Timestamp| {
         jiff::Timestamp::from_second(at.0 / 1_000_000_000).map(|it| it.to_string()).ok()

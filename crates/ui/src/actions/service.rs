@@ -2,9 +2,9 @@
 
 use maud::{Markup, html};
 use swarm_client::{Client, ClientError, Consistency, ServiceRow};
-use swarm_docker_json::view::differences::{differences, spec};
+use swarm_docker_json::view::differences::service_differences;
+use swarm_types::image;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec, UpdateOrder};
-use swarm_types::{Object, Service, image};
 
 use super::{Question, Refusal, Request, Write, tasks};
 
@@ -87,10 +87,10 @@ pub(super) fn roll_back(row: ServiceRow) -> Result<Question, Refusal> {
     let Some(previous) = row.service.previous_spec() else {
         return Err(Refusal::conflict(format!("{name} has no earlier spec.")));
     };
-    let earlier = Service { spec: previous.clone(), ..row.service.clone() };
-    let [old, new] = [row.service.clone(), earlier].map(|it| spec(&Object::Service(it.into())));
     let mut effects = vec!["The service returns to the spec before its last update.".to_owned()];
-    effects.extend(differences(&old, &new).iter().map(ToString::to_string));
+    effects.extend(
+        service_differences(&row.service.spec, previous).iter().map(ToString::to_string),
+    );
     if row.service.spec.mode.is_job() {
         effects.push("A rollback starts no run.".to_owned());
     }

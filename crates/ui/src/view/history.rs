@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use swarm_client::{SpecChange, StackChange};
-use swarm_docker_json::view::differences::{Difference, Edit, differences, spec};
+use swarm_docker_json::view::differences::{Difference, Edit, differences};
 
 use super::parts::{more, short_digests, time};
 
@@ -51,19 +51,19 @@ pub(super) fn objects(change: &StackChange, own: Option<&str>) -> Markup {
 
 fn differences_of(change: &StackChange, object: &SpecChange) -> Vec<Difference> {
     let specs = change.comparable(object);
-    specs.map(|(old, new)| differences(&spec(old), &spec(new))).unwrap_or_default()
+    specs.map(|(old, new)| differences(old, new)).unwrap_or_default()
 }
 
-/// The differences under their paths. The values of variables need a click.
+/// The differences under their names. Secret values need a click.
 fn table(differences: &[Difference]) -> Markup {
     html! {
         dl.diff {
-            @for group in differences.chunk_by(|a, b| a.path == b.path) {
-                @let path = group.first().map_or("", |it| it.path.as_str());
+            @for group in differences.chunk_by(|a, b| a.name == b.name) {
+                @let name = group.first().map_or("", |it| it.name.as_str());
                 @let edits = html! { @for it in group { (edit(&it.edit)) } };
-                dt { (path) }
+                dt { (name) }
                 dd {
-                    @if group.iter().any(|it| it.variable().is_some()) {
+                    @if group.iter().any(|it| it.is_secret) {
                         details { summary { "values" } (edits) }
                     } @else {
                         (edits)
@@ -76,11 +76,12 @@ fn table(differences: &[Difference]) -> Markup {
 
 fn edit(edit: &Edit) -> Markup {
     match edit {
-        Edit::Changed(old, new) => {
-            html! { del { (short_digests(old)) } ins { (short_digests(new)) } }
-        }
+        Edit::Changed(old, new) => html! {
+            @if let Some(old) = old { del { (short_digests(old)) } }
+            @if let Some(new) = new { ins { (short_digests(new)) } }
+        },
         Edit::Added(entry) => html! { ins { (short_digests(entry)) } },
         Edit::Removed(entry) => html! { del { (short_digests(entry)) } },
-        Edit::NewVersion(name) => html! { p { (name) " has new data" } },
+        Edit::Replaced => html! { p { "changed" } },
     }
 }

@@ -11,10 +11,11 @@ use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Service, Task};
 
 use super::input::{Files, Images, prepare};
-use super::plan::{Plan, changed_settings};
+use super::plan::Plan;
 use super::volumes;
 use crate::flags::show_values::ShowValues;
 use crate::output::{Exit, Printer};
+use crate::view::differences::service_differences;
 use crate::view::task_table;
 
 /// Maximum number of tasks named in one line.
@@ -162,7 +163,7 @@ fn lines(preview: &ServicePreview, values: ShowValues) -> Vec<String> {
             .chain(tasks("untouched", &preview.remaining))
             .collect();
     }
-    let why = changed_settings(present, &preview.spec);
+    let why = service_differences(&present.spec, &preview.spec);
     let mut lines = vec![format!("service {name}: updated")];
     lines.extend(why.iter().map(|it| format!("  {}", values.line(it))));
     lines.extend(tasks("replaced", &preview.replaced));
@@ -210,8 +211,8 @@ mod tests {
 
         let expected = [
             "service web: updated",
-            "  Labels.a: none -> b",
-            "  Mode.Replicated.Replicas: 1 -> 3",
+            "  label a: none -> b",
+            "  replicas: 1 -> 3",
             "  tasks replaced: web.1, web.2",
             "  tasks updated in place: web.3",
             "  tasks: 2 new",

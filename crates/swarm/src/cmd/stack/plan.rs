@@ -4,16 +4,14 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
 use swarm_client::{Client, DeployOutcome, WriteMode};
+use swarm_types::Service;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, PlannedObject};
-use swarm_types::provenance::{BUILD_LABEL, COMMIT_LABEL};
-use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::{Object, Service};
 
 use crate::flags::show_values::ShowValues;
 use crate::output::Printer;
 use crate::prompt;
-use crate::view::differences::{Difference, Edit, differences, spec};
+use crate::view::differences::service_differences;
 
 /// Maximum number of names in a line.
 const MAX_NAMES: usize = 20;
@@ -195,7 +193,9 @@ impl Plan {
             return is_updated.then_some(title);
         };
         let mut settings = Vec::new();
-        for setting in changed_settings(present, spec).iter().map(|it| setting(it, values)) {
+        for setting in
+            service_differences(&present.spec, spec).iter().map(|it| it.summary(values.show_values))
+        {
             if !settings.contains(&setting) {
                 settings.push(setting);
             }
@@ -204,36 +204,6 @@ impl Plan {
             is_updated.then_some(title)
         } else {
             Some(format!("{title}: {}", list(settings)))
-        }
-    }
-}
-
-/// The values in which a spec differs from that of the `present` service.
-pub(super) fn changed_settings(present: &Service, new: &ServiceSpec) -> Vec<Difference> {
-    let wanted = Service { spec: new.clone(), ..present.clone() };
-    let [old, new] = [present.clone(), wanted].map(|it| spec(&Object::Service(it.into())));
-    differences(&old, &new)
-}
-
-/// A few words for a difference. `swarm stack diff` prints the whole of it.
-fn setting(difference: &Difference, values: ShowValues) -> String {
-    let path = difference.path.strip_prefix("ContainerSpec.").unwrap_or(&difference.path);
-    match (difference.variable(), path, &difference.edit) {
-        (Some(name), _, Edit::Changed(old, new)) if values.show_values => {
-            format!("variable {name} ({old} -> {new})")
-        }
-        (Some(name), ..) => format!("variable {name}"),
-        (_, "Image" | "Placement.Platforms", _) => "image".to_owned(),
-        _ if path.strip_prefix("Labels.") == Some(BUILD_LABEL) => "image".to_owned(),
-        _ if difference.path.strip_prefix("Labels.") == Some(COMMIT_LABEL) => "commit".to_owned(),
-        (_, "Mode.Replicated.Replicas", Edit::Changed(old, new)) => {
-            format!("replicas {old} -> {new}")
-        }
-        (_, "ForceUpdate", _) => "new tasks".to_owned(),
-        (.., Edit::NewVersion(name)) => format!("data of {name}"),
-        _ => {
-            let path = path.strip_prefix("EndpointSpec.").unwrap_or(path);
-            path.split('.').next().unwrap_or(path).to_owned()
         }
     }
 }
@@ -271,7 +241,7 @@ fn list(mut names: Vec<String>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::spec::service::ServiceMode;
+    use swarm_types::spec::service::{ServiceMode, ServiceSpec};
     use swarm_types::spec::task::TaskRuntime;
 
     use super::*;
@@ -308,11 +278,11 @@ mod tests {
         let expected = [
             "Plan for stack s on c:",
             "  creates        network back",
-            "  changes        service db: replicas 1 -> 2, variable KEY, image",
+            "  changes        service db: environment KEY, image, replicas 1 -> 2",
             "  restarts       db (1 task)",
             "  interrupts     db (writes to volume pg)",
         ];
         assert_eq!(lines(false), expected);
-        assert!(lines(true)[2].contains("variable KEY (none -> hunter2)"));
+        assert!(lines(true)[2].contains("environment KEY (none -> hunter2)"));
     }
 }

@@ -101,7 +101,7 @@ fn what_happened_is_known(folder: &Folder) {
     let history = folder.swarm(&["history", "--since", "1d", "s_api"]);
     let lines: Vec<&str> = history.ok().lines().collect();
     assert!(lines[0].ends_with(" by root on m1"), "{history}");
-    assert_eq!(lines[1..3], ["  service s_api: updated", "    Mode.Replicated.Replicas: 1 -> 2"]);
+    assert_eq!(lines[1..3], ["  service s_api: updated", "    replicas: 1 -> 2"]);
     assert!(lines.contains(&"  service s_api: created"), "{history}");
     let of_stack = folder.swarm(&["history", "s"]);
     assert!(of_stack.stderr.contains("use `swarm stack history s`"), "{of_stack}");
@@ -131,7 +131,7 @@ fn a_config_with_new_content_rolls_out_and_back() {
     let planned = deploy("--dry-run");
     for line in [
         "config s_motd: updated",
-        "  ContainerSpec.Configs: s_motd has changed",
+        "  data of config s_motd: changed",
         "  tasks replaced: s_web.1",
         "service s_old: untouched",
     ] {

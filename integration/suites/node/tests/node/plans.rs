@@ -98,13 +98,16 @@ fn plan_names_variables_and_up_changes_only_the_named_service() {
     let partial = swarm(&node, "up --prune web");
 
     assert!(planned.stdout.contains("interrupts     s_db (writes to volume s_data)"), "{planned}");
-    assert!(partial.stderr.contains("changes        service s_web: variable KEY\n"), "{partial}");
+    assert!(
+        partial.stderr.contains("changes        service s_web: environment KEY\n"),
+        "{partial}"
+    );
     assert_eq!([key(&node, "s_web"), key(&node, "s_db")], ["new2", "old1"]);
     for line in ["up --dry-run", "history", "stack history s", "stack history --format json s"] {
         let [plain, asked] =
             ["", " --show-values"].map(|flag| swarm(&node, &format!("{line}{flag}")).to_string());
-        assert!(plain.contains("Env.KEY: changed") && !plain.contains("new2"), "{plain}");
-        assert!(asked.contains("Env.KEY: old1 ") && asked.contains("new2"), "{asked}");
+        assert!(plain.contains("environment KEY: changed") && !plain.contains("new2"), "{plain}");
+        assert!(asked.contains("environment KEY: old1 ") && asked.contains("new2"), "{asked}");
     }
     let _ = swarm(&node, "stack rollback s").ok();
     assert_eq!([key(&node, "s_web"), key(&node, "s_db")], ["old1", "old1"]);
@@ -131,7 +134,7 @@ fn terminal_asks_before_data_is_harmed_and_again_after_another_change() {
     let _ = swarm(&node, "service update --detach --env-add OTHER=1 s_web").ok();
     overtaken.answer("y");
     let plan = overtaken.question();
-    assert!(plan.contains("service s_web: variable OTHER"), "{plan}");
+    assert!(plan.contains("service s_web: environment OTHER"), "{plan}");
     overtaken.answer("y");
     assert_eq!((overtaken.code(), key(&node, "s_db").as_str()), (Some(0), "2"));
 
