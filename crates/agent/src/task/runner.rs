@@ -78,6 +78,8 @@ pub(crate) struct Life {
     quiet: bool,
     /// True if no node sends new connections to the task.
     deregistered: bool,
+    /// True if the last target was [`Target::Retire`].
+    is_retired: bool,
     /// True if the time to keep a retired task is over.
     retention_over: bool,
     readiness: Mutex<Readiness>,
@@ -99,6 +101,9 @@ impl<E: Executor> Runner<E> {
             let target = targets.borrow_and_update().clone();
             if let Target::Pursue(task) = &target {
                 self.life.lease = task.lease();
+            }
+            if self.restore_status(&target).await.is_err() {
+                return false;
             }
             self.readiness().adopt(self.status.readiness);
             self.remind(&target);
@@ -156,6 +161,17 @@ impl<E: Executor> Runner<E> {
             }
             self.life.retry = Retry::default();
         }
+    }
+
+    /// The worker stores the managers' status of a retired task that is assigned again. They may not know
+    /// that it has ended.
+    async fn restore_status(&mut self, target: &Target) -> Result<(), StoreError> {
+        let was_retired = self.life.is_retired;
+        self.life.is_retired = matches!(target, Target::Retire { .. });
+        if was_retired && !self.life.is_retired && self.status.state.is_terminal() {
+            self.store.note(vec![Change::Status(self.task, self.status.clone())]).await?;
+        }
+        Ok(())
     }
 
     fn kill_by(&mut self, deadline: Instant) {
@@ -447,17 +463,33 @@ impl<E: Executor> Runner<E> {
     /// Stops a task, and keeps its container until `until`.
     async fn retire(&self, until: Timestamp) -> Done {
         self.adoption.done(self.task);
-        if let Err(error) = self.kill(self.grace_left()).await {
+        let reaped = match self.stop_unassigned().await {
+            Ok(()) => self.executor.reap(self.task).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = reaped {
             return Done::Again("retire", error);
         }
         sleep(until.since(Timestamp::now())).await;
         Done::RetentionOver
     }
 
+    /// Stops a task that the managers no longer assign. They get no report, but this node lists the
+    /// container until its removal, so it stores the exit.
+    async fn stop_unassigned(&self) -> Result<(), ExecError> {
+        let exit = self.executor.stop(self.task, self.grace_left()).await?;
+        let stopped = self.apply_outcome(CallOutcome::Stopped, |status| self.exited(status, exit));
+        if let Done::Entered(status) = stopped {
+            // A failed store stops the agent.
+            let _ = self.store.note(vec![Change::Status(self.task, *status)]).await;
+        }
+        Ok(())
+    }
+
     async fn remove(&self) -> Done {
         self.adoption.done(self.task);
-        let gone = match self.executor.stop(self.task, self.grace_left()).await {
-            Ok(_) => self.executor.remove(self.task).await,
+        let gone = match self.stop_unassigned().await {
+            Ok(()) => self.executor.remove(self.task).await,
             Err(error) => Err(error),
         };
         match gone {

@@ -149,6 +149,23 @@ async fn task_unknown_to_forced_new_cluster_is_stopped_and_retained_for_a_day() 
     assert_eq!(bench.worker.runners.len(), 1, "then it is forgotten");
 }
 
+#[tokio::test]
+async fn retired_task_is_listed_as_exited_on_its_node() {
+    let mut bench = Bench::new(World::default());
+    let lost = plain(1);
+    bench.assign(&[&lost]).await;
+    bench.reached(&lost, TaskState::Running).await;
+    let mut tasks = bench.worker.store.tasks.subscribe();
+
+    bench.apply(Extent::Anew, &[], &[]).await;
+
+    let listed = tasks.wait_for(|all| all[&lost.id].task.status.state.is_terminal());
+    let listed = timeout_at(Instant::now() + Duration::from_secs(20), listed).await;
+    let status = listed.unwrap().unwrap()[&lost.id].task.status.clone();
+    assert_eq!(status.container.unwrap().exit_code, Some(143));
+    assert_eq!(bench.reporter.status(lost.id), None);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_that_leaves_keeps_nothing_for_a_cluster_founded_anew() {
     let mut bench = Bench::new(World::default());
@@ -185,4 +202,7 @@ async fn reassigned_ended_task_reports_its_exit() {
         (ended.state, ended.error().as_str()),
         (TaskState::Failed, "task: non-zero exit (3)")
     );
+    let mut tasks = bench.worker.store.tasks.subscribe();
+    let listed = tasks.wait_for(|all| all[&task.id].task.status.state == TaskState::Failed);
+    assert!(timeout_at(Instant::now() + Duration::from_secs(20), listed).await.is_ok());
 }
