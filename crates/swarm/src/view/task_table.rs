@@ -1,6 +1,6 @@
 //! The table of tasks that `swarm ps` and the `ps` of services and nodes print.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_types::fault::TaskFault;
 use swarm_types::text::{ellipsis, natural_cmp, short_id};
@@ -69,6 +69,8 @@ impl Width {
 /// are indented.
 pub(crate) fn list(mut tasks: Vec<Task>, nodes: &[Node], width: Width, now: Timestamp) -> List {
     let hosts: BTreeMap<NodeId, &str> = nodes.iter().map(|node| (node.id, host(node))).collect();
+    let lost: BTreeSet<NodeId> =
+        nodes.iter().filter(|it| !it.may_run_tasks()).map(|it| it.id).collect();
     tasks.sort_by(|a, b| {
         natural_cmp(&name(a), &name(b)).then(b.meta.created_at.cmp(&a.meta.created_at))
     });
@@ -87,7 +89,7 @@ pub(crate) fn list(mut tasks: Vec<Task>, nodes: &[Node], width: Width, now: Time
             ("Image", if width.no_trunc { image(task).to_owned() } else { familiar(image(task)) }),
             ("Node", node.unwrap_or_default()),
             ("DesiredState", capitalized(task.desired.as_str())),
-            ("CurrentState", current_state(task, now)),
+            ("CurrentState", current_state(task, &lost, now)),
             ("Error", format_error(&error(task), task.status.fault.as_ref(), width)),
             ("Ports", ports::of_task(&task.status.ports)),
             ("Run", task.job_iteration.map(|run| run.to_string()).unwrap_or_default()),
@@ -138,7 +140,11 @@ fn image(task: &Task) -> &str {
     task.spec().container().map_or("", |container| container.image.as_str())
 }
 
-fn current_state(task: &Task, now: Timestamp) -> String {
+/// The last report of a `lost` node is out of date. Docker would still show it.
+fn current_state(task: &Task, lost: &BTreeSet<NodeId>, now: Timestamp) -> String {
+    if task.may_run() && task.node.is_some_and(|it| lost.contains(&it)) {
+        return "Unknown (node is down)".to_owned();
+    }
     let readiness = match task.status.state {
         TaskState::Running if task.passes_readiness() => " (ready)",
         TaskState::Running if task.fails_readiness() => " (not ready)",
