@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RouteFault;
+use swarm_types::object::certificate::Certificate;
 use swarm_types::route::{Route, RouteNeed, RouteStatus, UnknownPort};
 use swarm_types::{ClusterTime, Service, TaskState, Timestamp};
 
@@ -12,6 +13,11 @@ use crate::RequestHistory;
 
 /// A route counts as stuck if the next attempt for its certificate is further away than this.
 const MAX_RETRY_WAIT: Duration = Duration::from_secs(120);
+
+/// How long the first task of the proxy on a node may take to pull its image and start.
+const PROXY_START_TIME: Duration = Duration::from_secs(120);
+/// How long a proxy that runs may take to open its ports.
+const PROXY_LISTEN_TIME: Duration = Duration::from_secs(5);
 
 /// Something that keeps the proxy from serving a route.
 #[derive(Clone)]
@@ -53,6 +59,12 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
             fault: last_fault.clone(),
             is_stuck: is_retried_late && last_fault.is_some(),
         });
+        let is_early = certificate.is_some_and(|it| was_checked_too_early(view, it));
+        let starting = (is_early && !is_retried_late).then_some(Blocker {
+            need: RouteNeed::Proxy,
+            fault: None,
+            is_stuck: false,
+        });
         let port = shared.port.clone();
         let no_port = port.as_ref().err().map(|fault| Blocker {
             need: RouteNeed::Port,
@@ -67,8 +79,8 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
         let rejected = idle.clone().zip(shared.rejection.clone());
         let rejected = rejected.map(|(idle, fault)| Blocker { fault: Some(fault), ..idle });
         let login = shared.login.clone().filter(|_| route.redirect_to.is_none());
-        let blocker =
-            no_port.or(login).or(rejected).or_else(|| proxy.clone()).or(uncertified).or(idle);
+        let proxy = proxy.clone().or(starting);
+        let blocker = no_port.or(login).or(rejected).or(proxy).or(uncertified).or(idle);
 
         RouteStatus {
             address: route.address(),
@@ -86,6 +98,25 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
         }
     });
     statuses.collect()
+}
+
+/// Whether the last check of a new host name ran while a proxy was starting. Its error then says nothing
+/// about DNS or firewalls.
+pub(crate) fn was_checked_too_early(view: &Snapshot, certificate: &Certificate) -> bool {
+    let attempts = certificate.attempts.as_ref().filter(|_| certificate.issued.is_none());
+    let Some(attempts) = attempts.filter(|it| it.checks > 0 && it.orders == 0) else {
+        return false;
+    };
+    let tasks = view.proxy().into_iter().flat_map(|it| view.tasks_of_service(&it.id));
+    let mut first = tasks.filter(|it| it.wanted() && it.replaces.is_none() && !view.is_lost(it));
+    first.any(|task| {
+        let listens_at = if task.status.state == TaskState::Running {
+            task.ran_at.after(PROXY_LISTEN_TIME)
+        } else {
+            task.meta.created_at.after(PROXY_START_TIME)
+        };
+        attempts.last_at < task.meta.wall_time(listens_at)
+    })
 }
 
 /// `None` unless a login keeps all clients from the service.

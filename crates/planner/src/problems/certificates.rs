@@ -10,6 +10,7 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Timestamp, proxy};
 
 use super::{fault, service_key};
+use crate::route_status::was_checked_too_early;
 
 /// How long the first order may take without an error.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
@@ -29,6 +30,10 @@ pub(super) fn problems(view: &Snapshot, now: Timestamp) -> Vec<Problem> {
     let mut first_with_error = BTreeMap::new();
     for (host, stack) in hosts {
         let Some(certificate) = view.certificate_by_name(host.as_str()) else { continue };
+        let is_new = now.since(certificate.meta.wall_created_at()) < ORDER_TIMEOUT;
+        if is_new && was_checked_too_early(view, certificate) {
+            continue;
+        }
         let Some(problem) = problem(certificate, now) else { continue };
         let cause = match certificate.fault().map(without_host) {
             // Equal errors have one cause, such as an authority that is down.

@@ -101,3 +101,32 @@ fn route_waits_for_a_valid_certificate_and_is_stuck_without_a_retry_soon() {
         assert_eq!(status(&world).waits_for, without_tasks);
     }
 }
+
+#[test]
+fn failed_check_is_blamed_on_the_proxy_until_that_listens() {
+    for (seconds, waits_for, faults) in [(1, RouteNeed::Proxy, 0), (10, RouteNeed::Certificate, 1)]
+    {
+        let (mut world, _) = routed(&[80]);
+        let last_at = world.now.after(Duration::from_secs(seconds)).wall(Duration::ZERO);
+        let attempts = Attempts {
+            checks: 1,
+            last_at,
+            retry_at: Some(NOW),
+            fault: Some(CertificateFault::Unresolved { host: "shop.example".into() }),
+            ..Attempts::default()
+        };
+        let certificate = Certificate {
+            id: world.id(),
+            meta: Meta::default(),
+            annotations: Annotations { name: "shop.example".to_owned(), ..Annotations::default() },
+            issued: None,
+            attempts: Some(attempts),
+            unused_since: None,
+        };
+        world.change(Change::SetCertificate(Box::new(certificate)));
+
+        let route = status(&world);
+
+        assert_eq!((route.waits_for, route.faults.len()), (Some(waits_for), faults));
+    }
+}

@@ -88,9 +88,8 @@ pub(super) fn roll_back(row: ServiceRow) -> Result<Question, Refusal> {
         return Err(Refusal::conflict(format!("{name} has no earlier spec.")));
     };
     let mut effects = vec!["The service returns to the spec before its last update.".to_owned()];
-    effects.extend(
-        service_differences(&row.service.spec, previous).iter().map(ToString::to_string),
-    );
+    effects
+        .extend(service_differences(&row.service.spec, previous).iter().map(ToString::to_string));
     if row.service.spec.mode.is_job() {
         effects.push("A rollback starts no run.".to_owned());
     }
