@@ -9,10 +9,12 @@ use tokio::time::timeout;
 
 use crate::{Client, ClientError, LogPart, LogQuery, WholeLines};
 
-/// Number of lines.
-const LINES: u64 = 5;
+/// Maximum number of lines. PostgreSQL's error about its data directory has about 30, and begins with the reason.
+const LINES: u64 = 40;
+/// Maximum number of bytes of all lines.
+const MAX_BYTES: usize = 4096;
 /// Maximum number of characters from each line.
-const WIDTH: usize = 200;
+const WIDTH: usize = 400;
 /// How long to wait for the lines. The node may be down.
 const LOGS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -40,8 +42,21 @@ impl Client {
             }
         }
         lines.extend(whole.take_begun().map(|(_, _, line)| line));
-        Ok(lines.iter().map(|line| printable_line(line)).collect())
+        Ok(end_of(&lines))
     }
+}
+
+/// The last lines that fit into [`MAX_BYTES`], made printable.
+fn end_of(lines: &[impl AsRef<[u8]>]) -> Vec<String> {
+    let mut bytes = 0;
+    let newest_first = lines.iter().rev().map(|line| printable_line(line.as_ref()));
+    let fitting = newest_first.take_while(|line| {
+        bytes += line.len();
+        bytes <= MAX_BYTES
+    });
+    let mut end: Vec<String> = fitting.collect();
+    end.reverse();
+    end
 }
 
 /// Escapes control characters, which could change the terminal. The output of a task is not
@@ -54,6 +69,15 @@ fn printable_line(line: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_output_loses_its_beginning() {
+        let lines = Vec::from_iter((0..LINES).map(|number| format!("{number:0>300}")));
+
+        let end = end_of(&lines);
+
+        assert_eq!(end, lines[lines.len() - MAX_BYTES / 300..]);
+    }
 
     #[test]
     fn lines_are_cut_and_cannot_steer_the_terminal() {

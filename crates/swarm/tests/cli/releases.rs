@@ -136,3 +136,44 @@ fn draining_worker_misses_no_deadline() {
         shop.run("TAG=3 swarm up --timeout 2s");
     });
 }
+
+#[test]
+fn crash_message_has_the_whole_error_at_the_end_of_the_log() {
+    scenario("long_crash_message", WITHOUT_RESTART, |shop| {
+        let mut image = Image::default().exits(1);
+        for line in 1..=15 {
+            image = image.prints(&format!("init {line}"));
+        }
+        image = image.prints("Error: the data directory has the format of version 17");
+        for line in 1..=30 {
+            image = image.prints(&format!("  hint {line}"));
+        }
+        shop.push("web:1", image);
+
+        shop.run("swarm up");
+    });
+}
+
+const SETTINGS: &str = "
+services:
+  web:
+    image: web:1
+    environment: {TOKEN: 'secret-${N}'}
+    volumes: [data:/data]
+    deploy:
+      resources: {limits: {memory: '${N}00M'}}
+      update_config: {monitor: 10ms}
+volumes:
+  data:
+    labels: {swarm.volume.max-pause: '${N}s'}
+";
+
+#[test]
+fn plan_names_changes_in_the_terms_of_the_compose_file() {
+    scenario("changed_settings", SETTINGS, |shop| {
+        shop.push("web:1", Image::default());
+        shop.given("N=1 swarm up");
+
+        shop.run("N=2 swarm up --dry-run");
+    });
+}
