@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 
 use swarm_crypto::tls::Credentials;
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::executor::template::NodeFacts;
 use crate::network::held_ports::HeldPorts;
+use crate::standalone::Standalone;
 
 /// Drivers of networks and volumes, as (type, name).
 const PLUGINS: &[(&str, &str)] = &[
@@ -46,6 +48,8 @@ pub(crate) struct Identity {
     pub(crate) held_ports: HeldPorts,
     /// Reports full disks and CDI devices.
     pub(crate) runtime: Option<Runtime>,
+    /// Reports plain containers that crash.
+    pub(crate) containers: Option<Arc<dyn Standalone>>,
     /// A warning about images that fill the disk.
     pub(crate) image_warning: Option<watch::Receiver<Option<HostFault>>>,
     /// Has the node's present certificate.
@@ -100,6 +104,7 @@ fn host_facts(identity: &Identity) -> HostFacts {
     HostFacts {
         has_memory_pressure: memory.has_pressure,
         oom_kills: memory.oom_kills,
+        crashing_containers: identity.containers.iter().flat_map(|it| it.crashing()).collect(),
         nearly_full_disks: disks.filter(|it| it.percent_used >= NEARLY_FULL_PERCENT).collect(),
         unrenewed_certificate: unrenewed.map(|it| it.not_after),
         ..identity.held_ports.add_to(identity.net.as_ref().map(Net::facts).unwrap_or_default())

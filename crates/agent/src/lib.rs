@@ -255,6 +255,7 @@ impl Agent {
         let (images, image_warning) = ImageCleanup::new(runtime.clone(), peer_images.clone());
         let held_ports = networks.held_ports();
         let requests = networks.request_feed();
+        let containers = containers.map(|it| Arc::new(it) as Arc<dyn Standalone>);
         let identity = description::Identity {
             hostname,
             engine_version,
@@ -264,6 +265,7 @@ impl Agent {
             net: Some(net.clone()),
             held_ports: held_ports.clone(),
             runtime: Some(runtime.clone()),
+            containers: containers.clone(),
             image_warning: Some(image_warning),
             credentials: Some(credentials.clone()),
         };
@@ -288,7 +290,6 @@ impl Agent {
         // Containers can write to `files`, so it must not be on the small file system of `/run`.
         let files = state_dir.join("files");
         let payloads = Payloads::new(&run_dir);
-        let containers = containers.map(|it| Arc::new(it) as Arc<dyn Standalone>);
         let jobs = Jobs::new(credentials.clone(), containers.clone(), peer_images.clone());
         let volumes =
             NodeVolumes::new(runtime.clone(), present.subscribe(), store.tasks.clone(), jobs);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use swarm_types::TaskId;
+use swarm_types::object::host_facts::CrashingContainer;
 
 /// The containers of this node that are not tasks. They run on the executor, so the executor and the volumes
 /// can only ask them these questions, and cannot change them.
@@ -12,4 +13,6 @@ pub(crate) trait Standalone: Debug + Send + Sync {
     fn has(&self, id: TaskId) -> bool;
     /// Names of the volumes to which running containers may write.
     fn written_volumes(&self) -> BTreeSet<String>;
+    /// The containers in a crash loop.
+    fn crashing(&self) -> Vec<CrashingContainer>;
 }

@@ -53,6 +53,7 @@ pub mod compose_labels;
 pub mod constraint;
 pub mod container_api;
 pub mod convergence;
+pub mod crash_loop;
 pub mod defaults;
 pub mod disruption;
 pub mod drill;

@@ -503,7 +503,8 @@ const fn ends_wait(condition: Condition, phase: Phase, has_exited: bool) -> bool
 
 fn with_health(id: TaskId, view: &ContainerView) -> LocalContainer {
     let health = view.health.as_ref().map(|health| health.to_proto(id));
-    LocalContainer { health, ..view.container.clone() }
+    let is_crash_looping = view.crashes.is_loop(&view.container, Timestamp::now());
+    LocalContainer { health, is_crash_looping, ..view.container.clone() }
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use super::health::Probing;
 use super::peers::Peers;
+use super::restart::Crashes;
 use super::{ContainerError, Parts, Reserved, restart};
 use crate::events;
 use crate::executor::{ExecError, Exit};
@@ -68,7 +69,7 @@ pub(super) type Request = (Command, oneshot::Sender<Result<bool, ContainerError>
 /// A container as users see it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ContainerView {
-    /// Without its health.
+    /// Without its health and its crash loop.
     pub(super) container: LocalContainer,
     pub(super) health: Option<LocalHealth>,
     /// Number of times the process has exited. After a restart, `container` no longer shows the last exit.
@@ -77,6 +78,7 @@ pub(super) struct ContainerView {
     pub(super) exit_code: i32,
     /// Counts the starts that have failed.
     pub(super) failed_starts: u64,
+    pub(super) crashes: Crashes,
 }
 
 /// The daemon that wrote the record of a container.
@@ -115,6 +117,7 @@ pub(super) struct Live {
     pub(super) parent_pid: u32,
     /// The pause before the last restart.
     pub(super) pause: Duration,
+    pub(super) crashes: Crashes,
     /// When the next restart is due.
     pub(super) due: Option<Instant>,
     /// Exists as long as the container runs.
@@ -249,8 +252,7 @@ impl Owner {
             }
             Command::Start if runs => Ok(false),
             Command::Start => {
-                self.record.restarts = 0;
-                self.live.pause = Duration::ZERO;
+                self.forget_restarts();
                 let started = self.start().await;
                 let request = self.record.settings.as_ref();
                 if started.is_err() && request.is_some_and(|it| it.auto_remove) {
@@ -277,8 +279,7 @@ impl Owner {
                     self.stop(how).await?;
                     self.live.events.push(events::container_event(&self.task, "stop"));
                 }
-                self.record.restarts = 0;
-                self.live.pause = Duration::ZERO;
+                self.forget_restarts();
                 self.start().await.map(|()| true)
             }
             Command::Pause if phase == Phase::Running => {
@@ -329,6 +330,12 @@ impl Owner {
                 self.remove().await.map(|()| true)
             }
         }
+    }
+
+    fn forget_restarts(&mut self) {
+        self.record.restarts = 0;
+        self.live.pause = Duration::ZERO;
+        self.live.crashes = Crashes::default();
     }
 
     fn not_running(&self) -> ContainerError {
@@ -387,6 +394,7 @@ impl Owner {
             view.exits = self.live.exits;
             view.exit_code = self.record.exit_code;
             view.failed_starts = self.live.failed_starts;
+            view.crashes = self.live.crashes;
             view.container = LocalContainer {
                 task: Some((&task).into()),
                 health: None,
@@ -394,6 +402,7 @@ impl Owner {
                 started_at_ns: started,
                 finished_at_ns: self.record.finished_at_ns,
                 restarts: self.record.restarts,
+                is_crash_looping: false,
                 settings: self.record.settings.clone(),
                 endpoints: self.live.endpoints.clone(),
                 files_dir: once_started(self.parts.executor.files.join(task.id.as_str())),

@@ -1,8 +1,11 @@
-//! Restart policy of standalone containers. Pure; the rules and figures are Docker's.
+//! Restart policy of standalone containers, with Docker's rules and figures, and their crash loops. Pure.
 
 use std::time::Duration;
 
-use swarm_proto::v1::{ContainerRecord, RestartMode};
+use swarm_proto::v1::local_container::Phase;
+use swarm_proto::v1::{ContainerRecord, LocalContainer, RestartMode};
+use swarm_types::Timestamp;
+use swarm_types::crash_loop::{LOOP_LENGTH, MAX_CRASH_RUN, stable_run};
 
 /// The delay before the first restart. It doubles with each restart.
 const INITIAL_RESTART_DELAY: Duration = Duration::from_millis(100);
@@ -23,14 +26,52 @@ pub(super) fn pause(record: &ContainerRecord, last: Duration) -> Option<Duration
         }
         RestartMode::Always | RestartMode::UnlessStopped => true,
     };
-    let ran = record.finished_at_ns.saturating_sub(record.started_at_ns);
-    let ran = Duration::from_nanos(u64::try_from(ran).unwrap_or(0));
-    let pause = if ran >= LONG_RUN {
+    let pause = if run_time(record) >= LONG_RUN {
         INITIAL_RESTART_DELAY
     } else {
         (last * 2).clamp(INITIAL_RESTART_DELAY, MAX_RESTART_DELAY)
     };
     starts.then_some(pause)
+}
+
+/// How long the last process ran; 0 if it didn't start.
+fn run_time(record: &ContainerRecord) -> Duration {
+    Timestamp(record.finished_at_ns).since(Timestamp(record.started_at_ns))
+}
+
+/// The consecutive crashes of a container since a user started it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Crashes {
+    count: u64,
+    longest_run: Duration,
+}
+
+impl Crashes {
+    /// Counts the run that has just ended. A program that works for a while and exits with 0 hasn't
+    /// crashed: some users repeat a task with `--restart always`.
+    pub(super) fn after(self, record: &ContainerRecord) -> Self {
+        let ran = run_time(record);
+        if ran >= MAX_CRASH_RUN || record.exit_code == 0 && ran >= LONG_RUN {
+            return Self::default();
+        }
+        let earlier = if ran >= stable_run(self.longest_run) && self.count >= LOOP_LENGTH {
+            Self::default()
+        } else {
+            self
+        };
+        Self { count: earlier.count + 1, longest_run: earlier.longest_run.max(ran) }
+    }
+
+    /// Whether the container is in a crash loop. The loop lasts until a run is stable.
+    pub(super) fn is_loop(self, container: &LocalContainer, now: Timestamp) -> bool {
+        let age = now.since(Timestamp(container.started_at_ns));
+        let is_unstable = match container.phase() {
+            Phase::Restarting => true,
+            Phase::Running => age < stable_run(self.longest_run),
+            _ => false,
+        };
+        self.count >= LOOP_LENGTH && is_unstable
+    }
 }
 
 /// Whether a container that does not run starts with the daemon.
@@ -69,6 +110,35 @@ mod tests {
         for mode in [RestartMode::OnFailure, RestartMode::Always, RestartMode::UnlessStopped] {
             assert!(!starts(stopped(mode)), "{mode:?}");
             assert_eq!(starts_with_daemon(&stopped(mode)), mode == RestartMode::Always);
+        }
+    }
+
+    #[test]
+    fn three_short_runs_are_a_crash_loop_until_a_run_is_stable() {
+        use Phase::{Exited, Restarting, Running};
+        let at = |seconds| Timestamp(0).after(Duration::from_secs(seconds));
+        // The exit code and the seconds of each run, then the current phase and its age.
+        for (code, runs, phase, age, expected) in [
+            (1, &[1, 1][..], Restarting, 0, false),
+            (1, &[1, 1, 1], Restarting, 100, true),
+            (1, &[1, 1, 1], Running, 59, true),
+            (1, &[1, 1, 1], Running, 60, false),
+            (1, &[1, 1, 1], Exited, 0, false),
+            (1, &[1, 1, 1, 90], Restarting, 0, false),
+            (1, &[200, 200, 200], Running, 399, true),
+            (1, &[1, 600, 1, 1], Restarting, 0, false),
+            (0, &[1, 1, 1], Restarting, 0, true),
+            (0, &[30, 30, 30], Restarting, 0, false),
+        ] {
+            let run = |seconds| ContainerRecord {
+                finished_at_ns: at(seconds).0,
+                ..ended(RestartMode::Always, code)
+            };
+            let container = LocalContainer { phase: phase.into(), ..LocalContainer::default() };
+
+            let crashes = runs.iter().fold(Crashes::default(), |all, it| all.after(&run(*it)));
+
+            assert_eq!(crashes.is_loop(&container, at(age)), expected, "{runs:?} {phase:?} {age}");
         }
     }
 

@@ -180,6 +180,7 @@ impl Owner {
         // It did not run, so the pauses grow.
         let failed = ContainerRecord { finished_at_ns: 0, ..self.record.clone() };
         let Some(pause) = restart::pause(&failed, self.live.pause) else { return };
+        self.live.crashes = self.live.crashes.after(&failed);
         self.live.pause = pause;
         self.live.due = Some(Instant::now() + pause);
         self.record.set_phase(Phase::Restarting);
@@ -236,6 +237,7 @@ impl Owner {
         let request = self.record.settings.as_ref();
         let phase = match restart::pause(&self.record, self.live.pause) {
             Some(pause) => {
+                self.live.crashes = self.live.crashes.after(&self.record);
                 self.live.pause = pause;
                 self.live.due = Some(Instant::now() + pause);
                 Phase::Restarting

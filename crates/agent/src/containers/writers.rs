@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use swarm_proto::v1::local_container::Phase;
 use swarm_runtime::Status;
-use swarm_types::TaskId;
 use swarm_types::labels::Kind;
+use swarm_types::object::host_facts::CrashingContainer;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::MountKind;
+use swarm_types::{Task, TaskId};
 
 use super::Containers;
 use crate::standalone::Standalone;
@@ -28,6 +29,12 @@ impl Standalone for Containers {
             .collect();
         let specs = running.into_iter().filter_map(|id| self.spec(id));
         specs.filter_map(|it| it.container().map(written)).flatten().collect()
+    }
+
+    fn crashing(&self) -> Vec<CrashingContainer> {
+        let crashing = self.list().into_iter().filter(|it| it.is_crash_looping);
+        let tasks = crashing.filter_map(|it| Task::try_from(it.task?).ok());
+        tasks.map(|task| CrashingContainer { name: task.name() }).collect()
     }
 }
 

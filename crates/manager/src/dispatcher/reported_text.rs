@@ -92,6 +92,7 @@ pub(super) fn clean_description(description: &mut NodeDescription) {
     clean_certificate(&mut description.tls);
     description.host.limit();
     description.host.nearly_full_disks.iter_mut().for_each(|disk| clean_name(&mut disk.dir));
+    description.host.crashing_containers.iter_mut().for_each(|it| clean_name(&mut it.name));
 }
 
 /// Drops a device that does not fit as a whole: with fewer units, it could be shared while reserved.

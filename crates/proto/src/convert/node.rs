@@ -2,7 +2,9 @@
 
 use swarm_types::Node;
 use swarm_types::cdi::CdiDevice;
-use swarm_types::object::host_facts::{DiskUse, ExposedPort, HostFacts, OomCause, OomKill};
+use swarm_types::object::host_facts::{
+    CrashingContainer, DiskUse, ExposedPort, HostFacts, OomCause, OomKill,
+};
 use swarm_types::object::node::{
     NodeAttachment, NodeDescription, NodeSession, NodeState, NodeStatus, Plugin, StopNotice,
     TlsInfo,
@@ -65,7 +67,9 @@ mirror!(HostFacts {
     has_memory_pressure: same,
     oom_kills: list,
     exposed_ports: list,
+    crashing_containers: list,
 } as { unrenewed_certificate_ns = unrenewed_certificate: maybe_time });
+mirror!(CrashingContainer { name: same });
 mirror!(OomKill { container: id, cause: word });
 mirror!(ExposedPort { port: small, protocol: word, is_ipv6: same });
 mirror!(DiskUse { dir: same, percent_used: same });

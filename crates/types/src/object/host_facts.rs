@@ -14,7 +14,7 @@ pub const MAX_PORTS: usize = 256;
 pub const MAX_SUBNETS: usize = 64;
 /// Maximum number of disks that a node can name.
 pub const MAX_DISKS: usize = 4;
-/// Maximum number of [`OomKill`] and of [`ExposedPort`] that a node can name.
+/// Maximum number of [`OomKill`], of [`ExposedPort`] and of [`CrashingContainer`] that a node can name.
 pub const MAX_FINDINGS: usize = 16;
 /// Usage at which a disk counts as nearly full.
 pub const NEARLY_FULL_PERCENT: u32 = 90;
@@ -53,6 +53,30 @@ pub struct HostFacts {
     pub oom_kills: Vec<OomKill>,
     /// Published ports that pass the host's firewall, although it closes them for the host's processes.
     pub exposed_ports: Vec<ExposedPort>,
+    /// Plain containers in a crash loop.
+    pub crashing_containers: Vec<CrashingContainer>,
+}
+
+/// A plain container that its restart policy starts again and again. It has no exit code or counter,
+/// because each change would be an entry in the Raft log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CrashingContainer {
+    /// The name that `docker ps` shows.
+    pub name: String,
+}
+
+impl CrashingContainer {
+    /// What is wrong, without the node's name.
+    #[must_use]
+    pub fn text(&self) -> String {
+        format!("container {} is in a crash loop", self.name)
+    }
+
+    /// What to do on its node.
+    #[must_use]
+    pub fn advice(&self) -> String {
+        format!("see `docker logs {}` on that node", self.name)
+    }
 }
 
 /// Whose memory had run out when the kernel killed a process.
@@ -123,6 +147,7 @@ impl HostFacts {
         self.nearly_full_disks.truncate(MAX_DISKS);
         self.oom_kills.truncate(MAX_FINDINGS);
         self.exposed_ports.truncate(MAX_FINDINGS);
+        self.crashing_containers.truncate(MAX_FINDINGS);
         self.subnets.retain(|subnet| subnet.prefix() > 0);
         self.subnets.truncate(MAX_SUBNETS);
         for subnet in &mut self.subnets {

@@ -7,7 +7,9 @@ use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
 use swarm_types::object::deployment::*;
 use swarm_types::object::folder::{FolderTie, HostFolder};
-use swarm_types::object::host_facts::{DiskUse, ExposedPort, HostFacts, OomKill};
+use swarm_types::object::host_facts::{
+    CrashingContainer, DiskUse, ExposedPort, HostFacts, OomKill,
+};
 use swarm_types::object::job::*;
 use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::node::*;
@@ -80,8 +82,9 @@ fields! {
     }
     HostFacts {
         tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key, nearly_full_disks,
-        unrenewed_certificate, has_memory_pressure, oom_kills, exposed_ports
+        unrenewed_certificate, has_memory_pressure, oom_kills, exposed_ports, crashing_containers
     }
+    CrashingContainer { name }
     OomKill { container, cause }
     ExposedPort { port, protocol, is_ipv6 }
     DiskUse { dir, percent_used }
