@@ -111,7 +111,6 @@ async fn serve_alert(
         alert.sent.clear();
     }
     let mut backoff = MIN_BACKOFF;
-    let mut is_recorded = true;
     while stored(core, alert.id, |_| ()).is_some() {
         let (result, pause) = match (alert.kind, duty) {
             (AlertKind::Heartbeat, Duty::AnyManager) => (None, HEARTBEAT_INTERVAL),
@@ -129,10 +128,8 @@ async fn serve_alert(
             _ => (send_next(&mut alert, &sightings).await, MESSAGE_INTERVAL),
         };
         if duty == Duty::Leader {
-            is_recorded &= alert.kind == AlertKind::Heartbeat || result != Some(Ok(()));
-            if !is_recorded {
-                is_recorded =
-                    record(core, Change::SetSentProblems(alert.id, alert.sent.clone())).await;
+            if stored(core, alert.id, |it| it.sent != alert.sent) == Some(true) {
+                record(core, Change::SetSentProblems(alert.id, alert.sent.clone())).await;
             }
             if let Some(result) = &result {
                 record_delivery(core, alert.id, result).await;
@@ -170,6 +167,10 @@ async fn send_next(
     sightings: &watch::Receiver<Sightings>,
 ) -> Option<Result<(), String>> {
     let message = sightings.borrow().next_message(&alert.sent, alert.faults_only)?;
+    if message.lines.is_empty() {
+        alert.sent = message.sent;
+        return None;
+    }
     let result = webhook::send(alert, &message.lines).await;
     if result.is_ok() {
         alert.sent = message.sent;
@@ -193,10 +194,12 @@ pub(crate) async fn record_delivery(core: &Core, id: RequestId, result: &Result<
     }
 }
 
-/// Returns whether the change was committed.
-async fn record(core: &Core, change: Change) -> bool {
+/// The caller tries again while the state lacks the change.
+async fn record(core: &Core, change: Change) {
     let group =
         Group { request: IdSource::system().draw(), expect: Vec::new(), changes: vec![change] };
     let proposed = core.raft.propose(Lane::Control, group, Instant::now() + DEADLINE).await;
-    proposed.inspect_err(|error| tracing::debug!(%error, "an alert is not recorded yet")).is_ok()
+    if let Err(error) = proposed {
+        tracing::debug!(%error, "an alert is not recorded yet");
+    }
 }

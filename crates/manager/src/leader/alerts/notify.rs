@@ -1,14 +1,18 @@
 //! Decides which message a receiver gets next.
 //!
+//! An incident makes two messages: one when it has lasted a minute, and one when it is over. Effects that
+//! appear in between join it without a message, and stay with it after their cause has ended. Only a
+//! warning that becomes a fault is sent again.
+//!
 //! Only the problems that were sent are replicated. A new leader starts without sightings, so it may be
 //! late with a message, but repeats none.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_types::Timestamp;
 use swarm_types::object::alert::{Alert, AlertKind, SentProblem};
-use swarm_types::problem::{Problem, Severity};
+use swarm_types::problem::{Incident, Problem, Severity};
 
 /// How long a problem lasts before it is sent.
 const MIN_AGE: Duration = Duration::from_secs(60);
@@ -19,6 +23,8 @@ const MIN_OBSERVATION: Duration = Duration::from_secs(10);
 const MIN_ESCALATION: Duration = Duration::from_secs(30);
 /// How long a problem must be absent to count as resolved. A shorter absence does not restart its timer.
 const MIN_ABSENCE: Duration = Duration::from_secs(15);
+/// How long the end of an incident waits for effects that outlast their cause.
+const MAX_LINGER: Duration = Duration::from_secs(120);
 /// How long a new leader waits before it reports problems as resolved. It needs time to find unreachable
 /// managers again.
 const WARM_UP: Duration = Duration::from_secs(30);
@@ -38,13 +44,14 @@ struct Sighting {
     problem: Problem,
     due_at: Duration,
     seen_at: Duration,
-    /// When it was last a fault; `None` after [`MIN_ABSENCE`].
+    /// When it was last a fault.
     fault_at: Option<Duration>,
 }
 
-/// A message about the problems of one cause.
+/// The next step for a receiver.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Message {
+    /// Empty if only `sent` changes.
     pub(super) lines: Vec<String>,
     /// [`Alert::sent`] after its delivery.
     pub(super) sent: Vec<SentProblem>,
@@ -55,89 +62,164 @@ impl Sightings {
     pub(super) fn observe(&mut self, problems: Vec<Problem>, now: Duration, wall: Timestamp) {
         for problem in problems {
             let age = problem.since.map_or(Duration::ZERO, |since| wall.since(since));
-            let known = self.by_key.get(&problem.key);
+            let known = self.by_key.get(&problem.key).filter(|it| self.is_recent(it.seen_at));
             let is_fault = problem.severity == Severity::Fault;
             let last_fault = known.and_then(|it| it.fault_at);
+            let escalates = is_fault && !last_fault.is_some_and(|at| self.is_recent(at));
             let due_at = match known {
                 None => now + MIN_AGE.saturating_sub(age).max(MIN_OBSERVATION),
-                Some(it) if is_fault && last_fault.is_none() => it.due_at.max(now + MIN_ESCALATION),
+                Some(it) if escalates => it.due_at.max(now + MIN_ESCALATION),
                 Some(it) => it.due_at,
             };
-            let fault_at =
-                is_fault.then_some(now).or(last_fault.filter(|at| now < *at + MIN_ABSENCE));
+            let fault_at = is_fault.then_some(now).or(last_fault);
             self.by_key
                 .insert(problem.key.clone(), Sighting { problem, due_at, seen_at: now, fault_at });
         }
-        self.by_key.retain(|_, it| now < it.seen_at + MIN_ABSENCE);
+        self.by_key.retain(|_, it| now < it.seen_at + MAX_LINGER);
         self.now = now;
+    }
+
+    fn is_recent(&self, at: Duration) -> bool {
+        self.now < at + MIN_ABSENCE
     }
 
     /// The next message for a receiver that has got `sent`; `None` if none is due.
     pub(super) fn next_message(&self, sent: &[SentProblem], faults_only: bool) -> Option<Message> {
-        self.beginning(sent, faults_only).or_else(|| self.end(sent, faults_only))
+        let present = self.by_key.values().filter(|it| it.seen_at == self.now);
+        let mut incidents = Incident::group(present.map(|it| &it.problem));
+        if faults_only {
+            incidents.retain(|it| it.severity() == Severity::Fault);
+            for incident in &mut incidents {
+                incident.effects.retain(|it| it.severity == Severity::Fault);
+            }
+        }
+        let mut open = OpenIncidents(sent.iter().map(|it| (it.key.clone(), it.clone())).collect());
+        let mut has_grown = false;
+        for incident in &incidents {
+            has_grown |= open.add_effects(incident);
+        }
+        let lines = incidents.iter().find_map(|it| self.beginning(it, &mut open));
+        let lines = lines.or_else(|| self.end(&mut open, faults_only));
+        let lines = lines.or_else(|| has_grown.then(Vec::new))?;
+        Some(Message { lines, sent: open.0.into_values().collect() })
     }
 
-    /// A due problem is sent with all problems of its cause, even newer ones. A warning never adds a fault.
-    fn beginning(&self, sent: &[SentProblem], faults_only: bool) -> Option<Message> {
-        let known: BTreeMap<&str, _> = sent.iter().map(|it| (&*it.key, it.severity)).collect();
-        let is_news = |it: &&Sighting| {
-            let before = known.get(&*it.problem.key);
-            let is_wanted = !faults_only || it.problem.severity == Severity::Fault;
-            is_wanted
-                && it.seen_at == self.now
-                && before.is_none_or(|before| it.problem.severity < *before)
+    /// The message about an incident that is new, or has become a fault. It is due when one of its most
+    /// urgent problems is, so a warning never precedes a fault that is already known.
+    fn beginning(&self, incident: &Incident<'_>, open: &mut OpenIncidents) -> Option<Vec<String>> {
+        let severity = incident.severity();
+        let known = open.root_of(&incident.root.key);
+        // An effect that was sent before its cause was found says nothing about the age of the cause.
+        let is_unsent = |it: &Problem| known.is_some() || !open.0.contains_key(&it.key);
+        let is_due =
+            |it: &Problem| self.by_key.get(&it.key).is_some_and(|it| it.due_at <= self.now);
+        let mut urgent = incident.problems().filter(|it| it.severity == severity);
+        let is_due = urgent.any(|it| is_unsent(it) && is_due(it))
+            || known.is_none() && is_due(incident.root) && incident.problems().all(is_due);
+        let is_news = known.map_or(open.has_room(), |it| severity < it.severity);
+        if !is_due || !is_news {
+            return None;
+        }
+        let root = known.cloned().unwrap_or_else(|| record(incident.root, None));
+        open.0.insert(root.key.clone(), SentProblem { severity, ..root });
+        open.add_effects(incident);
+
+        let mut lines = describe(&format!("{}:", severity.as_str().to_uppercase()), incident.root);
+        lines.extend(incident.effects.iter().flat_map(|it| describe("-", it)));
+        Some(lines)
+    }
+
+    /// The message about an incident whose root cause is over. It waits for the effects. Those that last
+    /// are named, and become incidents of their own.
+    fn end(&self, open: &mut OpenIncidents, faults_only: bool) -> Option<Vec<String>> {
+        let last_seen = |it: &SentProblem| {
+            let sighting = self.by_key.get(&it.key)?;
+            if faults_only { sighting.fault_at } else { Some(sighting.seen_at) }
         };
-        let news = || self.by_key.values().filter(is_news);
-        let due = news().filter(|it| it.due_at <= self.now).map(|it| &it.problem);
-        let first = due.min_by_key(|it| (it.severity, it.kind))?;
-        let cause = first_cause(&first.key, &first.cause);
-        let group =
-            news().map(|it| &it.problem).filter(|it| first_cause(&it.key, &it.cause) == cause);
-        let mut group: Vec<&Problem> = group.filter(|it| it.severity >= first.severity).collect();
-        group.sort_by_key(|it| (it.cause.is_some(), it.severity, it.kind));
-        group.truncate(Alert::MAX_SENT.saturating_sub(sent.len()));
-        let (head, rest) = group.split_first()?;
-
-        let severity = group.iter().map(|it| it.severity).min()?.as_str().to_uppercase();
-        let mut lines = vec![format!("{severity}: {}", head.text)];
-        let earlier = head.cause.as_ref().and_then(|key| self.by_key.get(key));
-        lines.extend(earlier.map(|it| format!("Cause: {}", it.problem.text)));
-        lines.extend((!head.advice.is_empty()).then(|| format!("Fix: {}", head.advice)));
-        lines.extend(rest.iter().map(|it| format!("- {}", it.text)));
-
-        let keys: BTreeSet<&String> = group.iter().map(|it| &it.key).collect();
-        let others = sent.iter().filter(|it| !keys.contains(&it.key)).cloned();
-        let added = group.iter().map(|it| SentProblem {
-            key: it.key.clone(),
-            severity: it.severity,
-            text: shortened(&it.text, MAX_SENT_TEXT),
-            cause: it.cause.clone(),
-        });
-        Some(Message { lines, sent: others.chain(added).collect() })
-    }
-
-    /// Waits for the problems of the same cause that have just disappeared, but not for those that last.
-    fn end(&self, sent: &[SentProblem], faults_only: bool) -> Option<Message> {
-        let is_harmless = |it: &Sighting| faults_only && it.fault_at.is_none();
-        let is_over = |it: &SentProblem| {
-            self.now >= WARM_UP && self.by_key.get(&it.key).is_none_or(is_harmless)
+        let lasts = |it: &SentProblem| last_seen(it).is_some_and(|at| self.is_recent(at));
+        let is_effect_now = |it: &SentProblem, root: &SentProblem| {
+            self.by_key.get(&it.key).is_some_and(|it| it.problem.cause.as_ref() == Some(&root.key))
         };
-        let is_fading =
-            |it: &&SentProblem| self.by_key.get(&it.key).is_some_and(|it| it.seen_at < self.now);
-        let fading = sent.iter().filter(is_fading);
-        let fading: BTreeSet<&str> = fading.map(|it| first_cause(&it.key, &it.cause)).collect();
-        let over = sent.iter().filter(|it| is_over(it));
-        let cause =
-            over.map(|it| first_cause(&it.key, &it.cause)).find(|it| !fading.contains(it))?;
-        let (mut group, sent): (Vec<SentProblem>, Vec<SentProblem>) = sent
-            .iter()
-            .cloned()
-            .partition(|it| is_over(it) && first_cause(&it.key, &it.cause) == cause);
-        group.sort_by_key(|it| it.cause.is_some());
-        let starts = std::iter::once("RESOLVED:").chain(std::iter::repeat("-"));
-        let lines = starts.zip(&group).map(|(start, it)| format!("{start} {}", it.text)).collect();
-        Some(Message { lines, sent })
+        let is_over = |root: &&SentProblem| {
+            let has_lingered = self.now >= last_seen(root).unwrap_or_default() + MAX_LINGER;
+            let mut lasting = open.effects_of(&root.key).filter(|it| lasts(it));
+            lasting.all(|it| has_lingered && !is_effect_now(it, root))
+        };
+        let mut ended = open.0.values().filter(|it| it.cause.is_none() && !lasts(it));
+        let root = ended.find(is_over).filter(|_| self.now >= WARM_UP)?.clone();
+
+        let (lasting, over): (Vec<_>, Vec<_>) =
+            open.effects_of(&root.key).cloned().partition(lasts);
+        let mut lines = vec![format!("RESOLVED: {}", root.text)];
+        lines.extend(over.iter().map(|it| format!("- {}", it.text)));
+        for sighting in lasting.iter().filter_map(|it| self.by_key.get(&it.key)) {
+            lines.extend(describe("Still:", &sighting.problem));
+            open.0.insert(sighting.problem.key.clone(), record(&sighting.problem, None));
+        }
+        open.0.retain(|key, it| *key != root.key && it.cause.as_ref() != Some(&root.key));
+        Some(lines)
     }
+}
+
+/// [`Alert::sent`] by key.
+struct OpenIncidents(BTreeMap<String, SentProblem>);
+
+impl OpenIncidents {
+    fn has_room(&self) -> bool {
+        self.0.len() < Alert::MAX_SENT
+    }
+
+    /// The root cause of the incident to which the problem belongs.
+    fn root_of(&self, key: &str) -> Option<&SentProblem> {
+        let sent = self.0.get(key)?;
+        sent.cause.as_ref().map_or(Some(sent), |cause| self.0.get(cause))
+    }
+
+    fn effects_of(&self, root: &str) -> impl Iterator<Item = &SentProblem> {
+        self.0.values().filter(move |it| it.cause.as_deref() == Some(root))
+    }
+
+    /// Adds the current effects to an open incident. An effect that was sent as an incident of its own
+    /// brings its effects and its severity along. Returns whether anything has changed.
+    fn add_effects(&mut self, incident: &Incident<'_>) -> bool {
+        let Some(root) = self.root_of(&incident.root.key).map(|it| it.key.clone()) else {
+            return false;
+        };
+        let mut has_changed = false;
+        for effect in incident.effects.iter().filter(|it| it.key != root) {
+            match self.0.get(&effect.key).cloned() {
+                Some(sent) if sent.cause.as_ref() == Some(&root) => continue,
+                Some(sent) => self.merge(&sent, &root),
+                None if self.has_room() => {
+                    self.0.insert(effect.key.clone(), record(effect, Some(root.clone())));
+                }
+                None => continue,
+            }
+            has_changed = true;
+        }
+        has_changed
+    }
+
+    fn merge(&mut self, effect: &SentProblem, root: &str) {
+        for sent in self.0.values_mut() {
+            if sent.key == effect.key || sent.cause.as_ref() == Some(&effect.key) {
+                sent.cause = Some(root.to_owned());
+            } else if sent.key == root && effect.cause.is_none() {
+                sent.severity = sent.severity.min(effect.severity);
+            }
+        }
+    }
+}
+
+fn record(problem: &Problem, cause: Option<String>) -> SentProblem {
+    let text = shortened(&problem.text, MAX_SENT_TEXT);
+    SentProblem { key: problem.key.clone(), severity: problem.severity, text, cause }
+}
+
+fn describe(prefix: &str, problem: &Problem) -> Vec<String> {
+    let mut lines = vec![format!("{prefix} {}", problem.text)];
+    lines.extend((!problem.advice.is_empty()).then(|| format!("Fix: {}", problem.advice)));
+    lines
 }
 
 /// A manager cannot tell whether the quorum is lost, or whether it is cut off from a majority that works.
@@ -149,10 +231,6 @@ pub(super) fn severity_without_leader(alerts: &[Alert]) -> Severity {
     if is_monitored { Severity::Warning } else { Severity::Fault }
 }
 
-fn first_cause<'a>(key: &'a str, cause: &'a Option<String>) -> &'a str {
-    cause.as_deref().unwrap_or(key)
-}
-
 /// At most that many characters, and an ellipsis.
 pub(super) fn shortened(text: &str, length: usize) -> String {
     match text.char_indices().nth(length) {
@@ -162,159 +240,4 @@ pub(super) fn shortened(text: &str, length: usize) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::ops::Range;
-
-    use swarm_types::object::alert::Delivery;
-    use swarm_types::problem::ProblemKind;
-    use swarm_types::{RequestId, Sensitive};
-
-    use super::*;
-
-    /// A problem as `KEY`, `KEY<CAUSE` or `KEY?` for a warning, and the seconds in which it is listed.
-    type Listed = (&'static str, Range<u64>);
-
-    fn problem(text: &str) -> Problem {
-        let (key, cause) = text.split_once('<').map_or((text, None), |it| (it.0, Some(it.1)));
-        let severity = if key.ends_with('?') { Severity::Warning } else { Severity::Fault };
-        let key = key.trim_end_matches('?').to_owned();
-        Problem {
-            fault: None,
-            text: key.clone(),
-            key,
-            kind: ProblemKind::NodeDown,
-            severity,
-            object: String::new(),
-            node: None,
-            stack: String::new(),
-            since: None,
-            advice: String::new(),
-            cause: cause.map(str::to_owned),
-        }
-    }
-
-    /// The messages of ten minutes, each with its second. The leader changes at `election`.
-    fn messages(listed: &[Listed], election: u64, outage: &Range<u64>) -> Vec<String> {
-        messages_to(false, listed, election, outage)
-    }
-
-    fn messages_to(
-        faults_only: bool,
-        listed: &[Listed],
-        election: u64,
-        outage: &Range<u64>,
-    ) -> Vec<String> {
-        let mut sightings = Sightings::default();
-        let mut sent = Vec::new();
-        let mut all = Vec::new();
-        for second in (0..600).step_by(5) {
-            if second == election {
-                sightings = Sightings::default();
-            }
-            let present = listed.iter().filter(|it| it.1.contains(&second));
-            let now = Duration::from_secs(second.checked_sub(election).unwrap_or(second));
-            sightings.observe(present.map(|it| problem(it.0)).collect(), now, Timestamp(0));
-            while let Some(next) =
-                sightings.next_message(&sent, faults_only).filter(|_| !outage.contains(&second))
-            {
-                all.push(format!("{second} {}", next.lines.join(" ")));
-                sent = next.sent;
-            }
-        }
-        all
-    }
-
-    #[test]
-    fn missing_leader_is_a_warning_only_if_heartbeats_have_arrived() {
-        for (kind, error, expected) in [
-            (AlertKind::Heartbeat, Some(""), Severity::Warning),
-            (AlertKind::Heartbeat, Some("refused"), Severity::Fault),
-            (AlertKind::Heartbeat, None, Severity::Fault),
-            (AlertKind::Text, Some(""), Severity::Fault),
-        ] {
-            let alert = Alert {
-                id: RequestId::MIN,
-                name: "pulse".to_owned(),
-                kind,
-                faults_only: false,
-                url: Sensitive::new(Vec::new()),
-                delivery: error.map(|it| Delivery { since: Timestamp(0), error: it.to_owned() }),
-                sent: Vec::new(),
-            };
-            assert_eq!(severity_without_leader(&[alert]), expected, "{kind:?}, {error:?}");
-        }
-    }
-
-    #[test]
-    fn problems_are_sent_after_a_minute_and_at_their_end_once_for_each_cause() {
-        let cases: [(&[Listed], &[&str]); 8] = [
-            (&[("a", 0..60)], &[]),
-            (&[("a", 0..100)], &["60 FAULT: a", "110 RESOLVED: a"]),
-            (&[("a", 0..40), ("a", 50..100), ("a", 110..200)], &["60 FAULT: a", "210 RESOLVED: a"]),
-            (&[("a?", 0..600), ("b", 0..600)], &["60 FAULT: b", "60 WARNING: a"]),
-            (
-                &[("a?", 0..100), ("a", 100..200), ("a?", 200..600)],
-                &["60 WARNING: a", "130 FAULT: a"],
-            ),
-            (
-                &[("node", 0..200), ("db<node", 30..210), ("web<node", 55..205)],
-                &["60 FAULT: node - db - web", "220 RESOLVED: node - db - web"],
-            ),
-            (
-                &[("node", 0..200), ("db<node", 0..200), ("db", 200..300)],
-                &["60 FAULT: node - db", "210 RESOLVED: node", "310 RESOLVED: db"],
-            ),
-            (
-                &[("node", 0..600), ("db<node", 100..600)],
-                &["60 FAULT: node", "160 FAULT: db Cause: node"],
-            ),
-        ];
-        for (listed, expected) in cases {
-            assert_eq!(messages(listed, 0, &(0..0)), expected, "{listed:?}");
-        }
-    }
-
-    #[test]
-    fn pager_gets_only_faults_that_last() {
-        let moment = [("a?", 0..100), ("a", 100..110), ("a?", 110..600)];
-        let outage = [("b?", 0..100), ("b", 100..200), ("b?", 200..600), ("c?<b", 0..600)];
-
-        assert!(messages_to(true, &moment, 0, &(0..0)).is_empty());
-        assert_eq!(messages_to(true, &outage, 0, &(0..0)), ["130 FAULT: b", "210 RESOLVED: b"]);
-    }
-
-    #[test]
-    fn new_leader_repeats_nothing_and_sends_the_end() {
-        let listed = [("a", 0..100), ("a", 125..300), ("b", 0..100)];
-
-        let expected = ["60 FAULT: a", "60 FAULT: b", "130 RESOLVED: b", "310 RESOLVED: a"];
-        assert_eq!(messages(&listed, 100, &(0..0)), expected);
-    }
-
-    #[test]
-    fn receiver_that_was_down_gets_what_is_still_true() {
-        let listed = [("a", 0..150), ("b", 100..200), ("c", 100..600)];
-
-        assert_eq!(
-            messages(&listed, 0, &(100..300)),
-            ["60 FAULT: a", "300 FAULT: c", "300 RESOLVED: a"]
-        );
-    }
-
-    #[test]
-    fn minute_counts_from_the_start_that_the_state_shows() {
-        for (age, due_at) in [(0, 60), (20, 40), (3600, 10)] {
-            let since = Some(Timestamp(0));
-            let mut sightings = Sightings::default();
-
-            let sent_at = (0..100).find(|second| {
-                let wall = Timestamp(0).after(Duration::from_secs(age + second));
-                let listed = vec![Problem { since, ..problem("a") }];
-                sightings.observe(listed, Duration::from_secs(*second), wall);
-                sightings.next_message(&[], false).is_some()
-            });
-
-            assert_eq!(sent_at, Some(due_at));
-        }
-    }
-}
+mod tests;
