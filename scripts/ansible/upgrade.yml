@@ -29,7 +29,7 @@
           - swarm
           - doctor
           - --format
-          - !unsafe '{{.Kind}} {{.Key}} {{.Cause}} {{.Problem}}'
+          - !unsafe '{{.Kind}} {{.Key}} {{.Problem}}{{range .Effects}}{{println}}{{.Kind}} {{.Key}} {{.Cause}} {{.Problem}}{{end}}'
       delegate_to: "{{ groups.managers | difference([inventory_hostname]) | first | default(inventory_hostname) }}"
       register: swarm_problems
       vars:

@@ -170,6 +170,8 @@ pub(crate) fn deployment(cx: &Context<'_>, it: &mut v1::DeploymentView) -> Check
 pub(crate) fn problems(cx: &Context<'_>, answer: &mut v1::ListProblemsResponse) {
     answer.problems.retain_mut(|it| match field::word::<ProblemKind>(it.kind, "kind") {
         Ok(ProblemKind::ClusterBackup) | Err(_) => false,
+        // Plain containers belong to no stack.
+        Ok(ProblemKind::ContainerCrashLoop) => cx.reads(""),
         Ok(kind) if matches!(kind.subject(), Subject::Cluster | Subject::Node) => {
             it.advice.clear();
             true
@@ -191,6 +193,9 @@ pub(crate) fn forecast(cx: &Context<'_>, answer: &mut v1::ForecastLossResponse) 
 /// Every caller sees the nodes, because they are part of its tasks' status.
 pub(crate) fn node(cx: &Context<'_>, it: &mut v1::Node) {
     it.volumes.retain(|volume| cx.reads(cx.stack_of_volume(&volume.name)));
+    if let Some(host) = it.description.as_mut().and_then(|it| it.host.as_mut()) {
+        host.crashing_containers.retain(|_| cx.reads(""));
+    }
 }
 
 /// Returns false if the message had events, and none is left. An empty message means that the watch began.

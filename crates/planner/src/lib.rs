@@ -79,6 +79,7 @@ mod first_run;
 mod forecast;
 mod given;
 mod known_image;
+mod needs;
 mod node_names;
 mod one_shot;
 mod orchestrate;

@@ -41,11 +41,13 @@ pub enum LossEffect {
     Stops,
     /// It goes on with a standby copy.
     FailsOver,
+    /// It runs, but a service that it needs stops or fails over.
+    Impaired,
     /// It serves with fewer tasks.
     Degraded,
     /// Other nodes take its tasks.
     Moves,
-    /// It has no task there.
+    /// It has no task there, and the services that it needs keep serving.
     Unaffected,
 }
 
@@ -56,6 +58,7 @@ impl LossEffect {
         match self {
             Self::Stops => "stops",
             Self::FailsOver => "fails-over",
+            Self::Impaired => "impaired",
             Self::Degraded => "degraded",
             Self::Moves => "moves",
             Self::Unaffected => "unaffected",

@@ -1,6 +1,9 @@
 //! Something that is wrong in the cluster. `swarm_planner::problems` lists all problems; `swarm doctor`,
 //! the page, metrics and alerts only show that list.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+
 use crate::fault::Fault;
 use crate::{NodeId, Timestamp};
 
@@ -23,7 +26,7 @@ pub struct Problem {
     pub since: Option<Timestamp>,
     /// One line for people, which names the object.
     pub text: String,
-    /// What to do, with commands in backticks; may be empty.
+    /// What to do, with commands in backticks; may be empty. An effect has none if fixing its cause is enough.
     pub advice: String,
     /// Key of the problem that causes this one, such as a node that is down. That problem has no cause.
     pub cause: Option<String>,
@@ -40,6 +43,51 @@ impl Problem {
             fault.best_advice().clone_into(&mut self.advice);
         }
         Self { fault: Some(fault), ..self }
+    }
+}
+
+/// A root cause with its effects. `swarm doctor`, the page and alerts show each incident as one item.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Incident<'a> {
+    /// The problem to fix.
+    pub root: &'a Problem,
+    /// The problems that it causes.
+    pub effects: Vec<&'a Problem>,
+}
+
+impl<'a> Incident<'a> {
+    /// Groups problems by cause, the most urgent incident first. A problem whose cause isn't among them
+    /// is a root.
+    #[must_use]
+    pub fn group(problems: impl IntoIterator<Item = &'a Problem>) -> Vec<Self> {
+        let problems = Vec::from_iter(problems);
+        let keys: BTreeSet<&str> = problems.iter().map(|it| it.key.as_str()).collect();
+        let mut roots = Vec::new();
+        let mut effects = BTreeMap::<&str, Vec<&Problem>>::new();
+        for problem in problems {
+            match problem.cause.as_deref().filter(|cause| keys.contains(cause)) {
+                Some(cause) => effects.entry(cause).or_default().push(problem),
+                None => roots.push(problem),
+            }
+        }
+        let incident = |root: &'a Problem| Self {
+            root,
+            effects: effects.remove(root.key.as_str()).unwrap_or_default(),
+        };
+        let mut all: Vec<Self> = roots.into_iter().map(incident).collect();
+        all.sort_by_key(Self::severity);
+        all
+    }
+
+    /// The root cause, and then its effects.
+    pub fn problems(&self) -> impl Iterator<Item = &'a Problem> {
+        iter::once(self.root).chain(self.effects.iter().copied())
+    }
+
+    /// The severity of its most urgent problem.
+    #[must_use]
+    pub fn severity(&self) -> Severity {
+        self.problems().map(|it| it.severity).fold(Severity::Warning, Ord::min)
     }
 }
 
@@ -118,6 +166,8 @@ kinds! {
     QuorumAtRisk "quorum_at_risk" Cluster,
     /// A node is down or disconnected.
     NodeDown "node_down" Node,
+    /// A node is back, and services that needed it still fail.
+    Recovering "recovering" Node,
     /// The leader does not reach the manager of a node that is up.
     ManagerUnreachable "manager_unreachable" Node,
     /// A node reports a problem on its host, or does not apply network changes.
@@ -126,6 +176,8 @@ kinds! {
     Disk "disk" Node,
     /// A node stays short of memory, or the kernel has killed a process of a plain container.
     Memory "memory" Node,
+    /// A plain container on a node fails again and again.
+    ContainerCrashLoop "container_crash_loop" Node,
     /// A published port passes the closed firewall of a node.
     ExposedPort "exposed_port" Node,
     /// A node has not renewed its certificate.

@@ -43,6 +43,8 @@ pub(crate) struct Cluster {
     pub(crate) routes: Vec<RouteStatus>,
     /// Why each node can or cannot run the page's task, while the task has no node.
     pub(crate) verdicts: Vec<NodeVerdict>,
+    /// The last lines of the failed task that the page is about.
+    pub(crate) output: Option<(TaskId, Vec<String>)>,
     /// The index of each node in `nodes`.
     pub(crate) node_indexes: HashMap<NodeId, usize>,
 }
@@ -75,7 +77,34 @@ impl Cluster {
             cluster.tasks = client.tasks(&filter, STALE).await?.value;
         }
         cluster.read_details(client, address, earlier).await?;
+        cluster.output = match (cluster.failed_task(address), &earlier.output) {
+            (None, _) => None,
+            (Some(task), Some(known)) if known.0 == task => Some(known.clone()),
+            (Some(task), _) => Some((task, client.last_output(task).await)),
+        };
         Ok(cluster)
+    }
+
+    /// The task whose log explains the failure on that page. The log of an effect explains nothing.
+    fn failed_task(&self, page: &Address) -> Option<TaskId> {
+        match page {
+            Address::Task(id) => self.task(*id).filter(|it| it.has_failed()).map(|it| it.id),
+            Address::Deployment(_, revision) => {
+                let deployment = self.deployments.iter().find(|it| it.revision == *revision)?;
+                deployment.failures.iter().find_map(|it| it.task)
+            }
+            Address::Service(_) | Address::Stack(_) => {
+                let roots = self.problems_where(|it| it.cause.is_none());
+                let is_root = |task: &&Task| {
+                    let service = &task.template.service_annotations.name;
+                    roots.iter().any(|it| it.object == *service && shows_in_log(it.kind))
+                };
+                let ended = self.tasks.iter().filter(|it| it.ended_by_itself()).filter(is_root);
+                let own = ended.max_by_key(|it| it.status.at).map(|it| it.id);
+                own.or_else(|| self.deployments.first()?.failures.iter().find_map(|it| it.task))
+            }
+            _ => None,
+        }
     }
 
     /// `None` for a page without tasks, and for a task that does not exist.
@@ -243,6 +272,11 @@ impl Cluster {
     pub(crate) fn problems_where(&self, wanted: impl Fn(&Problem) -> bool) -> Vec<&Problem> {
         self.problems.iter().filter(|it| wanted(it)).collect()
     }
+}
+
+const fn shows_in_log(kind: ProblemKind) -> bool {
+    use ProblemKind::{CrashLoop, JobFailed, ShortOfTasks, UpdatePaused};
+    matches!(kind, CrashLoop | ShortOfTasks | JobFailed | UpdatePaused)
 }
 
 /// The stack of a service; empty without one.

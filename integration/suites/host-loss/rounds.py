@@ -111,6 +111,9 @@ class Round:
         after = self.cluster.tasks()
         for service in REPLICAS:
             effects = self.effects(service, before[service], after[service])
+            # "impaired" is about a service that it needs, and says nothing about its own tasks.
+            if not {"stops", "fails-over"} & set(effects):
+                effects = effects and [*effects, "impaired"]
             require(predicted.get(service) in effects,
                     f"{service}: predicted {predicted.get(service)}, found {effects}: {before[service]} -> {after[service]}")
 

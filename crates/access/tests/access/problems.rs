@@ -24,6 +24,7 @@ fn problems_lack_other_stacks_and_for_viewers_the_output_of_health_checks() {
         problem("check", ProblemKind::Unhealthy, "shop", format!("is unhealthy: {PASSWORD}")),
         problem("loop", ProblemKind::CrashLoop, "shop", format!("loop: {UNHEALTHY}: {PASSWORD}")),
         problem("blog", ProblemKind::CrashLoop, "blog", "blog".to_owned()),
+        problem("plain", ProblemKind::ContainerCrashLoop, "", "container blog".to_owned()),
         problem("backup", ProblemKind::ClusterBackup, "", "s3:blog".to_owned()),
     ];
     "with the volume blog_data".clone_into(&mut problems[0].advice);

@@ -13,6 +13,7 @@ use swarm_types::{ClusterTime, Node, NodeId, Service, ServiceId, Task, Volume};
 
 use crate::Observations;
 use crate::disruption::broken_slots;
+use crate::needs::{needed_by, needed_by_routes};
 use crate::node_names::node_name;
 use crate::schedule::{NodeSet, group_refusal};
 use crate::volumes::group::VolumeGroup;
@@ -262,16 +263,29 @@ impl Loss<'_> {
     }
 }
 
-/// A service keeps running when its database stops, but it may be of no use.
+/// A service keeps running when its database stops, but it is of no use.
 fn note_dependencies(view: &Snapshot, all: &mut [ServiceForecast]) {
-    let stopped = all.iter().filter(|it| it.effect == LossEffect::Stops);
-    let stopped: BTreeSet<String> = stopped.map(|it| it.name.clone()).collect();
+    let effects: BTreeMap<String, LossEffect> =
+        all.iter().map(|it| (it.name.clone(), it.effect)).collect();
     for forecast in all.iter_mut().filter(|it| it.effect != LossEffect::Stops) {
-        let mut needed =
-            view.service_by_name(&forecast.name).into_iter().flat_map(|it| &it.spec.depends_on);
-        if let Some(needed) = needed.find(|it| stopped.contains(&it.service)) {
-            let separator = if forecast.detail.is_empty() { "" } else { "; " };
-            forecast.detail += &format!("{separator}it depends on {}, which stops", needed.service);
+        let Some(service) = view.service_by_name(&forecast.name) else { continue };
+        if !view.tasks_of_service(&service.id).any(|it| it.wanted()) {
+            continue;
         }
+        let own = needed_by(view, service).into_iter().map(|it| ("it depends on", it));
+        let of_routes =
+            needed_by_routes(view, service).into_iter().map(|it| ("its routes need", it));
+        let needed = own.chain(of_routes).filter_map(|(link, it)| {
+            let (name, effect) = effects.get_key_value(&it.spec.annotations.name)?;
+            Some((*effect, link, name))
+        });
+        let (link, name, fate) = match needed.min_by_key(|(effect, ..)| *effect) {
+            Some((LossEffect::Stops, link, name)) => (link, name, "stops"),
+            Some((LossEffect::FailsOver, link, name)) => (link, name, "fails over"),
+            _ => continue,
+        };
+        forecast.effect = forecast.effect.min(LossEffect::Impaired);
+        let separator = if forecast.detail.is_empty() { "" } else { "; " };
+        forecast.detail += &format!("{separator}{link} {name}, which {fate}");
     }
 }

@@ -7,7 +7,7 @@ use swarm_types::object::old_copy::OldCopy;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClusterTime, Service, Volume};
 
-use super::volumes::{key, of_volume};
+use super::volumes::{key, of_volume, standby_cause};
 use super::{nodes, service_fault};
 use crate::node_names::hostname;
 use crate::volumes::fails_over_by_itself;
@@ -56,7 +56,8 @@ fn lost_writes(view: &Snapshot, volume: &Volume, old: &OldCopy) -> Option<Proble
         "when {host} is up and you do not need them: `swarm volume rm --node {host} {copy}`"
     );
     let key = format!("{}/failover/{}", key(volume), old.generation);
-    Some(of_volume(volume, key, ProblemKind::Failover, &text, &advice))
+    let cause = view.is_down(node.id).then(|| nodes::key(node.id));
+    Some(Problem { cause, ..of_volume(volume, key, ProblemKind::Failover, &text, &advice) })
 }
 
 fn unprotected(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Option<Problem> {
@@ -65,10 +66,13 @@ fn unprotected(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Opti
     if volume.policy().auto_failover.is_none() || !is_used || view.is_drill() {
         return None;
     }
-    let cause = Box::new(blocker(view, volume, now).or_else(|| few_managers(view))?);
+    let blocker = blocker(view, volume, now);
+    let lost_node = blocker.as_ref().and_then(|_| standby_cause(view, volume));
+    let cause = Box::new(blocker.or_else(|| few_managers(view))?);
     let fault = ProtectionFault::FailoverAtRisk { volume: volume.name().to_owned(), cause };
     let key = format!("{}/no_failover", key(volume));
-    Some(of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "").with_fault(&fault))
+    let problem = of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "");
+    Some(Problem { cause: lost_node, ..problem.with_fault(&fault) })
 }
 
 /// The watchdog kills a task whose daemon stays stopped, and no agent reports that.

@@ -1,8 +1,9 @@
 //! Lists what is wrong in the cluster. `swarm doctor`, the page, metrics and alerts show this list.
 //!
-//! Each file judges one kind of object. A problem may name another one as its cause, and [`problems`]
-//! follows these links to the first cause. See `docs/decisions/0041-problems-and-alerts.md`.
+//! Each file judges one kind of object. Then [`causes`] links each problem to its root
+//! cause. See `docs/decisions/0041-problems-and-alerts.md`.
 
+mod causes;
 mod certificates;
 mod cluster;
 mod drill;
@@ -32,8 +33,6 @@ use swarm_types::{ClusterTime, NodeId, Service, Timestamp};
 use crate::{RequestHistory, volume_statuses};
 pub use cluster::cluster_backup_faults;
 
-/// Longest chain of causes that is followed. Dependencies of services can form a cycle.
-const MAX_CHAIN: usize = 8;
 /// Number of hexadecimal digits of a SHA-256 digest, and of its short form.
 const DIGEST_DIGITS: (usize, usize) = (64, 12);
 
@@ -92,21 +91,10 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     services::add_problems(view, observed, &statuses, &mut all);
     all.extend(certificates::problems(view, observed.wall_now()));
     drill::revise(view, &mut all);
-    link_to_first_causes(&mut all);
+    causes::link(view, observed, &statuses, &mut all);
     survived::downgrade(view, observed.now, &statuses, &mut all);
     all.sort_by(|a, b| (a.severity, a.kind, &a.object).cmp(&(b.severity, b.kind, &b.object)));
     all
-}
-
-/// Drops causes that are not in the list, and replaces the others by the end of their chain.
-fn link_to_first_causes(all: &mut [Problem]) {
-    let causes: BTreeMap<String, Option<String>> =
-        all.iter().map(|it| (it.key.clone(), it.cause.clone())).collect();
-    let cause_of = |key: &String| causes.get(key)?.clone().filter(|it| causes.contains_key(it));
-    for problem in all {
-        let chain = std::iter::successors(cause_of(&problem.key), cause_of).take(MAX_CHAIN);
-        problem.cause = chain.last().filter(|first| cause_of(first).is_none());
-    }
 }
 
 /// A fault without stack, time, advice and cause.

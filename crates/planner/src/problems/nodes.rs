@@ -6,12 +6,13 @@ use std::sync::Arc;
 use swarm_state::Snapshot;
 use swarm_types::constraint::WAIVER_LABEL;
 use swarm_types::fault::{Fault, HostFault, NodeFault};
-use swarm_types::object::host_facts::ExposedPort;
+use swarm_types::object::host_facts::{CrashingContainer, ExposedPort};
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Node, NodeId};
 
 use super::{Observations, fault, in_words};
+use crate::node_names::hostname;
 use crate::volumes::operations::auto_failover::is_pending;
 use crate::{VolumeStatus, recovery_advice};
 
@@ -50,11 +51,7 @@ pub(super) fn problems(
         if node.status.state != NodeState::Ready {
             // The node's description is stale.
             let volumes = by_node.remove(&Some(node.id)).unwrap_or_default();
-            let mut problem = down(view, observed, node, &volumes);
-            if view.cluster().is_some_and(|it| it.is_former_node(node)) {
-                problem.advice = former_node_advice(view, node, &volumes);
-            }
-            all.push(problem);
+            all.push(down(view, observed, node, &volumes));
             continue;
         }
         all.extend(unreachable(node, observed));
@@ -63,6 +60,9 @@ pub(super) fn problems(
         all.extend(disk(node));
         all.extend(node.description.host.exposed_ports.iter().map(|it| exposed(node, *it)));
         all.extend(certificate(node, observed));
+        all.extend(
+            node.description.host.crashing_containers.iter().map(|it| crashing(view, node, it)),
+        );
     }
     all
 }
@@ -94,59 +94,78 @@ fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str])
         None => format!(" is {}", status.state.as_str()),
         Some(fault) => format!(" is {} ({fault})", status.state.as_str()),
     };
-    let command = node.removal_command(view.namesakes(node), volumes.len());
-    let loss = match volumes {
-        [] => String::new(),
-        names => format!(", with the data of the volumes {}", names.join(", ")),
-    };
-    let mut revive = format!("start its daemon with `systemctl start swarm`, and {SEE_JOURNAL}");
-    // A node that has not announced its stop may only be cut off.
-    if status.stopped_at.is_none() {
-        revive.push_str(
-            "; if the daemon runs, check the network and firewalls between it and the managers",
-        );
-    }
-    // With several managers, the other managers tell a worker the new address.
-    let mut managers = view.nodes().filter(|it| it.is_manager());
-    if let (Some(only), None) = (managers.next(), managers.next())
-        && let Some(address) = only.peer_addr().filter(|_| only.id != node.id)
-    {
-        revive += &format!(
-            "; if the manager's address has changed, run `swarm join {address}` on the node"
-        );
-    }
     let is_failing_over = |name: &&str| {
         view.volume_by_name(name).is_some_and(|it| is_pending(view, it, observed.now))
     };
-    let advice = match recovery_advice(view, node.id) {
+    let advice = if view.cluster().is_some_and(|it| it.is_former_node(node)) {
+        former_node_advice(view, node, volumes)
+    } else if volumes.iter().any(is_failing_over) {
         // A forced failover would not wait for the lease, and a removal would prevent the automatic one.
-        _ if volumes.iter().any(is_failing_over) => {
-            format!("wait for the automatic failover, or {revive}")
-        }
-        Some(recovery) => format!(
-            "{recovery}; otherwise {revive}; remove a lost host last, after the volumes {} have left \
-             it: `{command}`",
-            volumes.join(", ")
-        ),
-        None => format!("{revive}; if it is gone permanently{loss}: `{command}`"),
+        "wait for the automatic failover".to_owned()
+    } else {
+        let if_lost =
+            recovery_advice(view, node.id).unwrap_or_else(|| removal(view, node, volumes));
+        let if_moved = new_address(view, node).map(|it| format!("; {it}")).unwrap_or_default();
+        format!("{}; {if_lost}{if_moved}", revival(node))
     };
     let since = status.down_at.or(status.stopped_at).map(|at| observed.wall(at));
     let fault = status.fault.as_ref().map(Fault::from);
     Problem { since, fault, ..of_node(node, "", ProblemKind::NodeDown, &text, &advice) }
 }
 
+/// How to bring the node back, which loses no data.
+fn revival(node: &Node) -> String {
+    let host = hostname(node);
+    if node.status.host_stops {
+        format!("start {host} again")
+    } else if node.status.stopped_at.is_some() {
+        format!("run `systemctl start swarm` on {host}")
+    } else {
+        format!("start {host}, or check its daemon and network")
+    }
+}
+
+/// All workers lose a single manager whose address changes. Several managers tell them the new one.
+fn new_address(view: &Snapshot, node: &Node) -> Option<String> {
+    let mut others = view.nodes().filter(|it| it.is_manager() || it.is_up());
+    let only = others.next().filter(|it| it.id != node.id && others.next().is_none())?;
+    let address = only.peer_addr().filter(|_| node.status.stopped_at.is_none())?;
+    Some(format!("if the manager's address has changed, run `swarm join {address}` on the node"))
+}
+
+fn removal(view: &Snapshot, node: &Node, volumes: &[&str]) -> String {
+    let command = node.removal_command(view.namesakes(node), volumes.len());
+    match volumes {
+        [] => format!("if the host is lost: `{command}`"),
+        names => {
+            format!(
+                "if the host is lost, with the data of volumes {}: `{command}`",
+                names.join(", ")
+            )
+        }
+    }
+}
+
 /// A user restores a cluster because hosts are lost, so the advice omits starting them.
 fn former_node_advice(view: &Snapshot, node: &Node, volumes: &[&str]) -> String {
-    let command = node.removal_command(view.namesakes(node), volumes.len());
-    let recovery = crate::recovery_advice(view, node.id).map(|it| format!("{it}; "));
-    let loss = match volumes {
-        [] => String::new(),
-        names => format!(", with the data of the volumes {}", names.join(", ")),
-    };
-    format!(
-        "{}it has not connected since the restore; if its host is lost{loss}: `{command}`",
-        recovery.unwrap_or_default()
-    )
+    let recovery = recovery_advice(view, node.id).map(|it| format!("{it}; ")).unwrap_or_default();
+    format!("{recovery}it has not connected since the restore; {}", removal(view, node, volumes))
+}
+
+/// It has the key of [`down`], which it follows while the effects last.
+pub(super) fn recovering(node: &Node, observed: &Observations) -> Problem {
+    let text = " is back, and the services that needed it are recovering";
+    let problem = of_node(node, "", ProblemKind::Recovering, text, "wait a few minutes");
+    let since = node.status.returned_at.map(|at| observed.wall(at));
+    Problem { severity: Severity::Warning, since, ..problem }
+}
+
+fn crashing(view: &Snapshot, node: &Node, container: &CrashingContainer) -> Problem {
+    let suffix = format!("/container/{}", container.name);
+    let text = format!(": {}", container.text());
+    let kind = ProblemKind::ContainerCrashLoop;
+    let problem = of_node(node, &suffix, kind, &text, &container.advice());
+    Problem { cause: cause(view, node.id), ..problem }
 }
 
 /// A waiver is meant to end when the cluster has its nodes again.

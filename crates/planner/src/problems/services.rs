@@ -11,7 +11,7 @@ use swarm_types::convergence::ending;
 use swarm_types::fault::{Output, RouteFault, TaskFault};
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
-use swarm_types::spec::service::{DependencyCondition, ServiceMode};
+use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Deployment, Service, Task, TaskState};
 
 use super::failovers::ended_lease;
@@ -94,18 +94,7 @@ impl<'v> Review<'v> {
             return Some(Verdict::Problem(problem));
         }
         let problem = self.crash_loop(service, &slots).or_else(|| self.unhealthy(service, &slots));
-        let Some(mut problem) = problem else { return self.shortage(service, &slots) };
-        problem.cause = problem.cause.or_else(|| self.missing_dependency(service));
-        Some(Verdict::Problem(problem))
-    }
-
-    /// Key of a service that this one depends on, and that has no healthy task.
-    fn missing_dependency(&self, service: &Service) -> Option<String> {
-        let dependencies = service.spec.depends_on.iter();
-        let servers = dependencies.filter(|it| it.condition != DependencyCondition::Completed);
-        let mut servers = servers.filter_map(|it| self.view.service_by_name(&it.service));
-        let missing = servers.find(|it| !route_status::runs(self.view, it))?;
-        Some(service_key(&missing.spec.annotations.name))
+        problem.map(Verdict::Problem).or_else(|| self.shortage(service, &slots))
     }
 
     /// A global service for which no node is suitable, ready and active.

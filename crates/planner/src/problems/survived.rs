@@ -7,6 +7,8 @@ use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClusterTime, Service};
 
+use super::causes::recent_switch;
+use crate::needs::needed_by;
 use crate::volumes::fails_over_by_itself;
 use crate::volumes::group::VolumeGroup;
 use crate::{VolumeState, VolumeStatus};
@@ -23,7 +25,7 @@ pub(super) fn downgrade(
         ProblemKind::VolumeUnavailable => {
             status(&it.object).is_some_and(|it| it.state == VolumeState::Lost)
         }
-        kind => kind == ProblemKind::NodeDown,
+        kind => matches!(kind, ProblemKind::NodeDown | ProblemKind::Recovering),
     };
     let losses: BTreeSet<String> = all.iter().filter(is_loss).map(|it| it.key.clone()).collect();
     let lost = statuses.iter().filter(|it| it.node.is_some_and(|it| view.is_down(it)));
@@ -33,11 +35,15 @@ pub(super) fn downgrade(
     let survives = |name: &String| {
         view.service_by_name(name).is_some_and(|it| serves(view, it) || returning.contains(&it.id))
     };
+    let switched = statuses.iter().filter(|it| recent_switch(&it.volume, now).is_some());
+    let switched: BTreeSet<&String> = switched.flat_map(|it| &it.services).collect();
+    let fails_over = |it: &Service| {
+        returning.contains(&it.id)
+            || switched.contains(&it.spec.annotations.name) && serves(view, it)
+    };
     let awaits_failover = |name: &String| {
-        let mut needed = view.service_by_name(name).into_iter().flat_map(|it| &it.spec.depends_on);
-        needed.any(|it| {
-            view.service_by_name(&it.service).is_some_and(|it| returning.contains(&it.id))
-        })
+        let service = view.service_by_name(name);
+        service.is_some_and(|it| needed_by(view, it).into_iter().any(fails_over))
     };
     let mut harmful = BTreeSet::new();
     for problem in all.iter_mut().filter(|it| it.severity == Severity::Fault) {
@@ -84,7 +90,7 @@ pub(super) fn downgrade(
 }
 
 /// The last report of a node whose daemon is stopped proves nothing.
-fn serves(view: &Snapshot, service: &Service) -> bool {
+pub(super) fn serves(view: &Snapshot, service: &Service) -> bool {
     let reports = |id| {
         view.node(&id)
             .is_some_and(|it| matches!(it.status.state, NodeState::Ready | NodeState::Unknown))

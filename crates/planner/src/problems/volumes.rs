@@ -32,11 +32,6 @@ pub(super) fn problems(
         let volume = &*status.volume;
         let clock = ClockReading { now: observed.now, ahead: observed.clock_ahead };
         let cause = status.node.and_then(|node| nodes::cause(view, node));
-        // After a failover, the old node may be the only place for a standby copy.
-        let left =
-            volume.activity.old_copies.iter().filter_map(|it| Some(it.lost_writes.as_ref()?.node));
-        let mut targets = volume.activity.standby.iter().map(|it| it.node).chain(left);
-        let target = targets.find_map(|node| nodes::cause(view, node));
         let mut backup = status.backup_faults(clock);
         backup.extend(missing_repository(view, volume.name(), volume.policy()));
         // A drill saves nothing, so its backups cannot be late. But it must show damage.
@@ -48,7 +43,10 @@ pub(super) fn problems(
         let faults = [
             (unavailable(status).map(with_outlook), cause.clone()),
             (failed(volume, ProblemKind::Backup, &backup), cause.clone()),
-            (failed(volume, ProblemKind::Standby, &standby), cause.or(target)),
+            (
+                failed(volume, ProblemKind::Standby, &standby),
+                cause.or_else(|| standby_cause(view, volume)),
+            ),
         ];
         let faults = faults.into_iter().filter_map(|(it, cause)| Some(Problem { cause, ..it? }));
         all.extend(faults.map(|it| members::explain_delay(view, observed, volume, it)));
@@ -58,6 +56,14 @@ pub(super) fn problems(
         all.extend(failovers::problems(view, status, observed.now));
     }
     all
+}
+
+/// Key of the problem of the node that has the volume's standby copy. After a failover, the old node may
+/// be the only place for one.
+pub(super) fn standby_cause(view: &Snapshot, volume: &Volume) -> Option<String> {
+    let activity = &volume.activity;
+    let left = activity.old_copies.iter().filter_map(|it| Some(it.lost_writes.as_ref()?.node));
+    activity.standby.iter().map(|it| it.node).chain(left).find_map(|it| nodes::cause(view, it))
 }
 
 pub(super) fn of_volume(

@@ -8,6 +8,7 @@ use swarm_types::{NodeId, Volume, VolumeId};
 use super::folders::check_move;
 use super::group::VolumeGroup;
 use super::members::{lost_with, replacement};
+use super::operations::auto_failover::is_pending;
 use super::standby::standby_problem;
 use crate::schedule::best_node_for;
 use crate::{VolumeState, VolumeStatus};
@@ -51,10 +52,12 @@ impl Recovery {
 }
 
 impl VolumeStatus {
+    /// False while an automatic failover is under way: a forced one would not wait for the lease.
     fn is_out_of_reach(&self, view: &Snapshot) -> bool {
         self.state == VolumeState::Lost
             || self.state == VolumeState::Unavailable
                 && self.node.is_some_and(|it| view.is_down(it))
+                && !is_pending(view, &self.volume, view.at())
     }
 
     /// While no task can reach the data: the node of a usable standby copy.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_planner::{Observations, problems};
 use swarm_types::fault::{HostFault, Output, TaskFault};
-use swarm_types::object::host_facts::DiskUse;
+use swarm_types::object::host_facts::{CrashingContainer, DiskUse};
 use swarm_types::object::job::{JobStatus, RunOutcome, RunResult};
 use swarm_types::object::node::NodeDescription;
 use swarm_types::problem::ProblemKind::{self, *};
@@ -245,7 +245,7 @@ fn dead_node_is_the_cause_of_its_services_and_of_those_that_wait_for_them() {
     let causes = Vec::from_iter(found.iter().map(|it| (it.object.as_str(), it.cause.as_ref())));
     let cause = Some(&key);
     assert_eq!(causes, [("w1", None), ("agent", cause), ("db", cause), ("shop", cause)]);
-    assert!(found[0].advice.ends_with("permanently: `swarm node rm w1`"), "{found:?}");
+    assert!(found[0].advice.ends_with("is lost: `swarm node rm w1`"), "{found:?}");
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn nodes_and_the_cluster_have_problems() {
     fn fill(it: &mut NodeDescription) {
         it.host.nearly_full_disks = vec![DiskUse { dir: "/var".to_owned(), percent_used: 93 }];
     }
-    let cases: [(Event, (ProblemKind, Severity, &str)); 12] = [
+    let cases: [(Event, (ProblemKind, Severity, &str)); 13] = [
         (
             |world, node, _| world.down(node),
             (NodeDown, Warning, "node n1 is down (heartbeat failure)"),
@@ -316,6 +316,13 @@ fn nodes_and_the_cluster_have_problems() {
         (
             |world, node, _| describe(world, node, |it| it.host.has_memory_pressure = true),
             (Memory, Warning, "node n1 is short of memory"),
+        ),
+        (
+            |world, node, _| {
+                let crashing = vec![CrashingContainer { name: "cron".to_owned() }];
+                describe(world, node, |it| it.host.crashing_containers = crashing);
+            },
+            (ContainerCrashLoop, Fault, "node n1: container cron is in a crash loop"),
         ),
         (|world, node, _| describe(world, node, fill), (Disk, Warning, "/var is 93 % full")),
         (

@@ -21,10 +21,11 @@ mirror!(Forecast { voters: same, voters_left: same, services: list });
 mirror!(ServiceForecast { name: same, stack: same, effect: word, detail: same, data_loss: same });
 
 words! {
-    LossEffect { Stops, FailsOver, Degraded, Moves, Unaffected }
+    LossEffect { Stops, FailsOver, Impaired, Degraded, Moves, Unaffected }
     Severity { Fault, Warning }
     ProblemKind {
-        Drill, SkippedInDrill, DisruptionBudget, Memory, ExposedPort, OomKill,
+        Drill, SkippedInDrill, DisruptionBudget, Memory, ExposedPort, OomKill, Recovering,
+        ContainerCrashLoop,
         NoQuorum, QuorumAtRisk, NodeDown, ManagerUnreachable, Host, Disk, NodeCertificate, NotReady,
         RootCertificate, Clock, ClusterBackup, VolumeUnavailable, Backup, Standby, Failover, NoBackup,
         StaleCopy, ShortOfTasks, CrashLoop, Unhealthy, UpdatePaused, DeploymentFailed, JobFailed,

@@ -1,8 +1,8 @@
 //! `swarm doctor`
 //!
-//! Shows the problems that the managers list, and asks all nodes to check their hosts and the network paths
-//! between them. A worker checks only itself, and only an admin can start the checks. Fails if there are
-//! faults.
+//! Shows the problems that the managers list, one entry for each root cause, and asks all nodes to check their
+//! hosts and the network paths between them. A worker checks only itself, and only an admin can start the
+//! checks. Fails if there are faults.
 
 mod findings;
 mod images;
@@ -12,9 +12,11 @@ use serde_json::{Value, json};
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ClientError, LocalState};
 use swarm_template::{UNSET, structure};
-use swarm_types::problem::{Problem, Severity};
+use swarm_types::object::host_facts::CrashingContainer;
+use swarm_types::problem::{Incident, Problem, Severity};
 
 use crate::output::{Exit, Printer};
+use crate::view::incidents;
 use findings::{Facts, NodeFacts, findings};
 
 /// Number of nodes that are checked at the same time.
@@ -26,16 +28,12 @@ pub(crate) struct Doctor {}
 pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let is_text = out.row_template()?.is_none();
     let facts = gather(client, out).await?;
-    let listed = facts.problems.iter().map(Entry::of_problem);
-    let mut found: Vec<Entry> =
-        listed.chain(findings(&facts).iter().map(Entry::of_finding)).collect();
+    let mut found = Vec::from_iter(Incident::group(&facts.problems).iter().map(Entry::of_incident));
+    found.extend(findings(&facts).iter().map(Entry::of_finding));
     found.sort_by_key(|entry| entry.severity);
-    for Entry { severity, text, fix, object } in &found {
-        if !out.object(object)? {
-            out.line(format_args!("{:<8} {text}", severity.as_str()))?;
-            if !fix.is_empty() {
-                out.line(format_args!("         fix: {fix}"))?;
-            }
+    for entry in &found {
+        if !out.object(&entry.object)? {
+            entry.lines.iter().try_for_each(|line| out.line(line))?;
         }
     }
     let faults = found.iter().filter(|entry| entry.severity == Severity::Fault).count();
@@ -48,31 +46,20 @@ pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()
     }
 }
 
-/// A problem or a finding, as the command prints it.
+/// An incident or a finding, as the command prints it.
 struct Entry {
     severity: Severity,
-    text: String,
-    fix: String,
+    lines: Vec<String>,
     /// For `--format`.
     object: Value,
 }
 
 impl Entry {
-    fn of_problem(it: &Problem) -> Self {
-        let since = it.since.and_then(|at| jiff::Timestamp::from_second(at.0 / 1_000_000_000).ok());
-        let object = structure(json!({
-            "Severity": it.severity.as_str(),
-            "Kind": it.kind.as_str(),
-            "Nodes": Vec::from_iter(it.node.map(|_| &it.object)),
-            "Problem": it.text,
-            "Fix": it.advice,
-            "Key": it.key,
-            "Object": it.object,
-            "Stack": it.stack,
-            "Since": since.map(|at| at.to_string()),
-            "Cause": it.cause,
-        }));
-        Self { severity: it.severity, text: it.text.clone(), fix: it.advice.clone(), object }
+    fn of_incident(incident: &Incident<'_>) -> Self {
+        let severity = incident.severity();
+        let effects = incident.effects.iter().map(|it| object(it, it.severity, &[]));
+        let object = object(incident.root, severity, &Vec::from_iter(effects));
+        Self { severity, lines: incidents::lines(incident), object }
     }
 
     fn of_finding(Finding { is_fault, nodes, problem, fix }: &Finding) -> Self {
@@ -84,10 +71,29 @@ impl Entry {
             "Problem": problem,
             "Fix": fix,
             // One template prints both problems and findings.
-            UNSET: { "Key": "", "Object": "", "Stack": "", "Since": null, "Cause": null },
+            UNSET: { "Key": "", "Object": "", "Stack": "", "Since": null, "Cause": null, "Effects": [] },
         });
-        Self { severity, text: format!("{}: {problem}", named(nodes)), fix: fix.clone(), object }
+        let lines = incidents::entry(severity, &format!("{}: {problem}", named(nodes)), fix);
+        Self { severity, lines, object }
     }
+}
+
+/// A problem for `--format`.
+fn object(it: &Problem, severity: Severity, effects: &[Value]) -> Value {
+    let since = it.since.and_then(|at| jiff::Timestamp::from_second(at.0 / 1_000_000_000).ok());
+    structure(json!({
+        "Severity": severity.as_str(),
+        "Kind": it.kind.as_str(),
+        "Nodes": Vec::from_iter(it.node.map(|_| &it.object)),
+        "Problem": it.text,
+        "Fix": it.advice,
+        "Key": it.key,
+        "Object": it.object,
+        "Stack": it.stack,
+        "Since": since.map(|at| at.to_string()),
+        "Cause": it.cause,
+        "Effects": effects,
+    }))
 }
 
 /// Returns the first names, and how many more there are.
@@ -121,7 +127,12 @@ async fn gather(client: &Client, out: &mut Printer) -> Result<Facts, ClientError
         let check = client.check_node(None, &info.manager_addresses).await;
         let check = check.map_err(|error| error.to_string());
         let node = NodeFacts { name: "this node".to_owned(), node: None, check };
-        return Ok(Facts { nodes: vec![node], ..Facts::default() });
+        // The check above reports a daemon that doesn't answer.
+        let containers = client.containers().await.unwrap_or_default().into_iter();
+        let crashing =
+            containers.filter(|it| it.container.as_ref().is_some_and(|it| it.is_crash_looping));
+        let crashing = crashing.map(|it| CrashingContainer { name: it.task.name() }).collect();
+        return Ok(Facts { nodes: vec![node], crashing, ..Facts::default() });
     }
     // This call needs the same role as the checks of the nodes.
     let images = match client.image_copies().await {
@@ -145,7 +156,7 @@ async fn gather(client: &Client, out: &mut Printer) -> Result<Facts, ClientError
         NodeFacts { name, node: Some(node), check: check.map_err(|error| error.reason()) }
     });
     let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
-    Ok(Facts { problems: client.problems().await?, nodes, images, managers })
+    Ok(Facts { problems: client.problems().await?, nodes, images, managers, crashing: Vec::new() })
 }
 
 /// A fault or warning that a check of the nodes has found.

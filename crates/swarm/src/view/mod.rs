@@ -4,6 +4,7 @@ pub(crate) mod drain;
 pub(crate) mod filter;
 #[cfg(test)]
 pub(crate) mod fixture;
+pub(crate) mod incidents;
 pub(crate) mod node_list;
 pub(crate) mod ports;
 pub(crate) mod pretty;
@@ -15,7 +16,9 @@ pub(crate) mod user;
 pub(crate) mod volumes;
 
 use swarm_client::{Answer, Consistency};
-pub(crate) use swarm_docker_json::view::{differences, json, moment, short_name, with_defaults};
+pub(crate) use swarm_docker_json::view::{
+    differences, json, moment, short_name, spec, with_defaults,
+};
 use swarm_types::Timestamp;
 pub(crate) use swarm_types::image::familiar;
 use swarm_types::text::human_duration;

@@ -50,3 +50,36 @@ fn database_on_a_dead_node_stays_down() {
         shop.run("swarm up --dry-run");
     });
 }
+
+const SHOP: &str = "
+services:
+  db:
+    image: postgres:17
+    volumes: [pg:/var/lib/postgresql/data]
+    deploy:
+      placement: {constraints: [node.hostname==w1]}
+      restart_policy: {delay: 10ms}
+      update_config: {monitor: 10ms}
+  web:
+    image: web:1
+    depends_on: [db]
+    deploy:
+      placement: {constraints: [node.hostname==w2]}
+      update_config: {monitor: 10ms}
+volumes:
+  pg:
+";
+
+#[test]
+fn dead_node_is_forecast_and_reported_as_one_problem() {
+    scenario("dead_node_with_dependent", SHOP, |shop| {
+        shop.push("postgres:17", Image::default().volume("/var/lib/postgresql/data"));
+        shop.push("web:1", Image::default());
+        shop.given("swarm up");
+        shop.run("swarm explain --without w1");
+
+        shop.kill("w1");
+        shop.run("swarm doctor");
+        shop.run("swarm doctor --format {{.Kind}}:{{range.Effects}}[{{.Key}}]{{end}}");
+    });
+}

@@ -57,6 +57,7 @@ pub(super) fn page(scene: &Scene<'_>, stack: &str, revision: u64) -> Option<Page
                 }
             }
         }
+        (super::failures::last_output(cluster))
         dl.card.facts id="facts" {
             (fact("Started", time(deployment.created_at)))
             (fact("Release", release_name(deployment)))

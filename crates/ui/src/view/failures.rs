@@ -41,6 +41,16 @@ pub(super) fn list(cluster: &Cluster, tasks: &[&Task]) -> Markup {
     html! { @if !body.0.is_empty() { (card("failures", "Errors", body)) } }
 }
 
+/// A card with the end of a failed task's log; nothing if the page has no such task, or the log is empty.
+pub(super) fn last_output(cluster: &Cluster) -> Markup {
+    let Some((id, lines)) = cluster.output.as_ref().filter(|(_, lines)| !lines.is_empty()) else {
+        return Markup::default();
+    };
+    let task = cluster.task(*id).map_or_else(|| "the failed task".to_owned(), name);
+    let body = html! { div.body { pre.mono.output { (lines.join("\n")) } (logs_link(*id)) } };
+    card("last-output", &format!("Last output of {task}"), body)
+}
+
 /// The latest first.
 fn grouped<'a>(cluster: &Cluster, tasks: &[&'a Task]) -> Vec<Failure<'a>> {
     let mut failed: Vec<&Task> = tasks.iter().copied().filter(|it| it.has_failed()).collect();

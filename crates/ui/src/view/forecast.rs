@@ -28,6 +28,7 @@ pub(super) fn line(scene: &Scene<'_>, stack: &str) -> Markup {
         p.more.forecast {
             @match service.effect {
                 LossEffect::Stops => { "If " (node) " dies, " (name) " stops: " (service.detail) "." }
+                LossEffect::Impaired => { "If " (node) " dies, " (name) " is impaired: " (service.detail) "." }
                 _ if !forecast.keeps_quorum() => { "If " (node) " dies, it serves, but the managers lose their quorum." }
                 _ if forecasts.len() < up => { "Survives the loss of each examined host." }
                 LossEffect::FailsOver => { "Survives the loss of any host. If " (node) " dies, " (name) " fails over." }

@@ -28,7 +28,7 @@ pub(super) fn list(scene: &Scene<'_>) -> Page {
         it.kind.subject() == Subject::Service && jobs.iter().any(|row| name(row) == it.object)
     });
     let body = html! {
-        (problems::list(&problems))
+        (problems::list(cluster, &problems))
         @for row in &jobs {
             section.card id={ "job-" (name(row)) } data-name=(name(row)) {
                 header {

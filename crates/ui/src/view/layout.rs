@@ -130,7 +130,7 @@ pub(super) fn navigation(address: Option<&Address>, all: &[Problem]) -> Markup {
                     (text)
                     @if let Some(tone) = problems::tone(&listed) {
                         span class={ "count " (tone.class()) } {
-                            (listed.len()) span.sr { " problems" }
+                            (problems::count(&listed)) span.sr { " problems" }
                         }
                     }
                 }

@@ -28,7 +28,7 @@ pub(super) fn list(scene: &Scene<'_>) -> Page {
     };
     let pending = on(None);
     let body = html! {
-        (problems::list(&cluster.problems_where(|it| it.node.is_some())))
+        (problems::list(cluster, &cluster.problems_where(|it| it.node.is_some())))
         @if !pending.is_empty() { (card("pending", "Waiting for a node", squares(cluster, &pending))) }
         div.grid id="nodes" {
             @for node in cluster.nodes.iter().take(MAX_DETAILED_NODES) {
@@ -119,7 +119,7 @@ pub(super) fn page(scene: &Scene<'_>, id: NodeId) -> Option<Page> {
     let volumes: Vec<&ClusterVolume> =
         cluster.volumes.iter().filter(|it| it.copies.contains(&id)).collect();
     let body = html! {
-        (problems::list(&problems_of(cluster, node)))
+        (problems::list(cluster, &problems_of(cluster, node)))
         (facts(cluster, node))
         div id="graphs" { (scene.readings.graphs.of_node(node, scene.now)) }
         (card("tasks", "Tasks", tasks::table(cluster, &current)))

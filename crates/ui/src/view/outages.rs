@@ -17,7 +17,9 @@ const MAX_OUTAGES: usize = 6;
 struct Outage<'a> {
     row: &'a ServiceRow,
     problem: &'a Problem,
-    /// A volume that its tasks cannot use.
+    /// The root cause, which may be `problem` itself.
+    root: &'a Problem,
+    /// A volume that its tasks, or those of a service that it needs, cannot use.
     volume: Option<&'a ClusterVolume>,
 }
 
@@ -34,9 +36,16 @@ impl<'a> Outage<'a> {
         };
         let problems = cluster.problems_of(Subject::Service, name(row)).into_iter();
         let problem = problems.filter(|it| it.severity == Severity::Fault).find(stops_serving)?;
-        let mut unusable = cluster.volumes.iter().filter(|it| it.problem.is_some());
-        let volume = unusable.find(|it| it.services.iter().any(|it| it == name(row)));
-        Some(Self { row, problem, volume })
+        let root = cluster.problems.iter().find(|it| Some(&it.key) == problem.cause.as_ref());
+        let root = root.unwrap_or(problem);
+        let incident =
+            cluster.problems_where(|it| it.key == root.key || it.cause.as_ref() == Some(&root.key));
+        let unusable = incident.into_iter().filter(|it| it.kind == ProblemKind::VolumeUnavailable);
+        let volumes = unusable.filter_map(|it| cluster.volume(&it.object));
+        let volume = volumes
+            .filter(|it| it.volume.stack == stack(row) || is_mounted(it, row))
+            .min_by_key(|it| !is_mounted(it, row));
+        Some(Self { row, problem, root, volume })
     }
 
     /// Whether the stack is of no use without the service.
@@ -51,18 +60,35 @@ impl<'a> Outage<'a> {
             || dependencies.any(|it| it.service == name(self.row))
     }
 
-    fn cause(&self) -> String {
-        let service = name_in_stack(self.row);
-        match (self.volume, self.problem.kind) {
-            (Some(it), _) if it.hostname.is_empty() => format!("{service} cannot use its data"),
-            (Some(it), _) => format!("the data of {service} is on {}", it.hostname),
-            (None, ProblemKind::CrashLoop) => format!("{service} crashes"),
-            (None, ProblemKind::Unhealthy) => format!("{service} is unhealthy"),
-            (None, ProblemKind::NotReady) => format!("{service} has no ready task"),
-            (None, ProblemKind::ShortOfTasks) => format!("{service} does not run"),
-            (None, _) => format!("requests to {service} fail"),
+    /// The service that has the root cause.
+    fn culprit(&self, cluster: &'a Cluster) -> Option<&'a ServiceRow> {
+        cluster.service(&self.root.object).filter(|_| self.root.kind.subject() == Subject::Service)
+    }
+
+    fn cause(&self, cluster: &'a Cluster) -> String {
+        if let Some(volume) = self.volume {
+            let user = cluster.services.iter().find(|it| is_mounted(volume, it));
+            let user = user.filter(|_| !is_mounted(volume, self.row)).unwrap_or(self.row);
+            return match volume.hostname.as_str() {
+                "" => format!("{} cannot use its data", name_in_stack(user)),
+                host => format!("the data of {} is on {host}", name_in_stack(user)),
+            };
+        }
+        let Some(service) = self.culprit(cluster).map(name_in_stack) else {
+            return self.root.text.clone();
+        };
+        match self.root.kind {
+            ProblemKind::CrashLoop => format!("{service} crashes"),
+            ProblemKind::Unhealthy => format!("{service} is unhealthy"),
+            ProblemKind::NotReady => format!("{service} has no ready task"),
+            ProblemKind::ShortOfTasks => format!("{service} does not run"),
+            _ => format!("requests to {service} fail"),
         }
     }
+}
+
+fn is_mounted(volume: &ClusterVolume, row: &ServiceRow) -> bool {
+    volume.services.iter().any(|it| it == name(row))
 }
 
 /// A card for each stack with an outage, or `only` for that stack. A service without a stack has its own.
@@ -79,7 +105,9 @@ pub(super) fn list(scene: &Scene<'_>, only: Option<&str>) -> Markup {
 fn card(scene: &Scene<'_>, rows: &[ServiceRow]) -> Option<Markup> {
     let mut outages: Vec<_> = rows.iter().filter_map(|it| Outage::of(scene.cluster, it)).collect();
     // Causes come before their effects.
-    outages.sort_by_key(|it| (it.volume.is_none(), it.problem.cause.is_some()));
+    outages.sort_by_key(|it| {
+        (!it.volume.is_some_and(|volume| is_mounted(volume, it.row)), it.problem.cause.is_some())
+    });
     let (first, others) = outages.split_first()?;
     let subject = Some(stack(first.row)).filter(|it| !it.is_empty()).unwrap_or(name(first.row));
     let state = if outages.iter().any(|it| it.is_vital(scene.cluster, rows)) {
@@ -90,7 +118,7 @@ fn card(scene: &Scene<'_>, rows: &[ServiceRow]) -> Option<Markup> {
     Some(html! {
         section.outage.bad id={ "outage-" (name(first.row)) } {
             header {
-                h2 { (subject) " is " (state) ": " (first.cause()) }
+                h2 { (subject) " is " (state) ": " (first.cause(scene.cluster)) }
                 @if let Some(since) = first.problem.since { (time(since)) }
             }
             (cure(scene, first))
@@ -101,12 +129,14 @@ fn card(scene: &Scene<'_>, rows: &[ServiceRow]) -> Option<Markup> {
     })
 }
 
-fn cure(scene: &Scene<'_>, outage: &Outage<'_>) -> Markup {
+/// The action for the root cause. An effect gets no buttons: a restart or a rollback would not help it.
+fn cure<'a>(scene: &Scene<'a>, outage: &Outage<'a>) -> Markup {
     let Some(listed) = outage.volume else {
+        let culprit = outage.culprit(scene.cluster);
         return html! {
-            p.clamp { (message(&outage.problem.text)) }
-            p.dim { (message(&outage.problem.advice)) }
-            (actions::buttons(scene.visitor, Target::Service(outage.row)))
+            p.clamp { (message(&culprit.map_or(outage.problem, |_| outage.root).text)) }
+            p.dim { (message(&outage.root.advice)) }
+            @if let Some(row) = culprit { (actions::buttons(scene.visitor, Target::Service(row))) }
         };
     };
     let activity = &listed.volume.activity;

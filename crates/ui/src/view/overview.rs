@@ -33,7 +33,7 @@ pub(super) fn page(scene: &Scene<'_>) -> Page {
             }
         }
         (outages::list(scene, None))
-        (problems::list(&cluster.problems_where(|_| true)))
+        (problems::list(cluster, &cluster.problems_where(|_| true)))
         (totals(cluster))
         div.columns id="columns" {
             div.flow {

@@ -1,20 +1,34 @@
 //! The problems that the managers list.
 
+use std::collections::HashSet;
+
 use maud::{Markup, html};
-use swarm_types::problem::{Problem, Severity, Subject};
+use swarm_types::problem::{Incident, Problem, Severity, Subject};
 
 use super::parts::{Tone, badge, card, counted, message, more, time};
 use crate::address::Address;
+use crate::cluster::Cluster;
 
 /// Maximum number of rows of a list.
 const MAX_ROWS: usize = 50;
 
 /// The tone of the most urgent problem; `None` without problems.
 pub(super) fn tone(problems: &[&Problem]) -> Option<Tone> {
-    problems.iter().map(|it| it.severity).min().map(|severity| match severity {
+    problems.iter().map(|it| it.severity).min().map(tone_of)
+}
+
+const fn tone_of(severity: Severity) -> Tone {
+    match severity {
         Severity::Fault => Tone::Bad,
         Severity::Warning => Tone::Warning,
-    })
+    }
+}
+
+/// The number of root causes among the problems.
+pub(super) fn count(problems: &[&Problem]) -> usize {
+    let roots: HashSet<_> =
+        problems.iter().map(|it| it.cause.as_ref().unwrap_or(&it.key)).collect();
+    roots.len()
 }
 
 /// The badge of an object with these problems: it names the most urgent one.
@@ -23,56 +37,49 @@ pub(super) fn worst(problems: &[&Problem]) -> Option<Markup> {
     Some(badge(tone(problems)?, &first.kind.as_str().replace('_', " ")))
 }
 
-/// A card with the problems, if there are any. While there are faults, the warnings are folded.
-pub(super) fn list(problems: &[&Problem]) -> Markup {
-    let is_effect = |it: &Problem| problems.iter().any(|cause| is_caused_by(it, cause));
-    let most_urgent = problems.iter().map(|it| it.severity).min();
-    let is_urgent = |cause: &&Problem| {
-        let mut family =
-            problems.iter().filter(|it| it.key == cause.key || is_caused_by(it, cause));
-        family.any(|it| Some(it.severity) == most_urgent)
-    };
-    let (open, folded): (Vec<_>, Vec<_>) =
-        problems.iter().copied().filter(|it| !is_effect(it)).partition(is_urgent);
+/// A card with the incidents of these problems, if there are any. An effect is shown below its root cause,
+/// even if that belongs to another page. While there are faults, the warnings are folded.
+pub(super) fn list(cluster: &Cluster, problems: &[&Problem]) -> Markup {
+    let keys = problems.iter().flat_map(|it| it.cause.iter().chain([&it.key]));
+    let keys: HashSet<&String> = keys.collect();
+    let incidents = Incident::group(cluster.problems_where(|it| keys.contains(&it.key)));
+    let most_urgent = incidents.first().map(Incident::severity);
+    let (open, folded) =
+        incidents.split_at(incidents.partition_point(|it| Some(it.severity()) == most_urgent));
     let body = html! {
-        (rows(&open, problems))
+        (rows(open))
         @if !folded.is_empty() {
-            details.solved id="warnings" { summary { (counted(folded.len(), "warning")) } (rows(&folded, problems)) }
+            details.solved id="warnings" { summary { (counted(folded.len(), "warning")) } (rows(folded)) }
         }
     };
-    html! { @if !problems.is_empty() { (card("problems", &counted(problems.len(), "problem"), body)) } }
+    html! { @if !incidents.is_empty() { (card("problems", &counted(incidents.len(), "problem"), body)) } }
 }
 
 /// The effects of each cause are folded below it.
-fn rows(causes: &[&Problem], problems: &[&Problem]) -> Markup {
+fn rows(incidents: &[Incident<'_>]) -> Markup {
     html! {
         ul.problems {
-            @for cause in causes.iter().take(MAX_ROWS) {
-                @let effects: Vec<_> = problems.iter().filter(|it| is_caused_by(it, cause)).collect();
-                li id={ "problem-" (cause.key) } {
-                    (row(cause))
-                    @if !effects.is_empty() {
-                        details {
-                            summary { "It causes " (counted(effects.len(), "more problem")) }
-                            @for effect in effects.iter().take(MAX_ROWS) { (row(effect)) }
+            @for incident in incidents.iter().take(MAX_ROWS) {
+                li id={ "problem-" (incident.root.key) } {
+                    (row(incident.root, incident.severity()))
+                    @if !incident.effects.is_empty() {
+                        details open[incident.effects.iter().any(|it| !it.advice.is_empty())] {
+                            summary { (counted(incident.effects.len(), "effect")) }
+                            @for effect in incident.effects.iter().take(MAX_ROWS) { (row(effect, effect.severity)) }
                         }
                     }
                 }
             }
         }
-        (more(causes.len(), MAX_ROWS, None))
+        (more(incidents.len(), MAX_ROWS, None))
     }
 }
 
-fn is_caused_by(effect: &Problem, cause: &Problem) -> bool {
-    effect.cause.as_ref() == Some(&cause.key)
-}
-
-fn row(problem: &Problem) -> Markup {
+fn row(problem: &Problem, severity: Severity) -> Markup {
     let (title, detail) = problem.text.split_once(": ").unwrap_or((problem.text.as_str(), ""));
     html! {
         div.problem {
-            (badge(tone(&[problem]).unwrap_or(Tone::Neutral), problem.severity.as_str()))
+            (badge(tone_of(severity), severity.as_str()))
             div {
                 @if let Some(address) = address(problem) {
                     a href=(address) { (message(title)) }

@@ -12,7 +12,7 @@ pub(super) fn list(scene: &Scene<'_>) -> Page {
     let cluster = scene.cluster;
     let routes: Vec<&RouteStatus> = cluster.routes.iter().collect();
     let body = html! {
-        (problems::list(&cluster.problems_where(|it| it.kind.subject() == Subject::Host)))
+        (problems::list(cluster, &cluster.problems_where(|it| it.kind.subject() == Subject::Host)))
         div.card id="routes" {
             @if routes.is_empty() {
                 @let advice = html! {

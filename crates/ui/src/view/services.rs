@@ -88,7 +88,8 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
     let is_mounted = |it: &&ClusterVolume| it.services.iter().any(|service| service == name);
     let volumes: Vec<&ClusterVolume> = cluster.volumes.iter().filter(is_mounted).collect();
     let body = html! {
-        (problems::list(&cluster.problems_of(Subject::Service, name)))
+        (problems::list(cluster, &cluster.problems_of(Subject::Service, name)))
+        (failures::last_output(cluster))
         (progress(row))
         (facts(scene, row))
         @if service.spec.mode.is_job() {

@@ -7,7 +7,9 @@ use swarm_types::route::RouteStatus;
 
 use super::layout::Page;
 use super::parts::{Tone, badge, card, counted, empty, more, time};
-use super::{Scene, deployments, forecast, outages, problems, routes, services, tasks, volumes};
+use super::{
+    Scene, deployments, failures, forecast, outages, problems, routes, services, tasks, volumes,
+};
 use crate::actions::{self, Target};
 use crate::address::{Address, Source};
 use crate::logs::viewer;
@@ -61,7 +63,8 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
         cluster.volumes.iter().filter(|it| it.volume.stack == name).collect();
     let body = html! {
         (outages::list(scene, Some(name)))
-        (problems::list(&cluster.problems_where(|it| it.stack == name)))
+        (problems::list(cluster, &cluster.problems_where(|it| it.stack == name)))
+        (failures::last_output(cluster))
         (card("services", "Services", html! {
             (services::table(cluster, services_of(scene, name)))
             (forecast::line(scene, name))
@@ -90,7 +93,7 @@ fn frame(scene: &Scene<'_>, name: &str, body: Markup) -> Option<Page> {
     let problems = scene.cluster.problems_where(|it| it.stack == name);
     let badge = match (newest.filter(|it| it.state.is_active()), problems::tone(&problems)) {
         (Some(_), _) => badge(Tone::Busy, "deploying"),
-        (None, Some(tone)) => badge(tone, &counted(problems.len(), "problem")),
+        (None, Some(tone)) => badge(tone, &counted(problems::count(&problems), "problem")),
         (None, None) => badge(Tone::Good, "no problems"),
     };
     let is_first = newest.is_some_and(|it| it.is_first && it.drifted_services.is_empty());

@@ -140,6 +140,7 @@ pub(super) fn page(scene: &Scene<'_>, id: TaskId) -> Option<Page> {
                 a href=(Address::Task(successor.id)) { "Go to the newest task of " (name(task)) }
             }
         }
+        (failures::last_output(cluster))
         (facts(cluster, task))
         (verdicts(&cluster.verdicts))
         @if task.ran_at != ClusterTime::default() { (graphs(scene, Some(task))) }

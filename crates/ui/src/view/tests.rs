@@ -117,6 +117,32 @@ async fn failing_route_is_an_outage_although_its_tasks_run() {
 }
 
 #[tokio::test]
+async fn outage_blames_the_root_cause_and_offers_no_action_on_an_effect() {
+    let mut cluster = cluster(&[]);
+    let node = problem(ProblemKind::NodeDown, "w1", "node w1 is down");
+    let node = Problem { advice: "wait for the automatic failover".to_owned(), ..node };
+    let effect = problem(ProblemKind::RouteFailing, "web", "247 of 247");
+    cluster.problems = vec![node, Problem { cause: Some("w1".to_owned()), ..effect }];
+
+    let page = html_of(&Address::Overview, &cluster);
+
+    assert_in_order(&page, &["web is down: node w1 is down", "wait for the automatic failover"]);
+    assert!(!page.contains("Restart") && !page.contains("Roll back"), "{page}");
+}
+
+#[tokio::test]
+async fn pages_of_a_crash_show_the_end_of_its_log() {
+    let mut cluster = cluster(&[(1, "exit 1")]);
+    let task = cluster.tasks[0].id;
+    cluster.output = Some((task, vec!["Error: <old> data".to_owned(), "bye".to_owned()]));
+
+    for address in [web(), Address::Task(task)] {
+        let parts = ["Last output of web.1", "Error: &lt;old&gt; data\nbye"];
+        assert_in_order(&html_of(&address, &cluster), &parts);
+    }
+}
+
+#[tokio::test]
 async fn finished_migration_does_not_count_as_down() {
     let mut cluster = cluster(&[]);
     cluster.services[0].running = 2;
@@ -135,11 +161,11 @@ async fn overview_begins_with_the_problems_and_folds_their_effects() {
     let effect = Problem { cause: Some("w1".to_owned()), ..effect };
     cluster.problems = vec![effect, problem(ProblemKind::NodeDown, "w1", "w1 is down")];
 
-    let parts = ["<h2>2 problems", "w1 is down", "<details>", "web is short", "Services up"];
+    let parts = ["<h2>1 problem", "w1 is down", "<details>", "web is short", "Services up"];
     assert_in_order(&html_of(&Address::Overview, &cluster), &parts);
     assert_in_order(
         &html_of(&web(), &cluster),
-        &["short of tasks", "<h2>1 problem", "web is short"],
+        &["short of tasks", "<h2>1 problem", "w1 is down", "web is short"],
     );
 }
 

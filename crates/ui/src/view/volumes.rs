@@ -23,7 +23,7 @@ pub(super) fn list(scene: &Scene<'_>) -> Page {
     let cluster = scene.cluster;
     let volumes: Vec<&ClusterVolume> = cluster.volumes.iter().collect();
     let body = html! {
-        (problems::list(&cluster.problems_where(|it| it.kind.subject() == Subject::Volume)))
+        (problems::list(cluster, &cluster.problems_where(|it| it.kind.subject() == Subject::Volume)))
         div.card id="volumes" {
             @if volumes.is_empty() {
                 (empty("No volumes", html! { "A volume appears here when a service mounts it." }))
@@ -95,7 +95,7 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
     let activity = &listed.volume.activity;
     let label = |key: &str| volume.annotations.labels.get(key).cloned().unwrap_or_default();
     let body = html! {
-        (problems::list(&cluster.problems_of(Subject::Volume, name)))
+        (problems::list(cluster, &cluster.problems_of(Subject::Volume, name)))
         (progress(volume))
         dl.card.facts id="facts" {
             (fact("Node", place(cluster, listed)))

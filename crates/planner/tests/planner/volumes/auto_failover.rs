@@ -23,7 +23,7 @@ fn unlabel(rig: &mut Rig, name: &str) {
 }
 
 /// A task on n0 whose volumes `pg` and `wal` got the label while it ran.
-fn protected() -> (Rig, ServiceId) {
+pub(super) fn protected() -> (Rig, ServiceId) {
     let (mut rig, db) = Rig::with_database(&["pg", "wal"]);
     label(&mut rig, "pg", "5m");
     label(&mut rig, "wal", "5m");

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use swarm_planner::{Observations, forecast};
-use swarm_types::forecast::LossEffect::{Degraded, Moves, Stops, Unaffected};
+use swarm_types::forecast::LossEffect::{Degraded, Impaired, Moves, Stops, Unaffected};
 use swarm_types::forecast::ServiceForecast;
 use swarm_types::problem::{ProblemKind, Severity};
 use swarm_types::spec::service::{UpdateConfig, UpdateOrder};
 
+use super::auto_failover::protected;
+use super::causes::{depend, route};
 use super::operations::assert_has;
 use super::restores::saved;
 use super::{Rig, constrain};
@@ -157,5 +159,44 @@ fn task_that_starts_beside_its_predecessor_is_a_survivor() {
     assert_eq!(rig.world.view().tasks_of_service(&web).count(), 3);
     for lost in hosts {
         assert_eq!(without(&rig, lost, 1, "web").effect, Moves, "without n{lost}");
+    }
+}
+
+#[test]
+fn service_whose_database_stops_or_fails_over_is_impaired() {
+    for (fate, (mut rig, _)) in
+        [("stops", Rig::with_database(&["pg"])), ("fails over", protected())]
+    {
+        for (name, needed) in [("api", Some("db")), ("web", Some("api")), ("other", None)] {
+            rig.service(name, 1, &[], |spec| {
+                constrain(spec, 2);
+                needed.into_iter().for_each(|it| depend(spec, it));
+            });
+        }
+        rig.run();
+
+        for name in ["api", "web"] {
+            let found = without(&rig, 0, 1, name);
+            assert_eq!(found.effect, Impaired, "{name}");
+            assert_eq!(found.detail, format!("it depends on db, which {fate}"));
+        }
+        assert_eq!(without(&rig, 0, 1, "other").effect, Unaffected);
+    }
+}
+
+#[test]
+fn routed_service_is_impaired_by_the_loss_of_the_only_proxy() {
+    for (constraints, expected) in [(&["node.hostname==n0"][..], Impaired), (&[], Unaffected)] {
+        let mut rig = Rig::new(2);
+        let mut cluster = swarm_types::spec::cluster::ClusterSpec::default();
+        cluster.https.proxy_constraints = constraints.iter().map(ToString::to_string).collect();
+        rig.world.found_as(cluster);
+        rig.service("web", 1, &[], |spec| {
+            constrain(spec, 1);
+            route(spec);
+        });
+        rig.run();
+
+        assert_eq!(without(&rig, 0, 1, "web").effect, expected);
     }
 }

@@ -3,6 +3,7 @@
 mod agents;
 mod auto_failover;
 mod backups;
+mod causes;
 mod copies;
 mod failovers;
 mod folders;

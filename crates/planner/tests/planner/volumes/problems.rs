@@ -48,7 +48,7 @@ fn problems_of_a_volume_and_its_service_name_their_first_cause() {
             Vec::from_iter(all.iter().map(|it| (it.kind, it.cause.as_ref().and_then(kind))));
         assert_eq!(found, expected, "{all:?}");
         let removal = format!("volumes pg: `swarm node rm --force n{home}`");
-        assert!(all[0].kind != NodeDown || all[0].advice.ends_with(&removal), "{all:?}");
+        assert!(all[0].kind != NodeDown || all[0].advice.contains(&removal), "{all:?}");
     }
 }
 

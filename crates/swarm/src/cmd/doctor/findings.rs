@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use swarm_client::{Managers, NodeCheck};
 use swarm_types::Node;
+use swarm_types::object::host_facts::CrashingContainer;
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::Problem;
 use swarm_types::text::format_duration;
@@ -27,6 +28,8 @@ pub(super) struct Facts {
     pub(super) nodes: Vec<NodeFacts>,
     /// The problems that the managers report; empty on a worker.
     pub(super) problems: Vec<Problem>,
+    /// The plain containers of a worker that crash. On a manager they are among the problems.
+    pub(super) crashing: Vec<CrashingContainer>,
     /// The images of services that no registry serves.
     pub(super) images: Vec<swarm_proto::v1::ImageCopies>,
     pub(super) managers: Managers,
@@ -55,6 +58,9 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         if let Some(check) = answer(node, facts, &mut add) {
             of_node(node, check, clock, &mut add);
             silent_managers(check, facts, &mut add);
+        }
+        for container in &facts.crashing {
+            add(true, container.text(), &container.advice());
         }
     }
     found.extend(between(facts));

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use swarm_client::{Client, DeployOutcome, RefusalCode, WriteMode};
 use swarm_compose::Stack;
 use swarm_types::object::deployment::DeployAction;
+use swarm_types::problem::{Incident, Problem, Severity};
 use swarm_types::spec::service::FailureAction;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::text::format_duration;
@@ -24,6 +25,7 @@ use crate::flags::grammar;
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
 use crate::remote::binds;
+use crate::view::incidents;
 
 /// Maximum number of plans for a stack that others change meanwhile.
 const MAX_PLANS: usize = 5;
@@ -187,7 +189,7 @@ pub(crate) async fn conclude(
 ) -> anyhow::Result<()> {
     let Some(deployment) = &outcome.deployment else {
         if outcome.objects.iter().all(|it| it.action == DeployAction::Keep) {
-            out.note(format_args!("Stack {} is up to date.", stack.name));
+            report_unchanged(&stack.name, client, out).await?;
         }
         return if wait.detach {
             Ok(())
@@ -196,6 +198,21 @@ pub(crate) async fn conclude(
         };
     };
     follow(deployment, wait, client, out).await
+}
+
+/// A stack that matches its files may still be broken, and the user may be deploying it to fix that.
+async fn report_unchanged(stack: &str, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    let problems = client.problems().await?;
+    let is_own_fault = |it: &Problem| it.stack == stack && it.severity == Severity::Fault;
+    let mut faults = Incident::group(&problems);
+    faults.retain(|it| it.problems().any(is_own_fault));
+    if faults.is_empty() {
+        out.note(format_args!("Stack {stack} is up to date."));
+    } else {
+        out.warn(format_args!("Stack {stack} is up to date, but something is wrong:"));
+        faults.iter().flat_map(incidents::lines).for_each(|line| out.warn(line));
+    }
+    Ok(())
 }
 
 /// Makes a dry run of `swarm stack deploy --with-registry-auth`. Prints only its warnings.

@@ -35,9 +35,8 @@ fn advice_for_a_host_that_is_lost_during_a_backup_recovers_recent_writes() {
 
     let _ = rig.0.dev(&["partition", "w2"]).ok();
     let doctor = rig.until("m1", "doctor", |ran| ran.stdout.contains("node w2 is down"));
-    let (before_removal, _) = doctor.stdout.split_once("node rm").unwrap();
-    assert!(before_removal.contains("volume failover"), "{doctor}");
-    assert!(before_removal.contains("check the network"), "{doctor}");
+    assert!(doctor.stdout.contains("check its daemon and network"), "{doctor}");
+    assert!(!doctor.stdout.contains("node rm"), "{doctor}");
     assert!(!doctor.stdout.contains("volume reset"), "{doctor}");
     let _ = rig.run_advised("m1", &doctor, "volume failover", &[]).ok();
     assert_eq!(row("w1", "pg"), "during the backup");

@@ -66,8 +66,7 @@ fn follow_removal_advice(cluster: &Cluster, at: &str, count: usize) {
         let commands: Vec<String> =
             quoted.filter(|it| it.contains("swarm node rm")).map(str::to_owned).collect();
         let at_risk = found.stdout.matches("if one more manager fails").count();
-        let is_all =
-            commands.len() == count && found.stdout.lines().count() == 2 * (count + at_risk);
+        let is_all = commands.len() == count && found.stdout.lines().count() == 2 * count + at_risk;
         if is_all { Ok(commands) } else { Err(found.to_string()) }
     });
     for command in commands.iter().flat_map(|line| line.split(" && ")) {

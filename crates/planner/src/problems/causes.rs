@@ -1,0 +1,255 @@
+//! Links problems to their root cause, so that users see one item for each thing to fix.
+//!
+//! The other modules name a cause that the object itself shows, such as the node of a volume. A service
+//! that fails doesn't say why, so [`Causes`] looks at what it needs. Such a symptom outlasts its cause: a
+//! health check must pass again, and a crash loop must end. So the loss of a node stays the cause for
+//! [`RECOVERY_TIME`] after the node has returned, or after its volumes have left it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
+use swarm_types::problem::{Problem, ProblemKind, Subject};
+use swarm_types::{ClusterTime, Node, Service, Task, Volume};
+
+use super::{Observations, nodes, service_key, survived, volumes};
+use crate::needs::{needed_by, needed_by_routes};
+use crate::schedule::constraint;
+use crate::{VolumeState, VolumeStatus};
+
+/// How long services may take to work again after an outage. After that, a failure is their own.
+const RECOVERY_TIME: Duration = Duration::from_secs(180);
+/// How long a node may have been dead before the leader declares it down.
+const DETECTION_TIME: Duration = Duration::from_secs(60);
+/// Longest chain of causes that is followed. Dependencies of services can form a cycle.
+const MAX_CHAIN: usize = 16;
+
+/// Sets the cause of each effect to its root cause. Adds a problem for each node that is back while its
+/// effects last.
+pub(super) fn link(
+    view: &Snapshot,
+    observed: &Observations,
+    statuses: &[VolumeStatus],
+    all: &mut Vec<Problem>,
+) {
+    let listed = all.iter().map(|it| (it.key.clone(), it.clone())).collect();
+    let causes = Causes { view, observed, statuses, listed };
+    let mut recovering = BTreeMap::new();
+    for problem in all.iter_mut().filter(|it| is_symptom(it.kind)) {
+        let Some(service) = view.service_by_name(&problem.object) else { continue };
+        if problem.cause.as_ref().is_some_and(|key| causes.listed.contains_key(key)) {
+            continue;
+        }
+        problem.cause = causes.listed_cause(service, problem).or_else(|| {
+            let node = causes.lost_node(service, problem)?;
+            let key = nodes::key(node.id);
+            if !causes.listed.contains_key(&key) {
+                recovering.insert(node.id, nodes::recovering(node, observed));
+            }
+            Some(key)
+        });
+    }
+    all.extend(recovering.into_values());
+    follow_chains(all);
+    drop_needless_advice(statuses, all);
+}
+
+/// Whether a problem of this kind can be the effect of another service's outage.
+const fn is_symptom(kind: ProblemKind) -> bool {
+    use ProblemKind::{
+        CrashLoop, JobFailed, JobOverdue, NotReady, RouteFailing, ShortOfTasks, Unhealthy,
+    };
+    matches!(
+        kind,
+        ShortOfTasks | CrashLoop | Unhealthy | NotReady | RouteFailing | JobFailed | JobOverdue
+    )
+}
+
+/// When another copy of the volume last replaced the current one, if that was within [`RECOVERY_TIME`].
+pub(super) fn recent_switch(volume: &Volume, now: ClusterTime) -> Option<ClusterTime> {
+    let switches = volume.activity.outcomes.iter().filter(|it| it.kind.switches_copy());
+    switches.map(|it| it.ended_at).max().filter(|at| now.since(*at) < RECOVERY_TIME)
+}
+
+struct Causes<'v> {
+    view: &'v Snapshot,
+    observed: &'v Observations,
+    statuses: &'v [VolumeStatus],
+    /// The problems by key.
+    listed: BTreeMap<String, Problem>,
+}
+
+impl<'v> Causes<'v> {
+    /// The key of a current problem that explains the symptom.
+    fn listed_cause(&self, service: &'v Service, symptom: &Problem) -> Option<String> {
+        let volumes = self.volumes_of(service).map(|it| volumes::key(&it.volume));
+        // A member that fails doesn't use the volumes of the other members.
+        let volumes = volumes.filter(|_| !service.spec.has_members());
+        let own = volumes.chain(self.host_problem(service)).filter_map(|it| self.listed.get(&it));
+        let readiness =
+            self.readiness(service).filter(|_| symptom.kind == ProblemKind::RouteFailing);
+        let needed = self.needed(service, symptom.kind).into_iter();
+        let needed = needed.filter(|it| {
+            self.recent_loss(it).is_none_or(|(_, lost_at)| self.began_with(symptom, lost_at))
+        });
+        let mut causes = own.chain(readiness).chain(needed.filter_map(|it| self.outage(it)));
+        // A failed run is listed until the next one, so it may be much older than the other problem.
+        let may_follow = |cause: &&Problem| {
+            let earliest = cause.since.map(|since| since.before(DETECTION_TIME));
+            symptom.kind != ProblemKind::JobFailed || symptom.since >= earliest
+        };
+        causes.find(may_follow).map(|it| it.key.clone())
+    }
+
+    /// False if the symptom is known to be older than the loss of a node.
+    fn began_with(&self, symptom: &Problem, lost_at: ClusterTime) -> bool {
+        let earliest = self.observed.wall(lost_at.before(DETECTION_TIME));
+        symptom.since.is_none_or(|since| since >= earliest)
+    }
+
+    /// The services whose outage would explain the symptom. None of them explains a task without a node.
+    fn needed(&self, service: &'v Service, kind: ProblemKind) -> Vec<&'v Service> {
+        let mut needed = needed_by(self.view, service);
+        match kind {
+            ProblemKind::RouteFailing => needed.extend(needed_by_routes(self.view, service)),
+            ProblemKind::ShortOfTasks | ProblemKind::JobOverdue if self.is_unplaced(service) => {
+                needed.retain(|it| service.spec.task.is_sidecar_of(&it.spec.annotations.name));
+            }
+            _ => {}
+        }
+        needed
+    }
+
+    fn is_unplaced(&self, service: &Service) -> bool {
+        self.view.tasks_of_service(&service.id).any(|it| it.wanted() && it.node.is_none())
+    }
+
+    /// The problem that keeps the service from serving.
+    fn outage(&self, service: &Service) -> Option<&Problem> {
+        let of_tasks = self.listed.get(&service_key(&service.spec.annotations.name));
+        let is_out = |it: &&Problem| {
+            it.kind == ProblemKind::CrashLoop || !survived::serves(self.view, service)
+        };
+        of_tasks.filter(is_out).or_else(|| self.readiness(service))
+    }
+
+    fn readiness(&self, service: &Service) -> Option<&Problem> {
+        self.listed.get(&format!("{}/readiness", service_key(&service.spec.annotations.name)))
+    }
+
+    /// The key of the full disk under a failing task, or of the loss of the only suitable nodes.
+    fn host_problem(&self, service: &Service) -> Option<String> {
+        let view = self.view;
+        let is_ready = |node: &Node| node.status.state == NodeState::Ready;
+        if self.is_unplaced(service) {
+            let constraints = &service.spec.task.placement.constraints;
+            let suitable = || view.nodes().filter(|it| constraint::met(constraints, it));
+            let first = suitable().next().filter(|_| !suitable().any(|it| is_ready(it)));
+            return first.map(|it| nodes::key(it.id));
+        }
+        let failing = view.tasks_of_service(&service.id);
+        let last = failing.filter(|it| it.has_failed() || it.status.unhealthy).last()?;
+        let node = view.node(&last.node?).filter(|it| is_ready(it))?;
+        nodes::cause(view, node.id)
+    }
+
+    /// The node whose recent loss explains the symptom: it began at that time, and the service hasn't
+    /// changed since. Many compose files omit `depends_on`, so each service with data in the same stack
+    /// counts as needed.
+    fn lost_node(&self, service: &'v Service, symptom: &Problem) -> Option<&'v Node> {
+        let stack = service.spec.annotations.stack();
+        let data = self.statuses.iter().filter(|it| !stack.is_empty() && it.volume.stack == stack);
+        let stateful = data.flat_map(|it| &it.services).filter(|_| !self.is_unplaced(service));
+        let stateful = stateful.filter_map(|it| self.view.service_by_name(it)).map(AsRef::as_ref);
+        let suspects =
+            iter::once(service).chain(self.needed(service, symptom.kind)).chain(stateful);
+        let mut losses = suspects.filter_map(|it| self.recent_loss(it));
+        let (node, _) = losses.find(|(_, lost_at)| {
+            let is_unchanged = service.job.is_some() || service.meta.updated_at <= *lost_at;
+            is_unchanged && self.began_with(symptom, *lost_at)
+        })?;
+        Some(node)
+    }
+
+    /// The node with which the service has lost a task, and the time of that loss. `None` once the service
+    /// has had time to recover.
+    fn recent_loss(&self, service: &'v Service) -> Option<(&'v Node, ClusterTime)> {
+        let now = self.observed.now;
+        let tasks = || self.view.tasks_of_service(&service.id);
+        let ran_until = |task: &Task, at: ClusterTime| {
+            !task.status.state.is_terminal() || task.status.applied_at >= at
+        };
+        tasks().find_map(|task| {
+            let node = self.view.node(&task.node?)?.as_ref();
+            if node.may_run_tasks() {
+                let returned_at =
+                    node.status.returned_at.filter(|at| now.since(*at) < RECOVERY_TIME)?;
+                let successor = tasks().find(|it| it.replaces == Some(task.id))?;
+                let lost_at = successor.meta.created_at;
+                let was_away = task.meta.created_at < returned_at && ran_until(task, returned_at);
+                let was_lost = task.was_interrupted() || lost_at <= returned_at;
+                return (was_away && was_lost).then_some((node, lost_at));
+            }
+            let lost_at = node.status.down_at.or(node.status.stopped_at)?;
+            let waits_for_data = self.volumes_of(service).any(|it| it.node == Some(node.id))
+                && !survived::serves(self.view, service);
+            let is_recent = now.since(lost_at) < RECOVERY_TIME
+                || self.volumes_of(service).any(|it| recent_switch(&it.volume, now).is_some());
+            (ran_until(task, lost_at) && (waits_for_data || is_recent)).then_some((node, lost_at))
+        })
+    }
+
+    fn volumes_of(&self, service: &'v Service) -> impl Iterator<Item = &'v VolumeStatus> {
+        let name = &service.spec.annotations.name;
+        self.statuses.iter().filter(move |it| it.services.contains(name))
+    }
+}
+
+/// Drops causes that are not in the list, and replaces the others by the end of their chain. In a cycle,
+/// the lowest key is the root.
+fn follow_chains(all: &mut [Problem]) {
+    let causes: BTreeMap<String, Option<String>> =
+        all.iter().map(|it| (it.key.clone(), it.cause.clone())).collect();
+    let cause_of = |key: &String| causes.get(key)?.clone().filter(|it| causes.contains_key(it));
+    let chain = |key: String| iter::successors(Some(key), cause_of).take(MAX_CHAIN);
+    let roots: BTreeMap<&String, String> = causes
+        .keys()
+        .filter_map(|key| Some((key, chain(chain(key.clone()).last()?).min()?)))
+        .collect();
+    for problem in all {
+        let root = roots.get(&problem.key).filter(|root| roots.get(root) == Some(*root));
+        problem.cause = root.filter(|root| **root != problem.key).cloned();
+    }
+}
+
+/// An effect keeps its advice only if it needs an action of its own, and no other problem of its incident
+/// names that action.
+fn drop_needless_advice(statuses: &[VolumeStatus], all: &mut [Problem]) {
+    let roots = all.iter().filter(|it| it.cause.is_none());
+    let roots: BTreeMap<String, Problem> = roots.map(|it| (it.key.clone(), it.clone())).collect();
+    let mut given: BTreeSet<(String, String)> =
+        roots.values().map(|it| (it.key.clone(), it.advice.clone())).collect();
+    for effect in all {
+        let Some(root) = effect.cause.as_ref().and_then(|it| roots.get(it)) else { continue };
+        let volume = || statuses.iter().find(|it| it.volume.name() == effect.object);
+        let needs_action = match effect.kind {
+            kind if is_symptom(kind) => false,
+            _ if root.kind.subject() != Subject::Node => true,
+            ProblemKind::VolumeUnavailable => {
+                root.kind != ProblemKind::NodeDown
+                    || volume().is_some_and(|it| it.state != VolumeState::Unavailable)
+            }
+            ProblemKind::Failover => true,
+            // A volume on another node can be saved meanwhile.
+            ProblemKind::Backup => volume().is_some_and(|it| {
+                it.node != root.node || !it.volume.activity.damaged_snapshot.is_empty()
+            }),
+            _ => false,
+        };
+        if !needs_action || !given.insert((root.key.clone(), effect.advice.clone())) {
+            effect.advice.clear();
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! An outage is one incident, whatever its effects are and however long they last.
+
+use std::sync::Arc;
+
+use swarm_planner::{Observations, problems};
+use swarm_types::problem::ProblemKind::{
+    self, CrashLoop, Failover, JobOverdue, NodeDown, Recovering, RouteFailing, ShortOfTasks,
+    Unhealthy,
+};
+use swarm_types::problem::{Incident, Problem, Severity};
+use swarm_types::route::requests::{RequestCounts, Tally};
+use swarm_types::route::{LABEL, PORT_LABEL};
+use swarm_types::spec::NAMESPACE_LABEL;
+use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode, ServiceSpec};
+use swarm_types::{ServiceId, TaskState};
+
+use super::auto_failover::protected;
+use super::operations::SECOND;
+use super::{Rig, constrain};
+
+pub(super) fn depend(spec: &mut ServiceSpec, service: &str) {
+    let condition = DependencyCondition::Started;
+    spec.depends_on.push(Dependency { service: service.to_owned(), condition });
+}
+
+pub(super) fn route(spec: &mut ServiceSpec) {
+    let labels = [(LABEL, "a.internal"), (PORT_LABEL, "80")];
+    spec.annotations.labels.extend(labels.map(|(key, value)| (key.into(), value.into())));
+}
+
+fn in_stack(spec: &mut ServiceSpec) {
+    spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), "shop".to_owned());
+}
+
+/// A running service `web` on n2, which stays up.
+fn web(rig: &mut Rig, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
+    let web = rig.service("web", 1, &[], |spec| {
+        constrain(spec, 2);
+        edit(spec);
+    });
+    rig.finish();
+    web
+}
+
+/// A service `db` with its volume on n0.
+fn database() -> Rig {
+    let mut rig = Rig::new(3);
+    rig.world.set_history_limit(5);
+    rig.create_on(0, "pg");
+    rig.service("db", 1, &["pg"], in_stack);
+    rig.run();
+    rig
+}
+
+fn lose_first_node(rig: &mut Rig) {
+    rig.world.down(rig.nodes[0]);
+    rig.wait(SECOND);
+}
+
+fn fail_check(rig: &mut Rig, service: ServiceId) {
+    rig.world.report_health(rig.world.wanted_in(service, 1).id, TaskState::Running, true);
+}
+
+fn crash_often(rig: &mut Rig, service: ServiceId) {
+    // The first task may have run too long to count.
+    for _ in 0..4 {
+        rig.crash(service);
+        rig.wait(SECOND);
+    }
+}
+
+fn fail_requests(rig: &mut Rig, service: ServiceId) {
+    let counts = RequestCounts { tally: Tally { requests: 50, errors: 50 }, ..Default::default() };
+    let route = (service, "a.internal".to_owned());
+    Arc::make_mut(&mut rig.world.requests).record(route, &counts, rig.world.now);
+}
+
+/// The root cause of the problem of this kind that `web` has.
+#[track_caller]
+fn root(rig: &Rig, kind: ProblemKind) -> Problem {
+    let requests = Arc::clone(&rig.world.requests);
+    let all = problems(&rig.world.view(), &Observations { requests, ..rig.world.observations() });
+    let is_wanted = |it: &Problem| it.kind == kind && it.object == "web";
+    let incident = Incident::group(&all).into_iter().find(|it| it.problems().any(is_wanted));
+    let Some(incident) = incident else { panic!("web has no {kind:?}: {all:#?}") };
+    let mut advised = incident.effects.iter().filter(|it| !it.advice.is_empty());
+    assert!(advised.all(|it| it.kind == Failover), "{incident:#?}");
+    incident.root.clone()
+}
+
+#[test]
+fn symptoms_of_dependents_are_effects_of_the_dead_node() {
+    type Link = fn(&mut ServiceSpec);
+    type Symptom = fn(&mut Rig, ServiceId);
+    let links: [(&str, Link, bool); 4] = [
+        ("direct", |it| depend(it, "db"), true),
+        ("through api", |it| depend(it, "api"), true),
+        ("same stack", in_stack, true),
+        ("unrelated", |_| {}, false),
+    ];
+    let symptoms: [(ProblemKind, Symptom); 3] =
+        [(Unhealthy, fail_check), (CrashLoop, crash_often), (RouteFailing, fail_requests)];
+    for (case, link, is_effect) in links {
+        for (kind, symptom) in symptoms {
+            let mut rig = database();
+            rig.service("api", 1, &[], |spec| {
+                constrain(spec, 1);
+                depend(spec, "db");
+            });
+            let web = web(&mut rig, |spec| {
+                route(spec);
+                link(spec);
+            });
+
+            lose_first_node(&mut rig);
+            rig.wait(600 * SECOND);
+            symptom(&mut rig, web);
+
+            let expected = if is_effect { NodeDown } else { kind };
+            assert_eq!(root(&rig, kind).kind, expected, "{case}: {kind:?}");
+        }
+    }
+}
+
+#[test]
+fn failure_that_is_older_than_the_loss_or_follows_a_release_is_no_effect() {
+    for is_older in [true, false] {
+        let mut rig = database();
+        let web = web(&mut rig, in_stack);
+        if is_older {
+            rig.world.update(web, |it| depend(it, "db"));
+            fail_check(&mut rig, web);
+        }
+        rig.wait(120 * SECOND);
+
+        lose_first_node(&mut rig);
+        if !is_older {
+            rig.world.update(web, |spec| spec.task.force_update += 1);
+            rig.run();
+            fail_check(&mut rig, web);
+        }
+
+        assert_eq!(root(&rig, Unhealthy).kind, Unhealthy, "{is_older}");
+    }
+}
+
+#[test]
+fn task_that_needs_the_dead_node_is_its_effect() {
+    type Edit = fn(&mut ServiceSpec);
+    let job: Edit =
+        |it| it.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    let cases: [(&[&str], Edit, ProblemKind, ProblemKind); 3] = [
+        (&["pg:ro"], job, JobOverdue, NodeDown),
+        (&[], |it| constrain(it, 0), ShortOfTasks, NodeDown),
+        (&[], |it| constrain(it, 7), ShortOfTasks, ShortOfTasks),
+    ];
+    for (mounts, edit, kind, expected) in cases {
+        let mut rig = database();
+        lose_first_node(&mut rig);
+
+        rig.service("web", 1, mounts, edit);
+        rig.run();
+
+        assert_eq!(root(&rig, kind).kind, expected, "{mounts:?}");
+    }
+}
+
+#[test]
+fn automatic_failover_is_one_warning_that_says_to_wait() {
+    let (mut rig, db) = protected();
+    let web = web(&mut rig, |it| depend(it, "db"));
+    fail_check(&mut rig, web);
+    let others = rig.world.problems();
+
+    rig.world.down(rig.nodes[0]);
+
+    for second in 0..150 {
+        rig.wait(SECOND);
+        let is_pending = rig.status("pg").node == Some(rig.nodes[0]);
+        let node = root(&rig, Unhealthy);
+        assert_eq!((node.kind, node.severity), (NodeDown, Severity::Warning), "{second}");
+        assert_eq!(node.advice == "wait for the automatic failover", is_pending, "{second}");
+        assert_eq!(rig.status("pg").failover_node(&rig.world.view()), None);
+        let all = rig.world.problems();
+        let mut roots = all.iter().filter(|it| it.cause.is_none() && it.key != node.key);
+        assert!(roots.all(|it| others.iter().any(|old| old.key == it.key)), "{second}: {all:#?}");
+        rig.finish();
+    }
+    assert!(!rig.nodes_of(db).is_empty());
+    rig.wait(120 * SECOND);
+    assert_eq!(root(&rig, Unhealthy).kind, Unhealthy);
+}
+
+#[test]
+fn returned_node_stays_the_cause_while_services_recover() {
+    let mut rig = database();
+    let web = web(&mut rig, |it| depend(it, "db"));
+    lose_first_node(&mut rig);
+    fail_check(&mut rig, web);
+    rig.wait(600 * SECOND);
+    let down = root(&rig, Unhealthy);
+
+    rig.up(0);
+    rig.wait(60 * SECOND);
+
+    let back = root(&rig, Unhealthy);
+    assert_eq!((back.kind, back.key), (Recovering, down.key));
+    rig.wait(120 * SECOND);
+    assert_eq!(root(&rig, Unhealthy).kind, Unhealthy);
+    assert!(rig.world.problems().iter().all(|it| it.kind != Recovering));
+}
+
+#[test]
+fn services_that_need_each_other_are_one_incident() {
+    let mut rig = Rig::new(3);
+    let api = rig.service("api", 1, &[], |_| {});
+    let web = web(&mut rig, |it| depend(it, "api"));
+    rig.world.update(api, |it| depend(it, "web"));
+    rig.run();
+
+    fail_check(&mut rig, api);
+    fail_check(&mut rig, web);
+
+    assert_eq!(root(&rig, Unhealthy).object, "api");
+}
