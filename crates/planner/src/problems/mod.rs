@@ -14,6 +14,7 @@ mod members;
 mod memory;
 mod nodes;
 mod readiness;
+mod repository;
 mod requests;
 mod services;
 mod survived;
@@ -90,6 +91,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(requests::problems(view, observed));
     services::add_problems(view, observed, &statuses, &mut all);
     all.extend(certificates::problems(view, observed.wall_now()));
+    repository::link(&mut all);
     drill::revise(view, &mut all);
     causes::link(view, observed, &statuses, &mut all);
     survived::downgrade(view, observed.now, &statuses, &mut all);
