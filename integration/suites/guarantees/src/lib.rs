@@ -50,6 +50,45 @@ impl Mode {
     }
 }
 
+/// The `VOLUME` of a witness's image. The file `/volume` has the name in lower case.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ImageVolume {
+    /// The path at which the compose file mounts the store.
+    Mounted,
+    /// Another path. The witness still uses its store.
+    Scratch,
+    /// Another path, which the witness uses instead of its store.
+    Moved,
+}
+
+impl ImageVolume {
+    /// `None` for an unknown name.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        serde_json::from_value(name.into()).ok()
+    }
+
+    /// Its path in the container.
+    #[must_use]
+    pub const fn path(self) -> &'static str {
+        match self {
+            Self::Mounted => "/data",
+            Self::Scratch => "/cache",
+            Self::Moved => "/moved",
+        }
+    }
+}
+
+/// The volume of an image, at the start of a witness that has no store at that path.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Declared {
+    /// What the image declares.
+    pub volume: ImageVolume,
+    /// No earlier witness had used it.
+    pub was_empty: bool,
+}
+
 /// The code and the settings that a witness finds in its container. Missing texts are empty.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Release {
@@ -87,12 +126,16 @@ pub struct Found {
 pub enum Report {
     /// The first message. The witness opens its store only after the reply.
     Started(Release),
+    /// It has looked into the volume of its image.
+    Initialized(usize, Declared),
     /// It has read its store.
     Opened(usize, Found),
     /// It serves, and acknowledges this total of its own rows. Sent four times a second.
     Serving(usize, usize),
     /// Its store lacks rows that it has acknowledged.
     LostRows(usize),
+    /// It was asked to stop, and keeps its store open for the seconds in its variable `DRAIN`.
+    Draining(usize),
     /// It exits with this code.
     Exited(usize, u8),
 }

@@ -32,6 +32,10 @@ impl Checkout {
         self.stacks.iter().map(|it| it.project.name.clone()).collect()
     }
 
+    pub(crate) fn stacks(&self) -> &[Stack] {
+        &self.stacks
+    }
+
     pub(crate) fn events(&self) -> impl Iterator<Item = &Event> + Clone {
         self.stacks.iter().flat_map(|it| &it.events)
     }
@@ -59,7 +63,9 @@ impl Checkout {
                 // The cause is more useful than its effects on the release.
                 self.check_data(hosts).and(verdict)
             }
-            StackAction::Crash(_) | StackAction::Visit(_) => self.stack(name).act(hosts, action),
+            StackAction::Crash(_) | StackAction::Visit(_) | StackAction::AwaitAlert => {
+                self.stack(name).act(hosts, action)
+            }
         }
     }
 

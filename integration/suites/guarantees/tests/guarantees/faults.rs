@@ -21,7 +21,7 @@ pub(crate) fn strike(hosts: &mut Hosts, fault: Fault, node: &str) {
     let ran = match fault {
         Fault::KillDaemon => hosts.dev(&format!("kill {node}")),
         Fault::KillContainerd => hosts.dev(&format!("kill --containerd {node}")),
-        Fault::PowerOff => hosts.dev(&format!("kill --all {node}")),
+        Fault::KillAll => hosts.dev(&format!("kill --all {node}")),
         Fault::Partition => hosts.dev(&format!("partition {node}")),
         Fault::Drain => hosts.admin(&format!("node update --availability drain {node}")),
         Fault::Shutdown => {

@@ -17,6 +17,8 @@ use netns_test::{Cluster, Repository};
 use nix::sched::{CloneFlags, unshare};
 use node_test::{Ran, program};
 
+use crate::alerts::Webhook;
+use crate::images;
 use crate::isolation::BAIT;
 use crate::project::{Project, exports, folder_of};
 use crate::script::{Command, Script, Shape};
@@ -27,6 +29,8 @@ use crate::witnesses::{Witness, Witnesses};
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 /// The exit codes of `timeout` after SIGINT and after SIGKILL.
 const TIMED_OUT: [i32; 2] = [124, 137];
+/// Replicas move for 15 minutes after a return. The rest is for the reconnection and the judged command.
+const MOVE_WINDOW: Duration = Duration::from_secs(1000);
 const LAPTOP: &str = "laptop";
 
 /// Copies of other tests' mounts would keep their loop devices and namespaces busy.
@@ -37,6 +41,7 @@ const ISOLATE: &str = "mount --make-rprivate / && \
 
 pub(crate) struct Hosts {
     pub(crate) witnesses: Witnesses,
+    pub(crate) webhook: Webhook,
     pub(crate) cluster: Cluster,
     pub(crate) shape: Shape,
     pub(crate) addresses: BTreeMap<String, IpAddr>,
@@ -73,9 +78,20 @@ impl Hosts {
         let address = |node: String| (node.clone(), cluster.address(&node).into());
         let addresses = shape.nodes().into_iter().map(address).collect();
         let witnesses = Witnesses::listen(gateway(&cluster));
+        let webhook = Webhook::listen(gateway(&cluster));
         let (faulty, returned, images) = Default::default();
-        let mut hosts =
-            Self { witnesses, cluster, shape, addresses, faulty, returned, images, deadline, dir };
+        let mut hosts = Self {
+            witnesses,
+            webhook,
+            cluster,
+            shape,
+            addresses,
+            faulty,
+            returned,
+            images,
+            deadline,
+            dir,
+        };
         for node in shape.nodes() {
             // `up` has started the node without its `/srv`.
             let _ = hosts.dev(&format!("kill {node}")).ok();
@@ -84,12 +100,12 @@ impl Hosts {
         }
         for name in script.images() {
             let archive = hosts.file(&name.replace(':', "-"));
-            hosts.witnesses.write_image(name, archive.as_ref());
+            images::write(name, hosts.witnesses.address, archive.as_ref());
             let _ = hosts.dev(&format!("image load {archive}")).ok();
             hosts.images.push(archive);
         }
         if script.steps.iter().any(|it| it.line.contains(BAIT)) {
-            hosts.witnesses.write_image(BAIT, hosts.file("bait").as_ref());
+            images::write(BAIT, hosts.witnesses.address, hosts.file("bait").as_ref());
         }
         node_test::until("all nodes are ready", || hosts.check_nodes());
         if script.steps.iter().any(|it| it.line.contains(" build=")) {
@@ -102,6 +118,9 @@ impl Hosts {
             let _ = Repository::set_up(&hosts.cluster);
         }
         hosts.add_deployers(script);
+        let url_file = hosts.file("webhook");
+        fs::write(&url_file, format!("http://{}/", hosts.webhook.address)).unwrap();
+        let _ = hosts.admin(&format!("alert create judge --type json --url-file {url_file}")).ok();
         hosts
     }
 
@@ -207,6 +226,12 @@ impl Hosts {
 
     pub(crate) fn runs(&self, witness: &Witness) -> bool {
         self.addresses.values().any(|it| *it == witness.host)
+    }
+
+    /// The hosts to which replicas may still move, because their faults have ended recently.
+    pub(crate) fn recently_returned(&self) -> Vec<IpAddr> {
+        let recent = self.returned.iter().filter(|(_, at)| at.elapsed() < MOVE_WINDOW);
+        recent.map(|(host, _)| *host).collect()
     }
 
     /// The services of a stack, as `service inspect` shows them.

@@ -10,10 +10,11 @@ use std::thread;
 use std::time::Instant;
 
 use crate::checkout::Checkout;
+use crate::forecasts::{self, Loss};
 use crate::hosts::Hosts;
-use crate::script::{Action, ClusterAction, Script, StackAction, Step};
+use crate::script::{Action, ClusterAction, Fault, Script, StackAction, Step};
 use crate::violation::{Verdict, Violation};
-use crate::{faults, healing};
+use crate::{alerts, faults, healing};
 
 #[derive(Debug)]
 pub(crate) struct Finding {
@@ -75,6 +76,7 @@ impl Run<'_> {
         let mut hosts = Hosts::start(self.script, self.deadline);
         let last = Step::parse("heal");
         let mut first = 0;
+        let mut loss = None;
         for (position, step) in self.script.steps.iter().chain([&last]).enumerate() {
             let Action::Cluster(action) = &step.action else { continue };
             each(stacks, |stack| self.stack_steps(&hosts, stack, first, position));
@@ -83,7 +85,7 @@ impl Run<'_> {
             if !self.begin(step) {
                 break;
             }
-            let verdict = self.cluster_step(&mut hosts, stacks, action, position);
+            let verdict = self.cluster_step(&mut hosts, stacks, &mut loss, action, position);
             if verdict.is_err() {
                 self.note(verdict, None, position);
                 break;
@@ -116,23 +118,50 @@ impl Run<'_> {
         }
     }
 
+    /// `loss` is the `power-off` of the previous cluster step, if that was one.
     fn cluster_step(
         &self,
         hosts: &mut Hosts,
         stacks: &mut [Checkout],
+        loss: &mut Option<Loss>,
         action: &ClusterAction,
         position: usize,
     ) -> Verdict {
         if !hosts.faulty.is_empty()
             || matches!(
                 action,
-                ClusterAction::Fault(..) | ClusterAction::RestoreState | ClusterAction::Rejoin(_)
+                ClusterAction::Fault(..)
+                    | ClusterAction::PowerOff(..)
+                    | ClusterAction::RestoreState
+                    | ClusterAction::Rejoin(_)
             )
         {
             stacks.iter_mut().for_each(Checkout::disturb);
         }
+        let previous_loss = loss.take();
         match action {
+            // With an earlier fault, the managers may not know yet what still runs.
+            ClusterAction::PowerOff(node, _) if !hosts.faulty.is_empty() => {
+                faults::strike(hosts, Fault::KillAll, node);
+            }
+            ClusterAction::PowerOff(node, expected) => {
+                let running = stacks.iter().filter(|it| !it.has_ended);
+                let foreseen = Loss::foresee(hosts, node, running.flat_map(Checkout::stacks))?;
+                foreseen.check_expected(expected)?;
+                faults::strike(hosts, Fault::KillAll, node);
+                forecasts::await_reaction(hosts, &foreseen)?;
+                each(stacks, |stack| {
+                    let verdict = forecasts::judge(hosts, &foreseen, &stack.stack_names());
+                    self.note(verdict, Some(stack), position);
+                });
+                *loss = Some(foreseen);
+            }
             ClusterAction::Fault(fault, node) => faults::strike(hosts, *fault, node),
+            ClusterAction::AwaitAlert => {
+                if let Some(loss) = previous_loss {
+                    alerts::await_loss(&hosts.webhook, &loss)?;
+                }
+            }
             ClusterAction::SaveState => faults::save_state(hosts),
             ClusterAction::RestoreState => faults::restore_state(hosts)?,
             ClusterAction::Rejoin(node) => faults::rejoin(hosts, node)?,

@@ -1,24 +1,30 @@
 //! The judge of `docs/concepts/guarantees.md`. `README.md` says how to run and extend it.
 //!
 //! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
-//! [`data`], [`writers`], [`releases`], [`isolation`] and [`healing`]. They read only the output of
-//! commands and the reports of the [`witnesses`].
+//! [`data`], [`writers`], [`releases`], [`plans`], [`outcomes`], [`alerts`], [`forecasts`], [`isolation`]
+//! and [`healing`]. They read only the output of commands, the alerts and the reports of the [`witnesses`].
 
 #![cfg(test)]
 
 mod actions;
+mod alerts;
 mod checkout;
 mod data;
 mod faults;
+mod forecasts;
 mod healing;
 mod hosts;
+mod images;
 mod isolation;
 mod judge;
 mod long;
 mod members;
 mod operator;
+mod outcomes;
+mod plans;
 mod project;
 mod releases;
+mod scene;
 mod script;
 mod service;
 mod shrink;
@@ -39,6 +45,14 @@ use script::Script;
 /// Polls until `look` succeeds. Returns its last error after the limit.
 fn within<T, E>(limit: Duration, look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     Wait::at_most(limit).every(limit / 200).slowing_to(limit / 20).poll(look)
+}
+
+/// Whether a text has this name as a whole word: `shop_db.1` names `shop_db`, and `shop_db2` doesn't.
+fn names(text: &str, name: &str) -> bool {
+    let is_part = |it: char| it.is_alphanumeric() || "_-".contains(it);
+    text.match_indices(name).any(|(start, _)| {
+        !text[..start].ends_with(is_part) && !text[start + name.len()..].starts_with(is_part)
+    })
 }
 
 /// The scripts in a folder of this package.

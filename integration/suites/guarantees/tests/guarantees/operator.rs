@@ -19,6 +19,8 @@ const STACKS: [&str; 6] = ["blog", "chat", "docs", "mail", "shop", "wiki"];
 const ROUNDS: usize = 3;
 const ACTIONS_PER_ROUND: usize = 3;
 const NEWEST_IMAGE: u32 = 4;
+/// What an image declares. Each combination is another image that all nodes must load.
+const DECLARATIONS: [&str; 6] = ["", "", "", "-mounted-port", "-scratch-ports", "-mounted-check"];
 
 /// The owner of one stack, with her habits.
 struct User {
@@ -81,7 +83,10 @@ impl Operator {
             is_deployer: self.random.random_ratio(1, 4),
         };
         let policy = "restart={any|on-failure} mode={serve|exit-zero}";
-        self.act(&mut user, &format!("set db mount=data volume={{|fixed}} {policy}"));
+        self.act(
+            &mut user,
+            &format!("set db image=witness:1{{|-mounted}} mount=data volume={{|fixed}} {policy}"),
+        );
         self.act(
             &mut user,
             &format!("set web port={{port}} replicas={{1|2}} check={{|10s}} {policy}"),
@@ -200,6 +205,7 @@ impl Operator {
         let newest = services.values().map(|it| image_number(&it["image"])).max().unwrap_or(1);
         Some(match name {
             "service" => service(&|_| true)?,
+            "with-data" => service(&|it| !it["mount"].is_empty())?,
             "in-folder" => service(&|it| is_folder(&it["mount"]))?,
             "built" => service(&|it| !it["build"].is_empty())?,
             "removable" => service(&|_| services.len() > 2)?,
@@ -210,7 +216,10 @@ impl Operator {
                 mounts.extend(self.variable(user, "on-host").map(|_| "./files".to_owned()));
                 mounts.choose(&mut self.random)?.clone()
             }
-            "image" => format!("witness:{}", NEWEST_IMAGE.min(newest + 1)),
+            "bare-image" => format!("witness:{}", NEWEST_IMAGE.min(newest + 1)),
+            "image" => {
+                self.variable(user, "bare-image")? + DECLARATIONS.choose(&mut self.random)?
+            }
             "create-idle" => CREATE_IDLE.into(),
             "create-members" => crate::members::CREATE.into(),
             "n" => serial.to_string(),

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use guarantees::{Mode, PORT, Release};
 use serde_json::{Value, json};
 
+use crate::images;
+
 /// The keys of `set`, with their defaults.
-const DEFAULTS: [(&str, &str); 22] = [
+const DEFAULTS: [(&str, &str); 24] = [
     ("image", "witness:1"),
     ("mode", "serve"),
     ("value", "1"),
@@ -29,6 +31,8 @@ const DEFAULTS: [(&str, &str); 22] = [
     ("label", ""),
     ("excess", ""),
     ("route", ""),
+    ("drain", ""),
+    ("needs", ""),
 ];
 
 /// All other services wait until the service of this name has completed.
@@ -56,9 +60,9 @@ pub(crate) struct Project {
     pub(crate) services: BTreeMap<String, Service>,
 }
 
-/// The tag in `witness:TAG`.
+/// The number in the tag of a witness's image.
 pub(crate) fn image_number(name: &str) -> u32 {
-    name.rsplit(':').next().unwrap().parse().unwrap()
+    images::number(name).unwrap()
 }
 
 pub(crate) fn replicas(service: &Service) -> usize {
@@ -255,6 +259,14 @@ impl Project {
                     let address = format!("swarm.https={project}.internal");
                     json["deploy"]["labels"] = json!([address, hostile_route_label(value)]);
                 }
+                "drain" => {
+                    json["environment"]["DRAIN"] = json!(value);
+                    json["stop_grace_period"] = json!(format!("{}s", 3 * number(key)));
+                }
+                "needs" if self.services.contains_key(value) => {
+                    json["environment"]["NEEDS"] = json!(value);
+                    json["depends_on"][value] = json!({"condition": "service_started"});
+                }
                 "excess" => add_excess(&mut json, value),
                 "check" => {
                     json["healthcheck"] = json!({
@@ -264,6 +276,9 @@ impl Project {
                 }
                 _ => {}
             }
+        }
+        if service["restart"].is_empty() {
+            json["deploy"].as_object_mut().unwrap().remove("restart_policy");
         }
         if is_folder(&release.store) && self.shares(&release.store) {
             add_label(&mut json, "swarm.shared-folders=/data");

@@ -5,17 +5,15 @@ use std::time::Duration;
 use guarantees::{Mode, Release};
 
 use crate::hosts::Hosts;
-use crate::project::{MIGRATION, Project, image_number, is_folder};
+use crate::project::{MIGRATION, Project, is_folder};
 use crate::service::Service;
 use crate::stack::Event;
 use crate::violation::{Verdict, Violation};
-use crate::within;
 use crate::witnesses::Witness;
+use crate::{images, within};
 
 /// How long a claim may take to show: a slow start, a graceful stop, and a busy machine.
 pub(crate) const GRACE: Duration = Duration::from_secs(20);
-/// Replicas move for 15 minutes after a return. The rest is for the reconnection and the judged command.
-const MOVE_WINDOW: Duration = Duration::from_secs(1000);
 
 /// Labels that look like Swarm's, and that no version has.
 pub(crate) const MISSPELLED_LABELS: [&str; 2] =
@@ -214,8 +212,9 @@ impl Claim<'_> {
         self.check_replicas(name, service["replicas"].parse().unwrap())?;
         self.check_release(name, |it| self.with_kept_build(&wanted, it))?;
         // Without a health check, Swarm cannot know on which port a task must listen.
-        let must_answer = wanted.mode.is_healthy()
-            || (wanted.mode == Mode::OtherPort && !service["check"].is_empty());
+        let has_check = !service["check"].is_empty()
+            || (service["build"].is_empty() && images::has_health_check(&service["image"]));
+        let must_answer = wanted.mode.is_healthy() || (wanted.mode == Mode::OtherPort && has_check);
         let port = self.event.project.port(name).filter(|_| must_answer);
         port.map_or(Ok(()), |it| self.check_port(name, it))
     }
@@ -256,11 +255,7 @@ impl Claim<'_> {
             let is_successor = |it: &Witness| {
                 it.started > old.started
                     && it.host != old.host
-                    && self
-                        .hosts
-                        .returned
-                        .get(&it.host)
-                        .is_some_and(|at| at.elapsed() < MOVE_WINDOW)
+                    && self.hosts.recently_returned().contains(&it.host)
             };
             let has_stayed = |it: &Witness| it.host == old.host && !has_ended(&it);
             old.release.store.is_empty()
@@ -391,19 +386,13 @@ impl Claim<'_> {
 
     fn check_update(&self, service: &str) -> Verdict {
         let command = &self.event.command;
-        let variable = |name| command.values("--env-add").find_map(|it| it.strip_prefix(name));
-        let mode = variable("MODE=").and_then(Mode::parse);
+        let mode = command.added_variable("MODE=").and_then(Mode::parse);
         if matches!(mode, Some(Mode::Crash | Mode::CrashAfterWrite))
             && !self.started(service).is_empty()
         {
             return Err(self.violation("G4/dead-release", service));
         }
-        self.check_release(service, |it| Release {
-            image: command.values("--image").next().map_or(it.image, image_number),
-            value: variable("VALUE=").unwrap_or(&it.value).into(),
-            mode: mode.unwrap_or(it.mode),
-            ..it.clone()
-        })
+        self.check_release(service, |it| command.updated(it))
     }
 
     /// The services of an earlier deploy run again, except those that the output names as kept.

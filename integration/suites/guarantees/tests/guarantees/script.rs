@@ -5,7 +5,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::project::{Edit, Project, folder_of};
+use guarantees::{Mode, Release};
+
+use crate::project::{Edit, Project, folder_of, image_number};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
@@ -40,11 +42,17 @@ pub(crate) enum StackAction {
     Crash(String),
     /// From now on, no request to this published port may fail.
     Visit(u16),
+    /// Waits until the alert about the last release is due.
+    AwaitAlert,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum ClusterAction {
     Fault(Fault, String),
+    /// [`Fault::KillAll`] after a forecast, with the effects that the script expects it to have, by service.
+    PowerOff(String, Vec<(String, String)>),
+    /// Waits until the alerts about the last `power-off` are due.
+    AwaitAlert,
     Heal,
     SaveState,
     RestoreState,
@@ -60,7 +68,7 @@ pub(crate) enum ClusterAction {
 pub(crate) enum Fault {
     KillDaemon,
     KillContainerd,
-    PowerOff,
+    KillAll,
     Shutdown,
     Partition,
     Drain,
@@ -69,7 +77,7 @@ pub(crate) enum Fault {
 pub(crate) const FAULTS: [(&str, Fault); 6] = [
     ("kill-daemon", Fault::KillDaemon),
     ("kill-containerd", Fault::KillContainerd),
-    ("power-off", Fault::PowerOff),
+    ("kill-all", Fault::KillAll),
     ("shutdown", Fault::Shutdown),
     ("partition", Fault::Partition),
     ("drain", Fault::Drain),
@@ -166,6 +174,21 @@ impl Command {
     pub(crate) fn values(&self, option: &str) -> impl Iterator<Item = &str> {
         self.words.windows(2).filter(move |it| it[0] == option).map(|it| it[1].as_str())
     }
+
+    /// The value that `--env-add` gives a variable. `prefix` is the name with `=`.
+    pub(crate) fn added_variable(&self, prefix: &str) -> Option<&str> {
+        self.values("--env-add").find_map(|it| it.strip_prefix(prefix))
+    }
+
+    /// What the options of `service update` make of a release.
+    pub(crate) fn updated(&self, release: &Release) -> Release {
+        Release {
+            image: self.values("--image").next().map_or(release.image, image_number),
+            value: self.added_variable("VALUE=").unwrap_or(&release.value).into(),
+            mode: self.added_variable("MODE=").and_then(Mode::parse).unwrap_or(release.mode),
+            ..release.clone()
+        }
+    }
 }
 
 fn setting<T: FromStr>(word: &str, key: &str) -> Option<T> {
@@ -194,6 +217,7 @@ fn parse_stack_action(words: &[&str]) -> Option<StackAction> {
         ["remove", service] => StackAction::Edit(Edit::Remove(service.into())),
         ["crash", service] => StackAction::Crash(service.into()),
         ["visit", port] => StackAction::Visit(port.parse().ok()?),
+        ["await-alert"] => StackAction::AwaitAlert,
         _ => StackAction::Run(parse_command(words)?),
     })
 }
@@ -201,6 +225,13 @@ fn parse_stack_action(words: &[&str]) -> Option<StackAction> {
 fn parse_cluster_action(words: &[&str]) -> Option<ClusterAction> {
     Some(match (words, FAULTS.iter().find(|it| it.0 == words[0])) {
         (&[_, node], Some((_, fault))) => ClusterAction::Fault(*fault, node.into()),
+        (&["power-off", node], _) => ClusterAction::PowerOff(node.into(), Vec::new()),
+        (&["power-off", node, "=>", ref effects @ ..], _) => {
+            let pairs =
+                effects.iter().map(|it| it.split_once('=').map(|(a, b)| (a.into(), b.into())));
+            ClusterAction::PowerOff(node.into(), pairs.collect::<Option<_>>()?)
+        }
+        (["await-alert"], _) => ClusterAction::AwaitAlert,
         (["heal"], _) => ClusterAction::Heal,
         (["save-state"], _) => ClusterAction::SaveState,
         (["restore-state"], _) => ClusterAction::RestoreState,

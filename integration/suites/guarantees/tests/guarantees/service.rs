@@ -1,14 +1,36 @@
 //! A service of witnesses, as `swarm service inspect` shows it.
 
 use guarantees::{Mode, Release};
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use crate::images;
 
 pub(crate) struct Service(pub(crate) Value);
 
 impl Service {
+    /// A made-up service that specifies a release, for the tests of the checks.
+    pub(crate) fn of(release: &Release) -> Self {
+        let Release { stack, service, value, store, image, .. } = release;
+        let mode = json!(release.mode);
+        let variables = [
+            format!("SERVICE={service}"),
+            format!("VALUE={value}"),
+            format!("STORE={store}"),
+            format!("MODE={}", mode.as_str().unwrap()),
+        ];
+        let container = json!({"Image": format!("witness:{image}"), "Env": variables});
+        let name = format!("{stack}_{service}");
+        Self(json!({"Spec": {"Name": name, "TaskTemplate": {"ContainerSpec": container}}}))
+    }
+
     /// Its name in the compose file.
     pub(crate) fn name(&self) -> &str {
         self.variable("SERVICE=")
+    }
+
+    /// Its name in the cluster.
+    pub(crate) fn full_name(&self) -> &str {
+        self.0["Spec"]["Name"].as_str().unwrap()
     }
 
     pub(crate) fn mode(&self) -> Mode {
@@ -27,9 +49,14 @@ impl Service {
         self.0["Spec"]["TaskTemplate"]["RestartPolicy"]["MaxAttempts"].as_u64() > Some(0)
     }
 
+    /// Docker's word for the state of its last update; empty without one.
+    pub(crate) fn update_state(&self) -> &str {
+        self.0["UpdateStatus"]["State"].as_str().unwrap_or_default()
+    }
+
     /// Its update or rollback has stopped, so its tasks may have earlier specs.
     pub(crate) fn is_paused(&self) -> bool {
-        self.0["UpdateStatus"]["State"].as_str().is_some_and(|it| it.ends_with("paused"))
+        self.update_state().ends_with("paused")
     }
 
     /// Its spec has the variables of this release, and its image unless that is a build.
@@ -39,7 +66,7 @@ impl Service {
         [self.name(), self.variable("VALUE=")] == [&release.service, &release.value]
             && self.variable("STORE=").replace("{{.Task.Slot}}", slot) == release.store
             && self.mode() == release.mode
-            && (!release.source.is_empty() || image.ends_with(&format!(":{}", release.image)))
+            && (!release.source.is_empty() || images::number(image) == Some(release.image))
     }
 
     /// `prefix` is the name with `=`. A missing variable is empty.

@@ -7,19 +7,20 @@ use guarantees::Release;
 use netns_test::Load;
 
 use crate::hosts::Hosts;
+use crate::outcomes::{self, Outcome};
+use crate::plans::{self, Plan};
 use crate::project::Project;
+use crate::scene::Scene;
 use crate::script::{Command, StackAction};
 use crate::violation::{Verdict, Violation};
 use crate::witnesses::Witness;
-use crate::{isolation, members, releases, within};
+use crate::{alerts, isolation, members, releases, within};
 
 /// Output of a command that has switched a volume or continued a deployment. The history lacks both.
 const SIGNS_OF_WORK: [&str; 3] = [" is now ", " tasks run\n", "\nRevision "];
 
 /// The [`Event::name`] of a deploy with `--dry-run`.
 const DRY_RUN: &str = "dry run";
-/// Begins the plan of a deploy.
-const PLAN: &str = "Plan for stack ";
 
 /// A command that has run.
 pub(crate) struct Event {
@@ -34,7 +35,10 @@ pub(crate) struct Event {
     pub(crate) end: Instant,
     /// `None` if it was interrupted.
     pub(crate) code: Option<i32>,
+    /// Without the plan, which names changed labels and interrupted volumes. That must not count as a warning
+    /// about them.
     pub(crate) output: String,
+    pub(crate) plan: Plan,
     /// The output of `doctor` right after a command whose client drops warnings.
     pub(crate) doctor: String,
     /// It failed, and changed neither a service nor a volume.
@@ -61,6 +65,7 @@ impl Event {
             end: start,
             code: None,
             output,
+            plan: Plan::default(),
             doctor: String::new(),
             is_refused: false,
         }
@@ -137,19 +142,33 @@ pub(crate) struct Stack {
     calm_since: usize,
     /// The witnesses that a completed deploy left. Only this stack or a fault may stop them.
     undisturbed: Vec<usize>,
+    /// Of the last release, until another command or a fault may have changed it.
+    outcome: Option<Outcome>,
     visitors: Option<Load>,
 }
 
 impl Stack {
     pub(crate) fn new(name: &str) -> Self {
-        let (events, undisturbed) = Default::default();
-        Self { project: Project::new(name), events, calm_since: 0, undisturbed, visitors: None }
+        Self {
+            project: Project::new(name),
+            events: Vec::new(),
+            calm_since: 0,
+            undisturbed: Vec::new(),
+            outcome: None,
+            visitors: None,
+        }
     }
 
     /// Notes that tasks may end or change without a command of this stack.
     pub(crate) fn disturb(&mut self) {
         self.calm_since = self.events.len();
         self.undisturbed.clear();
+        self.outcome = None;
+    }
+
+    /// Whether a move, backup or other operation that a command has started may still run.
+    pub(crate) fn may_operate_on_volumes(&self) -> bool {
+        self.events.iter().any(|it| it.name.starts_with("volume") && !it.is_final())
     }
 
     pub(crate) fn act(&mut self, hosts: &Hosts, action: &StackAction) -> Verdict {
@@ -176,13 +195,21 @@ impl Stack {
                 let server = (hosts.addresses["m1"], *port).into();
                 self.visitors = Some(Load::start(vec![(hosts.cluster.netns("m1"), server)]));
             }
+            StackAction::AwaitAlert => {
+                if let Some(outcome) = &self.outcome {
+                    alerts::await_release(&hosts.webhook, outcome)?;
+                }
+            }
             StackAction::Run(command) => self.run(hosts, command)?,
         }
         Ok(())
     }
 
-    /// Checks that nothing has stopped the stack's tasks or failed its visitors.
+    /// Checks the alerts so far, and that nothing has stopped the stack's tasks or failed its visitors.
     pub(crate) fn check(&self, hosts: &Hosts) -> Verdict {
+        if let Some(outcome) = &self.outcome {
+            alerts::check_release(&hosts.webhook.messages(), outcome, Instant::now())?;
+        }
         if let Some(visitors) = &self.visitors {
             node_test::until("visitors get answers", || {
                 (visitors.served() > 0).then_some(()).ok_or_else(String::new)
@@ -223,12 +250,14 @@ impl Stack {
             releases::check(hosts, event, &self.events[..first], calm)
                 .map_err(|it| it.tag(&event.tag()))?;
             if !event.is_refused {
+                let outcome = self.check_claims(hosts, event, &self.events[..first]);
+                self.outcome = outcome.map_err(|it| it.tag(&event.tag()))?;
                 self.undisturbed.clear();
             }
             if event.is_deploy()
                 && event.has_succeeded()
                 && hosts.faulty.is_empty()
-                && self.events.iter().all(|it| it.is_final() || !it.name.starts_with("volume"))
+                && !self.may_operate_on_volumes()
             {
                 let healthy = hosts.serving(&name).into_iter().filter(|it| {
                     it.release.mode.is_healthy()
@@ -238,6 +267,23 @@ impl Stack {
             }
         }
         Ok(())
+    }
+
+    /// Compares the plan and the outcome of a release with the witnesses. `None` if the command is no release,
+    /// or if another client or a fault may have decided its outcome.
+    fn check_claims(
+        &self,
+        hosts: &Hosts,
+        event: &Event,
+        earlier: &[Event],
+    ) -> Result<Option<Outcome>, Violation> {
+        let has_waited = event.code.is_some() && !event.command.has("--detach");
+        if !has_waited || event.command.is_doubled || !hosts.faulty.is_empty() {
+            return Ok(None);
+        }
+        let look = || Scene::look(hosts, event, earlier, &self.undisturbed);
+        within(releases::GRACE, || plans::check(&look()))?;
+        outcomes::judge(hosts, look)
     }
 
     fn execute(&self, hosts: &Hosts, command: &Command) -> Event {
@@ -262,8 +308,9 @@ impl Stack {
                 .map_or(event.output.contains("in use"), |it| *it == changes());
         if event.name == DRY_RUN {
             // Exit code 2 means that the plan has changes.
-            event.code =
-                event.code.map(|it| if it == 2 && event.output.contains(PLAN) { 0 } else { it });
+            event.code = event
+                .code
+                .map(|it| if it == 2 && event.output.contains(plans::HEADING) { 0 } else { it });
             // The managers may roll back an earlier deploy meanwhile.
             let deploy = format!(r#""Command":"{}""#, command.name());
             let count = |history: &str| history.matches(&deploy).count();
@@ -278,19 +325,9 @@ impl Stack {
         let output: String =
             event.output.lines().flat_map(|it| ["\n", name, "|     ", it]).collect();
         println!("{name}| {line}: {} after {seconds:.1} s{output}", result(&event));
-        event.output = without_plan(&event.output);
+        (event.plan, event.output) = Plan::split_off(&event.output);
         event
     }
-}
-
-/// A plan names changed labels and interrupted volumes. That must not count as a warning about them.
-fn without_plan(output: &str) -> String {
-    let mut is_in_plan = false;
-    let lines = output.split_inclusive('\n').filter(|line| {
-        is_in_plan = line.starts_with(PLAN) || is_in_plan && line.starts_with("  ");
-        !is_in_plan
-    });
-    lines.collect()
 }
 
 const fn result(event: &Event) -> &'static str {

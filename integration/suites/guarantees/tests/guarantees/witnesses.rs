@@ -1,15 +1,12 @@
-//! The images of the witness, and the record of all its processes in one cluster.
+//! The record of all processes of the witness in one cluster.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
-use std::process::Command;
 use std::sync::{Arc, Mutex, Weak};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
-use guarantees::{Found, Release, Reply, Report, Rows};
-use mkimage::{App, Config, Format, Image, Layers, Tree};
+use guarantees::{Declared, Found, Release, Reply, Report, Rows};
 
 /// A witness that was killed cannot report its exit. It counts as ended after this silence.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
@@ -25,10 +22,13 @@ pub(crate) struct Witness {
     /// The rows that other witnesses of its store had acknowledged at its start.
     pub(crate) earlier_rows: Rows,
     pub(crate) found: Option<Found>,
+    pub(crate) declared: Option<Declared>,
     pub(crate) acknowledged: usize,
     /// Earlier values of `acknowledged`, about one for each second.
     pub(crate) samples: Vec<(Instant, usize)>,
     pub(crate) last_served: Option<Instant>,
+    /// When it began to drain, if it does so slowly.
+    pub(crate) drained: Option<Instant>,
     pub(crate) exit_code: Option<u8>,
     /// It has counted fewer of its own rows than it had acknowledged.
     pub(crate) has_lost_rows: bool,
@@ -47,9 +47,11 @@ impl Witness {
             host,
             started: Instant::now(),
             found: None,
+            declared: None,
             acknowledged: 0,
             samples: Vec::new(),
             last_served: None,
+            drained: None,
             exit_code: None,
             has_lost_rows: false,
             must_crash: false,
@@ -57,7 +59,9 @@ impl Witness {
     }
 
     pub(crate) fn is_serving(&self) -> bool {
-        self.exit_code.is_none() && self.last_served.is_some_and(|it| it.elapsed() < MAX_SILENCE)
+        self.exit_code.is_none()
+            && self.drained.is_none()
+            && self.last_served.is_some_and(|it| it.elapsed() < MAX_SILENCE)
     }
 }
 
@@ -84,26 +88,6 @@ impl Witnesses {
     pub(crate) fn crash(&self, id: usize) {
         self.all.lock().unwrap()[id].must_crash = true;
     }
-
-    /// Writes the archive of `witness:TAG` or `postgres:TAG`.
-    pub(crate) fn write_image(&self, name: &str, path: &Path) {
-        let (repository, tag) = name.split_once(':').unwrap();
-        let program = env!("CARGO_BIN_EXE_witness");
-        let (mut trees, config) = if repository == "postgres" {
-            (App::Postgres.trees().unwrap(), App::Postgres.config())
-        } else {
-            (vec![testbed::busybox_tree(), Tree::skeleton(), libraries(program)], Config::default())
-        };
-        let mut common = Tree::default();
-        let mut own = Tree::default();
-        common.add_file("witness", 0o755, fs::read(program).unwrap());
-        common.add_file("judge", 0o644, self.address.to_string().into());
-        own.add_file("image", 0o644, tag.into());
-        trees.extend([common, own]);
-        let config = Config { entrypoint: Vec::new(), cmd: vec!["/witness".into()], ..config };
-        let image = Image::build(name, &config, trees, Layers::Plain).unwrap();
-        image.write(Format::DockerArchive, fs::File::create(path).unwrap()).unwrap();
-    }
 }
 
 impl Drop for Witnesses {
@@ -112,15 +96,6 @@ impl Drop for Witnesses {
         self.all = Arc::default();
         let _ = TcpStream::connect_timeout(&self.address, MAX_SILENCE);
     }
-}
-
-fn libraries(program: &str) -> Tree {
-    let listed = String::from_utf8(Command::new("ldd").arg(program).output().unwrap().stdout);
-    let mut tree = Tree::default();
-    for path in listed.unwrap().split_whitespace().filter(|it| it.starts_with('/')) {
-        tree.add_file(&path[1..], 0o755, fs::read(path).unwrap());
-    }
-    tree
 }
 
 fn accept(listener: &TcpListener, all: &Weak<Mutex<Vec<Witness>>>) {
@@ -147,6 +122,10 @@ fn record(all: &mut Vec<Witness>, report: Report, host: IpAddr) -> Reply {
             all.push(Witness::new(release, host, all));
             all.len() - 1
         }
+        Report::Initialized(id, declared) => {
+            all[id].declared = Some(declared);
+            id
+        }
         Report::Opened(id, found) => {
             all[id].found = Some(found);
             id
@@ -161,6 +140,10 @@ fn record(all: &mut Vec<Witness>, report: Report, host: IpAddr) -> Reply {
         }
         Report::LostRows(id) => {
             all[id].has_lost_rows = true;
+            id
+        }
+        Report::Draining(id) => {
+            all[id].drained = Some(Instant::now());
             id
         }
         Report::Exited(id, code) => {

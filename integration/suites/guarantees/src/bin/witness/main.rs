@@ -9,7 +9,7 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
-use guarantees::{Mode, PORT, Release, Reply, Report};
+use guarantees::{Declared, ImageVolume, Mode, PORT, Release, Reply, Report};
 use nix::sys::signal::{SigSet, Signal};
 
 use store::Store;
@@ -61,6 +61,12 @@ fn release() -> io::Result<Release> {
 
 /// Returns the exit code.
 fn run(id: usize, release: &Release, is_stopped: impl Fn() -> bool) -> io::Result<u8> {
+    let volume = fs::read_to_string("/volume").ok().and_then(|it| ImageVolume::parse(&it));
+    if let Some(volume) = volume
+        && (volume != ImageVolume::Mounted || release.store.is_empty())
+    {
+        report(&Report::Initialized(id, initialize(volume)?))?;
+    }
     match release.mode {
         Mode::Crash => return Ok(1),
         Mode::Complete => return Ok(0),
@@ -68,7 +74,7 @@ fn run(id: usize, release: &Release, is_stopped: impl Fn() -> bool) -> io::Resul
         _ => {}
     }
     let mut store = None;
-    if !release.store.is_empty() {
+    if !release.store.is_empty() && volume != Some(ImageVolume::Moved) {
         let (opened, found) = Store::open(id, release.image)?;
         report(&Report::Opened(id, found))?;
         store = Some(opened);
@@ -91,7 +97,22 @@ fn run(id: usize, release: &Release, is_stopped: impl Fn() -> bool) -> io::Resul
         }
         sleep(TICK);
     }
+    if let Some(seconds) = env::var("DRAIN").ok().and_then(|it| it.parse().ok()) {
+        // The task may have lost its network by now.
+        let _ = report(&Report::Draining(id));
+        sleep(Duration::from_secs(seconds));
+    }
     Ok(if release.mode == Mode::ExitZero { 0 } else { 143 })
+}
+
+/// Creates a directory in an empty volume, as PostgreSQL 18 does even if it then refuses to start.
+fn initialize(volume: ImageVolume) -> io::Result<Declared> {
+    let was_empty = match fs::create_dir(format!("{}/initialized", volume.path())) {
+        Ok(()) => true,
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
+        Err(error) => return Err(error),
+    };
+    Ok(Declared { volume, was_empty })
 }
 
 /// Answers HTTP requests until the process exits.
