@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Number of consecutive crashes that make a loop.
-pub const LOOP_LENGTH: u64 = 3;
+pub const LOOP_LENGTH: usize = 3;
 /// A process that ran longer is not crash-looping. Kubernetes resets its back-off after the same time.
 pub const MAX_CRASH_RUN: Duration = Duration::from_secs(600);
 /// The shortest run that ends a loop.

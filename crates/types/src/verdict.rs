@@ -13,6 +13,7 @@
 
 use std::time::Duration;
 
+use crate::crash_loop::{MAX_CRASH_RUN, stable_run};
 use crate::fault::VerdictFault;
 use crate::{ClusterTime, Deployment, Service, Task, TaskState, defaults};
 
@@ -20,10 +21,6 @@ use crate::{ClusterTime, Deployment, Service, Task, TaskState, defaults};
 /// restart delay this takes a minute, and a service often fails a few times until its database has started.
 pub const MAX_FAILURES: usize = 10;
 
-/// A task that ran longer is not crash-looping. Kubernetes resets its back-off after the same time.
-const MAX_CRASH_RUN: Duration = Duration::from_secs(600);
-/// A crash loop is over when a task has run this long, and twice as long as each task that crashed.
-const MIN_STABLE_RUN: Duration = Duration::from_secs(60);
 
 /// Whether the rollout of a task worked.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -158,7 +155,7 @@ impl VerdictRule {
             all.drain(..all.len().saturating_sub(MAX_FAILURES));
         } else {
             let longest = crashes_in_a_row(&all).iter().map(|it| it.run).max().unwrap_or_default();
-            if run >= MIN_STABLE_RUN.max(2 * longest) {
+            if run >= stable_run(longest) {
                 all.clear();
             }
         }

@@ -42,7 +42,7 @@ fn run_time(record: &ContainerRecord) -> Duration {
 /// The consecutive crashes of a container since a user started it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Crashes {
-    count: u64,
+    count: usize,
     longest_run: Duration,
 }
 

@@ -4,12 +4,13 @@
 //! crashed task had started after the services that it may need.
 
 use swarm_state::Snapshot;
+use swarm_types::crash_loop::LOOP_LENGTH;
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{ClusterTime, Service, Task};
 
 use super::health::Health;
 use crate::orchestrate::dependencies::unmet_dependency;
-use crate::slots::{LOOP_LENGTH, ServiceSlots};
+use crate::slots::ServiceSlots;
 
 /// What the crashes of a service mean for its verdict.
 pub(super) enum Crashes<'v> {

@@ -23,6 +23,7 @@ mod slot;
 use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
+use swarm_types::crash_loop::LOOP_LENGTH;
 use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::verdict::{PastFailure, VerdictRule, crashes_in_a_row};
@@ -34,9 +35,6 @@ pub(crate) use slot::{Slot, has_stopped_slot, nodes, slots, tasks_in};
 
 use self::eligibility::{constraints_of, global_slots};
 use self::slot::group;
-
-/// Number of crashes that count as a crash loop.
-pub(crate) const LOOP_LENGTH: usize = 3;
 
 /// The slots of a service. A job has those of its current run.
 pub(crate) struct ServiceSlots<'v> {
