@@ -22,6 +22,8 @@ pub(super) fn add(all: &mut Settings, spec: &ContainerSpec) {
         privileged, devices, device_requests, network_mode, ipc, pid, userns_mode, shm_size_bytes,
         // Managers derive these from labels.
         shutdown_delay: _, stop_after_disconnect: _, api_role: _, container_name: _, literal_env: _,
+        // It follows from the image.
+        inspected: _,
         // Managers never return the login, and only commands such as `swarm debug` set the others.
         pull: _, attached: _, target_task: _,
     } = spec;
