@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_proto::shared::TemplateReader;
 use swarm_proto::{DecodeError, field, v1};
-use swarm_types::convergence::WaitCursor;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::{IdSource, Node, NodeId, RequestId, Service, ServiceId, Task};
 
@@ -64,14 +63,22 @@ pub struct Changed {
     pub service: Service,
     /// Warnings for the user. The change was made.
     pub warnings: Vec<String>,
-    /// The start of the wait for the change.
-    pub cursor: WaitCursor,
+    /// The revision that the change wrote.
+    pub revision: u64,
+}
+
+impl Changed {
+    /// Makes the wait cover the update that was already under way, so that it reports that update's failure.
+    pub fn include_earlier_update(&mut self) {
+        self.revision = self.service.current_revision().map_or(self.revision, |it| it.rollout);
+    }
 }
 
 /// For a wait that begins with this version of the service.
 impl From<Service> for Changed {
     fn from(service: Service) -> Self {
-        Self { cursor: WaitCursor::after_change(&service), service, warnings: Vec::new() }
+        let revision = service.current_revision().map_or(0, |it| it.number);
+        Self { revision, service, warnings: Vec::new() }
     }
 }
 
@@ -121,7 +128,7 @@ impl Client {
                 like: like.map(field::put_id),
             };
             let answer = call!(self.control().create_service(request))?;
-            self.changed(None, answer.service, answer.warnings, answer.cursor)
+            self.changed(answer.service, answer.warnings, answer.revision)
         })
     }
 
@@ -150,7 +157,7 @@ impl Client {
                 allow_older_image: self.allow_older_image,
             };
             let answer = call!(self.control().update_service(request))?;
-            self.changed(Some(service), answer.service, answer.warnings, answer.cursor)
+            self.changed(answer.service, answer.warnings, answer.revision)
         })
     }
 
@@ -173,7 +180,7 @@ impl Client {
                 allow_second_writer: self.allow_second_writer,
             };
             let answer = call!(self.control().rollback_service(request))?;
-            self.changed(Some(service), answer.service, answer.warnings, answer.cursor)
+            self.changed(answer.service, answer.warnings, answer.revision)
         })
     }
 
@@ -306,21 +313,14 @@ impl Client {
         })
     }
 
-    /// The status of the update comes from the service `before` the change. The answer to a repeated
-    /// request may already show the failure of this change.
     fn changed(
         &self,
-        before: Option<&Service>,
         service: Option<v1::Service>,
         warnings: Vec<String>,
-        cursor: Option<v1::WaitCursor>,
+        revision: u64,
     ) -> Result<Changed, ClientError> {
         let service = field::part(service, "service").map_err(|error| self.unreadable(error))?;
-        let cursor = cursor.map(WaitCursor::try_from).transpose();
-        let cursor = cursor.map_err(|error| self.unreadable(error))?;
-        let mut cursor = cursor.unwrap_or_else(|| WaitCursor::after_change(&service));
-        cursor.initial_update = before.and_then(|it| it.update_status().cloned());
-        Ok(Changed { service, warnings, cursor })
+        Ok(Changed { service, warnings, revision })
     }
 }
 

@@ -30,10 +30,9 @@ impl Client {
         changed: &Changed,
         mut progress: impl FnMut(&ServiceProgress),
     ) -> Result<ServiceProgress, ClientError> {
-        let mut cursor = Some((&changed.cursor).into());
         let mut answered = Instant::now();
         loop {
-            match self.service_progress(changed.service.id, &mut cursor).await {
+            match self.service_progress(changed.service.id, changed.revision).await {
                 Ok(seen) => {
                     answered = Instant::now();
                     progress(&seen);
@@ -48,16 +47,15 @@ impl Client {
         }
     }
 
-    fn service_progress<'a>(
-        &'a self,
+    fn service_progress(
+        &self,
         id: ServiceId,
-        cursor: &'a mut Option<v1::WaitCursor>,
-    ) -> BoxFuture<'a, Result<ServiceProgress, ClientError>> {
+        revision: u64,
+    ) -> BoxFuture<'_, Result<ServiceProgress, ClientError>> {
         Box::pin(async move {
             let id = field::put_id(id);
-            let request = v1::GetServiceRequest { id, stale: false, cursor: cursor.clone() };
+            let request = v1::GetServiceRequest { id, stale: false, revision: Some(revision) };
             let answer = call!(self.control().get_service(request))?;
-            *cursor = answer.cursor;
             field::part(answer.progress, "progress").map_err(|error| self.unreadable(error))
         })
     }

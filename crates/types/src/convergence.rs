@@ -1,37 +1,12 @@
-//! Waiting for a service to converge: the state of the wait, and the managers' verdict.
+//! Waiting for a service to converge: the managers' verdict, and the progress.
 //!
-//! Managers store nothing about a wait. Each answer has a [`WaitCursor`], which the client sends with its
-//! next request.
+//! Neither side stores anything about a wait. The client names the revision that its change wrote, and any
+//! manager answers from the replicated state.
 
 use std::collections::BTreeMap;
 
 use crate::fault::TaskFault;
-use crate::object::service::UpdateStatus;
-use crate::{ClusterTime, NodeId, Service, Task, TaskId, TaskState};
-
-/// The history of a wait. It begins with the answer to a change, and clients pass it on.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct WaitCursor {
-    /// Index of the log entry that wrote the change. Later changes of the spec can supersede it.
-    pub index: u64,
-    /// When the change was written, on the cluster's clock.
-    pub changed_at: ClusterTime,
-    /// The status of the update before the change. While it stays the same, the change has neither started
-    /// nor paused an update. With `None`, a paused update is a failure of the change.
-    pub initial_update: Option<UpdateStatus>,
-    /// Whether all slots were ready in an earlier answer.
-    pub was_ready: bool,
-}
-
-impl WaitCursor {
-    /// The start of a wait for this version of the service.
-    #[must_use]
-    pub fn after_change(service: &Service) -> Self {
-        let changed_at = service.meta.updated_at;
-        let initial_update = service.update_status().cloned();
-        Self { index: service.meta.version, changed_at, initial_update, ..Self::default() }
-    }
-}
+use crate::{NodeId, Task, TaskId, TaskState};
 
 /// Whether a wait is over.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -70,8 +45,6 @@ pub struct ServiceProgress {
     pub draining: Option<String>,
     /// The rest of the monitor period, in seconds and rounded up; `None` outside of that period.
     pub stable_in_secs: Option<u64>,
-    /// A task has failed after all slots were ready. The monitor period starts again with its successor.
-    pub is_interrupted: bool,
     /// The last task that failed. Its output may show the cause.
     pub failed: Option<TaskId>,
     /// The warning of a new task; empty without one.

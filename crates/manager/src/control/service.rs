@@ -3,7 +3,6 @@
 use swarm_planner::{ConflictPolicy, Submission, TaskCounts, authorize_write, service_progress};
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
-use swarm_types::convergence::WaitCursor;
 use swarm_types::{Change, RequestId, Service, ServiceId, TaskState};
 use tonic::Status;
 
@@ -19,9 +18,9 @@ impl Control {
         let mut policy = self.conflict_policy(new.allow_port_conflict);
         policy.allow_second_writer = new.allow_second_writer;
         let spec = field::part(new.spec, "spec").map_err(invalid)?;
-        let v1::UpdateServiceResponse { service, warnings, cursor } =
+        let v1::UpdateServiceResponse { service, warnings, revision } =
             self.write_service(request, id, Submission::CreateService(id, spec), &policy).await?;
-        Ok(v1::CreateServiceResponse { service, warnings, cursor })
+        Ok(v1::CreateServiceResponse { service, warnings, revision })
     }
 
     pub(super) async fn update(
@@ -59,8 +58,8 @@ impl Control {
     ) -> Result<v1::UpdateServiceResponse, Status> {
         let warnings = self.submit(request, submission, policy).await?;
         let service = self.stored(&id)?;
-        let cursor = self.cursor(&request);
-        Ok(v1::UpdateServiceResponse { service, warnings, cursor })
+        let revision = self.written_revision(&request, &id).unwrap_or_default();
+        Ok(v1::UpdateServiceResponse { service, warnings, revision })
     }
 
     pub(super) async fn remove(
@@ -90,20 +89,18 @@ impl Control {
         let id = object_id::<ServiceId>(&request.id)?;
         let view = self.view(request.stale).await?;
         let service = view.snapshot.service(&id).ok_or_else(|| not_found(&id))?;
-        let mut cursor = request.cursor.map(WaitCursor::try_from).transpose().map_err(invalid)?;
-        let progress = cursor.as_mut().map(|cursor| {
+        let progress = request.revision.map(|revision| {
             let networks_applied = self.networks_applied(&view.snapshot, service);
             service_progress(
                 &view.snapshot,
                 service,
-                cursor,
+                revision,
                 networks_applied,
                 self.core.raft.now(),
             )
         });
         Ok(v1::GetServiceResponse {
             progress: progress.as_ref().map(Into::into),
-            cursor: cursor.as_ref().map(Into::into),
             service: Some(self.listed(&view.snapshot, service)),
             applied_index: view.index(),
             age_ms: view.age_ms,
@@ -154,13 +151,15 @@ impl Control {
         newest.is_none_or(|it| it <= self.core.networks_everywhere())
     }
 
-    /// The start of the wait for a change. The stored service may be much newer if the request is repeated.
-    fn cursor(&self, request: &RequestId) -> Option<v1::WaitCursor> {
+    /// The revision that a request wrote. The stored service may be much newer if the request is repeated.
+    fn written_revision(&self, request: &RequestId, id: &ServiceId) -> Option<u64> {
         let snapshot = self.core.raft.snapshot();
-        let done = snapshot.request(request)?;
-        let index = *done.outcome.as_ref().ok()?;
-        let changed_at = done.at;
-        Some((&WaitCursor { index, changed_at, ..WaitCursor::default() }).into())
+        let revisions = &snapshot.service(id)?.revisions;
+        let index = snapshot.request(request).and_then(|it| it.outcome.as_ref().ok().copied());
+        let Some(index) = index else { return revisions.last().map(|it| it.number) };
+        let first = revisions.iter().find(|it| it.index >= index)?;
+        // If it was dropped, the number before the next stored one still shows which changes came later.
+        Some(first.number.saturating_sub(u64::from(first.index > index)))
     }
 
     /// The service after a change.

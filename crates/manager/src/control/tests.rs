@@ -81,7 +81,7 @@ async fn an_update_is_made_once_and_only_on_the_spec_that_was_seen() {
 }
 
 #[tokio::test]
-async fn retried_update_gets_the_cursor_of_its_own_change() {
+async fn retried_update_gets_the_revision_of_its_own_change() {
     let mut world = World::new().await;
     let control = control(&world);
     let web = create(&control, world.request(), "web").await.unwrap();
@@ -96,8 +96,7 @@ async fn retried_update_gets_the_cursor_of_its_own_change() {
 
     let again = control.update(request, id, update(&web, seen, 5)).await.unwrap();
 
-    assert_eq!(again.cursor, first.cursor);
-    assert_eq!(again.cursor.map(|it| it.index), Some(written));
+    assert_eq!([first.revision, again.revision], [2, 2]);
 }
 
 /// The first answer may have been lost. "Not found" would then suggest that the change never
@@ -269,7 +268,7 @@ async fn credentials_survive_update_without_them_and_are_never_returned() {
     let stored = world.core.raft.snapshot().service(&id).unwrap().clone();
     let pull = &stored.spec.task.container().unwrap().pull;
     assert_eq!(pull.registry_auth.expose(), b"secret");
-    let get = v1::GetServiceRequest { id: web.id.clone(), stale: true, cursor: None };
+    let get = v1::GetServiceRequest { id: web.id.clone(), stale: true, revision: None };
     let read = control.service(get).await.unwrap().service.unwrap().service.unwrap();
     for mut returned in [web.spec.take(), updated.service.unwrap().spec, read.spec] {
         assert!(credentials_of(returned.as_mut().unwrap()).value.is_empty());

@@ -1,14 +1,14 @@
 //! Judges one service for a command that waits for it, such as `service update`.
 //!
-//! The rules are those of a deployment, see [`Health`]. A command says which change it waits for with a
-//! [`WaitCursor`].
+//! The rules are those of a deployment, see [`Health`]. A command names the revision that its change
+//! wrote.
 
 use std::cmp::Reverse;
 use std::iter;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress, WaitCursor};
+use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress};
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::ServiceMode;
@@ -24,28 +24,27 @@ use crate::slots::eligibility::no_suitable_node;
 /// A task that stops within this time is not worth a line of output.
 const QUICK_STOP: Duration = Duration::from_secs(2);
 
-/// Returns the verdict on a service, and advances the cursor. `networks_applied` is true when all nodes
+/// Returns the verdict on the change that wrote a `revision`. `networks_applied` is true when all nodes
 /// route to its tasks. `now` is the time of any manager's clock.
 #[must_use]
 pub fn service_progress(
     view: &Snapshot,
     service: &Service,
-    cursor: &mut WaitCursor,
+    revision: u64,
     networks_applied: bool,
     now: ClusterTime,
 ) -> ServiceProgress {
-    let health = Health::of(view, service, cursor.changed_at);
-    let health = health.after_change(cursor.initial_update.as_ref());
+    let health = Health::of_revision(view, service, revision);
     let rollback = service.update_status().filter(|it| it.state == UpdateState::RollbackStarted);
     let rolling_back = rollback.map(UpdateStatus::message);
 
     // A deployment does not wait for paused nodes. A command has no result until a task has started.
     let is_global = service.spec.mode.is_global();
     let has_no_node = is_global && health.slots.desired == 0 && !has_tasks(view, service);
-    let later = LaterChanges::of(service, cursor.index);
+    let later = LaterChanges::of(service, revision);
     let is_updated = service.update_status().is_some_and(|it| {
         matches!(it.state, UpdateState::Updating | UpdateState::Completed)
-            && it.started_at >= Some(cursor.changed_at)
+            && it.started_at >= Some(health.since)
     });
     let crashes = if is_updated {
         crashes::judge(view, service, &health, iter::empty())
@@ -64,10 +63,9 @@ pub fn service_progress(
         Some(Err(message)) => (ConvergenceState::Failed, message),
     };
     let stable_at = health.stable_at_all().filter(|_| !has_no_node);
-    cursor.was_ready |= stable_at.is_some();
     let is_monitored = state == ConvergenceState::Pending && !health.has_leaving_task();
     let rest = stable_at.filter(|at| is_monitored && *at > now).map(|at| at.since(now));
-    let since = if state == ConvergenceState::Failed { ClusterTime(0) } else { cursor.changed_at };
+    let since = if state == ConvergenceState::Failed { ClusterTime(0) } else { health.since };
     let failed =
         last_failed(view, service, &health, since).filter(|_| later.superseded_by.is_none());
     let drain = health.drain(now).filter(|it| now.since(it.task.desired_since) >= QUICK_STOP);
@@ -83,7 +81,6 @@ pub fn service_progress(
         unplaced: (has_no_node || health.slots.is_unplaced).then(|| no_suitable_node(service)),
         draining: drain.map(|it| it.to_string()),
         stable_in_secs: rest.map(whole_seconds),
-        is_interrupted: cursor.was_ready && stable_at.is_none(),
         failed: failed.map(|task| task.id),
         warning: health.warning(),
     }

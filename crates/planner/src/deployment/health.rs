@@ -37,6 +37,8 @@ pub(super) struct Health<'v> {
     has_earlier_update: bool,
     /// That earlier update is paused, so its outdated and its failing tasks stay as they are.
     pub(super) stays_paused: bool,
+    /// The change asks for a number of tasks, so a slot that the paused update has broken fails it.
+    needs_all_slots: bool,
     /// The crashes of tasks that were created since the change.
     pub(super) crashes: Vec<PastFailure>,
 }
@@ -65,17 +67,26 @@ impl<'v> Health<'v> {
             since,
             has_earlier_update: false,
             stays_paused: false,
+            needs_all_slots: false,
             crashes,
         }
     }
 
-    /// Judges a change of this service alone, which left its update with the status `initial`. The present
-    /// run of a job must complete, also if the job has a schedule.
-    pub(super) fn after_change(mut self, initial: Option<&UpdateStatus>) -> Self {
-        self.has_earlier_update = self.service.update_status() == initial;
-        self.stays_paused = self.has_earlier_update && self.service.is_paused();
-        self.slots.rule.must_complete |= self.service.spec.mode.is_job();
-        self
+    /// Judges the change of this service alone that wrote the revision `number`. The present run of a job must
+    /// complete, also if the job has a schedule.
+    pub(super) fn of_revision(view: &'v Snapshot, service: &'v Service, number: u64) -> Self {
+        let first_later = service.revisions.partition_point(|it| it.number < number);
+        let (earlier, later) = service.revisions.split_at(first_later);
+        let own = later.first();
+        let mut health = Self::of(view, service, own.map_or(view.at(), |it| it.created_at));
+        health.has_earlier_update = later.iter().all(|it| it.update.is_none());
+        health.stays_paused = health.has_earlier_update && service.is_paused();
+        // Scaling to the current number leaves the spec as it is.
+        health.needs_all_slots = own
+            .zip(earlier.last())
+            .is_some_and(|(own, before)| own.scales || own.spec == before.spec);
+        health.slots.rule.must_complete |= service.spec.mode.is_job();
+        health
     }
 
     /// Number of tasks that have failed in the slot since the change.
@@ -121,7 +132,13 @@ impl<'v> Health<'v> {
 
     /// The status of the update if it has paused, or has left tasks without a node since the change.
     pub(super) fn failed_update(&self) -> Option<&'v UpdateStatus> {
-        let update = self.service.update_status().filter(|_| !self.has_earlier_update)?;
+        let update = self.service.update_status()?;
+        if self.has_earlier_update {
+            let broken = self.slots.all.iter().filter(|slot| self.is_broken(slot)).count();
+            // A scale-down may be about to remove the broken slots.
+            let is_short = ((self.slots.all.len() - broken) as u64) < self.slots.desired;
+            return (self.needs_all_slots && broken > 0 && is_short).then_some(update);
+        }
         let has_unplaced = update.has_unplaced_tasks() && update.completed_at >= Some(self.since);
         let is_failed = update.state.is_paused() || has_unplaced && self.stable_at_all().is_none();
         is_failed.then_some(update)
@@ -265,12 +282,23 @@ impl<'v> Health<'v> {
         if self.slots.is_completed(slot) {
             return Some(ClusterTime::default());
         }
+        let stable_at = self.running_task(slot).map(|task| task.ran_at.after(watch));
+        stable_at.or_else(|| self.is_broken(slot).then(ClusterTime::default))
+    }
+
+    /// The slot's ready task, or the outdated one that a paused update has spared.
+    fn running_task(&self, slot: &Slot<'v>) -> Option<&'v Task> {
         let is_spared = self.stays_paused && !self.slots.rule.must_complete;
         let spared = || slot.wanted().find(|task| is_spared && serves(self.view, task));
-        let running = self.slots.ready_task(slot).or_else(spared);
-        let is_broken =
-            self.stays_paused && self.slots.fresh(slot).iter().any(|it| it.has_failed());
-        running.map(|task| task.ran_at.after(watch)).or(is_broken.then(ClusterTime::default))
+        self.slots.ready_task(slot).or_else(spared)
+    }
+
+    /// Whether an earlier update that stays paused has left the slot without a running task.
+    fn is_broken(&self, slot: &Slot<'v>) -> bool {
+        self.stays_paused
+            && !self.slots.is_completed(slot)
+            && self.running_task(slot).is_none()
+            && self.slots.fresh(slot).iter().any(|it| self.slots.rule.is_failure(it))
     }
 
     /// Whether a task has an order to stop or is about to get one, on a node that can report its end.

@@ -12,16 +12,16 @@ pub(super) struct LaterChanges<'s> {
 }
 
 impl<'s> LaterChanges<'s> {
-    /// `index` is the log entry of the change. A new release supersedes every change except scaling, which
+    /// `number` is the revision of the change. A new release supersedes every change except scaling, which
     /// only another number of replicas supersedes.
-    pub(super) fn of(service: &'s Service, index: u64) -> Self {
-        let own = service.revisions.iter().find(|it| it.index == index);
+    pub(super) fn of(service: &'s Service, number: u64) -> Self {
+        let own = service.revision(number);
         let has_scaled = own.is_some_and(|it| it.scales);
         let has_only_scaled = own.is_some_and(|it| it.scales && !it.kind.changes_release());
         let supersedes = |it: &&Revision| {
             it.kind.changes_release() && !has_only_scaled || it.scales && has_scaled
         };
-        let later = || service.revisions.iter().filter(|it| it.index > index);
+        let later = || service.revisions.iter().filter(|it| it.number > number);
         Self {
             superseded_by: later().filter(|it| !it.author.is_empty()).find(supersedes),
             rollback: later().find(|it| it.author.is_empty() && it.kind == RevisionKind::Rollback),

@@ -1,7 +1,7 @@
 //! Routed tasks without a health check, whose nodes wait for their port.
 
 use swarm_planner::service_progress;
-use swarm_types::convergence::{ConvergenceState, WaitCursor};
+use swarm_types::convergence::ConvergenceState;
 use swarm_types::object::service::UpdateState;
 use swarm_types::route::{LABEL, PORT_LABEL};
 use swarm_types::spec::service::{
@@ -78,12 +78,12 @@ fn other_host_name_replaces_no_task() {
 fn closed_port_of_a_new_service_fails_the_wait_at_the_progress_deadline() {
     let (mut world, web) = routed();
     let service = world.view().service(&web).cloned().expect("a service");
-    let mut cursor = WaitCursor::after_change(&service);
+    let revision = service.current_revision().unwrap().number;
     start_closed(&mut world, web);
     let mut after = |time| {
         world.pass(time);
         world.settle();
-        service_progress(&world.view(), &service, &mut cursor, true, world.now)
+        service_progress(&world.view(), &service, revision, true, world.now)
     };
 
     assert_eq!(after(std::time::Duration::ZERO).state, ConvergenceState::Pending);

@@ -1,7 +1,6 @@
 //! Services with a readiness check.
 
 use swarm_planner::service_progress;
-use swarm_types::convergence::WaitCursor;
 use swarm_types::object::service::UpdateState;
 use swarm_types::problem::ProblemKind;
 use swarm_types::readiness::COMMAND_LABEL;
@@ -104,8 +103,8 @@ fn command_that_ends_without_a_ready_task_warns() {
     let (mut world, db, primary) = database();
     let service = world.view().service(&db).cloned().expect("a service");
     let warning = |world: &World| {
-        let mut cursor = WaitCursor::after_change(&service);
-        service_progress(&world.view(), &service, &mut cursor, true, world.now).warning
+        let revision = service.current_revision().unwrap().number;
+        service_progress(&world.view(), &service, revision, true, world.now).warning
     };
     assert_eq!(warning(&world), "");
 

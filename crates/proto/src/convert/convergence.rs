@@ -1,6 +1,6 @@
 //! The wait for one service.
 
-use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress, WaitCursor};
+use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress};
 
 use crate::codec::{mirror, words};
 
@@ -8,13 +8,6 @@ words! {
     ConvergenceState { Pending, Converged, Failed }
 }
 
-mirror!(WaitCursor {
-    index: same,
-    initial_update: maybe,
-    was_ready: same,
-} as {
-    changed_at_ns = changed_at: time,
-});
 mirror!(ServiceProgress {
     state: word,
     failure: same,
@@ -27,7 +20,6 @@ mirror!(ServiceProgress {
     unplaced: same,
     draining: same,
     stable_in_secs: same,
-    is_interrupted: same,
     failed: maybe_id,
     warning: same,
 });

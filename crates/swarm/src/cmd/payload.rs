@@ -269,8 +269,7 @@ async fn converged(
         } else {
             let mut changed = Changed::from(service.clone());
             if service.is_paused() {
-                // The wait then reports the failure of that update.
-                changed.cursor.initial_update = None;
+                changed.include_earlier_update();
             }
             if service.is_paused() && *effect == RotationEffect::Unchanged {
                 out.warn(format_args!(

@@ -50,6 +50,9 @@ fn crashing_release_that_changed_the_data_is_not_rolled_back() {
 
         shop.run("TAG=2 MONITOR=1h swarm up");
         shop.show_status();
+        shop.run("swarm stack status --all --format {{.State}} shop");
+        shop.run("swarm service scale shop_db=1");
+        shop.run("swarm stack rollback shop");
     });
 }
 

@@ -142,7 +142,7 @@ impl Manager {
 
     /// The service of that id, as of now.
     pub async fn get(&self, within: Duration, id: ServiceId) -> Answer<Option<Read>> {
-        let request = v1::GetServiceRequest { id: field::put_id(id), stale: false, cursor: None };
+        let request = v1::GetServiceRequest { id: field::put_id(id), stale: false, revision: None };
         let mut control = self.control.clone();
         match once(within, control.get_service(request)).await {
             Answer::No(Refused::Missing) => Answer::Yes(None),

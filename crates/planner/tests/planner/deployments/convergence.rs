@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_planner::service_progress;
 use swarm_types::convergence::ConvergenceState::{Converged, Failed, Pending};
-use swarm_types::convergence::{ServiceProgress, WaitCursor};
+use swarm_types::convergence::ServiceProgress;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec};
@@ -19,7 +19,7 @@ const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_c
 struct Command {
     rig: Rig,
     id: ServiceId,
-    cursor: WaitCursor,
+    revision: u64,
 }
 
 impl Command {
@@ -30,8 +30,7 @@ impl Command {
             *spec = service("web", image).spec;
             edit(spec);
         });
-        let cursor = WaitCursor::after_change(&rig.service("web"));
-        Self { rig, id, cursor }
+        Self { rig, id, revision: 1 }
     }
 
     fn converged(image: &str, edit: impl FnOnce(&mut ServiceSpec)) -> Self {
@@ -41,10 +40,12 @@ impl Command {
     }
 
     fn update(&mut self, edit: impl FnOnce(&mut ServiceSpec)) {
-        let initial_update = self.rig.service("web").update_status().cloned();
         self.update_as("ann", edit);
-        let cursor = WaitCursor::after_change(&self.rig.service("web"));
-        self.cursor = WaitCursor { initial_update, ..cursor };
+        self.await_last_change();
+    }
+
+    fn await_last_change(&mut self) {
+        self.revision = self.rig.service("web").current_revision().expect("a revision").number;
     }
 
     fn update_as(&mut self, caller: &str, edit: impl FnOnce(&mut ServiceSpec)) {
@@ -58,13 +59,13 @@ impl Command {
     }
 
     /// Asks a manager whose clock is that far ahead.
-    fn ask(&mut self, networks_applied: bool, skew: Duration) -> ServiceProgress {
+    fn ask(&self, networks_applied: bool, skew: Duration) -> ServiceProgress {
         let view = self.rig.world.view();
         let now = self.rig.world.now.after(skew);
-        service_progress(&view, &self.rig.service("web"), &mut self.cursor, networks_applied, now)
+        service_progress(&view, &self.rig.service("web"), self.revision, networks_applied, now)
     }
 
-    fn look(&mut self) -> ServiceProgress {
+    fn look(&self) -> ServiceProgress {
         self.ask(true, Duration::ZERO)
     }
 
@@ -109,14 +110,14 @@ fn tasks_must_run_for_the_monitor_period_also_if_the_managers_clock_is_ahead() {
 fn failure_in_the_monitor_period_is_reported_with_the_next_task() {
     let mut command = Command::create("web:1", |_| {});
     command.rig.pass(1);
-    assert!(!command.look().is_interrupted);
+    assert_eq!(command.look().running, 2);
     let task = command.rig.world.wanted_in(command.id, 1).id;
     command.rig.world.report(task, TaskState::Failed);
     command.rig.pass(1);
 
     let seen = command.look();
 
-    assert_eq!((seen.is_interrupted, seen.failed, seen.running), (true, Some(task), 1));
+    assert_eq!((seen.stable_in_secs, seen.failed, seen.running), (None, Some(task), 1));
     assert!(seen.reason().is_some_and(|it| it.starts_with("last try: ")), "{seen:?}");
     assert_eq!(command.wait().state, Converged);
 }
@@ -195,9 +196,37 @@ fn failed_update_fails_the_wait_also_if_its_rollback_was_never_seen() {
 
         assert!(seen.state == Failed && seen.failure.starts_with(failure), "{seen:?}");
         assert!(seen.failed.is_some());
-        command.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
+        command.update(|spec| _ = spec.annotations.labels.insert("a".into(), "b".into()));
         assert_eq!(command.wait().state, Converged, "the earlier update is not this change's");
     }
+}
+
+#[test]
+fn scaling_in_a_paused_crash_loop_succeeds_only_if_no_slot_crashes() {
+    for (before, replicas, state) in [(1, 1, Failed), (2, 3, Failed), (1, 0, Converged)] {
+        let mut command = Command::converged("web:1", |it| {
+            it.mode = ServiceMode::Replicated { replicas: before }
+        });
+        command.update(image("web:crash"));
+        assert_eq!(command.wait().state, Failed);
+
+        command.update(|spec| spec.mode = ServiceMode::Replicated { replicas });
+
+        let seen = command.wait();
+        assert_eq!(seen.state, state, "{before} {replicas}");
+        assert_eq!(seen.failure.starts_with("update paused due to"), state == Failed, "{seen:?}");
+    }
+}
+
+#[test]
+fn wait_knows_that_it_was_superseded_after_its_revision_was_dropped() {
+    let mut command = Command::converged("web:1", |_| {});
+    command.update(image("web:2"));
+
+    (3..20).for_each(|version| command.update_as("bob", image(&format!("web:{version}"))));
+
+    assert!(command.rig.service("web").revision(command.revision).is_none());
+    assert_eq!(command.look().failure, "this change was superseded by an update from bob");
 }
 
 #[test]
@@ -258,7 +287,7 @@ fn repeated_update_that_stays_paused_fails_the_wait() {
     assert_eq!(command.wait().state, Failed);
 
     command.update(image("web:crash"));
-    command.cursor.initial_update = None;
+    command.revision = command.rig.service("web").current_revision().unwrap().rollout;
 
     assert!(command.look().failure.starts_with("update paused"));
 }
@@ -293,7 +322,7 @@ fn update_and_ordered_rollback_converge_when_no_other_task_is_left() {
 
     let status = UpdateStatus::new(UpdateState::RollbackStarted, command.rig.world.now);
     command.rig.world.change(Change::RollbackService(command.id, Box::new(status)));
-    command.cursor = WaitCursor::after_change(&command.rig.service("web"));
+    command.await_last_change();
 
     assert!(command.look().rolling_back.is_some());
     assert_eq!(command.wait().state, Converged);
@@ -314,7 +343,7 @@ fn ordered_rollback_fails_when_no_node_suits_its_tasks() {
     }
     let status = UpdateStatus::new(UpdateState::RollbackStarted, command.rig.world.now);
     command.rig.world.change(Change::RollbackService(command.id, Box::new(status)));
-    command.cursor = WaitCursor::after_change(&command.rig.service("web"));
+    command.await_last_change();
 
     assert_eq!(command.wait().state, Failed);
 }

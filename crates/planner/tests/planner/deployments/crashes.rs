@@ -2,7 +2,7 @@
 
 use swarm_planner::service_progress;
 use swarm_types::TaskState;
-use swarm_types::convergence::{ConvergenceState, WaitCursor};
+use swarm_types::convergence::ConvergenceState;
 use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::deployment::DeploymentState::{Completed, Failed, RolledBack, Running};
@@ -173,14 +173,14 @@ fn third_crash_fails_the_wait_for_an_update_of_one_service() {
     let mut rig = Rig::new(1);
     rig.deploy(&release("app:1", 3, "worker:1"));
     rig.update("app", |spec| "app:late".clone_into(&mut container(spec).image));
-    let mut cursor = WaitCursor::after_change(&rig.service("app"));
+    let revision = rig.service("app").current_revision().unwrap().number;
     let mut crashes = 0;
 
     let verdict = (0..300).find_map(|_| {
         crashes += rig.pass_crashing();
         let view = rig.world.view();
         let app = rig.service("app");
-        let progress = service_progress(&view, &app, &mut cursor, true, rig.world.now);
+        let progress = service_progress(&view, &app, revision, true, rig.world.now);
         Some(progress.state).filter(|it| *it != ConvergenceState::Pending)
     });
 

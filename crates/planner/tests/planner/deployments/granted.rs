@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_planner::{RollbackTarget, service_progress};
 use swarm_types::TaskState;
-use swarm_types::convergence::{ConvergenceState, WaitCursor};
+use swarm_types::convergence::ConvergenceState;
 use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Running};
 use swarm_types::spec::container::HealthConfig;
@@ -203,13 +203,13 @@ fn drain_of_a_node_and_waiting_command_allow_for_the_grace_period() {
     let mut rig = Rig::new(2);
     rig.deploy(&stack([worker("slow:1", |_| {})]));
     let service = rig.service("worker");
-    let mut cursor = WaitCursor::after_change(&service);
+    let revision = service.current_revision().unwrap().number;
     let node = rig.world.wanted_in(service.id, 1).node.unwrap();
     rig.world.set_availability(node, Availability::Drain);
 
     rig.pass_quietly(20);
 
-    let progress = service_progress(&rig.world.view(), &service, &mut cursor, true, rig.world.now);
+    let progress = service_progress(&rig.world.view(), &service, revision, true, rig.world.now);
     assert_eq!(progress.state, ConvergenceState::Pending);
     assert!(progress.reason().is_some_and(|it| it.contains(DRAINING)), "{progress:?}");
 }

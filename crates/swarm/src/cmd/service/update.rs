@@ -106,7 +106,7 @@ pub(crate) async fn run(
     let mut changed = edits::service(&name, client, edit).await?;
 
     if is_repeated && changed.service.is_paused() {
-        changed.cursor.initial_update = None;
+        changed.include_earlier_update();
         warnings.push(format!(
             "service {name} already has this spec, and its update is paused: try it again with \
              `swarm service update --force {name}`, or undo it with `swarm service rollback {name}`"

@@ -81,9 +81,13 @@ pub(crate) async fn until_done(
     let service = &changed.service;
     let name = &service.spec.annotations.name;
     let mut last = None;
+    let mut was_ready = false;
     let show = |progress: &ServiceProgress| {
         let width = out.terminal().map(|size| usize::from(size.columns));
-        out.progress(lines(progress, width));
+        was_ready |= progress.stable_in_secs.is_some();
+        out.progress(
+            lines(progress, width).into_iter().chain(setback(progress, was_ready)).collect(),
+        );
         last = Some(progress.clone());
     };
     let verdict = tokio::select! {
@@ -164,10 +168,14 @@ fn lines(progress: &ServiceProgress, width: Option<usize>) -> Vec<String> {
     if let Some(seconds) = progress.stable_in_secs {
         let time = if width.is_some() { format!("{seconds} seconds ") } else { String::new() };
         lines.push(format!("verify: Waiting {time}to verify that tasks are stable..."));
-    } else if progress.is_interrupted {
-        lines.push("verify: Detected task failure".to_owned());
     }
     lines
+}
+
+/// The line for a task that has failed after all slots were ready.
+fn setback(progress: &ServiceProgress, was_ready: bool) -> Option<String> {
+    let has_failed = was_ready && progress.running < progress.wanted;
+    has_failed.then(|| "verify: Detected task failure".to_owned())
 }
 
 /// Returns the first errors, each only once.
@@ -248,8 +256,8 @@ mod tests {
         let waiting = ServiceProgress { stable_in_secs: Some(5), ..progress() };
         assert!(lines(&waiting, Some(80))[3].starts_with("verify: Waiting 5 seconds"));
         assert!(lines(&waiting, None)[2].starts_with("verify: Waiting to verify"));
-        let failed = ServiceProgress { is_interrupted: true, ..progress() };
-        assert_eq!(lines(&failed, None)[2], "verify: Detected task failure");
+        assert_eq!(setback(&progress(), true).unwrap(), "verify: Detected task failure");
+        assert_eq!(setback(&progress(), false), None);
         let back = ServiceProgress { rolling_back: Some("why".into()), ..progress() };
         assert_eq!(
             lines(&back, None)[..2],

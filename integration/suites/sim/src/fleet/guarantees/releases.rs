@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_planner::service_progress;
 use swarm_state::Snapshot;
-use swarm_types::convergence::{ConvergenceState, WaitCursor};
+use swarm_types::convergence::ConvergenceState;
 use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::task::TaskSpec;
@@ -51,8 +51,8 @@ pub(super) struct History {
     revisions: BTreeMap<u64, Release>,
     /// Services that a user has changed by hand since the newest deployment began.
     changed: BTreeSet<String>,
-    /// The commands that wait for one service.
-    waits: BTreeMap<ServiceId, (WaitCursor, Requested)>,
+    /// The commands that wait for one service, each with its revision.
+    waits: BTreeMap<ServiceId, (u64, Requested)>,
 }
 
 impl Guarantees {
@@ -81,7 +81,9 @@ impl Guarantees {
             Intent::Update(id) => {
                 let service = after.service(id).unwrap();
                 let requested = Requested::of(after, &service.spec.task, Some(replicas(service)));
-                self.releases.waits.insert(*id, (WaitCursor::after_change(service), requested));
+                self.releases
+                    .waits
+                    .insert(*id, (service.current_revision().unwrap().number, requested));
                 return;
             }
             Intent::Other => return,
@@ -151,11 +153,11 @@ impl Guarantees {
 
     /// Asks for the verdicts that `service update` and its siblings wait for.
     pub(crate) fn check_waits(&mut self, view: &Snapshot, now: ClusterTime) {
-        for (id, (mut cursor, requested)) in std::mem::take(&mut self.releases.waits) {
+        for (id, (revision, requested)) in std::mem::take(&mut self.releases.waits) {
             let Some(service) = view.service(&id) else { continue };
-            match service_progress(view, service, &mut cursor, true, now).state {
+            match service_progress(view, service, revision, true, now).state {
                 ConvergenceState::Pending => {
-                    _ = self.releases.waits.insert(id, (cursor, requested))
+                    _ = self.releases.waits.insert(id, (revision, requested))
                 }
                 // `service scale` leaves the tasks of a paused update as they are.
                 ConvergenceState::Converged if !service.is_paused() => {
