@@ -137,16 +137,8 @@ pub(crate) fn deployment(view: &mut v1::DeploymentView) {
     view.services.iter_mut().for_each(|it| health_output(&mut it.waits_for));
 }
 
-/// In the text about an unhealthy task, the output of its check follows the first colon.
-pub(crate) fn problem(problem: &mut v1::Problem) {
-    quoted_fault(problem);
-    let output = problem.text.find(':').filter(|_| problem.kind() == v1::ProblemKind::Unhealthy);
-    problem.text.truncate(output.unwrap_or(usize::MAX));
-    health_output(&mut problem.text);
-}
-
 /// Removes the output from a problem's fault, and from the text that quotes it.
-fn quoted_fault(problem: &mut v1::Problem) {
+pub(crate) fn problem(problem: &mut v1::Problem) {
     let Some(whole) = problem.fault.clone().map(Fault::from) else { return };
     fault(&mut problem.fault);
     for output in whole.chain().map(|it| &it.output).filter(|it| !it.is_empty()) {

@@ -5,8 +5,7 @@ use swarm_access::{Context, call};
 use swarm_proto::field;
 use swarm_proto::v1::{self, ProblemKind};
 use swarm_types::Role;
-use swarm_types::fault::{JobFault, OperationFault, Output, ProtectionFault};
-use swarm_types::object::task::UNHEALTHY;
+use swarm_types::fault::{JobFault, OperationFault, Output, ProtectionFault, TaskFault};
 
 use crate::world::{PASSWORD, user};
 
@@ -22,17 +21,19 @@ fn problems_lack_other_stacks_and_for_viewers_the_output_of_health_checks() {
     let mut problems = vec![
         problem("node", ProblemKind::NodeDown, "", "down".to_owned()),
         problem("check", ProblemKind::Unhealthy, "shop", format!("is unhealthy: {PASSWORD}")),
-        problem("loop", ProblemKind::CrashLoop, "shop", format!("loop: {UNHEALTHY}: {PASSWORD}")),
+        problem("loop", ProblemKind::CrashLoop, "shop", format!("loop: {PASSWORD}")),
         problem("blog", ProblemKind::CrashLoop, "blog", "blog".to_owned()),
         problem("plain", ProblemKind::ContainerCrashLoop, "", "container blog".to_owned()),
         problem("backup", ProblemKind::ClusterBackup, "", "s3:blog".to_owned()),
     ];
+    let check = TaskFault::Unhealthy { exit_code: None, output: Output(PASSWORD.to_owned()) };
+    problems[1..3].iter_mut().for_each(|it| it.fault = Some(field::put_fault(&check)));
     "with the volume blog_data".clone_into(&mut problems[0].advice);
     problems[2].cause = Some("blog".to_owned());
     let whole = v1::ListProblemsResponse { problems }.encode_to_vec();
     let filter = call("/swarm.v1.Control/ListProblems").answer.unwrap();
 
-    for (role, outputs) in [(Role::Viewer, 0), (Role::Deployer, 2)] {
+    for (role, outputs) in [(Role::Viewer, 0), (Role::Deployer, 4)] {
         let caller = user(role, &["shop"]);
         let context = Context { caller: &caller, state: None, local_task: &|_| None };
         let passed = filter(&context, &whole).unwrap().unwrap();

@@ -102,7 +102,7 @@ impl<'v> Health<'v> {
         if let Some(fault) = cut_short(self.service) {
             return Verdict::Failed(fault);
         }
-        if let Some(why) = awaited_order(self.view, self.service) {
+        if let Some(why) = awaited_order(self.view, self.service).map(|it| it.message()) {
             return Verdict::Failed(RolloutFault::ImageAwaitsOrder { why });
         }
         let stable_at = self.stable_at_all();

@@ -1,6 +1,7 @@
 //! Whether a service can return to the newer image that has changed its volume, or must wait for a user.
 
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
 use swarm_types::image::ImageRef;
 use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
@@ -13,11 +14,11 @@ use crate::admission::effect::Effect;
 use crate::volumes::images::{data_changed, refused_task};
 
 /// Why a task of the service cannot start until a user chooses an image, with the command.
-pub(crate) fn awaited_order(view: &Snapshot, service: &Service) -> Option<String> {
+pub(crate) fn awaited_order(view: &Snapshot, service: &Service) -> Option<TaskFault> {
     let (task, volume, record) = refused_task(view, service)?;
     let guard = task.volumes.iter().find_map(|it| it.image_guard.as_ref())?;
     let is_stuck = roll_forward(view, service, volume, record, view.at()).is_none();
-    is_stuck.then(|| guard.refusal(volume.name(), &record.image).message())
+    is_stuck.then(|| guard.refusal(volume.name(), &record.image))
 }
 
 /// `None` if the task must wait for a user. Its status then names the command.

@@ -4,7 +4,7 @@ use swarm_state::Snapshot;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Service, TaskState, Timestamp};
 
-use super::{Observations, in_words, service_fault};
+use super::{Observations, in_words, paused_by, service_fault, without_output};
 use crate::deployment::jobs::cancellation;
 use crate::orchestrate::dependencies::unmet_dependency;
 
@@ -14,7 +14,7 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
     let wall = observed.wall_now();
     let mut all = Vec::new();
     for job in view.services().filter(|it| it.job.is_some() && !is_attached(it)) {
-        all.extend(failed(job, wall));
+        all.extend(failed(view, job, wall));
         let overdue = paused(job).or_else(|| unplaced(view, job)).or_else(|| hanging(job, wall));
         all.extend(overdue.map(|it| Problem { key: format!("{}/overdue", it.key), ..it }));
     }
@@ -27,7 +27,7 @@ fn of_job(job: &Service, kind: ProblemKind, text: &str, advice: String) -> Probl
     Problem { severity, advice, ..service_fault(job, kind, text) }
 }
 
-fn failed(job: &Service, wall: Timestamp) -> Option<Problem> {
+fn failed(view: &Snapshot, job: &Service, wall: Timestamp) -> Option<Problem> {
     let status = job.job?;
     let run = status.last_run.filter(|run| run.failures > 0)?;
     let name = &job.spec.annotations.name;
@@ -45,8 +45,11 @@ fn failed(job: &Service, wall: Timestamp) -> Option<Problem> {
     let advice = format!(
         "see `swarm service ps {name}` and `swarm service logs {name}`, then run `swarm service run {name}`"
     );
+    let tasks = view.tasks_of_service(&job.id).filter(|it| it.has_failed());
+    let last = tasks.max_by_key(|it| it.status.applied_at).and_then(|it| it.status.fault.as_ref());
     Some(Problem {
         since: Some(run.ended_at),
+        fault: last.map(without_output),
         ..of_job(job, ProblemKind::JobFailed, &text, advice)
     })
 }
@@ -55,9 +58,10 @@ fn failed(job: &Service, wall: Timestamp) -> Option<Problem> {
 fn paused(job: &Service) -> Option<Problem> {
     let update = job.update_status().filter(|_| job.is_paused())?;
     let name = &job.spec.annotations.name;
-    let text = format!("job {name} starts no run: {}", update.message());
+    let (why, fault) = paused_by(update);
+    let text = format!("job {name} starts no run: {why}");
     let advice = format!("correct its placement, or run `swarm service rollback {name}`");
-    Some(of_job(job, ProblemKind::JobOverdue, &text, advice))
+    Some(Problem { fault, ..of_job(job, ProblemKind::JobOverdue, &text, advice) })
 }
 
 /// No task of the present run has a node. With some tasks under way, the others only wait for capacity.
@@ -70,10 +74,11 @@ fn unplaced(view: &Snapshot, job: &Service) -> Option<Problem> {
         return None;
     }
     let name = &job.spec.annotations.name;
-    let text = format!("a run of job {name} cannot start: {}", task.status.error());
+    let fault = task.status.fault.as_ref()?;
+    let text = format!("a run of job {name} cannot start: {fault}");
     let advice = format!("see `swarm service ps {name}`");
     let since = Some(task.meta.wall_created_at());
-    Some(Problem { since, ..of_job(job, ProblemKind::JobOverdue, &text, advice) })
+    Some(Problem { since, ..of_job(job, ProblemKind::JobOverdue, &text, advice) }.with_fault(fault))
 }
 
 /// A run lasts so long that later runs are skipped.

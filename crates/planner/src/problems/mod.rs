@@ -26,7 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::Fault;
+use swarm_types::fault::{Fault, TaskFault};
+use swarm_types::object::service::UpdateStatus;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::text::human_duration;
 use swarm_types::{ClusterTime, NodeId, Service, Timestamp};
@@ -113,6 +114,34 @@ fn fault(key: String, kind: ProblemKind, object: &str, text: &str) -> Problem {
         advice: String::new(),
         cause: None,
         fault: None,
+    }
+}
+
+/// For a text that quotes a fault other than [`Problem::fault`]. Viewers get such a text as it is.
+fn without_output<T: From<Fault>>(fault: impl Into<Fault>) -> T {
+    let mut fault = fault.into();
+    let mut next = Some(&mut fault);
+    while let Some(link) = next {
+        link.output.clear();
+        next = link.cause.as_deref_mut();
+    }
+    fault.into()
+}
+
+/// The message of a paused update, and the fault that has paused it.
+fn paused_by(update: &UpdateStatus) -> (String, Option<Fault>) {
+    let mut update = update.clone();
+    if update.cause.is_some() {
+        update.obstacle = update.obstacle.as_ref().map(without_output);
+    }
+    (update.message(), update.cause.or(update.obstacle).map(|it| it.to_fault()))
+}
+
+/// Attaches the fault of the task that the problem's text quotes, if it has one.
+fn quoting(fault: Option<&TaskFault>, problem: Problem) -> Problem {
+    match fault {
+        Some(fault) => problem.with_fault(fault),
+        None => problem,
     }
 }
 

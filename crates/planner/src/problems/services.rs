@@ -8,14 +8,17 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::convergence::ending;
-use swarm_types::fault::{Output, RouteFault, TaskFault};
-use swarm_types::object::deployment::DeploymentState;
+use swarm_types::fault::{Fault, Output, RouteFault, TaskFault};
+use swarm_types::object::deployment::{DeploymentFailure, DeploymentState};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Deployment, Service, Task, TaskState};
 
 use super::failovers::ended_lease;
-use super::{Observations, fault, nodes, service_fault, service_key, volumes};
+use super::{
+    Observations, fault, nodes, paused_by, quoting, service_fault, service_key, volumes,
+    without_output,
+};
 use crate::deployment::jobs::cancellation;
 use crate::node_names::node_name;
 use crate::orchestrate::dependencies::unmet_dependency;
@@ -42,7 +45,6 @@ pub(super) fn add_problems(
         match review.tasks(service) {
             Some(Verdict::Problem(mut problem)) => {
                 if let Some(advice) = folders::advice(view, service) {
-                    problem.text = problem.text.replace(&format!("; {advice}"), "");
                     problem.advice = advice;
                 }
                 all.push(problem);
@@ -127,17 +129,17 @@ impl<'v> Review<'v> {
         // A global service often fails on one node only, such as for a port of its host.
         let place =
             slot.node.map(|it| format!(" on {}", node_name(self.view, it))).unwrap_or_default();
-        let why = last.map(|task| format!(": {}", ending(task))).unwrap_or_default();
+        let why = last.map(|task| format!(": {}", quote(task))).unwrap_or_default();
         let text = format!("service {name} is in a crash loop{place}{memory}{why}");
-        Some(Problem {
+        let problem = Problem {
             since: Some(self.observed.wall(since)),
             advice: format!("see `swarm service logs {name}` and `swarm service ps {name}`"),
             cause: last.and_then(|task| nodes::cause(self.view, task.node?)),
             ..service_fault(service, ProblemKind::CrashLoop, &text)
-        })
+        };
+        Some(quoting(last.and_then(|task| task.status.fault.as_ref()), problem))
     }
 
-    /// The output of the health check follows the first colon of the text. Viewers do not get it.
     fn unhealthy(&self, service: &Service, slots: &ServiceSlots<'_>) -> Option<Problem> {
         let mut tasks = slots.all.iter().filter_map(|slot| slots.unhealthy(slot));
         let task = tasks.next()?;
@@ -165,6 +167,7 @@ impl<'v> Review<'v> {
             advice: format!(
                 "see `swarm service logs {name}`; `swarm task restart {reference}` replaces the task"
             ),
+            fault: task.status.fault.as_ref().map(Fault::from),
             ..service_fault(service, ProblemKind::Unhealthy, &text)
         })
     }
@@ -191,12 +194,13 @@ impl<'v> Review<'v> {
                 ..service_fault(service, ProblemKind::ShortOfTasks, &text)
             }
         };
-        if let Some(why) = awaited_order(view, service) {
-            return Some(Verdict::Problem(short(&why, None)));
+        if let Some(fault) = awaited_order(view, service) {
+            return Some(Verdict::Problem(short(&fault.to_string(), None).with_fault(&fault)));
         }
         let is_late = now.since(gap.since) >= start_timeout(view, service);
         if let Some(unmet) = unmet_dependency(view, service) {
-            let problem = short(&unmet.fault.message(), Some(service_key(&unmet.service)));
+            let problem = short(&unmet.fault.to_string(), Some(service_key(&unmet.service)))
+                .with_fault(&unmet.fault);
             // The awaited service may have been removed, and still drain.
             let is_awaited = |it: &&Task| it.template.service_annotations.name == unmet.service;
             let awaited = view.tasks().map(AsRef::as_ref).filter(is_awaited);
@@ -212,7 +216,8 @@ impl<'v> Review<'v> {
             }
             None => (is_late || !gap.obstacle.is_expected()).then(|| {
                 let node = slot.tasks.iter().rev().find_map(|task| task.node);
-                short(&explain(gap.obstacle), node.and_then(|node| nodes::cause(view, node)))
+                let (why, fault) = explain(gap.obstacle);
+                quoting(fault, short(&why, node.and_then(|node| nodes::cause(view, node))))
             }),
         };
         problem.map(Verdict::Problem)
@@ -232,21 +237,27 @@ fn start_timeout(view: &Snapshot, service: &Service) -> Duration {
 }
 
 /// Why a slot has no task. Only a start that takes too long is reported, so its state is the news.
-fn explain(obstacle: Obstacle<'_>) -> String {
-    let Obstacle::Starting(task) = obstacle else { return obstacle.to_string() };
+fn explain(obstacle: Obstacle<'_>) -> (String, Option<&TaskFault>) {
+    let Obstacle::Starting(task) = obstacle else { return (obstacle.text(), obstacle.fault()) };
     let status = &task.status;
     let fault =
-        obstacle.reason().filter(|_| status.state >= TaskState::Assigned && !status.unhealthy);
-    let fault = fault.map(|it| format!(": {it}")).unwrap_or_default();
-    format!("a task stays in the state {}{fault}", status.state.as_str())
+        obstacle.fault().filter(|_| status.state >= TaskState::Assigned && !status.unhealthy);
+    let why = fault.map(|it| format!(": {it}")).unwrap_or_default();
+    (format!("a task stays in the state {}{why}", status.state.as_str()), fault)
+}
+
+/// A task's fault without its advice, or else how the task has ended.
+fn quote(task: &Task) -> String {
+    task.status.fault.as_ref().map_or_else(|| ending(task), ToString::to_string)
 }
 
 fn paused_update(service: &Service) -> Option<Problem> {
     let update = service.update_status().filter(|_| service.is_paused())?;
     let name = &service.spec.annotations.name;
-    let text = format!("the update of service {name} is paused: {}", update.message());
+    let (why, fault) = paused_by(update);
+    let text = format!("the update of service {name} is paused: {why}");
     let advice = format!("update the service again, or run `swarm service rollback {name}`");
-    Some(update_warning(service, &text, advice))
+    Some(Problem { fault, ..update_warning(service, &text, advice) })
 }
 
 /// A node keeps an outdated task of a global service after the update, because the new task fails or cannot
@@ -256,27 +267,24 @@ fn stuck_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
         return None;
     }
     let live = view.tasks_of_service(&service.id).filter(|it| it.wanted() && !view.is_lost(it));
-    let (node, why) = live.filter(|it| !it.is_up_to_date(service)).find_map(|old| {
+    let (node, new) = live.filter(|it| !it.is_up_to_date(service)).find_map(|old| {
         let node = old.node?;
         let later =
             view.tasks_of_service_on_node(&service.id, &node).skip_while(|it| it.id != old.id);
         let new = later.filter(|it| it.is_up_to_date(service));
-        let obstacles = new.filter_map(|it| Some((it.status.applied_at, obstacle(it)?)));
-        let (_, why) = obstacles.max_by_key(|(at, _)| *at)?;
-        Some((node_name(view, node), why))
+        let stuck = new.filter(|it| is_stuck(it)).max_by_key(|it| it.status.applied_at)?;
+        Some((node_name(view, node), stuck))
     })?;
     let name = &service.spec.annotations.name;
-    let text = format!("service {name} still runs an outdated task on {node}: {why}");
-    Some(update_warning(service, &text, format!("see `swarm service ps {name}`")))
+    let text = format!("service {name} still runs an outdated task on {node}: {}", quote(new));
+    let problem = update_warning(service, &text, format!("see `swarm service ps {name}`"));
+    Some(quoting(new.status.fault.as_ref(), problem))
 }
 
-/// Why a task has failed, or why the scheduler does not place it.
-fn obstacle(task: &Task) -> Option<String> {
-    if task.has_failed() {
-        return Some(ending(task));
-    }
+/// True if the task has failed, or the scheduler says why it does not place it.
+fn is_stuck(task: &Task) -> bool {
     let is_unplaced = task.wanted() && task.status.state < TaskState::Assigned;
-    task.status.fault.as_ref().filter(|_| is_unplaced).map(TaskFault::message)
+    task.has_failed() || is_unplaced && task.status.fault.is_some()
 }
 
 fn update_warning(service: &Service, text: &str, advice: String) -> Problem {
@@ -328,7 +336,10 @@ fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option
     let mut text = format!("revision {revision} of stack {stack} failed and {outcome}");
     let failure = status.failures.first();
     text.extend(failure.map(|it| format!(": {it}")));
-    text.extend(status.failures.iter().filter(|it| it.is_of_rollback).map(|it| format!("; {it}")));
+    for it in status.failures.iter().skip(1).filter(|it| it.is_of_rollback) {
+        let failure = DeploymentFailure { fault: without_output(&it.fault), ..it.clone() };
+        text += &format!("; {failure}");
+    }
     let advice = if status.state == DeploymentState::RolledBack
         || deployment.is_first
         || deployment.is_rollback
@@ -349,6 +360,7 @@ fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option
         since: Some(deployment.meta.wall_updated_at()),
         advice,
         cause,
+        fault: failure.map(|it| it.fault.to_fault()),
         ..fault(format!("stack/{stack}"), ProblemKind::DeploymentFailed, stack, &text)
     })
 }

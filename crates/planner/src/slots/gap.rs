@@ -37,7 +37,7 @@ pub(crate) enum Obstacle<'v> {
     Starting(&'v Task),
 }
 
-impl Obstacle<'_> {
+impl<'v> Obstacle<'v> {
     /// True if nothing has gone wrong.
     pub(crate) const fn is_expected(&self) -> bool {
         matches!(self, Self::Draining(_) | Self::Starting(_))
@@ -56,27 +56,48 @@ impl Obstacle<'_> {
             _ => Some(self.to_string()),
         }
     }
-}
 
-impl fmt::Display for Obstacle<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = match self {
-            Self::Unplaced(task) | Self::Starting(task) => {
-                fault_of(task).unwrap_or_else(|| phase(task).to_owned())
+    /// The fault that the sentence quotes.
+    pub(crate) fn fault(&self) -> Option<&'v TaskFault> {
+        match *self {
+            Self::Unplaced(task) | Self::Starting(task) | Self::GivenUp(task) => {
+                task.status.fault.as_ref()
             }
             Self::Retrying { failed, next } => {
-                next.and_then(fault_of).unwrap_or_else(|| format!("last try: {}", ending(failed)))
+                next.into_iter().chain([failed]).find_map(|it| it.status.fault.as_ref())
             }
+            Self::Stopped | Self::NodeDown | Self::Draining(_) => None,
+        }
+    }
+
+    /// The sentence without the advice of its fault.
+    pub(crate) fn text(&self) -> String {
+        let quoted = |task: &Task| self.fault().map_or_else(|| ending(task), ToString::to_string);
+        match self {
+            Self::Unplaced(task) | Self::Starting(task) if task.status.fault.is_none() => {
+                phase(task).to_owned()
+            }
+            Self::Unplaced(task) | Self::Starting(task) => quoted(task),
+            Self::Retrying { next: Some(task), .. } if task.status.fault.is_some() => quoted(task),
+            Self::Retrying { failed, .. } => format!("last try: {}", quoted(failed)),
             Self::GivenUp(task) => {
-                format!("its restart policy starts no other task after: {}", ending(task))
+                format!("its restart policy starts no other task after: {}", quoted(task))
             }
             Self::Stopped => {
                 "a task was stopped, and its restart policy starts no other".to_owned()
             }
             Self::NodeDown => "the node of a task is down".to_owned(),
             Self::Draining(drain) => drain.to_string(),
-        };
-        f.write_str(&text)
+        }
+    }
+}
+
+impl fmt::Display for Obstacle<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.fault().map(TaskFault::to_fault).unwrap_or_default().best_advice() {
+            "" => f.write_str(&self.text()),
+            advice => write!(f, "{}; {advice}", self.text()),
+        }
     }
 }
 
