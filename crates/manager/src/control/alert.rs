@@ -77,7 +77,7 @@ impl Control {
             return Err(Status::failed_precondition("a drill sends no alert"));
         }
         let message = ["TEST: this address gets the problems of the swarm".to_owned()];
-        let result = webhook::send(&alert, &message).await;
+        let result = webhook::send(&alert, &message, &[]).await;
         record_delivery(&self.core, alert.id, &result).await;
         Ok(v1::TestAlertResponse { error: result.err().unwrap_or_default() })
     }

@@ -117,7 +117,7 @@ async fn serve_alert(
             // A leader that cannot reach its quorum does not count as alive.
             (AlertKind::Heartbeat, Duty::Leader) => {
                 if core.raft.read(Instant::now() + DEADLINE).await.is_ok() {
-                    (Some(webhook::send(&alert, &[]).await), HEARTBEAT_INTERVAL)
+                    (Some(webhook::send(&alert, &[], &[]).await), HEARTBEAT_INTERVAL)
                 } else {
                     (None, MESSAGE_INTERVAL)
                 }
@@ -171,7 +171,7 @@ async fn send_next(
         alert.sent = message.sent;
         return None;
     }
-    let result = webhook::send(alert, &message.lines).await;
+    let result = webhook::send(alert, &message.lines, &message.problems).await;
     if result.is_ok() {
         alert.sent = message.sent;
     }

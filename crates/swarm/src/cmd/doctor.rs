@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ClientError, LocalState};
 use swarm_template::{UNSET, structure};
+use swarm_types::fault::Fault;
 use swarm_types::object::host_facts::CrashingContainer;
 use swarm_types::problem::{Incident, Problem, Severity};
 
@@ -71,7 +72,7 @@ impl Entry {
             "Problem": problem,
             "Fix": fix,
             // One template prints both problems and findings.
-            UNSET: { "Key": "", "Object": "", "Stack": "", "Since": null, "Cause": null, "Effects": [] },
+            UNSET: { "Key": "", "Object": "", "Stack": "", "Since": null, "Cause": null, "Fault": null, "Effects": [] },
         });
         let lines = incidents::entry(severity, &format!("{}: {problem}", named(nodes)), fix);
         Self { severity, lines, object }
@@ -92,8 +93,16 @@ fn object(it: &Problem, severity: Severity, effects: &[Value]) -> Value {
         "Stack": it.stack,
         "Since": since.map(|at| at.to_string()),
         "Cause": it.cause,
+        "Fault": it.fault.as_ref().map(fault),
         "Effects": effects,
     }))
+}
+
+/// The stable parts of a fault. The problem has its text and its advice.
+fn fault(it: &Fault) -> Value {
+    structure(
+        json!({ "Code": it.code, "Details": it.details, "Cause": it.cause.as_deref().map(fault) }),
+    )
 }
 
 /// Returns the first names, and how many more there are.

@@ -81,5 +81,6 @@ fn dead_node_is_forecast_and_reported_as_one_problem() {
         shop.kill("w1");
         shop.run("swarm doctor");
         shop.run("swarm doctor --format {{.Kind}}:{{range.Effects}}[{{.Key}}]{{end}}");
+        shop.run("swarm doctor --format {{with.Fault}}{{.Code}}{{end}}:{{range.Effects}}{{with.Fault}}[{{.Code}}={{.Details.volume}}]{{end}}{{end}}");
     });
 }

@@ -53,6 +53,8 @@ struct Sighting {
 pub(super) struct Message {
     /// Empty if only `sent` changes.
     pub(super) lines: Vec<String>,
+    /// The problems that the lines announce, the root cause first; empty if they announce an end.
+    pub(super) problems: Vec<Problem>,
     /// [`Alert::sent`] after its delivery.
     pub(super) sent: Vec<SentProblem>,
 }
@@ -98,10 +100,12 @@ impl Sightings {
         for incident in &incidents {
             has_grown |= open.add_effects(incident);
         }
-        let lines = incidents.iter().find_map(|it| self.beginning(it, &mut open));
+        let begun = incidents.iter().find_map(|it| Some((self.beginning(it, &mut open)?, it)));
+        let (lines, incident) = begun.unzip();
+        let problems = incident.into_iter().flat_map(|it| it.problems()).cloned().collect();
         let lines = lines.or_else(|| self.end(&mut open, faults_only));
         let lines = lines.or_else(|| has_grown.then(Vec::new))?;
-        Some(Message { lines, sent: open.0.into_values().collect() })
+        Some(Message { lines, problems, sent: open.0.into_values().collect() })
     }
 
     /// The message about an incident that is new, or has become a fault. It is due when one of its most

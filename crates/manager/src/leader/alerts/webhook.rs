@@ -6,7 +6,9 @@ use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::{Value, json};
 use swarm_types::Sensitive;
+use swarm_types::fault::Fault;
 use swarm_types::object::alert::{Alert, AlertKind};
+use swarm_types::problem::Problem;
 use swarm_types::text::with_causes;
 
 use super::notify::shortened;
@@ -21,6 +23,8 @@ const MAX_MESSAGE: usize = 1900;
 /// Maximum number of characters in a line. The first line fits into a message even at four bytes per
 /// character.
 const MAX_LINE: usize = 450;
+/// Maximum number of problems in the JSON of one message.
+const MAX_PROBLEMS: usize = 20;
 
 /// Checks an address.
 pub(crate) fn parse(url: &Sensitive) -> Result<Url, &'static str> {
@@ -34,16 +38,21 @@ pub(crate) fn parse(url: &Sensitive) -> Result<Url, &'static str> {
 }
 
 /// Sends a message. A heartbeat has no lines.
-pub(crate) async fn send(alert: &Alert, lines: &[String]) -> Result<(), String> {
+pub(crate) async fn send(
+    alert: &Alert,
+    lines: &[String],
+    problems: &[Problem],
+) -> Result<(), String> {
     let url = parse(&alert.url)?;
     let host = url.host_str().unwrap_or_default().to_owned();
     let client = http_client::builder(http_client::host_roots().await?, TIMEOUT)?;
     let client = client.build().map_err(|error| with_causes(&error))?;
     let text = text(&alert.name, lines);
     let request = match alert.kind {
-        AlertKind::Json => {
-            client.post(url).header(CONTENT_TYPE, "application/json").body(json(&text).to_string())
-        }
+        AlertKind::Json => client
+            .post(url)
+            .header(CONTENT_TYPE, "application/json")
+            .body(json(&text, problems).to_string()),
         AlertKind::Text => {
             client.post(url).header(CONTENT_TYPE, "text/plain; charset=utf-8").body(text)
         }
@@ -76,8 +85,30 @@ fn text(name: &str, lines: &[String]) -> String {
 }
 
 /// In Slack, `<` begins a mention or a link.
-fn json(text: &str) -> Value {
-    json!({ "text": text.replace('<', "&lt;"), "content": text, "allowed_mentions": { "parse": [] } })
+fn json(text: &str, problems: &[Problem]) -> Value {
+    json!({
+        "text": text.replace('<', "&lt;"),
+        "content": text,
+        "allowed_mentions": { "parse": [] },
+        "problems": Vec::from_iter(problems.iter().take(MAX_PROBLEMS).map(problem)),
+    })
+}
+
+/// For programs. Chat services ignore this field.
+fn problem(it: &Problem) -> Value {
+    json!({
+        "key": it.key,
+        "kind": it.kind.as_str(),
+        "severity": it.severity.as_str(),
+        "object": it.object,
+        "stack": it.stack,
+        "cause": it.cause,
+        "fault": it.fault.as_ref().map(fault),
+    })
+}
+
+fn fault(it: &Fault) -> Value {
+    json!({ "code": it.code, "details": it.details, "cause": it.cause.as_deref().map(fault) })
 }
 
 #[cfg(test)]
@@ -85,6 +116,8 @@ mod tests {
     use std::net::TcpListener;
 
     use swarm_types::RequestId;
+    use swarm_types::fault::{CertificateFault, Output, RouteFault};
+    use swarm_types::problem::{ProblemKind, Severity};
 
     use super::*;
 
@@ -92,12 +125,43 @@ mod tests {
     fn message_fits_discord_and_mentions_no_user() {
         let hostile = format!("@everyone <!channel> {}", "@".repeat(1000));
 
-        let sent = json(&text(&"n".repeat(64), &vec![hostile; 50]));
+        let sent = json(&text(&"n".repeat(64), &vec![hostile; 50]), &[]);
 
         let [text, content] = ["text", "content"].map(|key| sent[key].as_str().unwrap());
         assert!(content.len() <= 2000 && content.ends_with("and 49 more: see `swarm doctor`"));
         assert!(!content.contains("@everyone") && !text.contains("@everyone"));
         assert!(!text.contains("<!channel>") && content.contains("everyone"));
+    }
+
+    #[test]
+    fn json_has_the_codes_and_details_of_a_fault_without_its_output() {
+        let refused = CertificateFault::AcmeRefused {
+            kind: "caa".into(),
+            output: Output("account 7".into()),
+        };
+        let missing =
+            RouteFault::NoCertificate { host: "a.example".into(), cause: Some(Box::new(refused)) };
+        let problem = Problem {
+            key: "host/a.example".into(),
+            kind: ProblemKind::Certificate,
+            severity: Severity::Fault,
+            object: "a.example".into(),
+            node: None,
+            stack: "shop".into(),
+            since: None,
+            text: missing.to_string(),
+            advice: String::new(),
+            cause: None,
+            fault: Some(missing.to_fault()),
+        };
+
+        let sent = json("", &vec![problem; 2 * MAX_PROBLEMS]);
+
+        let cause = json!({ "code": "acme_refused", "details": { "kind": "caa" }, "cause": null });
+        let fault = json!({ "code": "certificate_missing", "details": { "host": "a.example" }, "cause": cause });
+        assert_eq!(sent["problems"][0]["fault"], fault);
+        assert_eq!(sent["problems"].as_array().unwrap().len(), MAX_PROBLEMS);
+        assert!(!sent.to_string().contains("account 7"), "{sent}");
     }
 
     #[test]
@@ -127,7 +191,7 @@ mod tests {
             sent: Vec::new(),
         };
 
-        let error = send(&alert, &[]).await.unwrap_err();
+        let error = send(&alert, &[], &[]).await.unwrap_err();
 
         assert!(!error.contains("hunter2") && !error.contains("127.0.0.1"), "{error}");
     }

@@ -220,3 +220,20 @@ fn minute_counts_from_the_start_that_the_state_shows() {
         assert_eq!(sent_at, Some(due_at));
     }
 }
+
+#[test]
+fn beginning_lists_its_problems_with_the_root_cause_first() {
+    let mut sightings = Sightings::default();
+    for second in (0..600).step_by(5) {
+        let present = vec![problem("app<node"), problem("node")];
+        sightings.observe(present, Duration::from_secs(second), Timestamp(0));
+    }
+
+    let begun = sightings.next_message(&[], false).unwrap();
+    let mut later = Sightings::default();
+    later.observe(Vec::new(), Duration::from_secs(600), Timestamp(0));
+    let ended = later.next_message(&begun.sent, false).unwrap();
+
+    assert_eq!(begun.problems, [problem("node"), problem("app<node")]);
+    assert_eq!(ended.problems, []);
+}
