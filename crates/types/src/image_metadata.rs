@@ -5,6 +5,7 @@
 //! an image that the manager could not read.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::Task;
 use crate::route::exposed_tcp_ports;
@@ -19,6 +20,8 @@ const MAX_VOLUME_BYTES: usize = 2048;
 const MAX_VOLUMES: usize = 32;
 /// Maximum number of exposed ports. An image can expose thousands.
 const MAX_PORTS: usize = 8;
+/// Longest start period with which an image can postpone deadlines and alerts.
+const MAX_START_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// The parts of an image's configuration that plans depend on.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -29,6 +32,8 @@ pub struct ImageMetadata {
     pub ports: Vec<u16>,
     /// Whether the image has a `HEALTHCHECK`.
     pub has_health_check: bool,
+    /// The `--start-period` of that check.
+    pub start_period: Duration,
 }
 
 impl ImageMetadata {
@@ -36,7 +41,7 @@ impl ImageMetadata {
     #[must_use]
     pub fn new(volumes: &[String], exposed: &[String], has_health_check: bool) -> Self {
         let ports = exposed_tcp_ports(exposed);
-        Self { volumes: volumes.to_vec(), ports, has_health_check }.normalized()
+        Self { volumes: volumes.to_vec(), ports, has_health_check, ..Self::default() }.normalized()
     }
 
     /// Drops invalid paths and enforces the size limits, because an image or a node may be hostile.
@@ -50,7 +55,8 @@ impl ImageMetadata {
             bytes <= MAX_VOLUME_BYTES
         });
         let ports = BTreeSet::from_iter(self.ports).into_iter().take(MAX_PORTS).collect();
-        Self { volumes: volumes.collect(), ports, has_health_check: self.has_health_check }
+        let start_period = self.start_period.min(MAX_START_PERIOD);
+        Self { volumes: volumes.collect(), ports, start_period, ..self }
     }
 
     /// The `VOLUME` paths for which a container gets anonymous volumes. As in Docker, only a mount at

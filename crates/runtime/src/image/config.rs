@@ -50,7 +50,9 @@ impl ImageConfig {
         let has_health_check = self.healthcheck.as_ref().is_some_and(
             |check| matches!(&check.test[..], [kind, _, ..] if kind == "CMD" || kind == "CMD-SHELL"),
         );
-        ImageMetadata::new(&self.volumes, &self.exposed, has_health_check)
+        let start_period = self.healthcheck.as_ref().map(|it| it.start_period).unwrap_or_default();
+        let metadata = ImageMetadata::new(&self.volumes, &self.exposed, has_health_check);
+        ImageMetadata { start_period, ..metadata }.normalized()
     }
 
     /// These defaults for [`ContainerSpec::inherit`].
@@ -164,7 +166,9 @@ mod tests {
         };
         assert_eq!(config, expected);
         let volumes = expected.volumes;
-        let metadata = ImageMetadata { volumes, ports: vec![80], has_health_check: true };
+        let start_period = Duration::from_millis(1);
+        let metadata =
+            ImageMetadata { volumes, ports: vec![80], has_health_check: true, start_period };
         assert_eq!(config.metadata(), metadata);
         assert_eq!(serde_json::from_str::<ImageConfig>("{}").unwrap(), ImageConfig::default());
     }

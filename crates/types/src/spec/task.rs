@@ -63,11 +63,16 @@ impl Default for TaskRuntime {
 }
 
 impl TaskSpec {
-    /// How long its health check may fail after the start without counting.
+    /// How long its health check may fail after the start without counting, by the spec or else by the image.
     #[must_use]
     pub fn start_period(&self) -> Duration {
-        let check = self.container().and_then(|it| it.healthcheck.as_ref());
-        check.map_or(Duration::ZERO, |it| it.start_period)
+        let Some(container) = self.container() else { return Duration::ZERO };
+        let of_image = container.image_metadata().map_or(Duration::ZERO, |it| it.start_period);
+        match &container.healthcheck {
+            Some(check) if !check.test.is_empty() && !check.is_enabled() => Duration::ZERO,
+            Some(check) if !check.start_period.is_zero() => check.start_period,
+            _ => of_image,
+        }
     }
 
     /// How long a task may keep running after the order to stop: its shutdown delay and its grace period.

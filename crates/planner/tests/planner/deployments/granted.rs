@@ -6,6 +6,7 @@ use swarm_planner::{RollbackTarget, service_progress};
 use swarm_types::TaskState;
 use swarm_types::convergence::ConvergenceState;
 use swarm_types::fault::RolloutFault;
+use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack, Running};
 use swarm_types::spec::container::HealthConfig;
 use swarm_types::spec::node::Availability;
@@ -241,6 +242,20 @@ fn start_period_job_timeout_and_restart_delay_extend_the_deadline_by_their_lengt
         assert_eq!(rig.newest().state, Running, "{case}");
         rig.pass_minutes(if case < 2 { 13 } else { 200 });
         assert!(!rig.newest().state.is_active(), "{case}");
+    }
+}
+
+#[test]
+fn start_period_of_the_image_counts_unless_the_spec_has_its_own_or_disables_the_check() {
+    let disabled = HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() };
+    let own = HealthConfig { start_period: MINUTE, ..HealthConfig::default() };
+    for (check, minutes) in [(None, 20), (Some(own), 1), (Some(disabled), 0)] {
+        let mut spec = service("app", "app:1").spec;
+        let start_period = 20 * MINUTE;
+        spec.set_image_metadata(Some(ImageMetadata { start_period, ..ImageMetadata::default() }));
+        container(&mut spec).healthcheck = check;
+
+        assert_eq!(spec.task.start_period(), minutes * MINUTE);
     }
 }
 

@@ -17,7 +17,7 @@ impl Rig {
     fn push(&mut self, name: &str, volumes: &[&str], ports: &[u16]) -> String {
         let image = format!("{name}@sha256:{:064x}", self.registry.len());
         let volumes = volumes.iter().map(ToString::to_string).collect();
-        let metadata = ImageMetadata { volumes, ports: ports.to_vec(), has_health_check: false };
+        let metadata = ImageMetadata { volumes, ports: ports.to_vec(), ..ImageMetadata::default() };
         self.registry.insert(image.clone(), Ok(metadata));
         image
     }
