@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use swarm_proto::v1;
 use swarm_types::fault::Fault;
-use swarm_types::object::task::UNHEALTHY;
 use swarm_types::readiness;
 
 /// Removes the values of a task's environment, its registry login, and the values of drivers' options,
@@ -72,10 +71,7 @@ pub(crate) fn service(service: &mut v1::Service) {
         kind: _,
         is_awaited: _,
     } = service;
-    for update in revisions.iter_mut().filter_map(|it| it.update.as_mut()) {
-        fault(&mut update.cause);
-        fault(&mut update.obstacle);
-    }
+    revisions.iter_mut().filter_map(|it| it.update.as_mut()).for_each(update);
     let earlier = revisions.iter_mut().filter_map(|it| it.spec.as_mut());
     for spec in spec.iter_mut().chain(earlier) {
         spec.task.iter_mut().for_each(task_spec);
@@ -121,43 +117,40 @@ pub(crate) fn volume(listed: &mut v1::ListedVolume) {
     }
 }
 
-/// Cuts the output of a health check from a text that may quote a task's error.
-fn health_output(text: &mut String) {
-    if let Some(start) = text.find(UNHEALTHY) {
-        text.truncate(start + UNHEALTHY.len());
-    }
-}
-
 pub(crate) fn health(health: &mut v1::ContainerHealth) {
     health.log.iter_mut().for_each(|probe| probe.output.clear());
 }
 
 pub(crate) fn deployment(view: &mut v1::DeploymentView) {
     view.failures.iter_mut().for_each(|it| fault(&mut it.fault));
-    view.services.iter_mut().for_each(|it| health_output(&mut it.waits_for));
+    view.services.iter_mut().for_each(|it| fault(&mut it.waits_for));
 }
 
-/// Removes the output from a problem's fault, and from the text that quotes it.
+/// Removes the output from a problem's fault, and from the text that quotes that fault.
 pub(crate) fn problem(problem: &mut v1::Problem) {
     let Some(whole) = problem.fault.clone().map(Fault::from) else { return };
     fault(&mut problem.fault);
     for output in whole.chain().map(|it| &it.output).filter(|it| !it.is_empty()) {
-        problem.text = match problem.text.split_once(&format!(": {output}")) {
-            Some((before, after)) => format!("{before}{after}"),
+        let quote = format!(": {output}");
+        let without = problem.text.replace(&quote, "");
+        if without == problem.text {
             // The text has a shortened form of the output, so none of it is safe.
-            None => {
-                let redacted = problem.fault.clone().map(Fault::from).unwrap_or_default();
-                format!("{}: {redacted}", problem.object)
-            }
-        };
+            problem.text = format!("{}: {}", problem.object, whole.without_output());
+            return;
+        }
+        problem.text = without;
     }
 }
 
 pub(crate) fn progress(answer: &mut v1::GetServiceResponse) {
-    if let Some(v1::ServiceProgress { failure, rolling_back, slots, .. }) = &mut answer.progress {
-        let errors = slots.iter_mut().map(|slot| &mut slot.error);
-        errors.chain(rolling_back).chain([failure]).for_each(health_output);
-    }
+    let Some(progress) = &mut answer.progress else { return };
+    fault(&mut progress.failure);
+    fault(progress.slots.iter_mut().flat_map(|slot| &mut slot.fault));
+    progress.failed_update.iter_mut().chain(&mut progress.rolling_back).for_each(update);
+}
+
+fn update(status: &mut v1::UpdateStatus) {
+    fault(status.cause.iter_mut().chain(&mut status.obstacle));
 }
 
 pub(crate) fn plain_container(container: &mut v1::LocalContainer) {

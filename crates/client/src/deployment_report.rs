@@ -223,19 +223,29 @@ pub fn outage(deployment: &DeploymentView) -> Option<String> {
 
 /// Whether the service has lost tasks since the deployment completed.
 fn is_short(deployment: &DeploymentView, service: &ServiceView) -> bool {
-    deployment.state == DeploymentState::Completed && !service.waits_for.is_empty()
+    deployment.state == DeploymentState::Completed && service.waits_for.is_some()
 }
 
 /// How far a service has come, and what it waits for.
 #[must_use]
 pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
+    let state = progress(deployment, service);
+    match &service.waits_for {
+        Some(cause) => format!("{state}: {}", cause.with_advice()),
+        None => state,
+    }
+}
+
+/// How far a service has come, in a few words.
+#[must_use]
+pub fn progress(deployment: &DeploymentView, service: &ServiceView) -> String {
     let ready = service.ready;
     let desired = service.desired;
     let failure = deployment.failures.iter().rfind(|it| it.service == service.name);
     let failure = failure.filter(|it| {
         !matches!(it.fault, RolloutFault::ServiceChanged | RolloutFault::ServiceRemoved)
     });
-    let state = match service.state {
+    match service.state {
         _ if is_short(deployment, service) && service.serving == 0 => "down".to_owned(),
         _ if is_short(deployment, service) => "degraded".to_owned(),
         RolloutState::InProgress | RolloutState::RollingBack if !deployment.state.is_active() => {
@@ -247,7 +257,7 @@ pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
         RolloutState::RollingBack => format!("{ready}/{desired} rolled back"),
         RolloutState::Healthy if service.action == DeployAction::Remove => "removed".to_owned(),
         RolloutState::Healthy if service.is_job && service.serving == 0 => "completed".to_owned(),
-        RolloutState::Healthy if !service.waits_for.is_empty() => "running".to_owned(),
+        RolloutState::Healthy if service.waits_for.is_some() => "running".to_owned(),
         RolloutState::Healthy => "done".to_owned(),
         RolloutState::RolledBack if service.old_image.is_empty() => "removed again".to_owned(),
         RolloutState::RolledBack => "rolled back".to_owned(),
@@ -261,10 +271,6 @@ pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
         RolloutState::Cancelled if service.is_irreversible => "started, no retry".to_owned(),
         RolloutState::Cancelled => "cancelled".to_owned(),
         RolloutState::Unchanged => "unchanged".to_owned(),
-    };
-    match service.waits_for.as_str() {
-        "" => state,
-        cause => format!("{state}: {cause}"),
     }
 }
 
@@ -288,7 +294,7 @@ mod tests {
             serving: 3,
             ready: 1,
             desired: 3,
-            waits_for: String::new(),
+            waits_for: None,
             warning: String::new(),
         }
     }
@@ -317,7 +323,7 @@ mod tests {
     fn table_shows_versions_and_counts_old_tasks_as_serving() {
         let builds = [1, 2].map(|digit| format!("web:8@sha256:{}", digit.to_string().repeat(64)));
         let mut app = service("app", ["app:7", "app:8"], RolloutState::InProgress);
-        "a task starts".clone_into(&mut app.waits_for);
+        app.waits_for = Some(swarm_types::fault::Fault::note("a task starts"));
         let web = service("web", [&builds[0], &builds[1]], RolloutState::Healthy);
 
         let lines = table(&deployment(DeploymentState::Running, vec![app, web]));

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::fault::TaskFault;
+use crate::fault::{Fault, TaskFault};
+use crate::object::service::UpdateStatus;
 use crate::{NodeId, Task, TaskId, TaskState};
 
 /// Whether a wait is over.
@@ -25,8 +26,10 @@ pub enum ConvergenceState {
 pub struct ServiceProgress {
     /// The verdict.
     pub state: ConvergenceState,
-    /// Why the service has failed, for people; empty in other states.
-    pub failure: String,
+    /// Why the service has failed, unless `failed_update` says so; `None` in other states.
+    pub failure: Option<Fault>,
+    /// The update that was paused or rolled back, if the service has failed for that reason.
+    pub failed_update: Option<UpdateStatus>,
     /// Number of slots whose task has the present spec, and runs or has completed.
     pub running: u64,
     /// Desired number of slots.
@@ -35,8 +38,8 @@ pub struct ServiceProgress {
     pub is_global: bool,
     /// Maximum number of tasks of a job that run at the same time; `None` for other services.
     pub concurrent: Option<u64>,
-    /// The message of a running rollback.
-    pub rolling_back: Option<String>,
+    /// The status of a running rollback.
+    pub rolling_back: Option<UpdateStatus>,
     /// The slots that have a task of the present spec.
     pub slots: Vec<SlotProgress>,
     /// Why a global service has no tasks.
@@ -52,14 +55,21 @@ pub struct ServiceProgress {
 }
 
 impl ServiceProgress {
+    /// Why the service has failed, with the advice; empty in other states.
+    #[must_use]
+    pub fn failure_message(&self) -> String {
+        let of_update = self.failed_update.as_ref().map(UpdateStatus::outcome);
+        of_update.or_else(|| self.failure.as_ref().map(Fault::with_advice)).unwrap_or_default()
+    }
+
     /// The reason of the first task that does not run; `None` without a reason.
     #[must_use]
-    pub fn reason(&self) -> Option<&str> {
+    pub fn reason(&self) -> Option<String> {
         self.slots
             .iter()
             .find_map(SlotProgress::reason)
-            .or(self.unplaced.as_deref())
-            .or(self.draining.as_deref())
+            .or_else(|| self.unplaced.clone())
+            .or_else(|| self.draining.clone())
     }
 }
 
@@ -72,16 +82,16 @@ pub struct SlotProgress {
     pub node: Option<NodeId>,
     /// State of its task.
     pub state: TaskState,
-    /// Why the task does not run, see [`reasons`]; empty without a reason.
-    pub error: String,
+    /// Why the task does not run.
+    pub fault: Option<Fault>,
 }
 
 impl SlotProgress {
     /// Why the task does not run; `None` if it runs or has completed.
     #[must_use]
-    pub fn reason(&self) -> Option<&str> {
+    pub fn reason(&self) -> Option<String> {
         let is_late = !matches!(self.state, TaskState::Running | TaskState::Complete);
-        Some(self.error.as_str()).filter(|error| is_late && !error.is_empty())
+        self.fault.as_ref().filter(|_| is_late).map(Fault::with_advice)
     }
 }
 
@@ -107,18 +117,17 @@ pub fn reasons<'t>(
         let is_next = task.status.state < TaskState::Running
             && last.meta.created_at < task.meta.created_at
             && last.spec() == task.spec();
-        let cause = last.status.fault.as_ref().filter(|_| is_next)?;
-        Some(TaskFault::LastTry { cause: Box::new(cause.clone()) })
+        is_next.then(|| TaskFault::LastTry { cause: Box::new(ending(last)) })
     };
     tasks.into_iter().filter_map(|task| Some((task.id, reason(task)?))).collect()
 }
 
-/// Describes the end of a task that was not asked to stop.
+/// How a task ended that was not asked to stop.
 #[must_use]
-pub fn ending(task: &Task) -> String {
+pub fn ending(task: &Task) -> Fault {
     match &task.status.fault {
-        _ if task.status.state == TaskState::Complete => "exit code 0".to_owned(),
-        Some(fault) => fault.to_fault().with_advice(),
-        None => String::new(),
+        _ if task.status.state == TaskState::Complete => Fault::note("exit code 0"),
+        Some(fault) => fault.to_fault(),
+        None => Fault::default(),
     }
 }

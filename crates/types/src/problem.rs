@@ -30,19 +30,21 @@ pub struct Problem {
     pub advice: String,
     /// Key of the problem that causes this one, such as a node that is down. That problem has no cause.
     pub cause: Option<String>,
-    /// The reported fault that `text` quotes, with its causes; `None` if `kind` says it all.
+    /// The reported fault that `text` quotes, with its causes; `None` if `kind` says it all. `text` must
+    /// not quote the output of any other fault, because redaction wouldn't find it.
     pub fault: Option<Fault>,
 }
 
 impl Problem {
-    /// Attaches the fault behind this problem. Its advice, if it has any, replaces the problem's.
+    /// Attaches the fault behind this problem. Its advice, if it has any, replaces the problem's. A
+    /// [note](Fault::note) is skipped, because it has no code.
     #[must_use]
     pub fn with_fault(mut self, fault: impl Into<Fault>) -> Self {
         let fault = fault.into();
         if !fault.best_advice().is_empty() {
             fault.best_advice().clone_into(&mut self.advice);
         }
-        Self { fault: Some(fault), ..self }
+        Self { fault: fault.chain().find(|it| !it.code.is_empty()).cloned(), ..self }
     }
 }
 

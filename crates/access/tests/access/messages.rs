@@ -8,7 +8,6 @@ use swarm_proto::{field, v1};
 use swarm_types::fault::{Output, RolloutFault, TaskFault};
 use swarm_types::object::deployment::DeploymentFailure;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
-use swarm_types::object::task::UNHEALTHY;
 use swarm_types::spec::{Driver, NAMESPACE_LABEL};
 use swarm_types::{Object, Role};
 
@@ -313,10 +312,9 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
         if stack == "shop" { ("shop_web", "shop_own") } else { ("bank_db", "bank_data") };
     let stored = world.0.service_by_name(name).unwrap();
     let config = world.0.config_by_name(config).unwrap();
-    let error = format!("{UNHEALTHY}: {PASSWORD}");
     let mut task = world.task(name).clone();
     let sick = TaskFault::Unhealthy { exit_code: None, output: Output(PASSWORD.into()) };
-    let fault = TaskFault::LastTry { cause: Box::new(sick) };
+    let fault = TaskFault::LastTry { cause: Box::new(sick.to_fault()) };
     task.status.fault = Some(fault.clone());
     let fault = Some(v1::Fault::from(&fault.to_fault()));
     let failed =
@@ -336,15 +334,22 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
         log: vec![probe],
         ..Default::default()
     };
+    let update = revised.revisions[0].update.as_ref().map(v1::UpdateStatus::from);
     let progress = Some(v1::ServiceProgress {
-        failure: error.clone(),
-        rolling_back: Some(error.clone()),
-        slots: vec![v1::SlotProgress { error: error.clone(), ..Default::default() }],
+        failure: fault.clone(),
+        failed_update: update.clone(),
+        rolling_back: update,
+        slots: vec![v1::SlotProgress { fault: fault.clone(), ..Default::default() }],
         ..Default::default()
     });
     let failure = v1::DeploymentFailure::from(&DeploymentFailure::new(name, failed));
-    let view =
-        v1::DeploymentView { stack: stack.into(), failures: vec![failure], ..Default::default() };
+    let services = vec![v1::ServiceView { waits_for: fault.clone(), ..Default::default() }];
+    let view = v1::DeploymentView {
+        stack: stack.into(),
+        services,
+        failures: vec![failure],
+        ..Default::default()
+    };
     let kind = v1::ObjectKind::Task.into();
     let event = v1::ObjectEvent { kind, fault, stack: stack.into(), ..Default::default() };
     let history = |object: Object| {

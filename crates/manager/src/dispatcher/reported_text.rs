@@ -201,7 +201,8 @@ mod tests {
         let unknown = TaskFault::from((0..90).fold(None, link).unwrap());
         let listeners = vec![long(); 1000];
         let wide = TaskFault::PortClosed { port: 80, listeners, on_other_address: false };
-        let deep = (0..90).fold(wide.clone(), |it, _| TaskFault::LastTry { cause: Box::new(it) });
+        let deep = (0..90)
+            .fold(wide.clone(), |it, _| TaskFault::PortNotProbed { port: 80, cause: Box::new(it) });
 
         for hostile in [unknown, wide, deep] {
             let fault = cleaned(hostile).to_fault();

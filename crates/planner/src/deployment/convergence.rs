@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::convergence::{ConvergenceState, ServiceProgress, SlotProgress};
+use swarm_types::fault::Fault;
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::service::ServiceMode;
@@ -36,7 +37,6 @@ pub fn service_progress(
 ) -> ServiceProgress {
     let health = Health::of_revision(view, service, revision);
     let rollback = service.update_status().filter(|it| it.state == UpdateState::RollbackStarted);
-    let rolling_back = rollback.map(UpdateStatus::message);
 
     // A deployment does not wait for paused nodes. A command has no result until a task has started.
     let is_global = service.spec.mode.is_global();
@@ -56,12 +56,8 @@ pub fn service_progress(
         verdict => verdict,
     };
     let is_reachable = networks_applied && !has_no_node;
-    let failed_update = health.failed_update();
-    let (state, failure) = match outcome(verdict, failed_update, is_reachable, &later) {
-        None => (ConvergenceState::Pending, String::new()),
-        Some(Ok(())) => (ConvergenceState::Converged, String::new()),
-        Some(Err(message)) => (ConvergenceState::Failed, message),
-    };
+    let end = outcome(verdict, health.failed_update(), is_reachable, &later);
+    let state = end.state;
     let stable_at = health.stable_at_all().filter(|_| !has_no_node);
     let is_monitored = state == ConvergenceState::Pending && !health.has_leaving_task();
     let rest = stable_at.filter(|at| is_monitored && *at > now).map(|at| at.since(now));
@@ -70,44 +66,48 @@ pub fn service_progress(
         last_failed(view, service, &health, since).filter(|_| later.superseded_by.is_none());
     let drain = health.drain(now).filter(|it| now.since(it.task.desired_since) >= QUICK_STOP);
     ServiceProgress {
-        state,
-        failure,
         running: if health.stays_paused { health.slots.serving() } else { health.slots.ready() },
         wanted: health.slots.desired,
         is_global,
         concurrent: concurrent(service, &health),
-        rolling_back,
+        rolling_back: rollback.cloned(),
         slots: slots(&health, blocked_update(view, service, now).as_ref(), now),
         unplaced: (has_no_node || health.slots.is_unplaced).then(|| no_suitable_node(service)),
         draining: drain.map(|it| it.to_string()),
         stable_in_secs: rest.map(whole_seconds),
         failed: failed.map(|task| task.id),
         warning: health.warning(),
+        ..end
     }
 }
 
-/// The end of the wait, with the message of a failure; `None` while it goes on. Healthy tasks end it only
-/// if the service `is_reachable`.
+/// The state of the wait and why it has failed, without the progress. Healthy tasks end it only if the service
+/// `is_reachable`.
 fn outcome(
     verdict: Verdict,
     failed_update: Option<&UpdateStatus>,
     is_reachable: bool,
     later: &LaterChanges<'_>,
-) -> Option<Result<(), String>> {
+) -> ServiceProgress {
+    let of_state = |state| ServiceProgress { state, ..ServiceProgress::default() };
+    let failed = |failure, update: Option<&UpdateStatus>| ServiceProgress {
+        failure,
+        failed_update: update.cloned(),
+        ..of_state(ConvergenceState::Failed)
+    };
     if let Some(revision) = later.superseded_by {
-        let author = &revision.author;
-        return Some(Err(format!("this change was superseded by an update from {author}")));
+        let text = format!("this change was superseded by an update from {}", revision.author);
+        return failed(Some(Fault::note(text)), None);
     }
     match verdict {
-        Verdict::Failed(fault) => {
-            let message = failed_update.map(UpdateStatus::message);
-            Some(Err(message.unwrap_or_else(|| fault.to_fault().with_advice())))
-        }
+        Verdict::Failed(fault) => failed(Some(fault.to_fault()), failed_update),
         Verdict::Healthy if is_reachable => {
-            let rollback = later.rollback.and_then(|it| it.update.as_ref());
-            Some(rollback.map_or(Ok(()), |it| Err(it.outcome())))
+            match later.rollback.and_then(|it| it.update.as_ref()) {
+                Some(rollback) => failed(None, Some(rollback)),
+                None => of_state(ConvergenceState::Converged),
+            }
         }
-        Verdict::Healthy | Verdict::Pending(_) => None,
+        Verdict::Healthy | Verdict::Pending(_) => of_state(ConvergenceState::Pending),
     }
 }
 
@@ -154,8 +154,8 @@ fn slots(health: &Health<'_>, over: Option<&OverBudget>, now: ClusterTime) -> Ve
         let gap =
             if all.is_current(task) { all.rollout_gap(slot, now) } else { all.gap(slot, now) };
         let waits = over.filter(|_| task.status.state == TaskState::Ready).map(OverBudget::status);
-        let error = waits.or_else(|| gap?.obstacle.reason()).unwrap_or_default();
-        Some(SlotProgress { number, node: slot.node, state: task.status.state, error })
+        let fault = waits.map(Fault::note).or_else(|| gap?.obstacle.reason());
+        Some(SlotProgress { number, node: slot.node, state: task.status.state, fault })
     });
     slots.collect()
 }

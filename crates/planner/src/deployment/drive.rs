@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{Output, RolloutFault};
+use swarm_types::fault::RolloutFault;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
     RolloutState,
@@ -341,8 +341,8 @@ impl<'v> Step<'v> {
         self.pending.append(&mut in_time);
         for (position, service) in late {
             let health = Health::of(view, service, self.deployment.meta.created_at);
-            let waits_for = Output(health.waits_for(now));
-            self.fail(position, RolloutFault::NoProgress { deadline, waits_for });
+            let cause = health.waits_for(now).map(Box::new);
+            self.fail(position, RolloutFault::NoProgress { deadline, cause });
         }
     }
 

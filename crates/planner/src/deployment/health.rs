@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::RolloutFault;
+use swarm_types::fault::{Fault, RolloutFault};
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateStatus;
@@ -191,34 +191,35 @@ impl<'v> Health<'v> {
         is_judged.then_some(Verdict::Failed(fault))
     }
 
-    /// What a service that is not healthy waits for, for people.
-    pub(super) fn waits_for(&self, now: ClusterTime) -> String {
+    /// What a service that is not healthy waits for; `None` if that is unknown.
+    pub(super) fn waits_for(&self, now: ClusterTime) -> Option<Fault> {
         if self.slots.is_unplaced {
-            return no_suitable_node(self.service);
+            return Some(Fault::note(no_suitable_node(self.service)));
         }
         if self.stable_at_all().is_some() {
             let leaving = Drain::last(self.view, self.tasks().filter(|task| task.may_run()));
-            return match leaving {
+            return Some(Fault::note(match leaving {
                 Some(drain) if drain.ends > now => drain.to_string(),
                 Some(drain) => drain.overdue(),
                 None if self.has_leaving_task() => "old tasks stop".to_owned(),
                 None => "checking that it stays up".to_owned(),
-            };
+            }));
         }
         if let Some(unmet) = unmet_dependency(self.view, self.service) {
-            return unmet.fault.message();
+            return Some(unmet.fault.to_fault());
         }
         if let Some(over) = blocked_update(self.view, self.service, now) {
-            return over.status();
+            return Some(Fault::note(over.status()));
         }
         let must_complete = self.slots.rule.must_complete;
         let lost = self.tasks().find(|it| must_complete && it.wanted() && self.view.is_lost(it));
         if let Some(node) = lost.and_then(|task| self.view.node(&task.node?)) {
-            return format!("node {} is down, and may still run it", node.description.hostname);
+            let host = &node.description.hostname;
+            return Some(Fault::note(format!("node {host} is down, and may still run it")));
         }
-        let gaps = self.slots.all.iter().filter_map(|slot| self.slots.rollout_gap(slot, now));
-        let why = gaps.map(|gap| gap.obstacle.to_string()).find(|why| !why.is_empty());
-        why.or_else(|| Some(self.drain(now)?.to_string())).unwrap_or_default()
+        let mut slots = self.slots.all.iter();
+        let why = slots.find_map(|slot| self.slots.rollout_gap(slot, now)?.obstacle.fault());
+        why.or_else(|| Some(Fault::note(self.drain(now)?.to_string())))
     }
 
     /// The task of the service, or of a sidecar's primary, that uses its grace period now and may take the

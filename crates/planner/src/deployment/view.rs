@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::Deployment;
+use swarm_types::fault::Fault;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentView, RolloutState, ServiceStatus,
     ServiceView,
@@ -82,8 +83,8 @@ fn service_view(
     let watch = status.watch.as_ref();
     let is_watched = deployment.status.state == DeploymentState::Running
         && watch.is_some_and(|it| it.rolled_out_at.is_some() && !it.has_ended);
-    let watching = is_watched.then(|| "watching requests".to_owned());
-    let waits_for = awaited.map(|it| it.waits_for(view.at())).or(watching);
+    let watching = is_watched.then(|| Fault::note("watching requests"));
+    let waits_for = awaited.and_then(|it| it.waits_for(view.at())).or(watching);
     let of_task = health.as_ref().map(Health::warning);
     let warnings = of_task.into_iter().chain(watch.map(|it| it.warning.clone()));
     ServiceView {
@@ -99,19 +100,19 @@ fn service_view(
         serving: slots.map_or(0, ServiceSlots::serving),
         ready: slots.map_or(0, ServiceSlots::ready),
         desired: slots.map_or(0, |it| it.desired),
-        waits_for: waits_for.or_else(|| shortage(view, deployment, entry)).unwrap_or_default(),
+        waits_for: waits_for.or_else(|| shortage(view, deployment, entry)),
         warning: Vec::from_iter(warnings.filter(|it| !it.is_empty())).join("; "),
     }
 }
 
 /// Why a service lacks tasks, although the deployment has completed and is still the newest of its stack.
-fn shortage(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -> Option<String> {
+fn shortage(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -> Option<Fault> {
     let is_live = deployment.status.state == DeploymentState::Completed
         && newest(view, deployment.stack()).is_some_and(|it| it.id == deployment.id);
     let service = service_of(view, deployment.stack(), &entry.name);
     let slots = ServiceSlots::of(view, service.filter(|it| is_live && it.job.is_none())?);
     let (_, gap) = slots.worst_gap(view.at())?;
-    (!gap.obstacle.is_expected()).then(|| gap.obstacle.to_string())
+    gap.obstacle.fault().filter(|_| !gap.obstacle.is_expected())
 }
 
 fn is_down(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -> bool {

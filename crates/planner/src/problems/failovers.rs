@@ -35,6 +35,7 @@ pub(super) fn with_outlook(
         problem.text.push_str("; it fails over by itself unless the node returns");
         problem.advice.clear();
     } else if let Some(why) = blocker(view, volume, now) {
+        let why = why.to_fault().without_output();
         problem.text = format!("{}; it does not fail over by itself: {why}", problem.text);
     }
     problem

@@ -119,13 +119,7 @@ fn fault(key: String, kind: ProblemKind, object: &str, text: &str) -> Problem {
 
 /// For a text that quotes a fault other than [`Problem::fault`]. Viewers get such a text as it is.
 fn without_output<T: From<Fault>>(fault: impl Into<Fault>) -> T {
-    let mut fault = fault.into();
-    let mut next = Some(&mut fault);
-    while let Some(link) = next {
-        link.output.clear();
-        next = link.cause.as_deref_mut();
-    }
-    fault.into()
+    fault.into().without_output().into()
 }
 
 /// The message of a paused update, and the fault that has paused it.

@@ -129,7 +129,7 @@ impl<'v> Review<'v> {
         // A global service often fails on one node only, such as for a port of its host.
         let place =
             slot.node.map(|it| format!(" on {}", node_name(self.view, it))).unwrap_or_default();
-        let why = last.map(|task| format!(": {}", quote(task))).unwrap_or_default();
+        let why = last.map(|task| format!(": {}", ending(task))).unwrap_or_default();
         let text = format!("service {name} is in a crash loop{place}{memory}{why}");
         let problem = Problem {
             since: Some(self.observed.wall(since)),
@@ -216,8 +216,16 @@ impl<'v> Review<'v> {
             }
             None => (is_late || !gap.obstacle.is_expected()).then(|| {
                 let node = slot.tasks.iter().rev().find_map(|task| task.node);
-                let (why, fault) = explain(gap.obstacle);
-                quoting(fault, short(&why, node.and_then(|node| nodes::cause(view, node))))
+                let why = explain(gap.obstacle);
+                let cause = node.and_then(|node| nodes::cause(view, node));
+                let problem = short(&why.to_string(), cause);
+                match TaskFault::from(why) {
+                    // The problem has the code of what went wrong, and not of the restart policy's reaction.
+                    TaskFault::LastTry { cause } | TaskFault::RestartsExhausted { cause } => {
+                        problem.with_fault(*cause)
+                    }
+                    fault => problem.with_fault(&fault),
+                }
             }),
         };
         problem.map(Verdict::Problem)
@@ -237,18 +245,13 @@ fn start_timeout(view: &Snapshot, service: &Service) -> Duration {
 }
 
 /// Why a slot has no task. Only a start that takes too long is reported, so its state is the news.
-fn explain(obstacle: Obstacle<'_>) -> (String, Option<&TaskFault>) {
-    let Obstacle::Starting(task) = obstacle else { return (obstacle.text(), obstacle.fault()) };
+fn explain(obstacle: Obstacle<'_>) -> Fault {
+    let Obstacle::Starting(task) = obstacle else { return obstacle.fault().unwrap_or_default() };
     let status = &task.status;
-    let fault =
-        obstacle.fault().filter(|_| status.state >= TaskState::Assigned && !status.unhealthy);
-    let why = fault.map(|it| format!(": {it}")).unwrap_or_default();
-    (format!("a task stays in the state {}{why}", status.state.as_str()), fault)
-}
-
-/// A task's fault without its advice, or else how the task has ended.
-fn quote(task: &Task) -> String {
-    task.status.fault.as_ref().map_or_else(|| ending(task), ToString::to_string)
+    let cause =
+        obstacle.reason().filter(|_| status.state >= TaskState::Assigned && !status.unhealthy);
+    let text = format!("a task stays in the state {}", status.state.as_str());
+    Fault { cause: cause.map(Box::new), ..Fault::note(text) }
 }
 
 fn paused_update(service: &Service) -> Option<Problem> {
@@ -276,7 +279,7 @@ fn stuck_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
         Some((node_name(view, node), stuck))
     })?;
     let name = &service.spec.annotations.name;
-    let text = format!("service {name} still runs an outdated task on {node}: {}", quote(new));
+    let text = format!("service {name} still runs an outdated task on {node}: {}", ending(new));
     let problem = update_warning(service, &text, format!("see `swarm service ps {name}`"));
     Some(quoting(new.status.fault.as_ref(), problem))
 }

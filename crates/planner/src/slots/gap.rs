@@ -1,9 +1,7 @@
 //! Why a slot does not serve, or is not ready.
 
-use std::fmt;
-
 use swarm_types::convergence::ending;
-use swarm_types::fault::TaskFault;
+use swarm_types::fault::{Fault, TaskFault};
 use swarm_types::{ClusterTime, Reason, Task, TaskState};
 
 use super::granted::Drain;
@@ -48,71 +46,49 @@ impl<'v> Obstacle<'v> {
         matches!(self, Self::GivenUp(_) | Self::Stopped)
     }
 
-    /// The sentence, if it says more than the state of the slot's task.
-    pub(crate) fn reason(&self) -> Option<String> {
+    /// The fault, if it says more than the state of the slot's task.
+    pub(crate) fn reason(&self) -> Option<Fault> {
         match self {
             Self::Draining(_) => None,
             Self::Starting(task) => fault_of(task),
-            _ => Some(self.to_string()),
+            _ => self.fault(),
         }
     }
 
-    /// The fault that the sentence quotes.
-    pub(crate) fn fault(&self) -> Option<&'v TaskFault> {
+    /// The fault, or a note if nothing has gone wrong; `None` if there is nothing to say yet.
+    pub(crate) fn fault(&self) -> Option<Fault> {
+        let cause = |task| Box::new(ending(task));
         match *self {
-            Self::Unplaced(task) | Self::Starting(task) | Self::GivenUp(task) => {
-                task.status.fault.as_ref()
+            Self::Unplaced(task) | Self::Starting(task) => {
+                fault_of(task).or_else(|| phase(task).map(Fault::note))
             }
-            Self::Retrying { failed, next } => {
-                next.into_iter().chain([failed]).find_map(|it| it.status.fault.as_ref())
-            }
-            Self::Stopped | Self::NodeDown | Self::Draining(_) => None,
-        }
-    }
-
-    /// The sentence without the advice of its fault.
-    pub(crate) fn text(&self) -> String {
-        let quoted = |task: &Task| self.fault().map_or_else(|| ending(task), ToString::to_string);
-        match self {
-            Self::Unplaced(task) | Self::Starting(task) if task.status.fault.is_none() => {
-                phase(task).to_owned()
-            }
-            Self::Unplaced(task) | Self::Starting(task) => quoted(task),
-            Self::Retrying { next: Some(task), .. } if task.status.fault.is_some() => quoted(task),
-            Self::Retrying { failed, .. } => format!("last try: {}", quoted(failed)),
+            Self::Retrying { failed, next } => next
+                .and_then(fault_of)
+                .or_else(|| Some(TaskFault::LastTry { cause: cause(failed) }.to_fault())),
             Self::GivenUp(task) => {
-                format!("its restart policy starts no other task after: {}", quoted(task))
+                Some(TaskFault::RestartsExhausted { cause: cause(task) }.to_fault())
             }
             Self::Stopped => {
-                "a task was stopped, and its restart policy starts no other".to_owned()
+                Some(Fault::note("a task was stopped, and its restart policy starts no other"))
             }
-            Self::NodeDown => "the node of a task is down".to_owned(),
-            Self::Draining(drain) => drain.to_string(),
+            Self::NodeDown => Some(Fault::note("the node of a task is down")),
+            Self::Draining(drain) => Some(Fault::note(drain.to_string())),
         }
     }
 }
 
-impl fmt::Display for Obstacle<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.fault().map(TaskFault::to_fault).unwrap_or_default().best_advice() {
-            "" => f.write_str(&self.text()),
-            advice => write!(f, "{}; {advice}", self.text()),
-        }
-    }
+fn fault_of(task: &Task) -> Option<Fault> {
+    task.status.fault.as_ref().map(TaskFault::to_fault)
 }
 
-fn fault_of(task: &Task) -> Option<String> {
-    task.status.fault.as_ref().map(TaskFault::message)
-}
-
-fn phase(task: &Task) -> &'static str {
-    match task.status.state {
+fn phase(task: &Task) -> Option<&'static str> {
+    Some(match task.status.state {
         TaskState::Running if task.status.stopping => "a task is unhealthy",
         TaskState::Running => "a task runs",
-        state if state < TaskState::Assigned => "",
+        state if state < TaskState::Assigned => return None,
         state if state < TaskState::Ready => "a node prepares a task",
         _ => "a task starts",
-    }
+    })
 }
 
 impl<'v> ServiceSlots<'v> {

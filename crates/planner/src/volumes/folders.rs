@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::Path;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{OperationFault, TaskFault, Tie};
+use swarm_types::fault::{OperationFault, Remedy, TaskFault, Tie};
 use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
 use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
@@ -107,7 +107,7 @@ impl<'v> Home<'v> {
                 _ => ("which is not connected", format!("start {host} again")),
             },
         };
-        let remedy = format!("{remedy}, or, {}", self.way_out());
+        let remedy = Remedy(format!("{remedy}, or, {}", self.way_out()));
         Some(TaskFault::FolderNodeUnavailable { tie: self.tie(), reason: cause.to_owned(), remedy })
     }
 
@@ -150,7 +150,7 @@ impl<'v> Home<'v> {
             Some(TaskFault::FolderApart {
                 tie: self.tie(),
                 other,
-                remedy: remedy + &self.way_out(),
+                remedy: Remedy(remedy + &self.way_out()),
             })
         })
     }
@@ -200,7 +200,8 @@ pub(super) fn narrow(
         VolumeRule::Blocked(reason) => VolumeRule::Blocked(reason),
         VolumeRule::Pinned { node, tie: other, .. } if !home.is(node) => {
             let split = Mounter::of_template(template).and_then(|it| home.split(view, &it, slot));
-            let apart = TaskFault::FolderApart { tie: home.tie(), other, remedy: home.way_out() };
+            let apart =
+                TaskFault::FolderApart { tie: home.tie(), other, remedy: Remedy(home.way_out()) };
             VolumeRule::Blocked(split.unwrap_or(apart))
         }
         VolumeRule::Among { volume, nodes } if !nodes.iter().any(|it| home.is(*it)) => {

@@ -90,7 +90,10 @@ fn closed_port_of_a_new_service_fails_the_wait_at_the_progress_deadline() {
     let progress = after(defaults::PROGRESS_DEADLINE);
 
     assert_eq!(progress.state, ConvergenceState::Failed);
-    assert!(progress.failure.starts_with("a task has been starting for 10m"), "{progress:?}");
+    assert!(
+        progress.failure_message().starts_with("a task has been starting for 10m"),
+        "{progress:?}"
+    );
 }
 
 #[test]

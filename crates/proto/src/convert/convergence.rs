@@ -10,12 +10,13 @@ words! {
 
 mirror!(ServiceProgress {
     state: word,
-    failure: same,
+    failure: maybe_fault,
+    failed_update: maybe,
     running: same,
     wanted: same,
     is_global: same,
     concurrent: same,
-    rolling_back: same,
+    rolling_back: maybe,
     slots: list,
     unplaced: same,
     draining: same,
@@ -23,4 +24,4 @@ mirror!(ServiceProgress {
     failed: maybe_id,
     warning: same,
 });
-mirror!(SlotProgress { number: same, node: maybe_id, state: word, error: same });
+mirror!(SlotProgress { number: same, node: maybe_id, state: word, fault: maybe_fault });

@@ -101,7 +101,7 @@ mirror!(ServiceView {
     serving: same,
     ready: same,
     desired: same,
-    waits_for: same,
+    waits_for: maybe_fault,
     warning: same,
 });
 mirror!(StackSpec {

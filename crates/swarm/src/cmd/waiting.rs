@@ -106,7 +106,7 @@ pub(crate) async fn failed(
     verdict: &ServiceProgress,
     client: &Client,
 ) -> anyhow::Error {
-    let why = &verdict.failure;
+    let why = verdict.failure_message();
     let output = match verdict.failed {
         Some(task) => last_output(task, client).await,
         None => String::new(),

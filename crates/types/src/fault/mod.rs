@@ -71,7 +71,8 @@ const MAX_REPORTED_BYTES: usize = 4096;
 /// `Display` prints the text of the fault and of its causes, and then the output. It leaves out the advice.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Fault {
-    /// The stable name, such as `non_zero_exit`. `docs/reference/faults.md` lists all codes.
+    /// The stable name, such as `non_zero_exit`. `docs/reference/faults.md` lists all codes. Empty for a
+    /// [note](Self::note).
     pub code: String,
     /// The fields of the typed fault, by name.
     pub details: BTreeMap<String, String>,
@@ -86,6 +87,19 @@ pub struct Fault {
 }
 
 impl Fault {
+    /// A sentence without a code, for a field that shows either progress or a fault.
+    #[must_use]
+    pub fn note(text: impl Into<String>) -> Self {
+        Self { text: text.into(), ..Self::default() }
+    }
+
+    /// The fault as a message may quote it without carrying it, where redaction couldn't find its output.
+    #[must_use]
+    pub fn without_output(&self) -> Self {
+        let cause = self.cause.as_ref().map(|cause| Box::new(cause.without_output()));
+        Self { output: String::new(), cause, ..self.clone() }
+    }
+
     /// This fault, and then its causes.
     pub fn chain(&self) -> impl Iterator<Item = &Self> {
         iter::successors(Some(self), |fault| fault.cause.as_deref())

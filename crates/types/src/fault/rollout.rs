@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::table::faults;
-use super::{Output, TaskFault};
+use super::{Fault, TaskFault};
 use crate::TaskId;
 use crate::image::familiar;
 use crate::text::format_duration;
@@ -54,7 +54,7 @@ faults! {
         /// Too many requests to the service's routes got a 5xx answer.
         RequestsFailed "requests_failed" { why: String } => why;
         /// The deployment made no progress within its deadline.
-        NoProgress "no_progress" { deadline: Duration, waits_for: Output }
+        NoProgress "no_progress" { deadline: Duration, cause: Option<Box<Fault>> }
             => format!("no progress for {}", format_duration(*deadline));
         /// The service was paused or rolled back together with its stack.
         StackFailed "stack_failed" { stack: String, revision: u64 }

@@ -5,7 +5,7 @@
 mod wording;
 
 use super::table::faults;
-use super::{Fault, Output, Refusals, Tie};
+use super::{Fault, Output, Refusals, Remedy, Tie};
 use crate::defaults::PEER_PORT;
 use crate::image::familiar;
 use crate::object::task::Interruption;
@@ -198,17 +198,20 @@ faults! {
             wording::gathering_advice(first, second, absent.as_deref());
         /// A host folder ties the service to a node that is down, drained, paused, removed, or excluded by
         /// its constraints.
-        FolderNodeUnavailable "folder_node_unavailable" { tie: Box<Tie>, reason: String, remedy: String }
-            => format!("{tie}, {reason}"), remedy;
+        FolderNodeUnavailable "folder_node_unavailable" { tie: Box<Tie>, reason: String, remedy: Remedy }
+            => format!("{tie}, {reason}");
         /// A host folder ties the service to one node, and other data of the task is on another node.
-        FolderApart "folder_apart" { tie: Box<Tie>, other: Box<Tie>, remedy: String }
-            => format!("{tie}, but {other}"), remedy;
+        FolderApart "folder_apart" { tie: Box<Tie>, other: Box<Tie>, remedy: Remedy }
+            => format!("{tie}, but {other}");
         /// A host folder ties the service to a node that lacks a volume that was created with options.
         FolderWithoutVolume "folder_without_volume" { tie: Box<Tie>, volume: String }
             => format!("{tie}, but volume {volume} was created only on other nodes");
 
         /// A new task is starting. The cause is the fault of the previous task in its slot.
-        LastTry "last_try" { cause: Box<TaskFault> } => "last try";
+        LastTry "last_try" { cause: Box<Fault> } => "last try";
+        /// The slot's last task has failed or exited, and the restart policy allows no further attempt.
+        RestartsExhausted "restarts_exhausted" { cause: Box<Fault> }
+            => "its restart policy starts no other task after";
         /// The task keeps serving on a drained node, because its replacement failed. The cause says why.
         DrainBlocked "drain_blocked" { node: String, cause: Box<TaskFault> }
             => format!("the drain waits for a replacement: the last one failed on {node}");

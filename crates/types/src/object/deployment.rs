@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::Meta;
-use crate::fault::RolloutFault;
+use crate::fault::{Fault, RolloutFault};
 use crate::provenance::{Commit, Provenance};
 use crate::route::requests::RequestWatch;
 use crate::spec::Annotations;
@@ -417,9 +417,9 @@ pub struct ServiceView {
     pub ready: u64,
     /// Number of slots.
     pub desired: u64,
-    /// Human-readable reason why the service is not done; empty if unknown. After the deployment has
-    /// completed, why the service lacks tasks now.
-    pub waits_for: String,
+    /// Why the service is not done, as a fault or a [note](Fault::note); `None` if unknown. After the
+    /// deployment has completed, why the service lacks tasks now.
+    pub waits_for: Option<Fault>,
     /// The warning of a new task, or about its requests; empty without one.
     pub warning: String,
 }

@@ -22,10 +22,6 @@ use crate::{
     ClusterTime, NetworkId, NodeId, Reason, Service, ServiceId, TaskId, TaskState, Timestamp,
 };
 
-/// Part of [`TaskStatus::error`] after a failed health check, as in Docker. The output of the check
-/// follows it.
-pub const UNHEALTHY: &str = "dockerexec: unhealthy container";
-
 /// One attempt to run a service's container on one node; the unit of scheduling.
 ///
 /// A task is assigned once and never moves. After a failure, an update or the loss of its node, the

@@ -1,7 +1,7 @@
 //! The deployments of a stack, and the page of one with its differences.
 
 use maud::{Markup, html};
-use swarm_client::deployment_report::{failures, release_name, status, summary, versions};
+use swarm_client::deployment_report::{failures, progress, release_name, summary, versions};
 use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState};
 
 use super::layout::Page;
@@ -82,13 +82,11 @@ pub(super) fn page(scene: &Scene<'_>, stack: &str, revision: u64) -> Option<Page
 fn rollout(deployment: &DeploymentView) -> Markup {
     let rows = html! {
         @for service in &deployment.services {
-            @let status = status(deployment, service);
-            @let (word, cause) = status.split_once(": ").unwrap_or((status.as_str(), ""));
             tr {
                 td { (service_link(&service.name)) }
                 td.text {
-                    (badge(tone(deployment, service.state), word))
-                    @if !cause.is_empty() { p.dim { (message(cause)) } }
+                    (badge(tone(deployment, service.state), &progress(deployment, service)))
+                    @if let Some(cause) = &service.waits_for { p.dim { (message(&cause.with_advice())) } }
                 }
                 td.mono.text { (versions(service).replace("->", "→")) }
             }

@@ -58,7 +58,7 @@ fn grouped<'a>(cluster: &Cluster, tasks: &[&'a Task]) -> Vec<Failure<'a>> {
     let unsolved = unsolved(cluster);
     let mut groups = Vec::<Failure<'a>>::new();
     for task in failed {
-        let error = ending(task).replace(task.id.as_str(), "…");
+        let error = ending(task).with_advice().replace(task.id.as_str(), "…");
         let is_open = unsolved.get(&slot(task)) == Some(&Some(task.id));
         match groups.iter_mut().find(|it| it.last.service() == task.service() && it.error == error)
         {

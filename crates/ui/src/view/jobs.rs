@@ -118,7 +118,7 @@ fn run(scene: &Scene<'_>, service: &Service, iteration: u64, all: &[&Task]) -> M
     html! {
         tr {
             td { a href=(Address::Task(last.id)) { (time(started)) } }
-            td.text { (result) @if last.has_failed() { p.dim.clamp { (message(&ending(last))) } } }
+            td.text { (result) @if last.has_failed() { p.dim.clamp { (message(&ending(last).with_advice())) } } }
             td data-label="took" { @if has_ended { (duration(started, last.status.at)) } }
             td { (completed) " completed" @if failed > 0 { ", " (failed) " failed" } }
             td.end { (tasks::logs_link(last.id)) }

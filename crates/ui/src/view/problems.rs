@@ -76,17 +76,21 @@ fn rows(incidents: &[Incident<'_>]) -> Markup {
 }
 
 fn row(problem: &Problem, severity: Severity) -> Markup {
-    let (title, detail) = problem.text.split_once(": ").unwrap_or((problem.text.as_str(), ""));
+    // A fault that the text quotes gets a line of its own.
+    let detail = problem.fault.as_ref().map(ToString::to_string).unwrap_or_default();
+    let quote = format!(": {detail}");
+    let title =
+        if detail.is_empty() { problem.text.clone() } else { problem.text.replace(&quote, "") };
     html! {
         div.problem {
             (badge(tone_of(severity), severity.as_str()))
             div {
                 @if let Some(address) = address(problem) {
-                    a href=(address) { (message(title)) }
+                    a href=(address) { (message(&title)) }
                 } @else {
-                    b { (message(title)) }
+                    b { (message(&title)) }
                 }
-                @if !detail.is_empty() { p.clamp { (message(detail)) } }
+                @if title != problem.text { p.clamp { (message(&detail)) } }
                 @if !problem.advice.is_empty() { p.dim { (message(&problem.advice)) } }
             }
             @if let Some(since) = problem.since { (time(since)) }

@@ -5,11 +5,12 @@ use std::time::Duration;
 use swarm_planner::service_progress;
 use swarm_types::convergence::ConvergenceState::{Converged, Failed, Pending};
 use swarm_types::convergence::ServiceProgress;
+use swarm_types::fault::TaskFault;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::{FailureAction, ServiceMode, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, Origin, ServiceId, TaskState};
+use swarm_types::{Change, Origin, ServiceId, TaskState, TaskStatus};
 
 use super::{Rig, SECOND, container, service};
 
@@ -112,13 +113,15 @@ fn failure_in_the_monitor_period_is_reported_with_the_next_task() {
     command.rig.pass(1);
     assert_eq!(command.look().running, 2);
     let task = command.rig.world.wanted_in(command.id, 1).id;
-    command.rig.world.report(task, TaskState::Failed);
+    let fault = Some(TaskFault::NonZeroExit { exit_code: 3 });
+    let status = TaskStatus { state: TaskState::Failed, fault, ..TaskStatus::default() };
+    command.rig.world.observe(task, status).unwrap();
     command.rig.pass(1);
 
     let seen = command.look();
 
     assert_eq!((seen.stable_in_secs, seen.failed, seen.running), (None, Some(task), 1));
-    assert!(seen.reason().is_some_and(|it| it.starts_with("last try: ")), "{seen:?}");
+    assert_eq!(seen.reason().as_deref(), Some("last try: non-zero exit (3)"));
     assert_eq!(command.wait().state, Converged);
 }
 
@@ -150,7 +153,7 @@ fn new_service_ends_the_wait_by_its_mode_and_restart_policy() {
         let seen = command.wait();
 
         assert!(
-            seen.state == state && seen.failure.starts_with(failure),
+            seen.state == state && seen.failure_message().starts_with(failure),
             "{mode:?} {image} {seen:?}"
         );
         assert_eq!(seen.failed.is_some(), state == Failed, "{mode:?} {image}");
@@ -194,7 +197,7 @@ fn failed_update_fails_the_wait_also_if_its_rollback_was_never_seen() {
 
         let seen = command.wait();
 
-        assert!(seen.state == Failed && seen.failure.starts_with(failure), "{seen:?}");
+        assert!(seen.state == Failed && seen.failure_message().starts_with(failure), "{seen:?}");
         assert!(seen.failed.is_some());
         command.update(|spec| _ = spec.annotations.labels.insert("a".into(), "b".into()));
         assert_eq!(command.wait().state, Converged, "the earlier update is not this change's");
@@ -214,7 +217,11 @@ fn scaling_in_a_paused_crash_loop_succeeds_only_if_no_slot_crashes() {
 
         let seen = command.wait();
         assert_eq!(seen.state, state, "{before} {replicas}");
-        assert_eq!(seen.failure.starts_with("update paused due to"), state == Failed, "{seen:?}");
+        assert_eq!(
+            seen.failure_message().starts_with("update paused due to"),
+            state == Failed,
+            "{seen:?}"
+        );
     }
 }
 
@@ -226,7 +233,10 @@ fn wait_knows_that_it_was_superseded_after_its_revision_was_dropped() {
     (3..20).for_each(|version| command.update_as("bob", image(&format!("web:{version}"))));
 
     assert!(command.rig.service("web").revision(command.revision).is_none());
-    assert_eq!(command.look().failure, "this change was superseded by an update from bob");
+    assert_eq!(
+        command.look().failure_message(),
+        "this change was superseded by an update from bob"
+    );
 }
 
 #[test]
@@ -260,7 +270,7 @@ fn later_change_supersedes_the_wait_only_if_it_replaces_the_change() {
         } else {
             (Converged, "")
         };
-        assert_eq!((seen.state, seen.failure.as_str()), expected, "{case}");
+        assert_eq!((seen.state, seen.failure_message().as_str()), expected, "{case}");
     }
 }
 
@@ -277,7 +287,7 @@ fn update_during_a_rollback_fails_if_it_is_rolled_back_too() {
     command.update(image("web:crash2"));
     command.rig.pass(100);
 
-    assert!(command.look().failure.starts_with("update rolled back"));
+    assert!(command.look().failure_message().starts_with("update rolled back"));
 }
 
 #[test]
@@ -289,7 +299,7 @@ fn repeated_update_that_stays_paused_fails_the_wait() {
     command.update(image("web:crash"));
     command.revision = command.rig.service("web").current_revision().unwrap().rollout;
 
-    assert!(command.look().failure.starts_with("update paused"));
+    assert!(command.look().failure_message().starts_with("update paused"));
 }
 
 #[test]
@@ -391,7 +401,7 @@ fn failures_count_for_each_slot_of_a_new_service() {
         }
     }
 
-    assert!(command.look().failure.starts_with("a task failed 10 times"));
+    assert!(command.look().failure_message().starts_with("a task failed 10 times"));
 }
 
 #[test]
@@ -405,7 +415,7 @@ fn global_service_without_an_active_node_keeps_waiting_and_says_why() {
 
             let seen = command.wait();
 
-            assert_eq!((seen.state, seen.reason()), (Pending, Some("no suitable node")));
+            assert_eq!((seen.state, seen.reason().as_deref()), (Pending, Some("no suitable node")));
         }
     }
 }

@@ -393,7 +393,9 @@ fn rollback_after_a_first_deployment_that_was_repaired_by_hand_removes_no_servic
 
 #[test]
 fn last_try_of_earlier_labels_is_not_shown() {
-    let shows_last_try = |rig: &Rig| rig.newest().services[0].waits_for.starts_with("last try: ");
+    let shows_last_try = |rig: &Rig| {
+        rig.newest().services[0].waits_for.as_ref().is_some_and(|it| it.code == "last_try")
+    };
     let mut rig = Rig::new(1);
     let mut app = service("app", "app:crash");
     rig.submit(&stack([app.clone()]), DeployOptions::default());

@@ -56,7 +56,10 @@ impl Rig {
 
     fn waits_for(&self, name: &str) -> String {
         let services = self.newest().services.into_iter();
-        services.filter(|it| it.name == name).map(|it| it.waits_for).collect()
+        services
+            .filter(|it| it.name == name)
+            .filter_map(|it| Some(it.waits_for?.to_string()))
+            .collect()
     }
 }
 

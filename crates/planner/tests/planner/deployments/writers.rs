@@ -98,7 +98,11 @@ fn new_writer_waits_while_a_slow_update_keeps_the_former_one() {
 
     assert!(rig.started("app:2").is_empty());
     assert!(
-        rig.newest().services.iter().any(|it| it.waits_for.contains("service db")),
+        rig.newest()
+            .services
+            .iter()
+            .flat_map(|it| &it.waits_for)
+            .any(|it| it.text.contains("service db")),
         "{:#?}",
         rig.newest()
     );

@@ -128,8 +128,8 @@ pub(crate) async fn until_done(
 /// Formats the progress. `width` is that of the terminal, if there is one; bars need enough of it.
 fn lines(progress: &ServiceProgress, width: Option<usize>) -> Vec<String> {
     let mut lines = Vec::new();
-    if let Some(message) = &progress.rolling_back {
-        lines.push(format!("rollback: {message}"));
+    if let Some(rollback) = &progress.rolling_back {
+        lines.push(format!("rollback: {}", rollback.message()));
     }
     let prefix = if progress.rolling_back.is_some() { "rolling back update: " } else { "" };
     if let Some(concurrent) = progress.concurrent {
@@ -180,8 +180,8 @@ fn setback(progress: &ServiceProgress, was_ready: bool) -> Option<String> {
 
 /// Returns the first errors, each only once.
 fn errors(slots: &[SlotProgress]) -> impl Iterator<Item = String> {
-    let errors: BTreeSet<&str> = slots.iter().filter_map(SlotProgress::reason).collect();
-    errors.into_iter().take(MAX_ERRORS).map(str::to_owned)
+    let errors: BTreeSet<String> = slots.iter().filter_map(SlotProgress::reason).collect();
+    errors.into_iter().take(MAX_ERRORS)
 }
 
 /// Returns the name of the state, with a bar if there is room.
@@ -206,6 +206,9 @@ fn bar(state: TaskState, width: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::fault::Fault;
+    use swarm_types::object::service::{UpdateState, UpdateStatus};
+
     use super::*;
 
     fn progress() -> ServiceProgress {
@@ -213,7 +216,7 @@ mod tests {
             number,
             node: None,
             state,
-            error: error.to_owned(),
+            fault: (!error.is_empty()).then(|| Fault::note(error)),
         };
         ServiceProgress {
             running: 1,
@@ -258,10 +261,14 @@ mod tests {
         assert!(lines(&waiting, None)[2].starts_with("verify: Waiting to verify"));
         assert_eq!(setback(&progress(), true).unwrap(), "verify: Detected task failure");
         assert_eq!(setback(&progress(), false), None);
-        let back = ServiceProgress { rolling_back: Some("why".into()), ..progress() };
+        let rollback = UpdateStatus::new(UpdateState::RollbackStarted, Default::default());
+        let back = ServiceProgress { rolling_back: Some(rollback), ..progress() };
         assert_eq!(
             lines(&back, None)[..2],
-            ["rollback: why", "rolling back update: overall progress: 1 out of 2 tasks"]
+            [
+                "rollback: manually requested rollback",
+                "rolling back update: overall progress: 1 out of 2 tasks"
+            ]
         );
     }
 

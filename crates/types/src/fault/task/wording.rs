@@ -3,13 +3,13 @@
 use super::TaskFault;
 use crate::fault::{Refusals, Tie};
 use crate::image::ImageRef;
-use crate::object::task::UNHEALTHY;
 use crate::route::PORT_LABEL;
 use crate::signal;
 use crate::spec::service::DependencyCondition;
 
 /// A process that a signal killed exits with this code plus the signal's number.
 const SIGNALED: i32 = 128;
+const UNHEALTHY: &str = "dockerexec: unhealthy container";
 
 pub(super) fn exit(code: i32) -> String {
     match code.checked_sub(SIGNALED).and_then(signal::name) {
