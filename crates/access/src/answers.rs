@@ -174,6 +174,7 @@ pub(crate) fn problems(cx: &Context<'_>, answer: &mut v1::ListProblemsResponse) 
         Ok(ProblemKind::ContainerCrashLoop) => cx.reads(""),
         Ok(kind) if matches!(kind.subject(), Subject::Cluster | Subject::Node) => {
             it.advice.clear();
+            redact::problem(it);
             true
         }
         Ok(_) => show(cx, &it.stack.clone(), it, redact::problem).is_ok(),
@@ -193,6 +194,8 @@ pub(crate) fn forecast(cx: &Context<'_>, answer: &mut v1::ForecastLossResponse) 
 /// Every caller sees the nodes, because they are part of its tasks' status.
 pub(crate) fn node(cx: &Context<'_>, it: &mut v1::Node) {
     it.volumes.retain(|volume| cx.reads(cx.stack_of_volume(&volume.name)));
+    redact::fault(it.status.iter_mut().flat_map(|it| &mut it.fault));
+    redact::fault(it.description.iter_mut().flat_map(|it| &mut it.warnings));
     if let Some(host) = it.description.as_mut().and_then(|it| it.host.as_mut()) {
         host.crashing_containers.retain(|_| cx.reads(""));
     }

@@ -130,7 +130,10 @@ impl Loss<'_> {
             (Some(after), _) if is_hit => {
                 let (effect, detail) = self.replacement(after, service, tasks.len());
                 match self.failover_blocker(volumes).filter(|_| !detail.is_empty()) {
-                    Some(why) => (effect, format!("{detail}; no automatic failover: {why}")),
+                    Some(why) => {
+                        let why = why.to_fault().without_output();
+                        (effect, format!("{detail}; no automatic failover: {why}"))
+                    }
                     None => (effect, detail),
                 }
             }
@@ -217,7 +220,10 @@ impl Loss<'_> {
         let why = match (self.volumes.get(&service.id).and_then(|it| it.first()), waiting.next()) {
             _ if service.spec.mode.is_global() => "it is global".to_owned(),
             (Some(volume), _) => format!("volume {} is there", volume.name()),
-            (None, Some(task)) => task.status.error(),
+            (None, Some(task)) => {
+                let fault = task.status.fault.iter().map(|it| it.to_fault().without_output());
+                fault.map(|it| it.with_advice()).collect()
+            }
             (None, None) => "its restart policy starts no other task".to_owned(),
         };
         match tasks.len() {

@@ -273,6 +273,37 @@ fn dependency_without_a_task_is_the_cause_of_an_unhealthy_service() {
     assert_eq!(cause(&world), Some(Some("service/db".to_owned())));
 }
 
+/// Redaction finds a health check's output only through the problem's fault.
+#[test]
+fn problem_that_quotes_a_health_check_carries_its_output() {
+    const SECRET: &str = "password hunter2 refused";
+    for (crashes, is_update) in [(1, false), (3, false), (1, true)] {
+        let mut world = World::new(1);
+        let web = service(&mut world, "web", |_| {});
+        world.run();
+        if is_update {
+            world.update(web, |spec| spec.task.force_update += 1);
+            world.run();
+        }
+        for round in 1..=crashes {
+            let sick = TaskFault::Unhealthy { exit_code: Some(143), output: Output(SECRET.into()) };
+            end(&mut world, web, TaskState::Failed, Some(sick));
+            if round < crashes {
+                world.run();
+            }
+        }
+
+        let mut problems = world.problems();
+        problems.retain(|it| it.text.contains(SECRET));
+
+        assert!(!problems.is_empty(), "{crashes} {is_update}: {:?}", world.problems());
+        for problem in problems {
+            let mut faults = problem.fault.iter().flat_map(|it| it.chain());
+            assert!(faults.any(|it| it.output == SECRET), "{problem:?}");
+        }
+    }
+}
+
 #[test]
 fn nodes_and_the_cluster_have_problems() {
     type Event = fn(&mut World, NodeId, &mut Observations);
