@@ -111,14 +111,14 @@ fn destination(
     target: &Path,
     target_kind: Option<Kind>,
 ) -> anyhow::Result<(PathBuf, Option<OsString>)> {
-    let shown = target.display();
+    let shown = target.display().to_string();
     match (source_kind, target_kind) {
         (_, Some(Kind::Folder)) => {
             let name = Path::new(source).file_name().filter(|_| !source.ends_with("/."));
             return Ok((target.to_owned(), name.map(ToOwned::to_owned)));
         }
         (Kind::Folder, Some(Kind::File)) => bail!("cannot copy a folder to the file {shown}"),
-        (Kind::File, None) if ["/", "/."].iter().any(|it| shown.to_string().ends_with(it)) => {
+        (Kind::File, None) if ["/", "/."].iter().any(|it| shown.ends_with(it)) => {
             bail!("no such folder: {shown}")
         }
         _ => {}

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod messages;
 mod style;
 
 use std::collections::BTreeSet;

@@ -53,7 +53,7 @@ fn has_tuple_parameter(tokens: &[TokenTree]) -> bool {
     })
 }
 
-fn is_punct(token: &TokenTree, expected: char) -> bool {
+pub(crate) fn is_punct(token: &TokenTree, expected: char) -> bool {
     matches!(token, TokenTree::Punct(punct) if punct.as_char() == expected)
 }
 
