@@ -16,11 +16,12 @@ use swarm_types::{
 
 use crate::RequestHistory;
 use crate::comparison::Comparison;
+use crate::fit::node_info::NodeSet;
+use crate::mounts::Mounter;
 use crate::plan_builder::task_of;
 use crate::scale_up_cursor::ScaleUpCursor;
-use crate::schedule::{Failures, Goal, NodeSet, SchedulerContext};
+use crate::schedule::{Failures, Goal, SchedulerContext};
 use crate::verdicts::VerdictQueue;
-use crate::volumes::mounts::Mounter;
 
 /// Part of the cluster to plan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,8 +6,8 @@ use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
 
+use crate::mounts::was_created_with_options;
 use crate::sidecars;
-use crate::volumes::mounts::was_created_with_options;
 
 /// Why the task must not start; always `None` outside of a drill.
 pub(crate) fn breach(view: &Snapshot, task: &TaskSpec) -> Option<Breach> {

@@ -7,8 +7,8 @@ use swarm_types::object::node::NodeState;
 use swarm_types::spec::node::Availability;
 use swarm_types::{NodeId, ServiceId, Task};
 
+use crate::fit::node_info::waits;
 use crate::plan_builder::PlanBuilder;
-use crate::schedule::waits;
 
 /// Evicts the tasks that exceed the node's resources. Returns their services, which must be planned
 /// again.

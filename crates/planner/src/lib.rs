@@ -16,6 +16,19 @@
 //! [`service_progress`] says whether a service has converged. [`problems()`] lists what is wrong.
 //! [`plan_restore`] chooses the snapshots for the volumes of a restored cluster.
 //!
+//! The top-level modules form no import cycle, which the layout test checks. From the lowest layer up:
+//!
+//! | layer | modules |
+//! |---|---|
+//! | facts that all stages share | `constraint`, `mounts`, `slots`, `stack`, `disruption`, `plan_builder` and the other single files |
+//! | whether a node can run a task | `fit` |
+//! | data, and operations on it | `volumes` |
+//! | addresses and nodes for tasks | `allocate`, `schedule` |
+//! | conflicts of a changed spec | `review` |
+//! | tasks of services | `orchestrate` |
+//! | stacks | `deployment` |
+//! | entry points | `admission`, `round`, `problems`, `forecast` |
+//!
 //! The leader's driver proposes the changes, retries and waits.
 //!
 //! # Example
@@ -69,22 +82,27 @@ mod admission;
 mod allocate;
 mod bindings;
 mod comparison;
+mod constraint;
 mod deployment;
 mod dirty;
 mod disruption;
 mod drill;
 mod ended;
 mod evict;
+mod fencing;
 mod first_run;
+mod fit;
 mod forecast;
 mod given;
 mod known_image;
+mod mounts;
 mod needs;
 mod node_names;
 mod one_shot;
 mod orchestrate;
 mod plan;
 mod plan_builder;
+mod platform;
 mod problems;
 mod proxy;
 mod reap;
@@ -92,24 +110,26 @@ mod rebalance;
 mod removal;
 mod requests;
 mod restore;
+mod review;
 mod round;
 mod route_status;
 mod scale_up_cursor;
 mod schedule;
 mod sidecars;
+mod sizes;
 mod slots;
 mod stack;
+#[cfg(test)]
+mod testing;
 mod timing;
 mod verdicts;
 mod versions;
 mod volumes;
 
 pub use admission::image_metadata::{ImageReadings, images_to_read};
-pub use admission::route_auth::closed_routes;
-pub use admission::scheduled_jobs::check_scheduled_job;
 pub use admission::{
-    AdmissionContext, ConflictPolicy, Rejection, Submission, Submitted, admit, admit_spec,
-    authorize_write, check_heartbeat, retry_warnings,
+    AdmissionContext, Rejection, Submission, Submitted, admit, admit_spec, authorize_write,
+    retry_warnings,
 };
 pub use allocate::default_mtu;
 pub use deployment::{
@@ -121,7 +141,8 @@ pub use disruption::{OverBudget, check_disruption, drain_members};
 pub use forecast::forecast;
 pub use orchestrate::desired::replaced_tasks;
 pub use plan::{MAX_CHANGES, Plan, Why};
-pub use problems::{Observations, cluster_backup_faults, problems};
+pub use problems::observations::Observations;
+pub use problems::{cluster_backup_faults, problems};
 pub use proxy::{ProxyRefusal, check_proxy};
 pub use removal::remove_stack;
 pub use requests::RequestHistory;
@@ -130,14 +151,18 @@ pub use restore::{
     catalog_source, constraints_to_waive, has_new_copy, plan_restore, unreported_address,
     unsaved_data,
 };
+pub use review::conflicts::{ConflictPolicy, check_heartbeat};
+pub use review::route_auth::closed_routes;
+pub use review::scheduled_jobs::check_scheduled_job;
 pub use round::{plan, round};
 pub use route_status::{add_requests, route_statuses};
 pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
 pub use sidecars::review_sidecars;
 pub use slots::TaskCounts;
 pub use versions::{Rotation, Version, rotation};
-pub use volumes::members::{check_per_node, check_reset, lost_with};
+pub use volumes::members::{check_per_node, check_reset};
 pub use volumes::operations::auto_failover::delay_failovers;
+pub use volumes::recovery::lost_with;
 pub use volumes::{
     JobReport, OperationRequest, VolumeDecision, VolumeReview, VolumeState, VolumeStatus,
     adopted_copies, cancel_operation, check_orphaned_writer, check_volume_writers, forget_volume,

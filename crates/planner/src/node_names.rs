@@ -1,4 +1,4 @@
-//! The names of nodes in messages.
+//! The names of nodes in messages, and the commands that advice gives for them.
 
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
@@ -14,4 +14,17 @@ pub(crate) fn hostname(node: &Node) -> &str {
 /// As [`hostname`]; the id of a removed node.
 pub(crate) fn node_name(view: &Snapshot, id: NodeId) -> String {
     view.node(&id).map_or(id.as_str(), |node| hostname(node)).to_owned()
+}
+
+pub(crate) fn removal_command(view: &Snapshot, node: &Node) -> String {
+    let volumes =
+        view.volumes_concerning(node.id).filter(|it| view.volume_node(it) == Some(node.id));
+    let with_data = volumes.filter(|it| it.copy.has_data()).count();
+    node.removal_command(view.namesakes(node), with_data)
+}
+
+/// The advice for a node that is drained or paused.
+pub(crate) fn activation(view: &Snapshot, node: &Node) -> String {
+    let node = node.reference(view.namesakes(node));
+    format!("run `swarm node update --availability active {node}`")
 }

@@ -24,9 +24,9 @@ use swarm_types::{
 use crate::bindings::{NewBindings, binding, use_of};
 use crate::disruption::{self, check_disruption};
 use crate::given::Given;
+use crate::mounts::TrackedMount;
 use crate::one_shot::must_not_start;
 use crate::scale_up_cursor::ScaleUpCursor;
-use crate::volumes::mounts::TrackedMount;
 use crate::{MAX_CHANGES, Plan, Why, sidecars};
 
 /// Length of the prefix that all request ids of a plan share. The remaining characters hold 98 random bits.

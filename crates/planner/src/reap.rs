@@ -16,7 +16,7 @@ use swarm_types::{Change, ClusterTime, Reason, Task, TaskId, TaskState, defaults
 
 use crate::allocate::yields_address;
 use crate::ended::{drop_changes, end, is_over};
-use crate::orchestrate::restart_delay::fenced_at;
+use crate::fencing::fenced_at;
 use crate::orchestrate::retained_by_update;
 use crate::plan_builder::PlanBuilder;
 use crate::slots::slots;

@@ -1,8 +1,10 @@
 //! What the recorded deployments of a stack say about its services.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
+use swarm_types::object::deployment::DeploymentState;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Deployment, Service};
 
@@ -14,4 +16,24 @@ pub(crate) fn newest<'v>(view: &'v Snapshot, stack: &str) -> Option<&'v Deployme
 /// secrets and configs.
 pub(crate) fn is_same_release(service: &Service, spec: &ServiceSpec) -> bool {
     service.is_same_release(spec, &service.spec)
+}
+
+/// The services of a stack by name.
+pub(crate) fn services_of<'v>(view: &'v Snapshot, stack: &str) -> BTreeMap<&'v str, &'v Service> {
+    let own = view.services().filter(|service| service.spec.annotations.stack() == stack);
+    own.map(|service| (service.spec.annotations.name.as_str(), service.as_ref())).collect()
+}
+
+/// True for a deployment that may have left some of its specs in place without completing.
+pub(crate) const fn is_unfinished(deployment: &Deployment) -> bool {
+    !deployment.status.state.is_settled()
+}
+
+/// The deployments whose declarations count: the newest completed one, and a later one that may have
+/// left its specs in place.
+pub(crate) fn in_force<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Deployment> {
+    let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
+    let completed = all.iter().rfind(|it| it.status.state == DeploymentState::Completed);
+    let unfinished = all.last().filter(|it| is_unfinished(it));
+    completed.into_iter().chain(unfinished).copied().collect()
 }

@@ -91,21 +91,3 @@ fn stored<'v>(view: &'v Snapshot, spec: &ServiceSpec) -> Option<&'v ImageMetadat
     let current = &view.service_by_name(&spec.annotations.name)?.spec;
     current.image_metadata().filter(|_| current.image() == spec.image())
 }
-
-/// Refuses a route for which the proxy would have no port. If the image is unknown, the node checks
-/// this when it prepares the task, while the old task still runs.
-pub(super) fn check_route_port(
-    old: Option<&ServiceSpec>,
-    spec: &ServiceSpec,
-) -> Result<(), String> {
-    let port = |spec: &ServiceSpec| Some(spec.annotations.fields.routes.first()?.port);
-    if old.is_some_and(|old| old.image() == spec.image() && port(old) == port(spec)) {
-        return Ok(());
-    }
-    let route = spec.annotations.fields.routes.first();
-    let Some((route, image)) = route.zip(spec.image_metadata()) else { return Ok(()) };
-    match route.port_among(&image.ports) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(format!("cannot route {}: {error}", route.address())),
-    }
-}

@@ -4,31 +4,21 @@
 //!
 //! | step | looks at | file |
 //! |---|---|---|
-//! | sizes | each submitted spec | `sizes` |
+//! | sizes | each submitted spec | [`crate::sizes`] |
 //! | labels to fields, defaults, validation | each submitted spec | `spec` |
 //! | image metadata | each submitted spec | `image_metadata` |
 //! | rights and quota | the effect on the state | `rights` |
 //! | templates | each spec that changes | `templates` |
-//! | conflicts with the state and with hosts | each spec that changes | `conflicts`, `hosts`, `fixed_addresses`, `writers`, `left_behind`, `data_paths` |
+//! | conflicts with the state and with hosts | each spec that changes | [`crate::review`] |
 //!
 //! The last three steps see only the [`Effect`] of the changes. So a rollback has the rules of an update.
 //! An automatic rollback takes the last step too, and gets warnings in place of refusals. It never adds a
 //! second writer, and never opens a route.
 
-pub(crate) mod conflicts;
-mod data_paths;
-pub(crate) mod effect;
-mod fixed_addresses;
-mod hosts;
 pub(crate) mod image_metadata;
-mod left_behind;
 pub(crate) mod rights;
-pub(crate) mod route_auth;
-pub(crate) mod scheduled_jobs;
-mod sizes;
 mod spec;
 mod templates;
-mod writers;
 
 use std::time::Duration;
 
@@ -45,11 +35,7 @@ use swarm_types::{
     Service, ServiceId,
 };
 
-pub use conflicts::{ConflictPolicy, check_heartbeat};
-pub(crate) use effect::{Effect, Files};
-use image_metadata::ImageReadings;
 pub use rights::authorize_write;
-pub(crate) use sizes::check_volume_labels;
 pub use spec::{Submitted, admit_spec};
 
 use crate::deployment::request_watch::unwatched_warning;
@@ -57,7 +43,10 @@ use crate::deployment::{
     DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, draft_rollback,
     external_volumes, images, is_revival,
 };
+use crate::review::conflicts::{self, ConflictPolicy};
+use crate::review::effect::Effect;
 use crate::volumes::images::{order_again, release_warning, return_warning};
+use image_metadata::ImageReadings;
 
 /// A request that writes specs.
 #[derive(Clone, Debug)]

@@ -1,10 +1,11 @@
 //! The rights and the quota of the caller, judged by the effect of a write. No caller may change the proxy.
 
-use swarm_access::{Action, Caller, Denied, authorize};
+use swarm_access::{Action, Caller, authorize};
 use swarm_state::{Event, Snapshot};
-use swarm_types::{Change, Deployment, Expect, Expected, ObjectId, Principal, Role, Stacks};
+use swarm_types::{Change, Expect, Expected, ObjectId};
 
-use super::{Effect, Rejection};
+use super::Rejection;
+use crate::review::effect::Effect;
 
 /// Checks any write. Returns the conditions under which the changes keep the checked effect.
 ///
@@ -48,23 +49,4 @@ pub(super) fn check(effect: &Effect<'_>, caller: &Caller) -> Result<(), Rejectio
         Some(Err(quota)) => denied.and(quota).into(),
         _ => denied.into(),
     })
-}
-
-/// Refuses an automatic rollback that would restore a port, host name, network or host access which the
-/// user of the deployment has lost since. The user's login may have ended, and the user may be gone.
-pub(crate) fn check_rollback(effect: &Effect<'_>, deployment: &Deployment) -> Result<(), Denied> {
-    let Principal::User(id) = deployment.principal else { return Ok(()) };
-    let before = effect.before;
-    let after = &effect.after;
-    let user = before.user(&id);
-    let mut rights = user.map(|it| it.rights.clone()).unwrap_or_default();
-    rights.role = rights.role.max(Role::Deployer);
-    if let Stacks::Only(stacks) = &mut rights.stacks {
-        stacks.insert(deployment.stack().to_owned());
-    }
-    let name = user.map_or_else(|| id.to_string(), |it| it.name().to_owned());
-    let caller = Caller { principal: Principal::User(id), name, rights };
-    let specs =
-        Vec::from_iter(effect.services().map(|(present, restored)| (present, &restored.spec)));
-    authorize(&caller, Action::Restore { before, after, specs: &specs })
 }

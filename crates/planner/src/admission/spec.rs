@@ -14,8 +14,9 @@ use swarm_types::unsupported::unsupported;
 use swarm_types::validate::{Spec, Validated, validate};
 use swarm_types::{IdSource, Service, defaults};
 
-use super::effect::is_scaled_down;
-use super::{AdmissionContext, Rejection, Submission, sizes};
+use super::{AdmissionContext, Rejection, Submission};
+use crate::review::effect::is_scaled_down;
+use crate::sizes;
 
 /// A kind of spec that deployers submit.
 pub trait Submitted: Spec + Labeled + Default {

@@ -6,14 +6,13 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, PlannedObject};
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::VolumePolicy;
-use swarm_types::{ServiceId, Task, TaskState};
+use swarm_types::{Task, TaskState};
 
+use crate::mounts::{concurrency, users_of};
 use crate::orchestrate::surplus_members;
 use crate::sidecars::chain;
-use crate::volumes::members::slot_numbers;
-use crate::volumes::mounts::{Mounter, concurrency, users_of};
+use crate::volumes::members::{has_data, planned_volumes};
 use crate::volumes::writers::{Data, written, written_in};
 
 /// The effects of the planned `objects`, which lead from `view` to `after`.
@@ -62,9 +61,10 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
             }
         }
         if let Some(new) = new.filter(|_| object.action != DeployAction::Keep) {
-            let known = old.map(|it| volumes(view, it.id, &it.spec)).unwrap_or_default();
-            let added =
-                volumes(view, new.id, &new.spec).into_iter().filter(|it| !known.contains(it));
+            let known = old.map(|it| planned_volumes(view, it.id, &it.spec)).unwrap_or_default();
+            let added = planned_volumes(view, new.id, &new.spec)
+                .into_iter()
+                .filter(|it| !known.contains(it));
             let empty = added.filter(|it| !has_data(view, it)).map(Data::Volume);
             effects.extend(empty.map(|it| effect(DataEffectKind::StartsEmpty, it)));
         }
@@ -122,17 +122,4 @@ fn is_exclusive(view: &Snapshot, data: &Data) -> bool {
         }
         Data::Unmanaged(_) | Data::Path(_) => true,
     }
-}
-
-/// The names of the tracked volumes of a service. The tasks of a global service have slot 0.
-pub(crate) fn volumes(view: &Snapshot, id: ServiceId, spec: &ServiceSpec) -> BTreeSet<String> {
-    let mounter = Mounter::of_spec(id, spec);
-    let slots =
-        concurrency(spec).map_or_else(|| vec![0], |tasks| slot_numbers(view, id, spec, tasks));
-    slots.into_iter().flat_map(|slot| mounter.planned_in(view, slot)).map(|it| it.name).collect()
-}
-
-pub(crate) fn has_data(view: &Snapshot, volume: &str) -> bool {
-    view.volume_by_name(volume).is_some_and(|it| it.copy.has_data())
-        || view.nodes_reporting(volume).next().is_some()
 }

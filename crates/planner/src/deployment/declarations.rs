@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
-use swarm_types::Deployment;
-use swarm_types::object::deployment::DeploymentState;
 use swarm_types::spec::stack::StackSpec;
 
 /// The names of the services that the files define, in any profile.
@@ -21,13 +19,4 @@ pub(super) fn of_revision(view: &Snapshot, stack: &str, revision: u64) -> BTreeS
         .filter(|it| it.is_declared)
         .map(|it| it.name.clone())
         .collect()
-}
-
-/// The deployments whose declarations count: the newest completed one, and a later one that may have
-/// left its specs in place.
-pub(crate) fn in_force<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Deployment> {
-    let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
-    let completed = all.iter().rfind(|it| it.status.state == DeploymentState::Completed);
-    let unfinished = all.last().filter(|it| super::is_unfinished(it));
-    completed.into_iter().chain(unfinished).copied().collect()
 }

@@ -18,11 +18,11 @@ use super::folders::FolderPlan;
 use super::health::cut_short;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
-use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial, services_of};
-use crate::admission::ConflictPolicy;
+use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial};
 use crate::one_shot::{is_cancelled, is_migration};
+use crate::review::conflicts::ConflictPolicy;
 use crate::slots::{ServiceSlots, has_stopped_slot};
-use crate::stack::{is_same_release, newest};
+use crate::stack::{is_same_release, newest, services_of};
 use crate::volumes::images::{order_again, release_warning};
 
 /// A service of the compose files, with the stored service of the same name.

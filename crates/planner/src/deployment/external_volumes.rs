@@ -12,8 +12,8 @@ use swarm_types::spec::stack::StackSpec;
 use swarm_types::text::nearest_name;
 
 use super::DeployError;
+use crate::mounts::{Mounter, concurrency};
 use crate::volumes::members::slot_numbers;
-use crate::volumes::mounts::{Mounter, concurrency};
 
 /// Refuses a missing volume under Compose's rules. Docker's `stack deploy` creates it, so under those rules
 /// it gets a warning. A node that is down counts with its last report.

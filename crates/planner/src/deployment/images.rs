@@ -12,8 +12,8 @@ use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
 
 use super::view::drifted_services;
-use super::{DeployError, is_undone, moved_tags, service_of, services_of};
-use crate::stack::newest;
+use super::{DeployError, is_undone, moved_tags, service_of};
+use crate::stack::{newest, services_of};
 
 /// Completes the images of a stack whose specs are validated. Returns warnings.
 ///

@@ -5,21 +5,12 @@
 
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
-use swarm_types::{Expect, Expected, Node, ObjectId, Service};
+use swarm_types::{Expect, Expected, ObjectId, Service};
 
-use super::services_of;
+use crate::node_names::removal_command;
 use crate::one_shot::{is_cancelled, is_migration};
 use crate::plan_builder::UnmetDependency;
-use crate::slots::ServiceSlots;
-
-/// Whether the service starts no further task by itself, as a migration that has completed.
-pub(crate) fn is_finished(view: &Snapshot, service: &Service) -> bool {
-    let slots = ServiceSlots::of(view, service);
-    let ended = slots.ready().max(slots.exhausted().count() as u64);
-    !service.spec.is_scheduled()
-        && ended >= slots.desired
-        && view.tasks_of_service(&service.id).all(|it| it.status.state.is_terminal())
-}
+use crate::stack::services_of;
 
 /// Holds back the new tasks of a job whose run a rollback has cancelled.
 pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
@@ -58,11 +49,4 @@ pub(super) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expe
         }
     }
     Ok(expect)
-}
-
-pub(crate) fn removal_command(view: &Snapshot, node: &Node) -> String {
-    let volumes =
-        view.volumes_concerning(node.id).filter(|it| view.volume_node(it) == Some(node.id));
-    let with_data = volumes.filter(|it| it.copy.has_data()).count();
-    node.removal_command(view.namesakes(node), with_data)
 }

@@ -9,8 +9,8 @@
 
 mod convergence;
 mod crashes;
-pub(crate) mod data_effects;
-pub(crate) mod declarations;
+mod data_effects;
+mod declarations;
 mod deploy;
 pub(crate) mod drive;
 pub(crate) mod external_volumes;
@@ -26,10 +26,8 @@ mod previous;
 mod release;
 pub(crate) mod request_watch;
 mod rollback;
-pub(crate) mod rollback_rules;
+mod rollback_rules;
 mod view;
-
-use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
@@ -144,21 +142,10 @@ pub enum DeployError {
     Refused(#[from] Refusal),
 }
 
-/// The services of a stack by name.
-pub(crate) fn services_of<'v>(view: &'v Snapshot, stack: &str) -> BTreeMap<&'v str, &'v Service> {
-    let own = view.services().filter(|service| service.spec.annotations.stack() == stack);
-    own.map(|service| (service.spec.annotations.name.as_str(), service.as_ref())).collect()
-}
-
 /// The service of that name, if it belongs to the stack.
 fn service_of<'v>(view: &'v Snapshot, stack: &str, name: &str) -> Option<&'v Service> {
     let service = view.service_by_name(name)?;
     (service.spec.annotations.stack() == stack).then_some(service.as_ref())
-}
-
-/// True for a deployment that may have left some of its specs in place without completing.
-const fn is_unfinished(deployment: &Deployment) -> bool {
-    !deployment.status.state.is_settled()
 }
 
 /// True if the managers have restored the specs from before this deployment, even if those specs then failed.

@@ -17,8 +17,10 @@ use swarm_types::spec::task::{Platform, TaskRuntime};
 use swarm_types::{Node, Role, ServiceId, Volume};
 
 use super::images::{gets_host_access, may_take, released_spec};
-use super::{DeployError, data_effects, service_of, services_of};
-use crate::schedule::constraint;
+use super::{DeployError, service_of};
+use crate::constraint;
+use crate::stack::services_of;
+use crate::volumes::members::planned_volumes;
 
 /// An image that the stack already has for a tag.
 #[derive(Clone, Copy)]
@@ -127,7 +129,7 @@ fn own_image<'v>(view: &'v Snapshot, stack: &str, spec: &ServiceSpec) -> Option<
     let released = service.and_then(|it| released_spec(view, it)).map(Held::Spec);
     let on_volume = || {
         let id = service.map_or(ServiceId::MIN, |it| it.id);
-        let names = data_effects::volumes(view, id, spec);
+        let names = planned_volumes(view, id, spec);
         let volumes = names.iter().filter_map(|it| view.volume_by_name(it));
         let records = volumes.flat_map(|volume| {
             volume.images.iter().map(move |record| (record, Held::Volume(volume, &record.image)))

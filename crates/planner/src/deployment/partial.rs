@@ -5,10 +5,10 @@ use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState,
 use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::stack::StackSpec;
 
-use super::{DeployError, DeploymentState, jobs, service_of, services_of};
+use super::{DeployError, DeploymentState, service_of};
 use crate::one_shot::is_cancelled;
-use crate::slots::ServiceSlots;
-use crate::stack::{is_same_release, newest};
+use crate::slots::{ServiceSlots, is_finished};
+use crate::stack::{is_same_release, newest, services_of};
 
 fn is_named(stack: &StackSpec, service: &str) -> bool {
     stack.services.iter().any(|it| it.spec.annotations.name == service)
@@ -83,7 +83,7 @@ pub(super) fn check_unnamed(
     for dependency in needed.filter(|it| it.condition == DependencyCondition::Completed) {
         let Some(job) = view.service_by_name(&dependency.service) else { continue };
         let slots = ServiceSlots::of(view, job);
-        let has_stopped = is_cancelled(view, job) || jobs::is_finished(view, job);
+        let has_stopped = is_cancelled(view, job) || is_finished(view, job);
         if has_stopped && slots.ready() < slots.desired && !is_named(stack, &dependency.service) {
             return refuse(&dependency.service, "this migration has not completed");
         }

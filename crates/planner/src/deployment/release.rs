@@ -17,17 +17,14 @@ use swarm_types::{
 };
 
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
-use super::{
-    DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, data_effects, is_unfinished,
-    services_of,
-};
-use crate::admission::conflicts::{Conflict, Review, review};
-use crate::admission::{ConflictPolicy, Effect, Files};
+use super::{DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, data_effects};
 use crate::one_shot::is_cancelled;
 use crate::orchestrate::desired::replaced_tasks;
+use crate::review::conflicts::{Conflict, ConflictPolicy, Review, review};
+use crate::review::effect::{Effect, Files};
 use crate::sidecars::chain;
 use crate::slots::ServiceSlots;
-use crate::stack::{is_same_release, newest};
+use crate::stack::{is_same_release, is_unfinished, newest, services_of};
 use crate::volumes::writers::written;
 
 /// The changes of one stack that will be written together.

@@ -27,11 +27,13 @@ use super::release::{Header, Release};
 use super::rollback_rules::{displaced, keeps_image};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, previous,
-    service_of, services_of,
+    service_of,
 };
-use crate::admission::{ConflictPolicy, Effect, conflicts, rights};
+use crate::review::conflicts::{self, ConflictPolicy};
+use crate::review::effect::Effect;
+use crate::review::rollback_rights::check_rollback;
 use crate::slots::ServiceSlots;
-use crate::stack::is_same_release;
+use crate::stack::{is_same_release, services_of};
 use crate::volumes::images::{order_again, return_warning, successor};
 
 /// The state to which a user returns a stack.
@@ -186,7 +188,7 @@ pub(super) fn after_failure(
         }
     }
     let effect = Effect::of(view, &release.all_changes())?;
-    rights::check_rollback(&effect, deployment)?;
+    check_rollback(&effect, deployment)?;
     let review = conflicts::review(&effect, &ConflictPolicy::default())?;
     if let Some(conflicts::Conflict { object, message }) = review.hazard {
         return Err(DeployError::Conflict { object, message });

@@ -13,9 +13,9 @@ use swarm_types::provenance::Commit;
 use swarm_types::spec::service::ServiceSpec;
 
 use super::health::Health;
-use super::{service_of, services_of};
+use super::service_of;
 use crate::slots::ServiceSlots;
-use crate::stack::{is_same_release, newest};
+use crate::stack::{is_same_release, newest, services_of};
 
 /// The view of a deployment. It lists the services that change or are watched, the jobs that a
 /// rollback cancelled, and the services that have gone down since it completed.

@@ -9,8 +9,8 @@ use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::{Change, ClusterTime, Reason, Service, Task, TaskState, Volume};
 
 use super::members::{freezes, has_budget, runs, volumes_of};
+use crate::mounts::Mounter;
 use crate::sidecars;
-use crate::volumes::mounts::Mounter;
 
 /// What happens to a member, from the mildest to the worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

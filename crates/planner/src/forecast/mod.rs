@@ -13,13 +13,14 @@ use swarm_types::{ClusterTime, Node, NodeId, Service, ServiceId, Task, Volume};
 
 use crate::Observations;
 use crate::disruption::broken_slots;
+use crate::fit::node_info::NodeSet;
+use crate::fit::services::group_refusal;
+use crate::mounts::{Mounter, is_shared_by_slots};
 use crate::needs::{needed_by, needed_by_routes};
 use crate::node_names::node_name;
-use crate::schedule::{NodeSet, group_refusal};
+use crate::volumes::failover::{blocker, expected_loss};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::members_by_node;
-use crate::volumes::mounts::{Mounter, is_shared_by_slots};
-use crate::volumes::operations::auto_failover::{blocker, expected_loss};
 use crate::volumes::recovery::Recovery;
 
 /// The effects if `node` died now, in addition to the nodes that are down. Takes time in proportion to

@@ -6,6 +6,7 @@
 //! release. The old tasks keep serving during the migration, and also if it fails.
 
 use std::collections::BTreeMap;
+use std::iter::successors;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
@@ -16,6 +17,9 @@ use swarm_types::{Service, Task, TaskState};
 use crate::plan_builder::UnmetDependency;
 use crate::sidecars::{chain, is_healthy_for_sidecars, is_live};
 use crate::volumes::handover::former_writer;
+
+/// Maximum number of services in a cycle of waits that is detected.
+const MAX_CYCLE: usize = 64;
 
 /// The first unmet dependency of a service; `None` if its tasks may start.
 pub(crate) fn unmet_dependency(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
@@ -108,4 +112,10 @@ pub(crate) fn missing_primary(view: &Snapshot, service: &Service) -> Option<Unme
         None => TaskFault::PrimaryMissing { service },
     };
     Some(UnmetDependency { service: name.to_owned(), fault })
+}
+
+/// Whether the service is in a cycle of waits, as when two services exchange their volumes.
+pub(crate) fn waits_for_itself(view: &Snapshot, service: &Service) -> bool {
+    let awaited = |it: &Service| view.service_by_name(&unmet_dependency(view, it)?.service);
+    successors(awaited(service), |it| awaited(it)).take(MAX_CYCLE).any(|it| it.id == service.id)
 }

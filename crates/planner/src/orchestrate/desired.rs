@@ -14,8 +14,8 @@ use swarm_types::spec::service::{ServiceSpec, UpdateConfig, UpdateOrder};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Node, Reason, Service, Task, TaskId, TaskState, Template};
 
+use crate::constraint::Constraints;
 use crate::plan_builder::PlanBuilder;
-use crate::schedule::constraint::Constraints;
 use crate::sidecars;
 use crate::slots::eligibility::{Eligibility, standing};
 use crate::slots::is_proven;

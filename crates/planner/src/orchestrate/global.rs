@@ -11,9 +11,11 @@ use std::sync::Arc;
 use swarm_types::{NodeId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
+use super::no_node;
 use super::occupants::Occupants;
 use super::reconcile_slot::{self, Turn};
-use super::{Served, Slots, no_node, remove, serve, stop};
+use super::serve::{Served, Slots, serve};
+use super::stopping::{remove, stop};
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::slots::eligibility::Eligibility;
 use crate::slots::{Slot, nodes};

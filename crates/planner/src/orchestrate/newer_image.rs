@@ -9,7 +9,7 @@ use std::sync::Arc;
 use swarm_types::{ObjectId, Reason, Service, Task};
 
 use super::roll_forward::roll_forward;
-use super::stop;
+use super::stopping::stop;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::volumes::images::refusal;
 

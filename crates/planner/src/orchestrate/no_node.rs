@@ -14,10 +14,12 @@ use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Node, Reason, Task};
 
 use super::desired::DesiredService;
-use super::{Slots, serve, stop, update};
+use super::serve::{Slots, serve};
+use super::stopping::stop;
+use super::update;
+use crate::constraint::{self, unmet_constraints};
 use crate::plan_builder::PlanBuilder;
-use crate::schedule::constraint::{self, unmet_constraints};
-use crate::schedule::platform;
+use crate::platform;
 use crate::slots::eligibility::Eligibility;
 
 /// True if the task suits its node, and only an update of its service has excluded that node. A user who

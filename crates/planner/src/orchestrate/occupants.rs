@@ -9,10 +9,9 @@ use swarm_types::{ClusterTime, Expect, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
 use crate::plan_builder::PlanBuilder;
-use crate::schedule::constraint;
-use crate::sidecars;
 use crate::slots::Slot;
 use crate::volumes::folders::is_left_behind;
+use crate::{constraint, sidecars};
 
 /// Whether a task can stay on its node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,8 +7,10 @@ use swarm_types::{Change, ClusterTime, Expect, Expected, ObjectId, Reason, Task,
 use super::desired::DesiredService;
 use super::new_task::NewTask;
 use super::occupants::{Occupants, Outgoing, Tenure};
+use super::stopping::stop;
 use super::succession::{self, New, Step};
-use super::{outage, restart_delay, stop};
+use super::{outage, restart_delay};
+use crate::constraint::has_node;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
 use crate::slots::{Slot, restart};
 use crate::timing::{is_over, report_due};
@@ -108,7 +110,7 @@ fn take_over(
     }
     let needs_address = crate::allocate::awaits_address(new, old.task)
         && old.tenure != Tenure::Away
-        && schedule::constraint::has_node(builder.view, new.spec());
+        && has_node(builder.view, new.spec());
     let step = if needs_address {
         Step::StopOld
     } else {

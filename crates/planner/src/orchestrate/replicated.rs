@@ -11,7 +11,9 @@ use std::sync::Arc;
 use swarm_types::{ObjectId, Reason, Task, TaskState};
 
 use super::desired::DesiredService;
-use super::{Served, Slots, removal, remove, scale_down, serve};
+use super::scale_down;
+use super::serve::{Served, Slots, serve};
+use super::stopping::{removal, remove};
 use crate::ended::is_over;
 use crate::plan_builder::{PlanBuilder, decided_service, decided_task};
 use crate::scale_up_cursor::ScaleUpCursor;

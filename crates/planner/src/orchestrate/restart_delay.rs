@@ -8,17 +8,15 @@
 
 use std::time::Duration;
 
-use swarm_types::{ClusterTime, Expect, Task, TaskState};
+use swarm_types::{ClusterTime, Expect, Task};
 
+use crate::fencing::fenced_at;
 use crate::plan_builder::PlanBuilder;
 use crate::slots::granted::STOP_MARGIN;
 use crate::timing::MAX_CLOCK_SKEW;
 
 /// Shortest limit for the wait for a predecessor.
 const MIN_STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Additional time after a lease. A follower may still answer a heartbeat shortly
-/// after the leader has declared the node down.
-pub(crate) const FENCE_MARGIN: Duration = Duration::from_secs(3);
 
 /// When the restart delay of a task is over. `slot` has all tasks of its slot.
 ///
@@ -51,22 +49,6 @@ pub(super) fn start_time<'t>(
         .into_iter()
         .filter_map(|task| fenced_at(builder, task).or_else(|| given_up_at(task)))
         .fold(start_after, ClusterTime::max)
-}
-
-/// When the node of a task with a lease has certainly stopped it. `None` for other
-/// tasks, and if the node has reported the end. If the time is unknown, the result lies ahead.
-pub(crate) fn fenced_at(builder: &PlanBuilder<'_>, task: &Task) -> Option<ClusterTime> {
-    let limit = task.enforced_lease()?;
-    let is_orphaned = task.status.state == TaskState::Orphaned;
-    if !(task.may_run() || is_orphaned) {
-        return None;
-    }
-    let node = task.node.and_then(|node| builder.view.node(&node));
-    let disconnected_at = match node.map(|node| &node.status) {
-        _ if is_orphaned => Some(task.status.applied_at),
-        status => status.and_then(|status| status.down_at),
-    };
-    Some(disconnected_at.unwrap_or(builder.now).after(limit.saturating_add(FENCE_MARGIN)))
 }
 
 /// Expects that the nodes of skipped predecessors are still down or removed.

@@ -9,8 +9,8 @@ use swarm_types::object::volume_image::{ImageOrder, ImageRecord, is_same_image};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Change, ClusterTime, Service, Volume};
 
-use crate::admission::conflicts::{self, ConflictPolicy};
-use crate::admission::effect::Effect;
+use crate::review::conflicts::{self, ConflictPolicy};
+use crate::review::effect::Effect;
 use crate::volumes::images::{data_changed, refused_task};
 
 /// Why a task of the service cannot start until a user chooses an image, with the command.

@@ -14,23 +14,27 @@
 
 use std::time::Duration;
 
+use swarm_state::Snapshot;
 use swarm_types::fault::{RolloutFault, TaskFault};
+use swarm_types::object::deployment::{DeployAction, DeploymentState};
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::{FailureAction, UpdateConfig};
-use swarm_types::{Change, ClusterTime, ObjectId, Reason, TaskId, TaskState};
+use swarm_types::{Change, ClusterTime, ObjectId, Reason, Service, TaskId, TaskState};
 
 use super::budget::blocked_update;
 use super::desired::DesiredService;
 use super::occupants::Occupants;
 use super::progress::{Due, Progress, defer_ready, is_busy, progress};
 use super::reconcile_slot::Turn;
-use crate::admission::{ConflictPolicy, Effect, conflicts};
-use crate::deployment::rollback_rules::decides_rollback;
+use crate::constraint::unmet_constraints;
 use crate::disruption::{self, broken_slots, max_parallelism};
+use crate::one_shot::is_migration;
 use crate::plan_builder::{PlanBuilder, decided_service};
-use crate::schedule::constraint::unmet_constraints;
+use crate::review::conflicts::{self, ConflictPolicy};
+use crate::review::effect::Effect;
 use crate::slots::Slot;
+use crate::stack::newest;
 use crate::timing::is_over;
 use crate::volumes::images::{blocks_return, data_changed};
 
@@ -370,4 +374,18 @@ fn decide(
     let about = ObjectId::Service(desired.service.id);
     builder.decide(Reason::Update, about, decided_service(desired.service).into(), changes);
     true
+}
+
+/// Whether a deployment decides on the rollback of a service whose update has failed. The update then pauses,
+/// and does not roll back by itself. The update of a migration always pauses.
+pub(crate) fn decides_rollback(view: &Snapshot, service: &Service) -> bool {
+    let annotations = &service.spec.annotations;
+    let running = newest(view, annotations.stack());
+    let running = running.filter(|it| it.status.state == DeploymentState::Running);
+    is_migration(view, service)
+        || running.and_then(|it| it.service(&annotations.name)).is_some_and(|(entry, _)| {
+            entry.action != DeployAction::Keep
+                && (entry.failure_action == FailureAction::Rollback
+                    || entry.is_one_shot(Some(service)))
+        })
 }

@@ -14,10 +14,11 @@ use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Subject};
 use swarm_types::{ClusterTime, Node, Service, Task, Volume};
 
-use super::{Observations, nodes, service_key, survived, volumes};
+use super::observations::Observations;
+use super::wording::service_key;
+use super::{nodes, survived, volumes};
 use crate::needs::{needed_by, needed_by_routes};
-use crate::schedule::constraint;
-use crate::{VolumeState, VolumeStatus};
+use crate::{VolumeState, VolumeStatus, constraint};
 
 /// How long services may take to work again after an outage. After that, a failure is their own.
 const RECOVERY_TIME: Duration = Duration::from_secs(180);

@@ -9,7 +9,7 @@ use swarm_types::object::certificate::{Certificate, CertificateSource};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Timestamp, proxy};
 
-use super::{fault, service_key};
+use super::wording::{fault, service_key};
 use crate::route_status::was_checked_too_early;
 
 /// How long the first order may take without an error.

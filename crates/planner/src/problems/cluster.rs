@@ -9,7 +9,9 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::text::format_duration;
 use swarm_types::{ClusterTime, NodeId};
 
-use super::{Observations, fault, in_words, nodes, of_faults};
+use super::nodes;
+use super::observations::Observations;
+use super::wording::{fault, in_words, of_faults};
 use crate::node_names::node_name;
 use crate::volumes::repository_refusal;
 

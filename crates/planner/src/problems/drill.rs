@@ -6,7 +6,7 @@ use swarm_state::Snapshot;
 use swarm_types::drill::{ENDING, LIMITS};
 use swarm_types::problem::{Problem, ProblemKind, Severity, Subject};
 
-use super::{fault, service_fault};
+use super::wording::{fault, service_fault};
 use crate::drill::skipped;
 
 /// Replaces the problems that follow from a drill by warnings that name it.

@@ -7,11 +7,12 @@ use swarm_types::object::old_copy::OldCopy;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClusterTime, Service, Volume};
 
+use super::nodes;
 use super::volumes::{key, of_volume, standby_cause};
-use super::{nodes, service_fault};
+use super::wording::service_fault;
 use crate::node_names::hostname;
+use crate::volumes::failover::{blocker, few_managers};
 use crate::volumes::fails_over_by_itself;
-use crate::volumes::operations::auto_failover::{blocker, few_managers};
 use crate::{VolumeState, VolumeStatus};
 
 pub(super) fn problems(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Problem> {

@@ -7,8 +7,8 @@ use swarm_types::object::folder::HostFolder;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::mount::Mount;
 
-use super::fault;
-use crate::volumes::mounts::is_socket;
+use super::wording::fault;
+use crate::mounts::is_socket;
 
 /// Maximum number of places that a problem names.
 const MAX_NAMED: usize = 8;

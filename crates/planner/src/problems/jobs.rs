@@ -4,7 +4,8 @@ use swarm_state::Snapshot;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Service, TaskState, Timestamp};
 
-use super::{Observations, in_words, paused_by, service_fault, without_output};
+use super::observations::Observations;
+use super::wording::{in_words, paused_by, service_fault, without_output};
 use crate::deployment::jobs::cancellation;
 use crate::orchestrate::dependencies::unmet_dependency;
 

@@ -5,10 +5,12 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Node, Service, Volume};
 
-use super::{Observations, nodes, service_fault, service_key};
+use super::nodes;
+use super::observations::Observations;
+use super::wording::{service_fault, service_key};
 use crate::disruption::{blocked_copy, exhausted};
+use crate::fit::services::best_node_for;
 use crate::node_names::node_name;
-use crate::schedule::best_node_for;
 use crate::volumes::folders::check_move;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::members_by_node;

@@ -9,7 +9,7 @@ use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Node, TaskState};
 
 use super::nodes::of_node;
-use super::service_fault;
+use super::wording::service_fault;
 
 const FREE_MEMORY: &str =
     "find the largest tasks with `swarm stats`, then limit or move them, or add memory";

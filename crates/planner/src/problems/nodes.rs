@@ -11,9 +11,10 @@ use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Node, NodeId};
 
-use super::{Observations, fault, in_words};
+use super::observations::Observations;
+use super::wording::{fault, in_words};
 use crate::node_names::hostname;
-use crate::volumes::operations::auto_failover::is_pending;
+use crate::volumes::failover::is_pending;
 use crate::{VolumeStatus, recovery_advice};
 
 const SEE_JOURNAL: &str = "see `journalctl --unit swarm` on it";

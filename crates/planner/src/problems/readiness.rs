@@ -6,7 +6,8 @@ use swarm_state::Snapshot;
 use swarm_types::problem::{Problem, ProblemKind};
 use swarm_types::{ClusterTime, Service, Task, TaskState};
 
-use super::{Observations, service_fault};
+use super::observations::Observations;
+use super::wording::service_fault;
 
 /// Time for the members of a database to elect a primary.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,7 +3,7 @@
 use swarm_types::fault::{CopyFault, Fault};
 use swarm_types::problem::{Problem, ProblemKind};
 
-use super::fault;
+use super::wording::fault;
 
 /// Makes the problem of the cluster's backups the cause of each backup that has failed because of the
 /// repository. Adds that problem if no backup of the cluster has failed yet.

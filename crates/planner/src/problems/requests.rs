@@ -5,8 +5,9 @@ use swarm_types::fault::RouteFault;
 use swarm_types::problem::{Problem, ProblemKind};
 use swarm_types::spec::service::ServiceMode;
 
+use super::observations::Observations;
 use super::services::closed_route;
-use super::{Observations, service_fault};
+use super::wording::service_fault;
 
 /// A problem for each failing route. The problem of its login or its tasks is its cause, if there is one.
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {

@@ -15,10 +15,9 @@ use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Deployment, Service, Task, TaskState};
 
 use super::failovers::ended_lease;
-use super::{
-    Observations, fault, nodes, paused_by, quoting, service_fault, service_key, volumes,
-    without_output,
-};
+use super::observations::Observations;
+use super::wording::{fault, paused_by, quoting, service_fault, service_key, without_output};
+use super::{nodes, volumes};
 use crate::deployment::jobs::cancellation;
 use crate::node_names::node_name;
 use crate::orchestrate::dependencies::unmet_dependency;

@@ -8,12 +8,12 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 
-use super::fault;
 use super::volumes::{key, of_volume};
+use super::wording::fault;
 use crate::VolumeStatus;
-use crate::deployment::jobs::is_finished;
+use crate::mounts::Mounter;
+use crate::slots::is_finished;
 use crate::volumes::instances::Instances;
-use crate::volumes::mounts::Mounter;
 use crate::volumes::writers::{
     Data, WriterIndex, container_host, describe_several, how_to_mount, is_declared,
     on_foreign_storage, second_writer, written,

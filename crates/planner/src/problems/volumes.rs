@@ -9,7 +9,9 @@ use swarm_types::object::node::NodeState;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClockReading, Volume, VolumeId};
 
-use super::{Observations, failovers, fault, in_words, members, nodes, of_faults};
+use super::observations::Observations;
+use super::wording::{fault, in_words, of_faults};
+use super::{failovers, members, nodes};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::standby::{MAX_FIRST_DELAY, first_round_delayed_until};
 use crate::{VolumeState, VolumeStatus, missing_repository};

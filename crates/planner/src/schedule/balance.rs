@@ -19,11 +19,10 @@ use swarm_types::{
     ClusterTime, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Template,
 };
 
-use super::NodeSet;
 use super::decision_tree::Level;
-use super::filter::first_refusal;
-use super::node_info::used;
-use super::requirements::Requirements;
+use crate::fit::filter::first_refusal;
+use crate::fit::node_info::{NodeSet, used};
+use crate::fit::requirements::Requirements;
 use crate::sidecars::is_primary;
 
 /// How long a task must run before it may move. So a service that fails again and again stays.

@@ -9,14 +9,14 @@ use swarm_types::object::node::NodeState;
 use swarm_types::spec::task::{GenericResource, Platform, Reservations};
 use swarm_types::{ClusterTime, Node, NodeId, Task};
 
-use super::filter::{first_refusal, has_plugin, is_free, volume_refusal};
-use super::generic;
-use super::node_info::{NodeInfo, Port, host_ports};
-use super::requirements::Requirements;
-use super::{Failures, NodeSet};
+use super::Failures;
 use crate::bindings::NewBindings;
 use crate::drill;
-use crate::volumes::placement::TaskVolumes;
+use crate::fit::filter::{first_refusal, has_plugin, is_free, volume_refusal};
+use crate::fit::generic;
+use crate::fit::node_info::{NodeInfo, NodeSet, Port, host_ports};
+use crate::fit::requirements::Requirements;
+use crate::fit::volume_rule::TaskVolumes;
 
 /// Whether one node can run a task.
 #[derive(Clone, PartialEq, Eq, Debug)]

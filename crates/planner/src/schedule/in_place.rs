@@ -11,13 +11,13 @@ use swarm_state::Snapshot;
 use swarm_types::spec::task::{GenericResource, Reservations};
 use swarm_types::{Node, NodeId, ServiceId, Task};
 
-use super::filter::{first_refusal, has_capacity as fits};
-use super::generic::may_use;
-use super::node_info::{NodeInfo, Overlap, host_ports, used, waits};
-use super::requirements::Requirements;
-use super::{PendingTask, given};
+use super::PendingTask;
+use crate::fit::filter::{first_refusal, given, has_capacity as fits};
+use crate::fit::generic::may_use;
+use crate::fit::node_info::{NodeInfo, Overlap, host_ports, used, waits};
+use crate::fit::requirements::Requirements;
+use crate::fit::volume_rule::TaskVolumes;
 use crate::plan_builder::PlanBuilder;
-use crate::volumes::placement::TaskVolumes;
 
 /// The data of a task for computing the overlap.
 #[derive(Clone, Copy)]

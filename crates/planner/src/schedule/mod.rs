@@ -1,25 +1,17 @@
 //! The scheduler: finds a node for each pending task.
 //!
 //! Tasks of the same service and spec version are placed together: one pass over the nodes, then
-//! O(log nodes) for each task. [`filter`] selects suitable nodes, [`decision_tree`] ranks them, and
-//! [`node_info`] counts resources in use. Tasks with a preset node come first and are only
+//! O(log nodes) for each task. [`crate::fit`] selects suitable nodes, and [`decision_tree`] ranks
+//! them. Tasks with a preset node come first and are only
 //! confirmed. Running tasks are never moved to make room. [`balance`] finds tasks to move for clusters that
 //! ask for equal numbers of tasks. [`volumes`] places tasks that have data on a node.
 
 mod balance;
-pub(crate) mod constraint;
 mod decision_tree;
 mod explain;
 mod failures;
-pub(crate) mod filter;
-mod generic;
 mod in_place;
-mod node_info;
-pub(crate) mod platform;
-mod requirements;
 mod sidecars;
-#[cfg(test)]
-mod testing;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,22 +25,19 @@ pub(crate) use balance::{Balance, Goal};
 pub use balance::{Evens, Move, moves};
 pub use explain::{NodeVerdict, Verdict, explain};
 pub(crate) use failures::Failures;
-pub(crate) use generic::has_units;
 pub(crate) use in_place::has_capacity;
-pub(crate) use node_info::{NodeSet, waits};
-pub(crate) use volumes::{best_node_for, group_refusal};
 
 use crate::drill;
+use crate::fit::filter::{first_refusal, given, has_capacity as fits, unplaced};
+use crate::fit::node_info::{NodeInfo, NodeSet, Overlap, UNUSED, Use};
+use crate::fit::requirements::Requirements;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::sidecars::is_primary;
-use crate::volumes::operations::auto_failover::awaited_tasks;
+use crate::volumes::failover::awaited_tasks;
 use crate::volumes::placement::{has_folders, may_have_volumes};
 use decision_tree::{Branch, Candidate, Level};
 use failures::Many;
-use filter::{first_refusal, has_capacity as fits, unplaced};
 use in_place::InPlace;
-use node_info::{NodeInfo, Overlap, UNUSED, Use};
-use requirements::Requirements;
 
 const ASSIGNED: &str = "scheduler assigned task to node";
 const CONFIRMED: &str = "scheduler confirmed task can run on preassigned node";
@@ -204,11 +193,6 @@ impl Charges<'_> {
 
 fn used<'t>(template: &'t Template, generic: &'t [GenericResource]) -> Use<'t> {
     Use { template, generic, bound: &[], wanted: true }
-}
-
-/// User-defined resources for the task; `None` if the node has too few.
-fn given(task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> Option<Vec<GenericResource>> {
-    generic::assign(&task.template.spec, &node.description, info)
 }
 
 /// Places a task on the node of its predecessors, if they will release enough resources there.

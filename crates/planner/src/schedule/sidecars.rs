@@ -9,10 +9,12 @@ use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::{Change, Reason, Task, TaskState, Template};
 
 use super::{Charges, Failures, volumes};
+use crate::fit::services::suits;
+use crate::fit::volume_rule::{TaskVolumes, VolumeRule};
+use crate::mounts::Mounter;
 use crate::plan_builder::{PendingTask, PlanBuilder};
 use crate::sidecars::{self, is_healthy_for_sidecars, is_live};
-use crate::volumes::mounts::Mounter;
-use crate::volumes::placement::{TaskVolumes, VolumeRule, has_folders, may_have_volumes, suits};
+use crate::volumes::placement::{has_folders, may_have_volumes};
 
 /// Gives each sidecar its primary and that node. Returns the tasks to place. The sidecars come first,
 /// because their primaries have counted on the capacity.

@@ -5,20 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_state::Snapshot;
 use swarm_types::fault::Filter;
-use swarm_types::{
-    Change, Expect, Expected, Node, NodeId, ObjectId, Reason, Service, ServiceId, Template,
-};
+use swarm_types::{Change, Expect, Expected, Node, NodeId, ObjectId, Reason, ServiceId, Template};
 
-use super::filter::first_refusal;
-use super::node_info::{NodeSet, Use};
-use super::requirements::Requirements;
-use super::{ASSIGNED, Charges, Failures, confirm, given, spread};
+use super::{ASSIGNED, Charges, Failures, confirm, spread, take_over};
+use crate::fit::filter::{first_refusal, given};
+use crate::fit::requirements::Requirements;
+use crate::fit::volume_rule::{TaskVolumes, VolumeRule};
+use crate::mounts::Mounter;
 use crate::plan_builder::{PendingTask, PlanBuilder};
+use crate::volumes::creation::new_volume;
 use crate::volumes::members::nodes_of_others;
-use crate::volumes::mounts::Mounter;
-use crate::volumes::placement::{TaskVolumes, VolumeRule, new_volume};
 
 /// Interval at which tasks try again while room is reserved. No event says that a reservation has ended.
 const RESERVATION_RETRY: Duration = Duration::from_secs(5);
@@ -182,7 +179,7 @@ fn place_with_data(
             }
             // The predecessor may hold what the task lacks.
             (Some(Filter::Resources | Filter::HostPort | Filter::MaxReplicas), _)
-                if super::take_over(builder, charges, requirements, waiting, ASSIGNED) =>
+                if take_over(builder, charges, requirements, waiting, ASSIGNED) =>
             {
                 return true;
             }
@@ -190,45 +187,4 @@ fn place_with_data(
         }
     }
     false
-}
-
-/// The first of these services for whose tasks the node has no room, and the reason; `None` if it can run
-/// that many tasks of each. The tasks stay counted in `node_set`.
-pub(crate) fn group_refusal<'s>(
-    view: &Snapshot,
-    node_set: &mut NodeSet,
-    services: &[(&'s Service, u64)],
-    node: &Node,
-) -> Option<(&'s Service, Filter)> {
-    let info = node_set.info_mut(node.id);
-    for &(service, tasks) in services {
-        let template = Template::of(service.id, service.meta.spec_version, &service.spec);
-        let requirements = Requirements::of(&template, view);
-        for _ in 0..tasks.max(1) {
-            if let Some(filter) = first_refusal(&requirements, node, info) {
-                return Some((service, filter));
-            }
-            let generic = given(&requirements, node, info).unwrap_or_default();
-            info.add_task(Use { template: &template, generic: &generic, bound: &[], wanted: true });
-        }
-    }
-    None
-}
-
-/// The candidate that can run these services, and has the fewest of their members and then the fewest tasks.
-pub(crate) fn best_node_for(
-    view: &Snapshot,
-    services: &[(&Service, u64)],
-    is_candidate: impl Fn(&Node) -> bool,
-) -> Option<NodeId> {
-    let mut node_set = NodeSet::of(view);
-    let mut nodes: Vec<_> =
-        view.nodes().filter(|it| it.takes_tasks() && is_candidate(it)).collect();
-    nodes.sort_by_key(|node| {
-        let info = node_set.info(node.id);
-        let members = services.iter().filter(|(service, _)| service.spec.has_members());
-        (members.map(|(service, _)| info.of_service(Some(service.id))).sum::<u64>(), info.wanted)
-    });
-    let best = nodes.iter().find(|it| group_refusal(view, &mut node_set, services, it).is_none());
-    best.map(|node| node.id)
 }

@@ -8,9 +8,8 @@ use swarm_types::spec::node::Availability;
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Node, NodeId, Service};
 
-use crate::schedule::constraint::Constraints;
-use crate::schedule::platform;
-use crate::sidecars;
+use crate::constraint::Constraints;
+use crate::{platform, sidecars};
 
 /// Whether a node runs a task of the service.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -33,8 +33,8 @@ pub use counts::TaskCounts;
 pub(crate) use gap::Obstacle;
 pub(crate) use slot::{Slot, has_stopped_slot, nodes, slots, tasks_in};
 
-use self::eligibility::{constraints_of, global_slots};
-use self::slot::group;
+use eligibility::{constraints_of, global_slots};
+use slot::group;
 
 /// The slots of a service. A job has those of its current run.
 pub(crate) struct ServiceSlots<'v> {
@@ -214,4 +214,13 @@ pub(crate) fn serves(view: &Snapshot, task: &Task) -> bool {
 /// With a health check, RUNNING is only reported after the first success.
 pub(crate) fn is_proven(task: &Task) -> bool {
     task.status.is_healthy() && (task.has_health_check() || !task.verdict.is_pending())
+}
+
+/// Whether the service starts no further task by itself, as a migration that has completed.
+pub(crate) fn is_finished(view: &Snapshot, service: &Service) -> bool {
+    let slots = ServiceSlots::of(view, service);
+    let ended = slots.ready().max(slots.exhausted().count() as u64);
+    !service.spec.is_scheduled()
+        && ended >= slots.desired
+        && view.tasks_of_service(&service.id).all(|it| it.status.state.is_terminal())
 }

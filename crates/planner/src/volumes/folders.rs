@@ -14,13 +14,13 @@ use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Node, NodeId, Service, Task, TaskState, Template};
 
-use super::locate::activation;
 use super::members::slot_numbers;
-use super::mounts::{Mounter, concurrency};
-use super::placement::{VolumeRule, suits};
 use crate::bindings::{NewBindings, binding, use_of};
-use crate::node_names::{hostname, node_name};
-use crate::schedule::constraint;
+use crate::constraint;
+use crate::fit::services::suits;
+use crate::fit::volume_rule::VolumeRule;
+use crate::mounts::{Mounter, concurrency};
+use crate::node_names::{activation, hostname, node_name};
 
 /// The node to which a mount or device ties a service.
 pub(crate) struct Home<'v> {

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
+use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
-use swarm_types::{NodeId, Service, Template, Volume, VolumeId};
+use swarm_types::{NodeId, Service, Task, Template, Volume, VolumeId};
 
+use super::creation::new_volume;
 use super::members::{MAX_SLOTS, slot_numbers};
-use super::mounts::{Mounter, concurrency, users_of};
-use super::placement::new_volume;
+use crate::mounts::{Mounter, concurrency, users_of};
 use crate::sidecars::{self, is_primary};
 
 /// Volumes that share a node, and their services.
@@ -138,4 +139,30 @@ fn slots_with_volumes<'v>(view: &'v Snapshot, service: &'v Service, also: u64) -
         slots.push(Slot { service, volumes: volumes.collect(), has_task });
     }
     slots
+}
+
+/// The tasks that mount any of the volumes and may run, each once. Leaves out the stopped tasks on a
+/// lost node that a failover or a restore has given up, because they write to an older copy.
+pub(super) fn tasks_of<'v>(
+    view: &'v Snapshot,
+    volumes: impl Iterator<Item = &'v Volume>,
+) -> Vec<&'v Task> {
+    let is_given_up = |task: &Task, volume: &Volume| {
+        let is_elsewhere = volume.node.is_some() && task.node != volume.node;
+        is_elsewhere && !task.wanted() && is_unreachable(view, task)
+    };
+    let tasks = volumes.flat_map(|volume| {
+        view.tasks_mounting(volume.name()).filter(move |task| !is_given_up(task, volume))
+    });
+    BTreeMap::from_iter(tasks.map(|task| (task.id, task.as_ref()))).into_values().collect()
+}
+
+/// True if the node of the task cannot confirm its end.
+pub(super) fn is_unreachable(view: &Snapshot, task: &Task) -> bool {
+    is_node_unreachable(view, task.node)
+}
+
+pub(super) fn is_node_unreachable(view: &Snapshot, node: Option<NodeId>) -> bool {
+    let node = node.and_then(|node| view.node(&node));
+    node.is_none_or(|it| matches!(it.status.state, NodeState::Down | NodeState::Disconnected))
 }

@@ -4,7 +4,6 @@
 //! stopping, their node delays the new task until they have ended.
 
 use std::collections::BTreeSet;
-use std::iter::successors;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskFault;
@@ -12,13 +11,9 @@ use swarm_types::object::volume::VolumeScope;
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Service, ServiceId, Task};
 
-use super::mounts::{Mounter, concurrency};
 use super::writers::{Data, written};
-use crate::orchestrate::dependencies::unmet_dependency;
+use crate::mounts::{Mounter, concurrency};
 use crate::plan_builder::UnmetDependency;
-
-/// Maximum number of services in a cycle of waits that is detected.
-const MAX_CYCLE: usize = 64;
 
 /// The service whose old tasks still write to a volume that is new to `service`.
 pub(crate) fn former_writer(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
@@ -54,12 +49,6 @@ pub(crate) fn is_handed_over(view: &Snapshot, service: &Service, task: &Task) ->
             && !is_writer(service)
             && view.possible_users(&mount.name).into_iter().any(is_writer)
     })
-}
-
-/// Whether the service is in a cycle of waits, as when two services exchange their volumes.
-pub(crate) fn waits_for_itself(view: &Snapshot, service: &Service) -> bool {
-    let awaited = |it: &Service| view.service_by_name(&unmet_dependency(view, it)?.service);
-    successors(awaited(service), |it| awaited(it)).take(MAX_CYCLE).any(|it| it.id == service.id)
 }
 
 /// Between a crash and the next assignment, no task mounts the volume. So the whole stack counts too.

@@ -10,8 +10,8 @@ use swarm_types::object::volume_image::{ImageRecord, is_same_image};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, Service, ServiceId, Task, Volume};
 
-use super::mounts::Mounter;
 use super::writers::{Data, written};
+use crate::mounts::Mounter;
 
 /// The volume that refuses the image of a task, with its record of the newer image.
 pub(crate) fn refusal<'v>(

@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 use swarm_state::Snapshot;
 use swarm_types::object::folder::HostFolder;
 use swarm_types::spec::mount::Mount;
+use swarm_types::spec::service::{PublishMode, ServiceSpec};
 use swarm_types::volume_names::SLOT;
 use swarm_types::{Change, Node, Service};
 
 use super::folders::Home;
-use super::mounts::{Mounter, driver_option, users_of, was_created_with_options};
-use super::review::node_limit;
 use super::writers::{Data, Write, is_build, is_one_off, is_single, repository, written};
-use crate::deployment::jobs::is_finished;
-use crate::schedule::constraint;
+use crate::constraint;
+use crate::mounts::{Mounter, driver_option, users_of, was_created_with_options};
+use crate::slots::is_finished;
 
 /// Data that a service writes beside another instance of its program.
 pub(crate) struct Clash<'v> {
@@ -355,4 +355,14 @@ pub fn check_volume_writers(view: &Snapshot, volume: &str, change: &Change) -> R
         )),
         None => Ok(()),
     }
+}
+
+/// Why one node cannot run that many tasks of the spec; `None` if it can.
+pub(super) fn node_limit(spec: &ServiceSpec, tasks: u64) -> Option<String> {
+    let mut ports = spec.endpoint.ports.iter();
+    if let Some(port) = ports.find(|it| it.mode == PublishMode::Host && it.published != 0) {
+        return Some(format!("only one of them can publish port {} there", port.published));
+    }
+    let max = spec.task.placement.max_replicas;
+    (max != 0 && max < tasks).then(|| format!("the limit of replicas for each node is {max}"))
 }

@@ -11,12 +11,13 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, VolumePolicy};
 use swarm_types::{Change, ServiceId, Volume};
 
+use super::failover;
 use super::group::VolumeGroup;
 use super::instances::check_volume_writers;
-use super::mounts::{Mounter, is_unmanaged, options, was_created_with_options};
-use super::operations::{VolumeDecision, auto_failover};
+use super::operations::running::VolumeDecision;
 use super::release::slots_in;
-use crate::admission::check_volume_labels;
+use crate::mounts::{Mounter, is_unmanaged, options, was_created_with_options};
+use crate::sizes::check_volume_labels;
 
 type Labels = BTreeMap<String, String>;
 
@@ -62,7 +63,7 @@ pub fn update_labels(
         let users =
             Vec::from_iter(group.services.iter().map(|(it, _)| -> &ServiceSpec { &it.spec }));
         let volumes = Vec::from_iter(group.volumes.iter().map(|it| (it.name(), it.policy())));
-        warnings.extend(auto_failover::warnings(view, name, new, &users, &volumes));
+        warnings.extend(failover::warnings(view, name, new, &users, &volumes));
     }
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     decision.expect_unchanged(volume);

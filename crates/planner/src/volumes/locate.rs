@@ -1,120 +1,17 @@
 //! Finds the node with the data of a `single` volume, from the state and the reports of nodes.
 
-use std::sync::Arc;
-
 use swarm_state::Snapshot;
-use swarm_types::fault::{FailoverFault, Remedy, VolumeFault};
+use swarm_types::fault::{Remedy, VolumeFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
-use swarm_types::object::volume_operation::OperationKind;
-use swarm_types::spec::node::Availability;
-use swarm_types::{Node, NodeId, Service, Volume};
+use swarm_types::{Node, NodeId, Volume};
 
-use super::members::replacement;
-use super::mounts::users_of;
-use super::operations::auto_failover::is_pending;
-use super::operations::orphan::orphaned_writer;
-use super::recovery::Recovery;
-use super::standby::standby_problem;
+use super::orphan::orphaned_writer;
+use super::recovery::{Recovery, replacement};
 use crate::node_names::hostname;
-use crate::schedule::constraint;
 
 /// Maximum number of nodes that a message names.
 const MAX_NAMED: usize = 5;
-
-/// Whether tasks can use a volume.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum VolumeState {
-    /// No node has its data yet.
-    New,
-    /// Tasks can use it.
-    Ready,
-    /// Its node takes no tasks now.
-    Unavailable,
-    /// Its node was removed, or no longer has the current copy.
-    Lost,
-    /// A user must choose the copy that has the data.
-    Conflict,
-    /// A move is in progress.
-    Moving,
-    /// A restore, an import or a failover is in progress.
-    Restoring,
-}
-
-impl VolumeState {
-    const fn of(fault: &VolumeFault) -> Self {
-        use VolumeFault::*;
-        match fault {
-            NodeRemoved { .. } | CopyOutdated { .. } | CopyDeleted { .. } | NotRestored { .. } => {
-                Self::Lost
-            }
-            ForeignCopy { .. } | SeveralCopies { .. } | NewerCopy { .. } | Unreported { .. } => {
-                Self::Conflict
-            }
-            NodeDown { .. }
-            | NodeDrained { .. }
-            | NodePaused { .. }
-            | HostStopping { .. }
-            | DaemonStopped { .. }
-            | NodeUnknown { .. }
-            | NodeExcluded { .. }
-            | Unknown(_) => Self::Unavailable,
-        }
-    }
-}
-
-/// A volume with the facts that follow from the rest of the state.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct VolumeStatus {
-    /// The volume.
-    pub volume: Arc<Volume>,
-    /// Whether tasks can use it.
-    pub state: VolumeState,
-    /// The node that has or had the data of a `single` volume; `None` if there is none or several.
-    pub node: Option<NodeId>,
-    /// Why tasks cannot use the volume; `None` if they can.
-    pub problem: Option<VolumeFault>,
-    /// Names of the services whose present spec mounts it, sorted.
-    pub services: Vec<String>,
-    /// All nodes that report a volume of its name.
-    pub copies: Vec<NodeId>,
-    /// Why a failover cannot use its standby copy; `None` if it can, or if it has none.
-    pub standby_problem: Option<FailoverFault>,
-}
-
-/// The status of every volume, sorted by name.
-#[must_use]
-pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
-    let status = |volume: &Arc<Volume>| {
-        let users = users_of(view, volume.name(), volume.slot);
-        let mut services: Vec<String> =
-            users.iter().map(|it| it.spec.annotations.name.clone()).collect();
-        services.sort();
-        let copies: Vec<NodeId> = view.nodes_reporting(volume.name()).map(|node| node.id).collect();
-        let located = locate(view, volume, |_| true);
-        let found = located.as_ref().ok().copied().flatten();
-        let kind = volume.operation().map(|operation| operation.kind);
-        let (state, problem) = match (
-            located,
-            found.and_then(|it| {
-                unavailable(view, volume, it).or_else(|| excluded(volume, it, &users))
-            }),
-        ) {
-            _ if kind == Some(OperationKind::Move) => (VolumeState::Moving, None),
-            _ if kind.is_some_and(OperationKind::switches_copy) => (VolumeState::Restoring, None),
-            (Err(fault), _) | (_, Some(fault)) => (VolumeState::of(&fault), Some(fault)),
-            (Ok(None), _) if volume.scope == VolumeScope::Single || copies.is_empty() => {
-                (VolumeState::New, None)
-            }
-            (Ok(_), None) => (VolumeState::Ready, None),
-        };
-        let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
-        let standby_problem = standby_problem(view, volume);
-        let volume = Arc::clone(volume);
-        VolumeStatus { volume, state, node, problem, services, copies, standby_problem }
-    };
-    view.volumes_with_prefix("").map(status).collect()
-}
 
 /// The node on which the tasks of a volume must run; `None` if any node will do. If several nodes have a
 /// pre-existing volume of that name, only the `suitable` ones count.
@@ -254,62 +151,9 @@ fn check_reports(view: &Snapshot, volume: &Volume) -> Result<(), VolumeFault> {
     Err(VolumeFault::Unreported { volume: volume.name().to_owned(), nodes, more, remedy })
 }
 
-/// Why the node of a volume takes no tasks; `None` if it does.
-pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Option<VolumeFault> {
-    let name = volume.name();
-    let host = hostname(node);
-    let start = || {
-        if volume.operation().is_none() && is_pending(view, volume, view.at()) {
-            return format!("wait for its automatic failover, or start {host} again");
-        }
-        if let Some(replace) = replacement(view, volume)
-            .filter(|_| view.is_down(node.id) && Recovery::of(view, volume).is_none())
-        {
-            return format!("start {host} again, or make sure that it stays off and {replace}");
-        }
-        let ways_out = ways_out(view, volume, Some(node.id));
-        format!(
-            "start {host} again, or {ways_out} (add --force if {host} cannot report that its task has stopped)"
-        )
-    };
-    if node.takes_tasks() {
-        return None;
-    }
-    let status = &node.status;
-    let availability = node.spec.availability;
-    let is_inactive = status.state != NodeState::Down && availability != Availability::Active;
-    let remedy = Remedy(if is_inactive { activation(view, node) } else { start() });
-    let volume = name.to_owned();
-    let node = host.to_owned();
-    Some(match (status.state, availability) {
-        (NodeState::Down, _) => VolumeFault::NodeDown { volume, node, remedy },
-        (_, Availability::Drain) => VolumeFault::NodeDrained { volume, node, remedy },
-        (_, Availability::Pause) => VolumeFault::NodePaused { volume, node, remedy },
-        _ if status.host_stops => VolumeFault::HostStopping { volume, node, remedy },
-        (NodeState::Disconnected, _) => VolumeFault::DaemonStopped { volume, node, remedy },
-        (NodeState::Unknown | NodeState::Ready, _) => {
-            VolumeFault::NodeUnknown { volume, node, remedy }
-        }
-    })
-}
-
-/// The advice for a node that is drained or paused.
-pub(crate) fn activation(view: &Snapshot, node: &Node) -> String {
-    let node = node.reference(view.namesakes(node));
-    format!("run `swarm node update --availability active {node}`")
-}
-
-/// A service whose constraints exclude the node of its volume, as after a change of the node's labels.
-fn excluded(volume: &Volume, node: &Node, users: &[&Service]) -> Option<VolumeFault> {
-    let is_excluded = |it: &&&Service| !constraint::met(&it.spec.task.placement.constraints, node);
-    let service = users.iter().find(is_excluded)?.spec.annotations.name.clone();
-    let node = hostname(node).to_owned();
-    Some(VolumeFault::NodeExcluded { volume: volume.name().to_owned(), node, service })
-}
-
 /// How to get data without the current copy. The copy on the node `except` is not offered. Neither is a
 /// reset, because the node may only be restarting.
-fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String {
+pub(super) fn ways_out(view: &Snapshot, volume: &Volume, except: Option<NodeId>) -> String {
     let name = volume.name();
     let is_offered = |it: &&Node| Some(it.id) != except && it.unreported_since == 0;
     let is_current = |node: &&Node| {
@@ -340,4 +184,9 @@ fn hostnames(nodes: Vec<&Node>) -> (Vec<String>, u64) {
     let more = names.len().saturating_sub(MAX_NAMED) as u64;
     names.truncate(MAX_NAMED);
     (names, more)
+}
+
+pub(super) fn is_readable(view: &Snapshot, volume: &Volume) -> bool {
+    let node = locate(view, volume, |_| true).ok().flatten();
+    node.is_some_and(|node| node.status.state == NodeState::Ready)
 }

@@ -13,10 +13,10 @@ use swarm_types::{
     TaskState, Volume,
 };
 
-use super::locate::locate;
-use super::mounts::{Mounter, is_shared_by_slots, users_of};
+use super::release::slots_in;
 use crate::bindings::NewBindings;
 use crate::disruption::{check_disruption, stop_order};
+use crate::mounts::{Mounter, concurrency, is_shared_by_slots, users_of};
 use crate::plan_builder::PlanBuilder;
 use crate::sidecars;
 
@@ -51,7 +51,11 @@ impl SlotRank {
 }
 
 /// The `single` volumes that belong to one slot of a service or of its sidecars.
-fn own_volumes<'v>(view: &'v Snapshot, service: &'v Service, slot: u64) -> Vec<&'v Volume> {
+pub(super) fn own_volumes<'v>(
+    view: &'v Snapshot,
+    service: &'v Service,
+    slot: u64,
+) -> Vec<&'v Volume> {
     slot_volumes(view, &mounters(&sidecars::family(view, service)), slot)
 }
 
@@ -169,9 +173,9 @@ fn toggle_retired(builder: &mut PlanBuilder<'_>, volume: &Volume) {
 
 /// The service and the slot of the member that owns a volume. A restore or another service may have created the
 /// volume, so its own slot is only a hint.
-fn member_of<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, u64)> {
+pub(super) fn member_of<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, u64)> {
     let name = volume.name();
-    [volume.slot].into_iter().chain(super::release::slots_in(name)).find_map(|slot| {
+    [volume.slot].into_iter().chain(slots_in(name)).find_map(|slot| {
         let owner = users_of(view, name, slot).into_iter().find(|it| {
             it.spec.has_members() && !is_shared_by_slots(&Mounter::of_service(it), name)
         })?;
@@ -193,43 +197,6 @@ pub(super) fn needs_one_copy(name: &str) -> String {
         "volume {name} needs the scope single, or its member would start empty on each new node: for \
          a cache, use a name without {{{{.Task.Slot}}}}"
     )
-}
-
-fn is_lost(view: &Snapshot, volume: &Volume) -> bool {
-    volume.node.is_some_and(|node| view.is_down(node) || locate(view, volume, |_| true).is_err())
-}
-
-/// As [`member_of`], if a member on another node is healthy. An empty member gets its data from there.
-fn replaceable<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, u64)> {
-    let (service, slot) = member_of(view, volume)?;
-    let mut others = view.tasks_of_service(&service.id).filter(|it| it.slot != slot && it.wanted());
-    let has_source =
-        others.any(|it| it.node != volume.node && it.status.is_healthy() && !view.is_lost(it));
-    has_source.then_some((service, slot))
-}
-
-/// The other lost volumes of a replaceable member that has lost this one. A reset includes them, because each
-/// would keep the member from starting. A volume with a standby copy is not included: a reset forgets that copy.
-#[must_use]
-pub fn lost_with<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Volume> {
-    let member = replaceable(view, volume).filter(|_| is_lost(view, volume));
-    let own = member.into_iter().flat_map(|(service, slot)| own_volumes(view, service, slot));
-    own.filter(|it| it.id != volume.id && it.activity.standby.is_none() && is_lost(view, it))
-        .collect()
-}
-
-/// The advice that replaces the member of a volume.
-pub(super) fn replacement(view: &Snapshot, volume: &Volume) -> Option<String> {
-    let (service, slot) = replaceable(view, volume)?;
-    let names =
-        Vec::from_iter([volume].into_iter().chain(lost_with(view, volume)).map(Volume::name));
-    Some(format!(
-        "replace the member {}.{slot} by an empty one with `swarm volume reset --force {}`, if the \
-         other members have the data of {}",
-        service.spec.annotations.name,
-        volume.name(),
-        names.join(" and ")
-    ))
 }
 
 /// Checks a reset, also a forced one: a user may follow the advice for a lost member after its return.
@@ -289,4 +256,22 @@ pub(crate) fn members_by_node<'v>(
         }
     }
     all
+}
+
+/// The names of the tracked volumes of a service. The tasks of a global service have slot 0.
+/// The names of the volumes that the slots of a spec will mount.
+pub(crate) fn planned_volumes(
+    view: &Snapshot,
+    id: ServiceId,
+    spec: &ServiceSpec,
+) -> BTreeSet<String> {
+    let mounter = Mounter::of_spec(id, spec);
+    let slots =
+        concurrency(spec).map_or_else(|| vec![0], |tasks| slot_numbers(view, id, spec, tasks));
+    slots.into_iter().flat_map(|slot| mounter.planned_in(view, slot)).map(|it| it.name).collect()
+}
+
+pub(crate) fn has_data(view: &Snapshot, volume: &str) -> bool {
+    view.volume_by_name(volume).is_some_and(|it| it.copy.has_data())
+        || view.nodes_reporting(volume).next().is_some()
 }

@@ -1,14 +1,17 @@
 //! Keeps tasks with their data.
 //!
-//! [`mounts`] names the volumes of a spec, and [`locate`] finds the node with a volume's data. The
+//! [`crate::mounts`] names the volumes of a spec, and [`locate`] finds the node with a volume's data. The
 //! scheduler asks [`placement`] which nodes can run a task. The control API asks [`review`] about a
 //! new spec, and [`release`] about the removal of a volume. [`operations`] moves, saves and restores a
-//! [`group`] of volumes, as their [`labels`] or a user ask. [`standby`] says whether a failover is possible.
+//! [`group`] of volumes, as their [`labels`] or a user ask. [`standby`] and [`failover`] say whether a failover is
+//! possible, and [`status`] whether tasks can use a volume.
 //! [`folders`] keeps services with the folders of a host.
 //!
 //! `swarm-state` binds a volume to the node of its first task, and refuses every assignment to
 //! another node. So a mistake here makes a task wait; it cannot separate a task from recorded data.
 
+pub(crate) mod creation;
+pub(crate) mod failover;
 pub(crate) mod folders;
 pub(crate) mod group;
 pub(crate) mod handover;
@@ -17,8 +20,8 @@ pub(crate) mod instances;
 mod labels;
 mod locate;
 pub(crate) mod members;
-pub(crate) mod mounts;
 pub(crate) mod operations;
+mod orphan;
 pub(crate) mod other_stacks;
 pub(crate) mod placement;
 pub(crate) mod recovery;
@@ -26,19 +29,23 @@ mod release;
 mod repository;
 mod review;
 pub(crate) mod standby;
+mod status;
+mod target;
 pub(crate) mod writers;
 
+pub(crate) use failover::fails_over_by_itself;
 pub use folders::tied_services;
 pub use instances::check_volume_writers;
 pub use labels::{missing_repository, update_labels};
-pub use locate::{VolumeState, VolumeStatus, volume_statuses};
-pub(crate) use operations::auto_failover::fails_over_by_itself;
+pub use operations::running::VolumeDecision;
 pub use operations::{
-    JobReport, OperationRequest, VolumeDecision, adopted_copies, cancel_operation,
-    check_orphaned_writer, moved_copies, report_job, start_operation, volume_jobs,
+    JobReport, OperationRequest, adopted_copies, cancel_operation, moved_copies, report_job,
+    start_operation, volume_jobs,
 };
+pub use orphan::check_orphaned_writer;
 pub use placement::image_volumes;
 pub use recovery::recovery_advice;
 pub use release::{forget_volume, release_volume};
 pub use repository::repository_refusal;
 pub use review::{VolumeReview, review_volumes, scope_change};
+pub use status::{VolumeState, VolumeStatus, volume_statuses};

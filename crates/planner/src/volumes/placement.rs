@@ -8,70 +8,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::fault::{TaskFault, Tie, VolumeFault};
-use swarm_types::labels::Kind;
 use swarm_types::object::folder::HostFolder;
 use swarm_types::object::node::NodeState;
-use swarm_types::object::volume::{CurrentCopy, SCOPE_LABEL, VolumeScope};
-use swarm_types::object::volume_operation::VolumeActivity;
-use swarm_types::spec::Annotations;
-use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{
-    Change, ClusterTime, IdSource, Meta, Node, NodeId, Service, Task, Template, Volume, VolumeId,
-};
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::{Change, ClusterTime, IdSource, Node, NodeId, Service, Task, Template, Volume};
 
-use super::locate::{discover, locate, unavailable};
-use super::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, options, users_of};
+use super::creation::new_volume;
+use super::locate::locate;
+use super::status::unavailable;
 use super::writers::Data;
 use super::{folders, group};
 use crate::bindings::NewBindings;
+use crate::constraint::Constraints;
+use crate::fit::generic;
+use crate::fit::services::suits;
+use crate::fit::volume_rule::{Group, TaskVolumes, VolumeRule};
+use crate::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots};
 use crate::node_names::hostname;
-use crate::schedule::constraint::{self, Constraints};
-use crate::schedule::platform;
 use crate::sidecars::is_primary;
 
 /// Maximum number of anonymous volumes of a slot, so that a hostile node cannot fill the state.
 const MAX_ANONYMOUS: usize = 32;
-
-/// The nodes that the volumes of a task allow.
-#[derive(Debug)]
-pub(crate) enum VolumeRule {
-    /// Every node.
-    Any,
-    /// Only the node that has the data.
-    Pinned {
-        node: NodeId,
-        tie: Box<Tie>,
-        /// Why that node takes no tasks.
-        problem: Option<TaskFault>,
-    },
-    /// The nodes on which a user has created the volume with options. For a new member: the nodes without members.
-    Among { volume: String, nodes: BTreeSet<NodeId> },
-    /// The nodes that can run the whole group, because its volumes have no node yet.
-    Group(Group),
-    /// No node, for that reason.
-    Blocked(TaskFault),
-}
-
-/// Requirements of all services that share the volumes of a task.
-#[derive(Debug)]
-pub(crate) struct Group {
-    pub(crate) services: Vec<String>,
-    /// What keeps them together, for the user.
-    pub(crate) shared: &'static str,
-    /// The nodes that satisfy the constraints and platforms of all services.
-    pub(crate) nodes: BTreeSet<NodeId>,
-    pub(crate) nano_cpus: i64,
-    pub(crate) memory_bytes: i64,
-    /// The part of these that tasks of the group already hold on each node, in the same order.
-    pub(crate) held: BTreeMap<NodeId, (i64, i64)>,
-}
-
-/// The tracked volumes of a task.
-#[derive(Debug)]
-pub(crate) struct TaskVolumes {
-    pub(crate) mounts: Vec<TrackedMount>,
-    pub(crate) rule: VolumeRule,
-}
 
 /// False if no task of the template has tracked volumes. This check is fast.
 pub(crate) fn may_have_volumes(view: &Snapshot, template: &Template) -> bool {
@@ -263,17 +220,9 @@ fn group(
             );
         }
     }
-    let has_units = |node: &Node| crate::schedule::has_units(&counts, &node.description);
+    let has_units = |node: &Node| generic::has_units(&counts, &node.description);
     group.nodes.retain(|id| view.node(id).is_some_and(|node| has_units(node)));
     Ok(VolumeRule::Group(group))
-}
-
-/// True if the node satisfies those requirements of a spec that do not depend on other tasks.
-pub(crate) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
-    let placement = &spec.task.placement;
-    constraint::met(&placement.constraints, node)
-        && platform::supports(&placement.platforms, &node.description.platform)
-        && crate::schedule::has_units(&[(&spec.task, 1)], &node.description)
 }
 
 /// True if a new task would write to a copy or a host folder to which an old task writes.
@@ -294,76 +243,6 @@ pub(crate) fn writes_same_copy(view: &Snapshot, new: &Task, old: &Task) -> bool 
 
 fn is_single(volume: &Volume) -> bool {
     volume.scope == VolumeScope::Single
-}
-
-/// The scope for a volume that these specs mount, if the managers do not track it yet.
-pub(crate) fn initial_scope<'s>(
-    view: &Snapshot,
-    mount: &TrackedMount,
-    users: impl Iterator<Item = (Mounter<'s>, &'s ServiceSpec)> + Clone,
-    slot: u64,
-) -> VolumeScope {
-    let name = &mount.name;
-    let reported = || view.nodes_reporting(name).filter_map(|node| node.volume(name));
-    let of_users = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(&mount.name, slot));
-    let mut same = of_users.filter(|it| it.name == *name);
-    let chosen = mount
-        .fields
-        .scope
-        .or_else(|| same.find_map(|it| it.fields.scope))
-        .or_else(|| reported().find_map(|it| it.scope));
-    let has_own_data = |(mounter, spec): (Mounter<'_>, &ServiceSpec)| {
-        mounter.has_compose_rules()
-            || concurrency(spec).is_some_and(|tasks| tasks <= 1)
-            || !is_shared_by_slots(&mounter, name)
-    };
-    let is_per_node = reported().any(|it| it.is_unmanaged)
-        || users.clone().any(|(mounter, _)| mounter.is_global)
-        || users.clone().next().is_some() && !users.clone().any(has_own_data);
-    chosen.unwrap_or(if is_per_node { VolumeScope::PerNode } else { VolumeScope::Single })
-}
-
-/// The volume for a mount of a task.
-pub(crate) fn new_volume(
-    view: &Snapshot,
-    id: VolumeId,
-    mounter: &Mounter<'_>,
-    slot: u64,
-    mount: &TrackedMount,
-) -> Volume {
-    let users = users_of(view, &mount.name, slot);
-    let users = users.iter().map(|service| (Mounter::of_service(service), &service.spec));
-    let all_mounts = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(&mount.name, slot));
-    let same: Vec<TrackedMount> = all_mounts.collect();
-    let of_others = same.iter().flat_map(|it| options(&it.labels));
-    // A service that mounts the anonymous volume of another one may start first.
-    let anonymous = std::iter::once(mount).chain(&same).find(|it| it.is_anonymous);
-    let mut labels: BTreeMap<String, String> = of_others.chain(mount.labels.clone()).collect();
-    let scope = match initial_scope(view, mount, users, slot) {
-        // No spec names the volume of an image.
-        _ if mounter.is_global && mount.is_anonymous => VolumeScope::PerNode,
-        scope => scope,
-    };
-    // Pre-existing data is bound at once. Otherwise the removal of its node would lead to an empty start.
-    let suitable = |node: &Node| constraint::met(&mounter.task.placement.constraints, node);
-    let holder = discover(view, &mount.name, None, suitable).ok().flatten();
-    let node = holder.filter(|_| scope == VolumeScope::Single).map(|node| node.id);
-    labels.remove(SCOPE_LABEL);
-    Volume {
-        id,
-        meta: Meta::default(),
-        annotations: Annotations::of(Kind::Volume, mount.name.clone(), labels),
-        stack: mounter.annotations.stack().to_owned(),
-        scope,
-        slot,
-        anonymous_path: anonymous.map(|it| it.target.clone()).unwrap_or_default(),
-        images: Vec::new(),
-        node,
-        removed_hostname: String::new(),
-        generation: 1,
-        copy: node.map_or(CurrentCopy::Initial, |_| CurrentCopy::Adopted(mount.name.clone())),
-        activity: VolumeActivity::default(),
-    }
 }
 
 /// The changes that give an assigned task a lasting volume for each of these paths, which its image

@@ -3,15 +3,12 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
-use swarm_types::{NodeId, Volume, VolumeId};
+use swarm_types::{NodeId, Service, Volume, VolumeId};
 
-use super::folders::check_move;
 use super::group::VolumeGroup;
-use super::members::{lost_with, replacement};
-use super::operations::auto_failover::is_pending;
+use super::locate::locate;
+use super::members::{member_of, own_volumes};
 use super::standby::standby_problem;
-use crate::schedule::best_node_for;
-use crate::{VolumeState, VolumeStatus};
 
 /// The newest usable data of a volume, apart from its current copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,35 +48,6 @@ impl Recovery {
     }
 }
 
-impl VolumeStatus {
-    /// False while an automatic failover is under way: a forced one would not wait for the lease.
-    fn is_out_of_reach(&self, view: &Snapshot) -> bool {
-        self.state == VolumeState::Lost
-            || self.state == VolumeState::Unavailable
-                && self.node.is_some_and(|it| view.is_down(it))
-                && !is_pending(view, &self.volume, view.at())
-    }
-
-    /// While no task can reach the data: the node of a usable standby copy.
-    #[must_use]
-    pub fn failover_node(&self, view: &Snapshot) -> Option<NodeId> {
-        let standby =
-            self.volume.activity.standby.as_ref().filter(|_| self.is_out_of_reach(view))?;
-        (Recovery::of(view, &self.volume)? == Recovery::Standby).then_some(standby.node)
-    }
-
-    /// While no task can reach the data: a node that can restore the last backup and run the services.
-    #[must_use]
-    pub fn restore_node(&self, view: &Snapshot) -> Option<NodeId> {
-        let backup = self.volume.activity.last_backup.as_ref()?;
-        if backup.is_partial || !self.is_out_of_reach(view) {
-            return None;
-        }
-        let group = VolumeGroup::of(view, &self.volume);
-        best_node_for(view, &group.services, |it| check_move(view, &group.services, it.id).is_ok())
-    }
-}
-
 /// The commands that recover the volumes of a dead host; `None` if none has a standby copy, a backup or
 /// other members.
 #[must_use]
@@ -112,4 +80,41 @@ pub fn recovery_advice(view: &Snapshot, node: NodeId) -> Option<String> {
     (!steps.is_empty()).then(|| {
         format!("if the host is lost, make sure that it is off, and {}", steps.join(", and "))
     })
+}
+
+fn is_lost(view: &Snapshot, volume: &Volume) -> bool {
+    volume.node.is_some_and(|node| view.is_down(node) || locate(view, volume, |_| true).is_err())
+}
+
+/// As [`member_of`], if a member on another node is healthy. An empty member gets its data from there.
+fn replaceable<'v>(view: &'v Snapshot, volume: &Volume) -> Option<(&'v Service, u64)> {
+    let (service, slot) = member_of(view, volume)?;
+    let mut others = view.tasks_of_service(&service.id).filter(|it| it.slot != slot && it.wanted());
+    let has_source =
+        others.any(|it| it.node != volume.node && it.status.is_healthy() && !view.is_lost(it));
+    has_source.then_some((service, slot))
+}
+
+/// The other lost volumes of a replaceable member that has lost this one. A reset includes them, because each
+/// would keep the member from starting. A volume with a standby copy is not included: a reset forgets that copy.
+#[must_use]
+pub fn lost_with<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Volume> {
+    let member = replaceable(view, volume).filter(|_| is_lost(view, volume));
+    let own = member.into_iter().flat_map(|(service, slot)| own_volumes(view, service, slot));
+    own.filter(|it| it.id != volume.id && it.activity.standby.is_none() && is_lost(view, it))
+        .collect()
+}
+
+/// The advice that replaces the member of a volume.
+pub(super) fn replacement(view: &Snapshot, volume: &Volume) -> Option<String> {
+    let (service, slot) = replaceable(view, volume)?;
+    let names =
+        Vec::from_iter([volume].into_iter().chain(lost_with(view, volume)).map(Volume::name));
+    Some(format!(
+        "replace the member {}.{slot} by an empty one with `swarm volume reset --force {}`, if the \
+         other members have the data of {}",
+        service.spec.annotations.name,
+        volume.name(),
+        names.join(" and ")
+    ))
 }

@@ -6,7 +6,7 @@ use swarm_state::{Referrer, Removal, Snapshot};
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
 use swarm_types::{Change, Node, ServiceId, Volume};
 
-use super::mounts::Mounter;
+use crate::mounts::Mounter;
 
 /// Decides whether a node may delete its copy of a volume. Returns the change that must be committed
 /// first, if the managers have to forget the volume, and warnings.

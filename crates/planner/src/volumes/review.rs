@@ -6,23 +6,26 @@ use swarm_state::Snapshot;
 use swarm_types::names::has_better_claim;
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::spec::mount::Mount;
-use swarm_types::spec::service::{PublishMode, ServiceSpec, UpdateOrder};
+use swarm_types::spec::service::{ServiceSpec, UpdateOrder};
 use swarm_types::spec_warnings::unmounted_volumes;
 use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{Change, Node, NodeId, ServiceId, Volume};
 
+use super::creation::initial_scope;
+use super::failover;
+use super::instances::node_limit;
 use super::labels::{check_scope, follow_spec, ineffective_labels, missing_repository};
 use super::locate::{discover, locate};
 use super::members::{needs_one_copy, slot_numbers};
-use super::mounts::{
+use super::placement::on_different_nodes;
+use super::writers::Data;
+use crate::constraint;
+use crate::fit::services::suits;
+use crate::mounts::{
     Mounter, TrackedMount, concurrency, is_anonymous, is_shared_by_slots, users_of,
     was_created_with_options,
 };
-use super::operations::auto_failover;
-use super::placement::{initial_scope, on_different_nodes, suits};
-use super::writers::Data;
 use crate::node_names::hostname;
-use crate::schedule::constraint;
 
 /// The consequences of a new spec for volumes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -218,13 +221,7 @@ impl Findings {
                 }
             }
             for &(name, policy) in &group {
-                findings.warnings.extend(auto_failover::warnings(
-                    view,
-                    name,
-                    policy,
-                    &[spec],
-                    &group,
-                ));
+                findings.warnings.extend(failover::warnings(view, name, policy, &[spec], &group));
             }
         }
         findings
@@ -388,14 +385,4 @@ fn starts_first(spec: &ServiceSpec) -> bool {
         .into_iter()
         .flatten()
         .any(|it| it.order == UpdateOrder::StartFirst)
-}
-
-/// Why one node cannot run that many tasks of the spec; `None` if it can.
-pub(super) fn node_limit(spec: &ServiceSpec, tasks: u64) -> Option<String> {
-    let mut ports = spec.endpoint.ports.iter();
-    if let Some(port) = ports.find(|it| it.mode == PublishMode::Host && it.published != 0) {
-        return Some(format!("only one of them can publish port {} there", port.published));
-    }
-    let max = spec.task.placement.max_replicas;
-    (max != 0 && max < tasks).then(|| format!("the limit of replicas for each node is {max}"))
 }

@@ -16,12 +16,12 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{SHARED_FOLDERS_LABEL, SHARED_LABEL};
 use swarm_types::{Deployment, Service, ServiceId};
 
+use super::creation::initial_scope;
 use super::members::slot_numbers;
-use super::mounts::{
+use crate::mounts::{
     Mounter, TrackedMount, concurrency, driver_option, is_socket, is_unmanaged, users_of,
 };
-use super::placement::initial_scope;
-use crate::deployment::declarations::in_force;
+use crate::stack::in_force;
 
 /// Maximum number of writers that a message names.
 const MAX_NAMED: usize = 5;

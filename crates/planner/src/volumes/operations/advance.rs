@@ -1,23 +1,22 @@
 //! The leader's part in a running operation: it stops the tasks, and notices lost nodes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::OperationFault;
-use swarm_types::object::node::NodeState;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
-use swarm_types::{Change, NodeId, Reason, Task, TaskState, Volume};
+use swarm_types::{Change, Reason, Task, TaskState};
 
 use super::auto_failover::{awaits_turn, withdraw};
 use super::failover::{follow_source, with_advice};
-use super::orphan::orphan_fenced_at;
-use super::{Running, Step, VolumeDecision};
+use super::running::{Running, Step, VolumeDecision};
 use crate::disruption::{RETRY, check_disruption};
+use crate::fencing::fenced_at;
 use crate::node_names::node_name;
-use crate::orchestrate::restart_delay::fenced_at;
 use crate::plan_builder::{PlanBuilder, decided_task};
+use crate::volumes::group::{is_unreachable, tasks_of};
 use crate::volumes::locate::locate;
+use crate::volumes::orphan::orphan_fenced_at;
 
 /// How long tasks may take to end, in addition to their grace period. Running jobs get this time too.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -133,32 +132,6 @@ fn stop(running: &Running<'_>, tasks: &[&Task]) -> VolumeDecision {
         decision.changes.push(Change::SetDesired { task: task.id, desired, reason });
     }
     decision
-}
-
-/// The tasks that mount any of the volumes and may run, each once. Leaves out the stopped tasks on a
-/// lost node that a failover or a restore has given up, because they write to an older copy.
-pub(super) fn tasks_of<'v>(
-    view: &'v Snapshot,
-    volumes: impl Iterator<Item = &'v Volume>,
-) -> Vec<&'v Task> {
-    let is_given_up = |task: &Task, volume: &Volume| {
-        let is_elsewhere = volume.node.is_some() && task.node != volume.node;
-        is_elsewhere && !task.wanted() && is_unreachable(view, task)
-    };
-    let tasks = volumes.flat_map(|volume| {
-        view.tasks_mounting(volume.name()).filter(move |task| !is_given_up(task, volume))
-    });
-    BTreeMap::from_iter(tasks.map(|task| (task.id, task.as_ref()))).into_values().collect()
-}
-
-/// True if the node of the task cannot confirm its end.
-pub(super) fn is_unreachable(view: &Snapshot, task: &Task) -> bool {
-    is_node_unreachable(view, task.node)
-}
-
-pub(super) fn is_node_unreachable(view: &Snapshot, node: Option<NodeId>) -> bool {
-    let node = node.and_then(|node| view.node(&node));
-    node.is_none_or(|it| matches!(it.status.state, NodeState::Down | NodeState::Disconnected))
 }
 
 pub(super) fn needs_force(view: &Snapshot, task: &Task) -> OperationFault {

@@ -1,226 +1,20 @@
 //! Starts the failover of a group whose node is down, if the label of each volume accepts the loss.
 //!
-//! [`assess`] has all conditions. The leader asks it before the start and again before the switch, and the
-//! list of problems asks it for the reason. See `docs/decisions/0087-automatic-failover.md`.
-
-use std::collections::BTreeMap;
-use std::time::Duration;
+//! [`assess`] has all conditions.
 
 use swarm_state::Snapshot;
-use swarm_types::defaults::HEARTBEAT_PERIOD;
-use swarm_types::fault::{FailoverFault, OperationFault, ProtectionFault};
-use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::old_copy::LostWrites;
 use swarm_types::object::volume_operation::OperationKind::{Failover, Standby};
-use swarm_types::object::volume_operation::{Operation, StandbyCopy, VolumeActivity};
-use swarm_types::spec::node::NodeRole;
-use swarm_types::spec::service::ServiceSpec;
-use swarm_types::text::format_duration;
-use swarm_types::volume_policy::{AUTO_FAILOVER_LABEL, STANDBY_LABEL, VolumePolicy};
-use swarm_types::{ClusterTime, Node, NodeId, Service, ServiceId, Volume};
+use swarm_types::object::volume_operation::{Operation, VolumeActivity};
+use swarm_types::{ClusterTime, Service, Volume};
 
-use super::advance::tasks_of;
-use super::start::{OperationRequest, check_target};
-use super::{Running, Step, VolumeDecision};
-use crate::node_names::hostname;
-use crate::orchestrate::restart_delay::FENCE_MARGIN;
+use super::running::{Running, Step, VolumeDecision};
+use super::start::OperationRequest;
 use crate::plan_builder::PlanBuilder;
+use crate::volumes::failover::{
+    Allowed, RETRY, assess, has_just_switched, is_automatic, placed_tasks,
+};
 use crate::volumes::group::VolumeGroup;
-use crate::volumes::locate::locate;
-use crate::volumes::standby::standby_problem;
-
-/// Time that a host gets to boot after the quorum has returned.
-const QUORUM_DELAY: Duration = Duration::from_secs(120);
-/// Time until the next attempt after a blocked or failed failover.
-const RETRY: Duration = Duration::from_secs(10);
-/// A failover only renames a copy. A slower failover needs an operator.
-const MAX_DURATION: Duration = Duration::from_secs(120);
-/// Number of heartbeat periods from the loss of a node until it is down, including an election.
-const DETECTION_PERIODS: u32 = 5;
-/// With fewer managers than this, the loss of one host can cost the quorum.
-const MIN_MANAGERS: usize = 3;
-
-/// A failover that the labels allow.
-struct Allowed<'v> {
-    volumes: Vec<&'v Volume>,
-    source: &'v Node,
-    standby: &'v StandbyCopy,
-    /// No task writes to the old copies after this time.
-    lease_ends_at: ClusterTime,
-    starts_at: ClusterTime,
-}
-
-/// The time span of writes that an automatic failover loses. A node that is still up counts as lost at `now`.
-/// `None` if the volume does not fail over automatically.
-pub(crate) fn expected_loss(
-    view: &Snapshot,
-    volume: &Volume,
-    now: ClusterTime,
-) -> Option<Duration> {
-    let allowed =
-        fails_over_by_itself(view, volume, now).then(|| assess(view, volume, now))?.ok()?;
-    Some(allowed.lease_ends_at.since(allowed.standby.taken_at))
-}
-
-/// True if the leader fails the volume over, or would do so if its node were lost at `now`.
-pub(crate) fn fails_over_by_itself(view: &Snapshot, volume: &Volume, now: ClusterTime) -> bool {
-    volume.policy().auto_failover.is_some() && blocker(view, volume, now).is_none()
-}
-
-/// True from the loss of the volume's node until the switch of its automatic failover.
-pub(crate) fn is_pending(view: &Snapshot, volume: &Volume, now: ClusterTime) -> bool {
-    volume.node.is_some_and(|it| view.is_down(it)) && fails_over_by_itself(view, volume, now)
-}
-
-/// For each service that is failing over: its new node, and the number of tasks that it still lacks there.
-pub(crate) fn awaited_tasks(
-    view: &Snapshot,
-    now: ClusterTime,
-) -> BTreeMap<ServiceId, (NodeId, u64)> {
-    let mut all = BTreeMap::new();
-    for volume in view.volumes().filter(|it| it.policy().auto_failover.is_some()) {
-        let target = if is_pending(view, volume, now) {
-            volume.activity.standby.as_ref().map(|it| it.node)
-        } else {
-            volume.node.filter(|_| has_just_switched(volume, now))
-        };
-        let Some(node) = target else { continue };
-        for (service, count) in VolumeGroup::of(view, volume).services {
-            if let missing @ 1.. = count.saturating_sub(placed_tasks(view, service, node)) {
-                all.insert(service.id, (node, missing));
-            }
-        }
-    }
-    all
-}
-
-fn has_just_switched(volume: &Volume, now: ClusterTime) -> bool {
-    volume.activity.outcome(Failover).is_some_and(|it| now.since(it.ended_at) < RETRY)
-}
-
-fn placed_tasks(view: &Snapshot, service: &Service, node: NodeId) -> u64 {
-    view.tasks_of_service(&service.id).filter(|it| it.node == Some(node) && it.may_run()).count()
-        as u64
-}
-
-/// Why a volume with the label does not fail over.
-pub(crate) fn blocker(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Option<FailoverFault> {
-    match assess(view, volume, now) {
-        Ok(_)
-            if volume
-                .operation()
-                .is_some_and(|it| is_automatic(it) && now.since(it.started_at) > MAX_DURATION) =>
-        {
-            Some(FailoverFault::Stuck)
-        }
-        Ok(allowed) => failed_attempt(volume, allowed.source)
-            .map(|(_, fault)| FailoverFault::AttemptFailed { cause: Box::new(fault.clone()) }),
-        Err(why) => Some(why),
-    }
-}
-
-/// A node that is not down counts as lost at `now`.
-fn assess<'v>(
-    view: &'v Snapshot,
-    volume: &'v Volume,
-    now: ClusterTime,
-) -> Result<Allowed<'v>, FailoverFault> {
-    if view.is_drill() || view.unreported_nodes().next().is_some() {
-        return Err(FailoverFault::ClusterRestored);
-    }
-    let source =
-        locate(view, volume, |_| true).ok().flatten().ok_or(FailoverFault::NoCurrentCopy)?;
-    if source.status.host_stops || source.status.stopped_at.is_some() {
-        return Err(FailoverFault::CleanShutdown { node: hostname(source).to_owned() });
-    }
-    let group = VolumeGroup::of(view, volume);
-    if group.services.is_empty() {
-        return Err(FailoverFault::Unused);
-    }
-    let max_loss = accepted_loss(&group, source)?;
-    let standby = volume.activity.standby.as_ref().ok_or(FailoverFault::NoStandbyYet)?;
-    standby_problem(view, volume).map_or(Ok(()), Err)?;
-    check_target(view, &group, standby.node)?;
-    let down_at = source.status.down_at.unwrap_or_else(|| now.after(detection_time(view)));
-    let lease_ends_at = down_at.after(longest_lease(view, &group, source)?).after(FENCE_MARGIN);
-    let age = lease_ends_at.since(standby.taken_at);
-    if age > max_loss {
-        return Err(FailoverFault::StandbyTooOld {
-            age: Duration::from_secs(age.as_secs()),
-            accepted: max_loss,
-        });
-    }
-    let returns = group.volumes.iter().filter_map(|it| it.activity.quorum_returned_at);
-    let mut starts_at =
-        returns.map(|at| at.after(QUORUM_DELAY)).fold(lease_ends_at, ClusterTime::max);
-    match failed_attempt(volume, source) {
-        Some((_, OperationFault::Cancelled)) => return Err(OperationFault::Cancelled.into()),
-        Some((at, _)) => starts_at = starts_at.max(at.after(RETRY)),
-        None => {}
-    }
-    Ok(Allowed { volumes: group.volumes, source, standby, lease_ends_at, starts_at })
-}
-
-/// A failover reverts the whole group, so the smallest accepted loss applies.
-fn accepted_loss(group: &VolumeGroup<'_>, source: &Node) -> Result<Duration, FailoverFault> {
-    group.volumes.iter().try_fold(Duration::MAX, |least, volume| {
-        let name = volume.name();
-        match volume.policy().auto_failover {
-            _ if volume.node != Some(source.id) => {
-                Err(FailoverFault::MemberElsewhere { volume: name.to_owned() })
-            }
-            Some(loss) => Ok(least.min(loss)),
-            None => Err(FailoverFault::MemberUnlabeled { volume: name.to_owned() }),
-        }
-    })
-}
-
-/// Fails if a writer has no lease.
-fn longest_lease(
-    view: &Snapshot,
-    group: &VolumeGroup<'_>,
-    source: &Node,
-) -> Result<Duration, FailoverFault> {
-    let host = hostname(source);
-    for volume in &group.volumes {
-        let name = volume.name();
-        if source.volume(name).is_some_and(|it| it.has_container_writer) {
-            return Err(FailoverFault::PlainWriter {
-                volume: name.to_owned(),
-                node: host.to_owned(),
-            });
-        }
-        if volume.activity.orphaned_writer.is_some() {
-            return Err(FailoverFault::WriterOrphaned { node: host.to_owned() });
-        }
-    }
-    let mut longest = None;
-    for task in tasks_of(view, group.volumes.iter().copied()) {
-        let unknown =
-            || FailoverFault::LeaseUnconfirmed { node: host.to_owned(), task: task.name() };
-        longest = longest.max(Some(task.enforced_lease().ok_or_else(unknown)?));
-    }
-    Ok(longest.unwrap_or_else(|| VolumeLease::duration_for(heartbeat_period(view))))
-}
-
-/// The time and the fault of a failover since the source is down.
-fn failed_attempt<'v>(
-    volume: &'v Volume,
-    source: &Node,
-) -> Option<(ClusterTime, &'v OperationFault)> {
-    let outcome = volume.activity.outcome(Failover)?;
-    let down_at = source.status.down_at?;
-    let fault = outcome.fault.as_ref().filter(|_| outcome.ended_at >= down_at)?;
-    Some((outcome.ended_at, fault))
-}
-
-fn heartbeat_period(view: &Snapshot) -> Duration {
-    view.cluster().map_or(HEARTBEAT_PERIOD, |it| it.spec.heartbeat_period)
-}
-
-fn detection_time(view: &Snapshot) -> Duration {
-    heartbeat_period(view).saturating_mul(DETECTION_PERIODS)
-}
 
 /// Starts the failover when it is due.
 pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
@@ -245,10 +39,6 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
         decision.set(volume, volume.activity.with(Operation { is_scheduled: true, ..operation }));
     }
     Step::Decide(decision)
-}
-
-const fn is_automatic(operation: &Operation) -> bool {
-    operation.is_scheduled && matches!(operation.kind, Failover)
 }
 
 /// Ends an automatic failover that is no longer due, as after the return of the old node.
@@ -318,63 +108,4 @@ pub fn delay_failovers(view: &Snapshot, now: ClusterTime) -> VolumeDecision {
         decision.set(volume, VolumeActivity { quorum_returned_at, ..volume.activity.clone() });
     }
     decision
-}
-
-/// What the label costs, and the settings that defeat it. `users` mount the volume, and `group` has the
-/// volumes that fail over with it.
-pub(crate) fn warnings(
-    view: &Snapshot,
-    name: &str,
-    policy: &VolumePolicy,
-    users: &[&ServiceSpec],
-    group: &[(&str, &VolumePolicy)],
-) -> Vec<String> {
-    let Some((max_loss, interval)) = policy.auto_failover.zip(policy.standby) else {
-        return Vec::new();
-    };
-    let implied = VolumeLease::duration_for(heartbeat_period(view));
-    let lease = users.iter().filter_map(|it| it.task.lease(Some(implied))).max().unwrap_or(implied);
-    let mut all = vec![format!(
-        "volume {name} fails over by itself, and may then lose {} of writes: its tasks stop within {} \
-         whenever the managers have no quorum or their node's daemon does not run",
-        format_duration(max_loss),
-        format_duration(lease)
-    )];
-    let unlabeled = group.iter().filter(|it| it.0 != name && it.1.auto_failover.is_none());
-    let blockers = unlabeled
-        .map(|it| FailoverFault::MemberUnlabeled { volume: it.0.to_owned() })
-        .chain(few_managers(view));
-    let at_risk = |cause| ProtectionFault::FailoverAtRisk { volume: name.to_owned(), cause };
-    all.extend(blockers.map(Box::new).map(at_risk).map(|it| it.with_advice()));
-    let age = interval
-        .saturating_add(lease)
-        .saturating_add(detection_time(view))
-        .saturating_add(FENCE_MARGIN);
-    if age > max_loss {
-        all.push(format!(
-            "volume {name} may not fail over: its standby copy can be {} old at the end of the lease; \
-             raise {AUTO_FAILOVER_LABEL}, or lower {STANDBY_LABEL}",
-            format_duration(age)
-        ));
-    }
-    if lease < implied {
-        all.push(format!(
-            "the tasks on volume {name} may stop during an election or a restart of the daemon: raise their \
-             stop-after-disconnect to {}, or remove it",
-            format_duration(implied)
-        ));
-    }
-    if users.iter().any(|it| it.has_members()) {
-        all.push(format!(
-            "a failover of volume {name} takes one member back in time, which can break a database that \
-             replicates itself: remove the label {AUTO_FAILOVER_LABEL} for such a database"
-        ));
-    }
-    all
-}
-
-/// The risk of a cluster whose quorum depends on one host.
-pub(crate) fn few_managers(view: &Snapshot) -> Option<FailoverFault> {
-    let managers = view.nodes().filter(|it| it.role == NodeRole::Manager).count();
-    (managers < MIN_MANAGERS).then_some(FailoverFault::FewManagers)
 }

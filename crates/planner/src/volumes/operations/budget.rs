@@ -3,9 +3,10 @@
 use swarm_state::Snapshot;
 use swarm_types::{ClusterTime, ObjectId, Reason, TaskState, Volume};
 
-use super::advance::{is_unreachable, tasks_of};
-use super::{OperationRequest, VolumeDecision};
+use super::OperationRequest;
+use super::running::VolumeDecision;
 use crate::disruption::{Outlook, OverBudget, check_disruption, stop_order};
+use crate::volumes::group::{is_unreachable, tasks_of};
 
 /// Checks the `decision` that starts a user's operation on these volumes.
 pub(super) fn admit(

@@ -11,12 +11,13 @@ use swarm_types::object::volume_operation::OperationKind::{Failover, Move};
 use swarm_types::{ClusterTime, NodeId, Volume};
 
 use super::advance::fault;
-use super::start::{OperationRequest, ready};
-use super::timer::is_readable;
-use super::{Running, VolumeDecision};
+use super::running::{Running, VolumeDecision};
+use super::start::OperationRequest;
 use crate::node_names::node_name;
 use crate::volumes::group::VolumeGroup;
+use crate::volumes::locate::is_readable;
 use crate::volumes::standby::standby_problem;
+use crate::volumes::target::ready;
 
 /// The move that carries out a failover, and a note for the user. `None` for another request, and if the
 /// current copies cannot be read.

@@ -10,8 +10,8 @@ use swarm_types::object::volume_operation::{
 };
 use swarm_types::{Meta, NodeId, Volume};
 
-use super::Running;
 use super::advance::fault;
+use super::running::Running;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::locate;
 

@@ -13,9 +13,9 @@ use swarm_types::{Change, ClockReading, IdSource, Meta, NodeId, OperationId, Vol
 
 use super::advance::fault;
 use super::failover::with_advice;
-use super::start::check_target;
-use super::{Running, VolumeDecision, ended};
+use super::running::{Running, VolumeDecision, ended};
 use crate::volumes::group::VolumeGroup;
+use crate::volumes::target::check_target;
 
 /// What a node says about its job.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{CopyFault, OperationFault, Remedy};
-use swarm_types::object::node::NodeState;
+use swarm_types::fault::{CopyFault, OperationFault};
 use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress, VolumeActivity,
@@ -15,16 +14,18 @@ use swarm_types::{
     Change, ClusterTime, IdSource, Meta, Node, NodeId, OperationId, Volume, VolumeId,
 };
 
-use super::advance::{is_node_unreachable, is_unreachable, needs_force, tasks_of};
+use super::advance::needs_force;
+use super::budget;
 use super::failover::{as_move, standby_node};
-use super::orphan::{orphan_needs_force, orphaned_writer};
-use super::{Running, VolumeDecision, ended};
+use super::running::{Running, VolumeDecision, ended};
+use crate::fit::services::best_node_for;
 use crate::node_names::{hostname, node_name};
-use crate::schedule::{NodeSet, best_node_for, group_refusal};
 use crate::volumes::folders::check_move;
-use crate::volumes::group::VolumeGroup;
-use crate::volumes::locate::{activation, locate};
+use crate::volumes::group::{VolumeGroup, is_node_unreachable, is_unreachable, tasks_of};
+use crate::volumes::locate::locate;
+use crate::volumes::orphan::{orphan_needs_force, orphaned_writer};
 use crate::volumes::repository_refusal;
+use crate::volumes::target::{check_target, not_ready, ready};
 
 /// What a user asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -137,7 +138,7 @@ pub fn start_operation(
             activity.with(Operation { failover_began_as, ..actual.operation(volume, node, now) });
     }
     changed.values().for_each(|volume| decision.set(volume, volume.activity.clone()));
-    super::budget::admit(view, actual, &volumes, &mut decision, now)?;
+    budget::admit(view, actual, &volumes, &mut decision, now)?;
     Ok(decision)
 }
 
@@ -296,14 +297,6 @@ fn check_free_name(view: &Snapshot, name: &str) -> Result<(), OperationFault> {
     Ok(())
 }
 
-pub(super) fn ready(view: &Snapshot, id: NodeId) -> Option<&Node> {
-    view.node(&id).filter(|node| node.status.state == NodeState::Ready).map(AsRef::as_ref)
-}
-
-fn not_ready(view: &Snapshot, id: NodeId, advice: &str) -> OperationFault {
-    OperationFault::NodeNotReady { node: node_name(view, id), remedy: Remedy(advice.to_owned()) }
-}
-
 /// The node that has the current copies of the whole group.
 fn source<'v>(view: &'v Snapshot, group: &VolumeGroup<'_>) -> Result<&'v Node, OperationFault> {
     let mut nodes = Vec::new();
@@ -355,37 +348,6 @@ fn target(
         let tied = others.find_map(|it| check_move(view, &group.services, it.id).err());
         tied.unwrap_or_else(|| OperationFault::NoTarget { volumes: group.names() })
     })
-}
-
-/// Checks that a node can receive the volumes and run their services.
-pub(super) fn check_target(
-    view: &Snapshot,
-    group: &VolumeGroup<'_>,
-    id: NodeId,
-) -> Result<(), OperationFault> {
-    let node = ready(view, id).ok_or_else(|| not_ready(view, id, ""))?;
-    let host = || hostname(node).to_owned();
-    if node.status.host_stops {
-        return Err(OperationFault::TargetStopping { node: host() });
-    }
-    if !node.takes_tasks() {
-        return Err(OperationFault::TargetInactive {
-            node: host(),
-            remedy: Remedy(activation(view, node)),
-        });
-    }
-    if node.peer_addr().is_none() {
-        return Err(OperationFault::TargetWithoutPort { node: host() });
-    }
-    check_move(view, &group.services, id)?;
-    match group_refusal(view, &mut NodeSet::of(view), &group.services, node) {
-        Some((service, filter)) => Err(OperationFault::TargetUnfit {
-            node: host(),
-            service: service.spec.annotations.name.clone(),
-            filter: filter.explain(1),
-        }),
-        None => Ok(()),
-    }
 }
 
 /// Returns a warning if the user accepts a task that may still write.

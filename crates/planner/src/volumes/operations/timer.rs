@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::{OperationFault, ProtectionFault};
-use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::object::volume_operation::{
     MovedCopy, Operation, OperationKind, OperationOutcome,
@@ -17,13 +16,14 @@ use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{ClockReading, ClusterTime, TaskState, Timestamp, Volume};
 
 use super::budget::has_turn;
+use super::running::{Step, VolumeDecision, ended};
 use super::start::{OperationRequest, check};
-use super::{Step, VolumeDecision, ended};
 use crate::plan_builder::PlanBuilder;
 use crate::volumes::group::VolumeGroup;
-use crate::volumes::locate::{VolumeStatus, locate};
+use crate::volumes::locate::is_readable;
 use crate::volumes::repository_refusal;
 use crate::volumes::standby::{first_round_delayed_until, needs_early_round};
+use crate::volumes::status::VolumeStatus;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -157,11 +157,6 @@ fn may_start(view: &Snapshot, kind: OperationKind) -> bool {
 /// True if the node of the volume is about to adopt a new copy.
 fn awaits_adoption(view: &Snapshot, volume: &Volume) -> bool {
     matches!(volume.copy, CurrentCopy::Adopted(_)) && is_readable(view, volume)
-}
-
-pub(super) fn is_readable(view: &Snapshot, volume: &Volume) -> bool {
-    let node = locate(view, volume, |_| true).ok().flatten();
-    node.is_some_and(|node| node.status.state == NodeState::Ready)
 }
 
 fn exists(view: &Snapshot, volume: &Volume, moved: &MovedCopy) -> bool {

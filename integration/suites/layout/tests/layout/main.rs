@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod cycles;
 mod messages;
 mod style;
 
@@ -120,30 +121,6 @@ fn imports(name: &str) -> Vec<(String, String)> {
 
 fn is_within(path: &str, modules: &[&str]) -> bool {
     modules.iter().any(|it| path == *it || path.starts_with(&format!("{it}::")))
-}
-
-#[test]
-fn plan_builder_and_its_rules_import_no_stage() {
-    let below = [
-        "bindings",
-        "disruption",
-        "given",
-        "node_names",
-        "one_shot",
-        "plan",
-        "scale_up_cursor",
-        "sidecars",
-        "stack",
-        "timing",
-        "volumes::mounts",
-    ];
-    let items = ["MAX_CHANGES", "Plan", "Why"];
-
-    for (module, path) in imports("planner") {
-        if is_within(&module, &["plan_builder"]) || is_within(&module, &below) {
-            assert!(is_within(&path, &below) || is_within(&path, &items), "{module} uses {path}");
-        }
-    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use swarm_types::spec::service::ServiceSpec;
 
 use super::left_behind::{LeftData, Mounted, mounted, slots, stored};
 use crate::known_image::known_image;
-use crate::volumes::mounts::Mounter;
+use crate::mounts::Mounter;
 use crate::volumes::writers::{Data, repository};
 
 /// Maximum number of volumes and host paths that the warning names.

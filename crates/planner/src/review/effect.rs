@@ -12,11 +12,11 @@ use crate::volumes::writers::is_one_off;
 
 /// The states before and after a group of changes.
 pub(crate) struct Effect<'v> {
-    pub(super) before: &'v Snapshot,
-    pub(super) after: Snapshot,
-    pub(super) events: Vec<Event>,
+    pub(crate) before: &'v Snapshot,
+    pub(crate) after: Snapshot,
+    pub(crate) events: Vec<Event>,
     /// `None` unless a user deploys or rolls back a stack.
-    pub(super) files: Option<Files<'v>>,
+    pub(crate) files: Option<Files<'v>>,
 }
 
 /// The services of a stack, as its new deployment will record them.
@@ -36,7 +36,7 @@ impl<'v> Effect<'v> {
     }
 
     /// The services that a deploy leaves in its stack, although the files do not define them.
-    pub(super) fn left_over(&self) -> Vec<&Service> {
+    pub(crate) fn left_over(&self) -> Vec<&Service> {
         let entries = self.files.iter().filter(|it| !it.is_rollback).flat_map(|it| &it.entries);
         let undefined = entries.filter(|it| !it.is_declared);
         let services = undefined.filter_map(|it| self.after.service_by_name(&it.name));
@@ -44,7 +44,7 @@ impl<'v> Effect<'v> {
     }
 
     /// Each service whose spec changes, with its old spec (`None` for a new service).
-    pub(super) fn services(&self) -> impl Iterator<Item = (Option<&ServiceSpec>, &Service)> {
+    pub(crate) fn services(&self) -> impl Iterator<Item = (Option<&ServiceSpec>, &Service)> {
         let mut seen = BTreeSet::new();
         let objects = self.events.iter().map(Event::object).filter(move |it| seen.insert(*it));
         objects.filter_map(|object| {
@@ -56,7 +56,7 @@ impl<'v> Effect<'v> {
     }
 
     /// The new networks.
-    pub(super) fn networks(&self) -> impl Iterator<Item = &NetworkSpec> {
+    pub(crate) fn networks(&self) -> impl Iterator<Item = &NetworkSpec> {
         self.events.iter().filter_map(|event| match event {
             Event::Created(Object::Network(network)) => Some(&network.spec),
             _ => None,
@@ -64,7 +64,7 @@ impl<'v> Effect<'v> {
     }
 }
 
-pub(super) fn is_scaled_down(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
+pub(crate) fn is_scaled_down(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
     use swarm_types::spec::service::ServiceMode::Replicated;
     matches!((stored.mode, spec.mode), (Replicated { replicas: old }, Replicated { replicas: new }) if new < old)
         && {

@@ -14,7 +14,7 @@ use swarm_types::spec::task::{GenericResource, TaskSpec};
 use super::node_info::NodeInfo;
 
 /// Chooses all units of a task, the reserved ones and the shared ones; `None` if the node has too few.
-pub(super) fn assign(
+pub(crate) fn assign(
     spec: &TaskSpec,
     has: &NodeDescription,
     info: &NodeInfo,
@@ -43,7 +43,7 @@ pub(crate) fn has_units(tasks: &[(&TaskSpec, i64)], has: &NodeDescription) -> bo
 }
 
 /// Chooses the units for the device requests of a task.
-pub(super) fn share(
+pub(crate) fn share(
     spec: &TaskSpec,
     has: &NodeDescription,
     info: &NodeInfo,
@@ -58,7 +58,7 @@ pub(super) fn share(
 }
 
 /// Whether the other tasks of the node leave a named unit to this task.
-pub(super) fn may_use(spec: &TaskSpec, kind: &str, name: &str, info: &NodeInfo) -> bool {
+pub(crate) fn may_use(spec: &TaskSpec, kind: &str, name: &str, info: &NodeInfo) -> bool {
     let sharers = if cdi::reserves(spec, kind) { 0 } else { info.sharers(kind, name) };
     info.units(kind, name) == sharers
 }
@@ -68,7 +68,7 @@ fn named(kind: &str, name: &str) -> GenericResource {
 }
 
 /// Chooses units for the reservations of a task; `None` if the node has too few.
-pub(super) fn claim(
+pub(crate) fn claim(
     wanted: &[GenericResource],
     has: &[GenericResource],
     info: &NodeInfo,
@@ -92,7 +92,7 @@ pub(super) fn claim(
 }
 
 /// The free units of one kind on a node.
-pub(super) enum Left<'n> {
+pub(crate) enum Left<'n> {
     /// Named units, in order.
     Units(Vec<&'n GenericResource>),
     /// An amount.
@@ -101,7 +101,7 @@ pub(super) enum Left<'n> {
 
 impl Left<'_> {
     /// Number of free units.
-    pub(super) fn count(&self) -> i64 {
+    pub(crate) fn count(&self) -> i64 {
         match self {
             Self::Units(units) => i64::try_from(units.len()).unwrap_or(i64::MAX),
             Self::Number(number) => *number,
@@ -110,7 +110,7 @@ impl Left<'_> {
 }
 
 /// Computes the free units of one kind.
-pub(super) fn left<'n>(kind: &str, has: &'n [GenericResource], info: &NodeInfo) -> Left<'n> {
+pub(crate) fn left<'n>(kind: &str, has: &'n [GenericResource], info: &NodeInfo) -> Left<'n> {
     let mut units = Vec::new();
     let mut number = 0_i64;
     let mut is_named = false;

@@ -2,7 +2,7 @@
 //!
 //! A task uses its reservations and ports from its assignment until its node reports its end, also
 //! while it is being stopped. A new task can share them with its predecessor, see
-//! [`super::in_place`].
+//! `schedule::in_place`.
 //!
 //! The node set is built from a snapshot and then updated from events, which is faster than reading
 //! all tasks again. If its log index differs from that of the snapshot, it is built again.
@@ -26,22 +26,22 @@ pub(crate) struct NodeSet {
 
 /// Resources that the node set counts twice for the tasks of one slot on a node.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(super) struct Overlap {
-    pub(super) service: Option<ServiceId>,
-    pub(super) nano_cpus: i64,
-    pub(super) memory_bytes: i64,
-    pub(super) wanted: u64,
+pub(crate) struct Overlap {
+    pub(crate) service: Option<ServiceId>,
+    pub(crate) nano_cpus: i64,
+    pub(crate) memory_bytes: i64,
+    pub(crate) wanted: u64,
 }
 
 /// Resources in use on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct NodeInfo {
     /// Reserved CPUs, in billionths.
-    pub(super) nano_cpus: i64,
+    pub(crate) nano_cpus: i64,
     /// Reserved memory in bytes.
-    pub(super) memory_bytes: i64,
+    pub(crate) memory_bytes: i64,
     /// Number of tasks that should run.
-    pub(super) wanted: u64,
+    pub(crate) wanted: u64,
     tasks: u64,
     services: BTreeMap<ServiceId, u64>,
     ports: BTreeMap<Port, u64>,
@@ -52,9 +52,9 @@ pub(crate) struct NodeInfo {
 }
 
 /// A port of a node.
-pub(super) type Port = (Protocol, u16);
+pub(crate) type Port = (Protocol, u16);
 
-pub(super) static UNUSED: NodeInfo = NodeInfo {
+pub(crate) static UNUSED: NodeInfo = NodeInfo {
     nano_cpus: 0,
     memory_bytes: 0,
     wanted: 0,
@@ -67,15 +67,15 @@ pub(super) static UNUSED: NodeInfo = NodeInfo {
 
 /// Resources that one task uses.
 #[derive(Clone, Copy)]
-pub(super) struct Use<'t> {
+pub(crate) struct Use<'t> {
     /// Its template.
-    pub(super) template: &'t Template,
+    pub(crate) template: &'t Template,
     /// Its user-defined resources.
-    pub(super) generic: &'t [GenericResource],
+    pub(crate) generic: &'t [GenericResource],
     /// Ports that its node has chosen.
-    pub(super) bound: &'t [PortConfig],
+    pub(crate) bound: &'t [PortConfig],
     /// Whether it should run.
-    pub(super) wanted: bool,
+    pub(crate) wanted: bool,
 }
 
 impl NodeSet {
@@ -113,27 +113,27 @@ impl NodeSet {
     }
 
     /// Resources in use on a node.
-    pub(super) fn info(&self, node: NodeId) -> &NodeInfo {
+    pub(crate) fn info(&self, node: NodeId) -> &NodeInfo {
         self.nodes.get(&node).unwrap_or(&UNUSED)
     }
 
     /// Mutable access to the resources in use on a node.
-    pub(super) fn info_mut(&mut self, node: NodeId) -> &mut NodeInfo {
+    pub(crate) fn info_mut(&mut self, node: NodeId) -> &mut NodeInfo {
         self.nodes.entry(node).or_default()
     }
 
     /// All nodes with resources in use, ordered by id.
-    pub(super) fn infos(&self) -> impl Iterator<Item = (&NodeId, &NodeInfo)> {
+    pub(crate) fn infos(&self) -> impl Iterator<Item = (&NodeId, &NodeInfo)> {
         self.nodes.iter()
     }
 
     /// Tasks that wait for their predecessors.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = &TaskId> {
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = &TaskId> {
         self.waiting.iter()
     }
 
     /// Undoes [`NodeInfo::add_task`].
-    pub(super) fn remove_task(&mut self, node: NodeId, task: Use<'_>) {
+    pub(crate) fn remove_task(&mut self, node: NodeId, task: Use<'_>) {
         let Some(info) = self.nodes.get_mut(&node) else { return };
         info.remove_task(task);
         if info.tasks == 0 {
@@ -151,7 +151,7 @@ impl NodeSet {
     }
 
     /// Subtracts a task of the snapshot.
-    pub(super) fn remove(&mut self, task: &Task) {
+    pub(crate) fn remove(&mut self, task: &Task) {
         if let Some(node) = counted_on(task) {
             self.remove_task(node, used(task));
         }
@@ -161,17 +161,17 @@ impl NodeSet {
 
 impl NodeInfo {
     /// Number of the service's tasks on the node that should run.
-    pub(super) fn of_service(&self, service: Option<ServiceId>) -> u64 {
+    pub(crate) fn of_service(&self, service: Option<ServiceId>) -> u64 {
         service.and_then(|service| self.services.get(&service)).copied().unwrap_or(0)
     }
 
     /// True if no task uses that port of the node.
-    pub(super) fn is_free(&self, port: Port) -> bool {
+    pub(crate) fn is_free(&self, port: Port) -> bool {
         !self.ports.contains_key(&port)
     }
 
     /// Number of units in use with that kind and name. The name is empty for amounts.
-    pub(super) fn units(&self, kind: &str, name: &str) -> i64 {
+    pub(crate) fn units(&self, kind: &str, name: &str) -> i64 {
         if self.generic.is_empty() {
             return 0;
         }
@@ -179,23 +179,23 @@ impl NodeInfo {
     }
 
     /// Number of tasks that use a named unit without a reservation.
-    pub(super) fn sharers(&self, kind: &str, name: &str) -> i64 {
+    pub(crate) fn sharers(&self, kind: &str, name: &str) -> i64 {
         let tasks = self.sharers.get(&(kind.to_owned(), name.to_owned()));
         tasks.map_or(0, |tasks| i64::try_from(*tasks).unwrap_or(i64::MAX))
     }
 
     /// Counts a task.
-    pub(super) fn add_task(&mut self, task: Use<'_>) {
+    pub(crate) fn add_task(&mut self, task: Use<'_>) {
         self.change(task, 1);
     }
 
     /// Undoes [`Self::add_task`].
-    pub(super) fn remove_task(&mut self, task: Use<'_>) {
+    pub(crate) fn remove_task(&mut self, task: Use<'_>) {
         self.change(task, -1);
     }
 
     /// Adds an overlap if `sign` is 1, and subtracts it if it is -1.
-    pub(super) fn correct(&mut self, overlap: Overlap, sign: i64) {
+    pub(crate) fn correct(&mut self, overlap: Overlap, sign: i64) {
         self.nano_cpus = self.nano_cpus.saturating_add(sign * overlap.nano_cpus);
         self.memory_bytes = self.memory_bytes.saturating_add(sign * overlap.memory_bytes);
         let Ok(wanted) = i64::try_from(overlap.wanted) else { return };
@@ -224,7 +224,7 @@ impl NodeInfo {
     }
 
     /// As [`Self::give`] for the resources of a task, which may share some of them.
-    pub(super) fn hold(&mut self, spec: &TaskSpec, generic: &[GenericResource], sign: i64) {
+    pub(crate) fn hold(&mut self, spec: &TaskSpec, generic: &[GenericResource], sign: i64) {
         self.give(generic, sign);
         for unit in generic {
             if let GenericResource::Named { kind, value } = unit
@@ -236,7 +236,7 @@ impl NodeInfo {
     }
 
     /// Adds user-defined resources if `sign` is 1, and subtracts them if it is -1.
-    pub(super) fn give(&mut self, generic: &[GenericResource], sign: i64) {
+    pub(crate) fn give(&mut self, generic: &[GenericResource], sign: i64) {
         for resource in generic {
             let (kind, name, amount) = match resource {
                 GenericResource::Named { kind, value } => (kind.clone(), value.clone(), 1),
@@ -253,7 +253,7 @@ impl NodeInfo {
 }
 
 /// The host-mode ports with a known number.
-pub(super) fn host_ports(ports: &[PortConfig]) -> impl Iterator<Item = Port> {
+pub(crate) fn host_ports(ports: &[PortConfig]) -> impl Iterator<Item = Port> {
     let host = |port: &&PortConfig| port.mode == PublishMode::Host && port.published != 0;
     ports.iter().filter(host).map(|port| (port.protocol, port.published))
 }
@@ -263,7 +263,7 @@ fn counted_on(task: &Task) -> Option<NodeId> {
 }
 
 /// The resources that a task of the snapshot uses.
-pub(super) fn used(task: &Task) -> Use<'_> {
+pub(crate) fn used(task: &Task) -> Use<'_> {
     Use {
         template: &task.template,
         generic: &task.generic,

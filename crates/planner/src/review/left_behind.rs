@@ -10,12 +10,12 @@ use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, Service, ServiceId};
 
-use super::Effect;
 use super::data_paths::PathChange;
-use crate::deployment::{data_effects, services_of};
+use super::effect::Effect;
 use crate::known_image::known_image;
-use crate::volumes::members::slot_numbers;
-use crate::volumes::mounts::{Mounter, concurrency, is_socket, users_of};
+use crate::mounts::{Mounter, concurrency, is_socket, users_of};
+use crate::stack::services_of;
+use crate::volumes::members::{has_data, planned_volumes, slot_numbers};
 use crate::volumes::writers::{Data, how_to_mount, is_one_off, is_same_program};
 
 /// Data, and where a container sees it.
@@ -186,10 +186,10 @@ fn former_data(effect: &Effect<'_>, service: &Service) -> Vec<Data> {
         return left;
     }
 
-    let volumes = data_effects::volumes(view, service.id, &service.spec);
+    let volumes = planned_volumes(view, service.id, &service.spec);
     let folders = Vec::from_iter(HostFolder::all(&service.spec.task).filter(|it| it.is_writable));
     let finds_its_data = !(volumes.is_empty() && folders.is_empty())
-        && volumes.iter().all(|it| data_effects::has_data(view, it))
+        && volumes.iter().all(|it| has_data(view, it))
         && folders.iter().all(|new| former_folders.iter().any(|old| old.overlaps(new)));
     if finds_its_data { Vec::new() } else { left }
 }

@@ -11,10 +11,9 @@ use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec,
 use swarm_types::spec_warnings::{changed_volumes, spec_warnings};
 use swarm_types::{Change, Refusal, Service};
 
-use super::effect::is_scaled_down;
-use super::image_metadata::check_route_port;
+use super::effect::{Effect, is_scaled_down};
 use super::scheduled_jobs::check_scheduled_job;
-use super::{Effect, fixed_addresses, hosts, left_behind, route_auth, writers};
+use super::{fixed_addresses, hosts, left_behind, route_auth, writers};
 use crate::sidecars::review_sidecars;
 use crate::volumes::{folders, other_stacks, review_volumes};
 
@@ -247,7 +246,7 @@ fn check_issuer(
     ))
 }
 
-pub(super) fn warnings(
+pub(crate) fn warnings(
     view: &Snapshot,
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
@@ -276,6 +275,21 @@ fn shared_ports(spec: &ServiceSpec) -> Vec<String> {
         )
     });
     warning.into_iter().collect()
+}
+
+/// Refuses a route for which the proxy would have no port. If the image is unknown, the node checks
+/// this when it prepares the task, while the old task still runs.
+fn check_route_port(old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(), String> {
+    let port = |spec: &ServiceSpec| Some(spec.annotations.fields.routes.first()?.port);
+    if old.is_some_and(|old| old.image() == spec.image() && port(old) == port(spec)) {
+        return Ok(());
+    }
+    let route = spec.annotations.fields.routes.first();
+    let Some((route, image)) = route.zip(spec.image_metadata()) else { return Ok(()) };
+    match route.port_among(&image.ports) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(format!("cannot route {}: {error}", route.address())),
+    }
 }
 
 #[cfg(test)]

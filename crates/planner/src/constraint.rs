@@ -37,7 +37,7 @@ impl Constraints {
     }
 
     /// The first constraint that the node does not satisfy, in the user's words.
-    pub(super) fn broken_by(&self, node: &Node) -> Option<&str> {
+    pub(crate) fn broken_by(&self, node: &Node) -> Option<&str> {
         let holds = |read: &&Read| read.constraint.as_ref().is_some_and(|it| holds(it, node));
         self.0.iter().find(|read| !holds(read)).map(|read| read.text.as_str())
     }
@@ -86,7 +86,7 @@ fn address_holds(constraint: &Constraint, found: &str) -> bool {
 }
 
 /// The value of a label; empty when it is missing.
-pub(super) fn label<'n>(labels: &'n BTreeMap<String, String>, name: &str) -> &'n str {
+pub(crate) fn label<'n>(labels: &'n BTreeMap<String, String>, name: &str) -> &'n str {
     labels.get(name).map_or("", String::as_str)
 }
 
@@ -115,7 +115,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::schedule::testing::node;
+    use crate::testing::node;
     use swarm_types::spec::node::NodeRole;
 
     fn rack() -> Node {

@@ -47,7 +47,7 @@ fn max_items(field: &str) -> usize {
 /// # Errors
 ///
 /// A message with the path of the field and its limit. It never has the value, which may be secret.
-pub(super) fn check(name: &str, message: &impl Message) -> Result<(), String> {
+pub(crate) fn check(name: &str, message: &impl Message) -> Result<(), String> {
     let bytes = message.encoded_len();
     if bytes > MAX_SPEC {
         return Err(format!(
@@ -100,7 +100,7 @@ fn check_value(field: &str, value: &Value) -> Result<(), String> {
     }
 }
 
-pub(super) fn check_count(field: &str, count: usize) -> Result<(), String> {
+pub(crate) fn check_count(field: &str, count: usize) -> Result<(), String> {
     let max = max_items(field);
     if count > max { Err(format!(" has {count} items, and the limit is {max}")) } else { Ok(()) }
 }

@@ -10,26 +10,26 @@ use swarm_types::spec::service::PublishMode;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
 use swarm_types::{LEVEL, Network, Node, ObjectId, Template};
 
-use super::constraint::Constraints;
 use super::node_info::{Port, host_ports};
-use crate::volumes::placement::{TaskVolumes, VolumeRule};
+use super::volume_rule::{TaskVolumes, VolumeRule};
+use crate::constraint::Constraints;
 
 static NO_VOLUMES: TaskVolumes = TaskVolumes { mounts: Vec::new(), rule: VolumeRule::Any };
 
 /// Requirements of a task.
-pub(super) struct Requirements<'a> {
+pub(crate) struct Requirements<'a> {
     /// Its template.
-    pub(super) template: &'a Template,
+    pub(crate) template: &'a Template,
     /// Constraints for its node.
-    pub(super) constraints: Constraints,
+    pub(crate) constraints: Constraints,
     /// Fixed ports that it publishes on its node.
-    pub(super) ports: Vec<Port>,
+    pub(crate) ports: Vec<Port>,
     /// Plug-ins that its node must have.
-    pub(super) plugins: Vec<Needs<'a>>,
+    pub(crate) plugins: Vec<Needs<'a>>,
     /// Whether one of its networks is encrypted.
-    pub(super) encrypted: bool,
+    pub(crate) encrypted: bool,
     /// Its tracked volumes.
-    pub(super) volumes: &'a TaskVolumes,
+    pub(crate) volumes: &'a TaskVolumes,
     view: &'a Snapshot,
     /// Computed lazily: only older nodes need the level, and computing it encodes the template.
     level: OnceCell<u32>,
@@ -37,16 +37,16 @@ pub(super) struct Requirements<'a> {
 
 /// A required plug-in, in the form that nodes report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Needs<'a> {
+pub(crate) struct Needs<'a> {
     /// `Volume`, `Network` or `Log`.
-    pub(super) kind: &'static str,
+    pub(crate) kind: &'static str,
     /// Its name.
-    pub(super) name: &'a str,
+    pub(crate) name: &'a str,
 }
 
 impl<'a> Requirements<'a> {
     /// Reads a template. Volumes depend on the slot, so [`Self::with_volumes`] adds them.
-    pub(super) fn of(template: &'a Template, view: &'a Snapshot) -> Self {
+    pub(crate) fn of(template: &'a Template, view: &'a Snapshot) -> Self {
         Self {
             template,
             constraints: Constraints::read(&template.spec.placement.constraints),
@@ -59,18 +59,18 @@ impl<'a> Requirements<'a> {
         }
     }
 
-    pub(super) fn with_volumes(self, volumes: &'a TaskVolumes) -> Self {
+    pub(crate) fn with_volumes(self, volumes: &'a TaskVolumes) -> Self {
         Self { volumes, ..self }
     }
 
     /// Whether the node's version knows all settings of the task.
-    pub(super) fn is_known_to(&self, node: &Node) -> bool {
+    pub(crate) fn is_known_to(&self, node: &Node) -> bool {
         let level = node.description.level;
         !(1..LEVEL).contains(&level) || self.level() <= level
     }
 
     /// The lowest level that knows the template, and its networks, secrets and configs.
-    pub(super) fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         *self.level.get_or_init(|| {
             let networks = networks(self.template, self.view).map(|it| level_of(&it.spec));
             let payloads = self.template.spec.payloads().filter_map(|id| match id {

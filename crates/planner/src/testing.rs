@@ -7,7 +7,7 @@ use swarm_types::{IdSource, Node};
 use testkit::objects;
 
 /// A ready worker on linux/x86_64.
-pub(super) fn node() -> Node {
+pub(crate) fn node() -> Node {
     Node {
         description: NodeDescription {
             platform: Platform { os: "linux".to_owned(), architecture: "x86_64".to_owned() },

@@ -338,7 +338,7 @@ pub(crate) fn is_socket(path: &str) -> bool {
 }
 
 /// The labels that are options, apart from the scope, which is a field of the volume.
-pub(super) fn options(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+pub(crate) fn options(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let options = labels.iter().filter(|(key, _)| is_volume_option(key) && *key != SCOPE_LABEL);
     options.map(|(key, value)| (key.clone(), value.clone())).collect()
 }

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::Snapshot;
 use swarm_types::{Change, Service, ServiceId};
 
-use super::Effect;
-use crate::deployment::jobs::is_finished;
+use super::effect::Effect;
+use crate::mounts::was_created_with_options;
+use crate::slots::is_finished;
 use crate::volumes::instances::Instances;
-use crate::volumes::mounts::was_created_with_options;
 use crate::volumes::writers::{
     Data, WriterIndex, container_host, describe_several, is_declared, is_one_off, is_single,
     on_foreign_storage, repeats, second_writer, written,

@@ -5,11 +5,13 @@
 
 use swarm_types::Node;
 use swarm_types::fault::{Filter, Refusals, TaskFault};
+use swarm_types::spec::task::GenericResource;
 
+use super::generic;
 use super::node_info::{NodeInfo, Port};
 use super::requirements::{Needs, Requirements};
-use super::{generic, platform};
-use crate::volumes::placement::VolumeRule;
+use super::volume_rule::VolumeRule;
+use crate::platform;
 
 fn passes(filter: Filter, task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
     match filter {
@@ -52,7 +54,7 @@ fn allows(rule: &VolumeRule, node: &Node, info: &NodeInfo) -> bool {
 }
 
 /// Why the volumes of a task exclude a node, for the user.
-pub(super) fn volume_refusal(rule: &VolumeRule) -> String {
+pub(crate) fn volume_refusal(rule: &VolumeRule) -> String {
     if let VolumeRule::Pinned { tie, problem: None, .. } = rule {
         return tie.to_string();
     }
@@ -62,12 +64,12 @@ pub(super) fn volume_refusal(rule: &VolumeRule) -> String {
 }
 
 /// Whether the port is free on the node. Neither a task nor a process of the host uses it.
-pub(super) fn is_free(port: Port, node: &Node, info: &NodeInfo) -> bool {
+pub(crate) fn is_free(port: Port, node: &Node, info: &NodeInfo) -> bool {
     info.is_free(port) && !node.description.host.listens(port.0, port.1)
 }
 
 /// The first filter that excludes the node; `None` if it can run the task.
-pub(super) fn first_refusal(
+pub(crate) fn first_refusal(
     task: &Requirements<'_>,
     node: &Node,
     info: &NodeInfo,
@@ -76,14 +78,14 @@ pub(super) fn first_refusal(
 }
 
 /// Whether a suitable node is still suitable after it got more tasks.
-pub(super) fn has_capacity(task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
+pub(crate) fn has_capacity(task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
     [Filter::Resources, Filter::HostPort, Filter::MaxReplicas]
         .into_iter()
         .all(|filter| passes(filter, task, node, info))
 }
 
 /// Why a task waits. If its volumes are part of the reason, they come first.
-pub(super) fn unplaced(rule: &VolumeRule, mut refused: Refusals) -> TaskFault {
+pub(crate) fn unplaced(rule: &VolumeRule, mut refused: Refusals) -> TaskFault {
     let of_volumes = refused.take(Filter::Volume);
     let unsuitable = TaskFault::NoSuitableNode { refused };
     match rule {
@@ -120,13 +122,22 @@ fn resources(task: &Requirements<'_>, node: &Node, info: &NodeInfo) -> bool {
 
 /// The name of a plug-in may have the tag `latest`. If a node reports no plug-ins at all, the check
 /// always succeeds.
-pub(super) fn has_plugin(node: &Node, needs: Needs<'_>) -> bool {
+pub(crate) fn has_plugin(node: &Node, needs: Needs<'_>) -> bool {
     let plugins = &node.description.plugins;
     if plugins.is_empty() {
         return true;
     }
     let mut of_kind = plugins.iter().filter(|plugin| plugin.kind == needs.kind);
     of_kind.any(|plugin| plugin.name.strip_suffix(":latest").unwrap_or(&plugin.name) == needs.name)
+}
+
+/// User-defined resources for the task; `None` if the node has too few.
+pub(crate) fn given(
+    task: &Requirements<'_>,
+    node: &Node,
+    info: &NodeInfo,
+) -> Option<Vec<GenericResource>> {
+    generic::assign(&task.template.spec, &node.description, info)
 }
 
 #[cfg(test)]
@@ -137,7 +148,7 @@ mod tests {
 
     #[test]
     fn plugins_are_found_by_kind_and_name_with_or_without_the_tag() {
-        let mut node = crate::schedule::testing::node();
+        let mut node = crate::testing::node();
         let needs = |kind, name| Needs { kind, name };
         assert!(has_plugin(&node, needs("Volume", "nfs")), "it reports no plug-ins at all");
 

@@ -1,0 +1,96 @@
+//! Plans the slots of a service, whatever its mode.
+
+use swarm_types::Reason;
+
+use super::dependencies::waits_for_itself;
+use super::desired::DesiredService;
+use super::new_task::NewTask;
+use super::occupants::Occupants;
+use super::reconcile_slot::{self, Turn};
+use super::stopping::stop;
+use super::update::Rollout;
+use crate::plan_builder::{PlanBuilder, decided_service};
+use crate::slots::Slot;
+use crate::volumes::handover::is_handed_over;
+use crate::volumes::images::refusal;
+
+/// Result of planning the slots of a service.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Served {
+    /// All slots were planned.
+    Slots,
+    /// All existing slots and that many empty ones were planned. Then the plan was full.
+    Part(usize),
+    /// The state of the update has changed. The tasks are planned in the next round.
+    Advanced,
+}
+
+/// The slots of a service.
+pub(super) struct Slots<'s, 't> {
+    /// Slots with a task, or with one that ended and will not be replaced.
+    pub(super) stay: &'s [Slot<'t>],
+    /// Slots that need a task.
+    pub(super) fill: &'s [Slot<'t>],
+    /// Slots on nodes that accept no tasks now.
+    pub(super) apart: &'s [Slot<'t>],
+    /// Whether outgoing tasks may be replaced now.
+    pub(super) exchange: bool,
+}
+
+/// Plans the slots of a service, except those in `apart`.
+pub(super) fn serve(
+    builder: &mut PlanBuilder<'_>,
+    desired: &DesiredService<'_>,
+    Slots { stay, fill, apart, exchange }: Slots<'_, '_>,
+) -> Served {
+    let occupants: Vec<Occupants<'_>> =
+        stay.iter().map(|slot| Occupants::of(builder, desired, slot)).collect();
+    let mut turns = Vec::new();
+    if exchange && let Some(rollout) = Rollout::of(builder, desired, stay, &occupants, apart) {
+        if rollout.advance(builder, desired) {
+            return Served::Advanced;
+        }
+        turns = rollout.turns(builder, desired);
+    }
+    for (index, (slot, occupants)) in stay.iter().zip(&occupants).enumerate() {
+        let turn = turns.get(index).copied().unwrap_or(Turn::Wait);
+        reconcile_slot::reconcile(builder, desired, slot, occupants, turn);
+    }
+    break_deadlock(builder, desired, stay);
+    // While an update is paused or waits, new slots get the same spec as the existing ones.
+    let again =
+        stay.iter().flat_map(|slot| slot.wanted()).find(|task| desired.keeps_spec(builder, task));
+    for (index, slot) in fill.iter().enumerate() {
+        if slot.newest().is_some_and(|newest| builder.touched(newest.id)) {
+            continue;
+        }
+        // A user may have restarted the last task of the slot, which then has an order to stop.
+        let last = || slot.tasks.iter().rev().find(|task| desired.keeps_spec(builder, task));
+        // The volumes of this slot may refuse an image that other slots keep.
+        let again = again.or_else(|| last().copied()).filter(|again| {
+            let mut alike =
+                slot.tasks.iter().filter(|it| it.spec_version() == again.spec_version());
+            alike.all(|it| refusal(builder.view, desired.service, it).is_none())
+        });
+        let new_task = NewTask { desired, slot, again, beside: None, moves_to: None };
+        let was_full = builder.is_full();
+        new_task.plan(builder, Reason::SlotEmpty, Default::default(), Vec::new(), Vec::new());
+        if builder.is_full() {
+            return if was_full { Served::Slots } else { Served::Part(index) };
+        }
+    }
+    Served::Slots
+}
+
+/// Stops the old tasks whose volume another service needs before this update can go on.
+fn break_deadlock(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>, slots: &[Slot<'_>]) {
+    let view = builder.view;
+    let service = desired.service;
+    let waits = service.is_updating() && builder.held_back(service.id).is_some();
+    if !waits || !waits_for_itself(view, service) {
+        return;
+    }
+    for task in slots.iter().flat_map(Slot::wanted).filter(|it| is_handed_over(view, service, it)) {
+        stop(builder, task, Reason::VolumeOperation, decided_service(service).into());
+    }
+}

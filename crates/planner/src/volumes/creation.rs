@@ -1,0 +1,85 @@
+//! The scope and the labels of a volume that the managers don't track yet.
+
+use std::collections::BTreeMap;
+
+use swarm_state::Snapshot;
+use swarm_types::labels::Kind;
+use swarm_types::object::volume::{CurrentCopy, SCOPE_LABEL, VolumeScope};
+use swarm_types::object::volume_operation::VolumeActivity;
+use swarm_types::spec::Annotations;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Meta, Node, Volume, VolumeId};
+
+use super::locate::discover;
+use crate::constraint;
+use crate::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots, options, users_of};
+
+/// The scope for a volume that these specs mount, if the managers do not track it yet.
+pub(crate) fn initial_scope<'s>(
+    view: &Snapshot,
+    mount: &TrackedMount,
+    users: impl Iterator<Item = (Mounter<'s>, &'s ServiceSpec)> + Clone,
+    slot: u64,
+) -> VolumeScope {
+    let name = &mount.name;
+    let reported = || view.nodes_reporting(name).filter_map(|node| node.volume(name));
+    let of_users = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(&mount.name, slot));
+    let mut same = of_users.filter(|it| it.name == *name);
+    let chosen = mount
+        .fields
+        .scope
+        .or_else(|| same.find_map(|it| it.fields.scope))
+        .or_else(|| reported().find_map(|it| it.scope));
+    let has_own_data = |(mounter, spec): (Mounter<'_>, &ServiceSpec)| {
+        mounter.has_compose_rules()
+            || concurrency(spec).is_some_and(|tasks| tasks <= 1)
+            || !is_shared_by_slots(&mounter, name)
+    };
+    let is_per_node = reported().any(|it| it.is_unmanaged)
+        || users.clone().any(|(mounter, _)| mounter.is_global)
+        || users.clone().next().is_some() && !users.clone().any(has_own_data);
+    chosen.unwrap_or(if is_per_node { VolumeScope::PerNode } else { VolumeScope::Single })
+}
+
+/// The volume for a mount of a task.
+pub(crate) fn new_volume(
+    view: &Snapshot,
+    id: VolumeId,
+    mounter: &Mounter<'_>,
+    slot: u64,
+    mount: &TrackedMount,
+) -> Volume {
+    let users = users_of(view, &mount.name, slot);
+    let users = users.iter().map(|service| (Mounter::of_service(service), &service.spec));
+    let all_mounts = users.clone().flat_map(|(mounter, _)| mounter.mounts_of(&mount.name, slot));
+    let same: Vec<TrackedMount> = all_mounts.collect();
+    let of_others = same.iter().flat_map(|it| options(&it.labels));
+    // A service that mounts the anonymous volume of another one may start first.
+    let anonymous = std::iter::once(mount).chain(&same).find(|it| it.is_anonymous);
+    let mut labels: BTreeMap<String, String> = of_others.chain(mount.labels.clone()).collect();
+    let scope = match initial_scope(view, mount, users, slot) {
+        // No spec names the volume of an image.
+        _ if mounter.is_global && mount.is_anonymous => VolumeScope::PerNode,
+        scope => scope,
+    };
+    // Pre-existing data is bound at once. Otherwise the removal of its node would lead to an empty start.
+    let suitable = |node: &Node| constraint::met(&mounter.task.placement.constraints, node);
+    let holder = discover(view, &mount.name, None, suitable).ok().flatten();
+    let node = holder.filter(|_| scope == VolumeScope::Single).map(|node| node.id);
+    labels.remove(SCOPE_LABEL);
+    Volume {
+        id,
+        meta: Meta::default(),
+        annotations: Annotations::of(Kind::Volume, mount.name.clone(), labels),
+        stack: mounter.annotations.stack().to_owned(),
+        scope,
+        slot,
+        anonymous_path: anonymous.map(|it| it.target.clone()).unwrap_or_default(),
+        images: Vec::new(),
+        node,
+        removed_hostname: String::new(),
+        generation: 1,
+        copy: node.map_or(CurrentCopy::Initial, |_| CurrentCopy::Adopted(mount.name.clone())),
+        activity: VolumeActivity::default(),
+    }
+}

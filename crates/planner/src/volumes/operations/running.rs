@@ -1,0 +1,182 @@
+//! A running operation, and the decisions that advance or end it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::fault::OperationFault;
+use swarm_types::object::node::NodeState;
+use swarm_types::object::volume::CurrentCopy;
+use swarm_types::object::volume_operation::{
+    MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase, VolumeActivity,
+};
+use swarm_types::{Change, ClusterTime, Expect, Expected, NodeId, ObjectId, OperationId, Volume};
+
+use super::{auto_failover, failover};
+use crate::node_names::node_name;
+use crate::volumes::repository::record_damage;
+
+/// Maximum number of sources of moves that a volume remembers. A user must remove older ones.
+const MAX_MOVED: usize = 16;
+
+/// Changes of volumes that must be committed together.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct VolumeDecision {
+    /// The versions on which the decision is based.
+    pub expect: Vec<Expect>,
+    /// The changes, in order.
+    pub changes: Vec<Change>,
+    /// For the user, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+impl VolumeDecision {
+    pub(crate) fn expect_unchanged(&mut self, volume: &Volume) {
+        let object = ObjectId::Volume(volume.id);
+        let meta = &volume.meta;
+        let versions =
+            [Expected::Decided(meta.decided_version), Expected::SpecVersion(meta.spec_version)];
+        self.expect.extend(versions.map(|what| Expect { object, what }));
+    }
+
+    pub(super) fn set(&mut self, volume: &Volume, activity: VolumeActivity) {
+        self.expect_unchanged(volume);
+        self.changes.push(Change::SetVolumeActivity(volume.id, Box::new(activity)));
+    }
+}
+
+/// A running operation with its volumes.
+pub(super) struct Running<'v> {
+    /// The operation as recorded in the first volume. The volumes differ only in [`Operation::copy`].
+    pub(super) operation: &'v Operation,
+    /// Not empty, and sorted by name.
+    pub(super) volumes: Vec<(&'v Volume, &'v Operation)>,
+    pub(super) first: &'v Volume,
+}
+
+impl<'v> Running<'v> {
+    /// The operations of a volume, in the order of [`Volume::operations`].
+    pub(super) fn all_of(view: &'v Snapshot, volume: &Volume) -> Vec<Self> {
+        volume.operations().filter_map(|it| Self::of(view, it)).collect()
+    }
+
+    pub(super) fn of(view: &'v Snapshot, &Operation { id, node, .. }: &Operation) -> Option<Self> {
+        let all = view.volumes_concerning(node).map(Arc::as_ref);
+        let all = all.flat_map(|volume| volume.operations().map(move |it| (volume, it)));
+        let mut volumes: Vec<(&Volume, &Operation)> =
+            all.filter(|(_, operation)| operation.id == id).collect();
+        volumes.sort_by(|left, right| left.0.name().cmp(right.0.name()));
+        let &(first, operation) = volumes.first()?;
+        Some(Self { operation, volumes, first })
+    }
+
+    /// The operation with that id; `None` if it has ended, or does not concern the node.
+    pub(super) fn find(view: &'v Snapshot, node: NodeId, id: OperationId) -> Option<Self> {
+        let mut operations = view.volumes_concerning(node).flat_map(|it| it.operations());
+        Self::of(view, operations.find(|it| it.id == id)?)
+    }
+
+    /// The node that does the work and reports it.
+    pub(super) fn worker(&self) -> Option<NodeId> {
+        if self.operation.kind.is_transfer() { self.first.node } else { Some(self.operation.node) }
+    }
+
+    pub(super) fn enter(&self, phase: OperationPhase, now: ClusterTime) -> VolumeDecision {
+        let mut decision = VolumeDecision::default();
+        for &(volume, operation) in &self.volumes {
+            let stopping_since = operation.stopping_since.or(Some(now));
+            let operation = Operation { phase, stopping_since, ..operation.clone() };
+            decision.set(volume, volume.activity.with(operation));
+        }
+        decision
+    }
+
+    pub(super) fn fail(&self, fault: OperationFault, now: ClusterTime) -> VolumeDecision {
+        let mut decision = VolumeDecision::default();
+        let outcome = OperationOutcome { fault: Some(fault), ..self.success(now) };
+        self.volumes.iter().for_each(|(volume, _)| decision.set(volume, ended(volume, &outcome)));
+        decision
+    }
+
+    pub(super) fn success(&self, now: ClusterTime) -> OperationOutcome {
+        let Operation { id, kind, failover_began_as, stopping_since, .. } = *self.operation;
+        let kind = failover_began_as.map_or(kind, |_| OperationKind::Failover);
+        let pause = stopping_since.map_or(Duration::ZERO, |since| now.since(since));
+
+        OperationOutcome { id, kind, ended_at: now, fault: None, warnings: Vec::new(), pause }
+    }
+
+    /// Why the node of the new copies does not report all of them; `None` if it does.
+    pub(super) fn missing_copy(&self, view: &Snapshot) -> Option<OperationFault> {
+        let node = view.node(&self.operation.node);
+        let mut copies = self.volumes.iter().map(|(_, operation)| &operation.copy);
+        let copy = copies.find(|copy| node.is_none_or(|node| node.volume(copy).is_none()))?;
+        let node = node_name(view, self.operation.node);
+        Some(OperationFault::CopyMissing { node, copy: copy.clone() })
+    }
+
+    /// Makes the new copies current.
+    pub(super) fn switch(&self, view: &Snapshot, now: ClusterTime) -> VolumeDecision {
+        if let Some(fault) = self.missing_copy(view) {
+            return self.fail(fault, now);
+        }
+        let mut decision = VolumeDecision::default();
+        let mut outcome = self.success(now);
+        outcome.warnings.extend(failover::late_loss(view, self, now));
+        let lost_writes = auto_failover::lost_writes(view, self, now);
+        // The outage of the services began with the loss of that node, not with this operation.
+        let old_node = self.first.node.and_then(|node| view.node(&node));
+        if old_node.is_none_or(|node| node.status.state != NodeState::Ready) {
+            outcome.pause = Duration::ZERO;
+        }
+        for &(volume, operation) in &self.volumes {
+            let node = operation.node;
+            let name = operation.copy.clone();
+            let mut activity = ended(volume, &outcome);
+            activity.switch_generation(volume.generation, outcome.kind, now);
+            if let Some(lost) = lost_writes {
+                auto_failover::record_loss(&mut activity, volume.generation, lost);
+            }
+            decision.set(volume, activity.clone());
+            // This also forgets the standby copy and the sources of moves.
+            decision.changes.push(Change::AdoptVolume { volume: volume.id, node, name });
+            let CurrentCopy::Recorded { id: copy, .. } = volume.copy else { continue };
+            if let Some(source) = volume.node.filter(|_| operation.kind == OperationKind::Move) {
+                // The data is the same after a move, so the standby copy stays valid.
+                activity.standby.take_if(|standby| standby.node == node);
+                activity.moved_from.push(MovedCopy { node: source, copy, moved_at: now });
+                activity.moved_from.drain(..activity.moved_from.len().saturating_sub(MAX_MOVED));
+                decision.changes.push(Change::SetVolumeActivity(volume.id, Box::new(activity)));
+            }
+        }
+        decision
+    }
+}
+
+/// The activity of a volume after its operation has ended with that outcome.
+pub(super) fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivity {
+    let mut activity = volume.activity.clone();
+    *activity.running_mut(outcome.kind) = None;
+    activity.outcomes.retain(|it| it.kind != outcome.kind);
+    activity.outcomes.push(outcome.clone());
+    record_damage(volume, outcome, &mut activity);
+    activity
+}
+
+/// The next step for a volume.
+pub(super) enum Step {
+    Decide(VolumeDecision),
+    /// Nothing to do before an event, or before that time.
+    Wait(Option<ClusterTime>),
+}
+
+impl Step {
+    /// The first decision of the two steps, or else the shorter wait.
+    pub(super) fn or_else(self, next: impl FnOnce() -> Self) -> Self {
+        let Self::Wait(until) = self else { return self };
+        match next() {
+            Self::Wait(other) => Self::Wait(until.into_iter().chain(other).min()),
+            decision @ Self::Decide(_) => decision,
+        }
+    }
+}

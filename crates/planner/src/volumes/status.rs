@@ -1,0 +1,192 @@
+//! Says whether tasks can use a volume, and what to do if they can't.
+
+use std::sync::Arc;
+
+use swarm_state::Snapshot;
+use swarm_types::fault::{FailoverFault, Remedy, VolumeFault};
+use swarm_types::object::node::NodeState;
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::spec::node::Availability;
+use swarm_types::{Node, NodeId, Service, Volume};
+
+use super::failover::is_pending;
+use super::folders::check_move;
+use super::group::VolumeGroup;
+use super::locate::{locate, ways_out};
+use super::recovery::{Recovery, replacement};
+use super::standby::standby_problem;
+use crate::constraint;
+use crate::fit::services::best_node_for;
+use crate::mounts::users_of;
+use crate::node_names::{activation, hostname};
+
+/// Whether tasks can use a volume.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum VolumeState {
+    /// No node has its data yet.
+    New,
+    /// Tasks can use it.
+    Ready,
+    /// Its node takes no tasks now.
+    Unavailable,
+    /// Its node was removed, or no longer has the current copy.
+    Lost,
+    /// A user must choose the copy that has the data.
+    Conflict,
+    /// A move is in progress.
+    Moving,
+    /// A restore, an import or a failover is in progress.
+    Restoring,
+}
+
+impl VolumeState {
+    const fn of(fault: &VolumeFault) -> Self {
+        use VolumeFault::*;
+        match fault {
+            NodeRemoved { .. } | CopyOutdated { .. } | CopyDeleted { .. } | NotRestored { .. } => {
+                Self::Lost
+            }
+            ForeignCopy { .. } | SeveralCopies { .. } | NewerCopy { .. } | Unreported { .. } => {
+                Self::Conflict
+            }
+            NodeDown { .. }
+            | NodeDrained { .. }
+            | NodePaused { .. }
+            | HostStopping { .. }
+            | DaemonStopped { .. }
+            | NodeUnknown { .. }
+            | NodeExcluded { .. }
+            | Unknown(_) => Self::Unavailable,
+        }
+    }
+}
+
+/// A volume with the facts that follow from the rest of the state.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VolumeStatus {
+    /// The volume.
+    pub volume: Arc<Volume>,
+    /// Whether tasks can use it.
+    pub state: VolumeState,
+    /// The node that has or had the data of a `single` volume; `None` if there is none or several.
+    pub node: Option<NodeId>,
+    /// Why tasks cannot use the volume; `None` if they can.
+    pub problem: Option<VolumeFault>,
+    /// Names of the services whose present spec mounts it, sorted.
+    pub services: Vec<String>,
+    /// All nodes that report a volume of its name.
+    pub copies: Vec<NodeId>,
+    /// Why a failover cannot use its standby copy; `None` if it can, or if it has none.
+    pub standby_problem: Option<FailoverFault>,
+}
+
+impl VolumeStatus {
+    /// False while an automatic failover is under way: a forced one would not wait for the lease.
+    fn is_out_of_reach(&self, view: &Snapshot) -> bool {
+        self.state == VolumeState::Lost
+            || self.state == VolumeState::Unavailable
+                && self.node.is_some_and(|it| view.is_down(it))
+                && !is_pending(view, &self.volume, view.at())
+    }
+
+    /// While no task can reach the data: the node of a usable standby copy.
+    #[must_use]
+    pub fn failover_node(&self, view: &Snapshot) -> Option<NodeId> {
+        let standby =
+            self.volume.activity.standby.as_ref().filter(|_| self.is_out_of_reach(view))?;
+        (Recovery::of(view, &self.volume)? == Recovery::Standby).then_some(standby.node)
+    }
+
+    /// While no task can reach the data: a node that can restore the last backup and run the services.
+    #[must_use]
+    pub fn restore_node(&self, view: &Snapshot) -> Option<NodeId> {
+        let backup = self.volume.activity.last_backup.as_ref()?;
+        if backup.is_partial || !self.is_out_of_reach(view) {
+            return None;
+        }
+        let group = VolumeGroup::of(view, &self.volume);
+        best_node_for(view, &group.services, |it| check_move(view, &group.services, it.id).is_ok())
+    }
+}
+
+/// The status of every volume, sorted by name.
+#[must_use]
+pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
+    let status = |volume: &Arc<Volume>| {
+        let users = users_of(view, volume.name(), volume.slot);
+        let mut services: Vec<String> =
+            users.iter().map(|it| it.spec.annotations.name.clone()).collect();
+        services.sort();
+        let copies: Vec<NodeId> = view.nodes_reporting(volume.name()).map(|node| node.id).collect();
+        let located = locate(view, volume, |_| true);
+        let found = located.as_ref().ok().copied().flatten();
+        let kind = volume.operation().map(|operation| operation.kind);
+        let (state, problem) = match (
+            located,
+            found.and_then(|it| {
+                unavailable(view, volume, it).or_else(|| excluded(volume, it, &users))
+            }),
+        ) {
+            _ if kind == Some(OperationKind::Move) => (VolumeState::Moving, None),
+            _ if kind.is_some_and(OperationKind::switches_copy) => (VolumeState::Restoring, None),
+            (Err(fault), _) | (_, Some(fault)) => (VolumeState::of(&fault), Some(fault)),
+            (Ok(None), _) if volume.scope == VolumeScope::Single || copies.is_empty() => {
+                (VolumeState::New, None)
+            }
+            (Ok(_), None) => (VolumeState::Ready, None),
+        };
+        let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
+        let standby_problem = standby_problem(view, volume);
+        let volume = Arc::clone(volume);
+        VolumeStatus { volume, state, node, problem, services, copies, standby_problem }
+    };
+    view.volumes_with_prefix("").map(status).collect()
+}
+
+/// Why the node of a volume takes no tasks; `None` if it does.
+pub(crate) fn unavailable(view: &Snapshot, volume: &Volume, node: &Node) -> Option<VolumeFault> {
+    let name = volume.name();
+    let host = hostname(node);
+    let start = || {
+        if volume.operation().is_none() && is_pending(view, volume, view.at()) {
+            return format!("wait for its automatic failover, or start {host} again");
+        }
+        if let Some(replace) = replacement(view, volume)
+            .filter(|_| view.is_down(node.id) && Recovery::of(view, volume).is_none())
+        {
+            return format!("start {host} again, or make sure that it stays off and {replace}");
+        }
+        let ways_out = ways_out(view, volume, Some(node.id));
+        format!(
+            "start {host} again, or {ways_out} (add --force if {host} cannot report that its task has stopped)"
+        )
+    };
+    if node.takes_tasks() {
+        return None;
+    }
+    let status = &node.status;
+    let availability = node.spec.availability;
+    let is_inactive = status.state != NodeState::Down && availability != Availability::Active;
+    let remedy = Remedy(if is_inactive { activation(view, node) } else { start() });
+    let volume = name.to_owned();
+    let node = host.to_owned();
+    Some(match (status.state, availability) {
+        (NodeState::Down, _) => VolumeFault::NodeDown { volume, node, remedy },
+        (_, Availability::Drain) => VolumeFault::NodeDrained { volume, node, remedy },
+        (_, Availability::Pause) => VolumeFault::NodePaused { volume, node, remedy },
+        _ if status.host_stops => VolumeFault::HostStopping { volume, node, remedy },
+        (NodeState::Disconnected, _) => VolumeFault::DaemonStopped { volume, node, remedy },
+        (NodeState::Unknown | NodeState::Ready, _) => {
+            VolumeFault::NodeUnknown { volume, node, remedy }
+        }
+    })
+}
+
+/// A service whose constraints exclude the node of its volume, as after a change of the node's labels.
+fn excluded(volume: &Volume, node: &Node, users: &[&Service]) -> Option<VolumeFault> {
+    let is_excluded = |it: &&&Service| !constraint::met(&it.spec.task.placement.constraints, node);
+    let service = users.iter().find(is_excluded)?.spec.annotations.name.clone();
+    let node = hostname(node).to_owned();
+    Some(VolumeFault::NodeExcluded { volume: volume.name().to_owned(), node, service })
+}
