@@ -23,6 +23,7 @@ use crate::constraint::Constraints;
 use crate::fit::generic;
 use crate::fit::services::suits;
 use crate::fit::volume_rule::{Group, TaskVolumes, VolumeRule};
+use crate::known_image::known_image;
 use crate::mounts::{Mounter, TrackedMount, concurrency, is_shared_by_slots};
 use crate::node_names::hostname;
 use crate::sidecars::is_primary;
@@ -250,8 +251,8 @@ fn is_single(volume: &Volume) -> bool {
 ///
 /// # Errors
 ///
-/// A message for the user if the task cannot have them: the data of a path is on another node, or
-/// the service does not have the rules of Compose.
+/// A message for the user if the task cannot have them: the data of a path is on another node, a
+/// path would start empty although no plan said so, or the service does not have the rules of Compose.
 pub fn image_volumes(
     view: &Snapshot,
     task: &Task,
@@ -268,6 +269,7 @@ pub fn image_volumes(
              declares with `swarm volume rm`"
         ));
     }
+    check_planned(view, task, &mounter, paths)?;
     let mut changes = Vec::new();
     let mut mounts = Vec::new();
     for mount in paths.iter().map(|path| mounter.anonymous(path, task.slot)) {
@@ -296,4 +298,30 @@ pub fn image_volumes(
         return Err("the data of a VOLUME of its image is not on this node".to_owned());
     }
     Ok(changes)
+}
+
+/// If no manager could read the image, the plan couldn't warn of a changed data path. So a new volume
+/// must not take the place of a task with data. The next plan knows the image, because a node has it now.
+fn check_planned(
+    view: &Snapshot,
+    task: &Task,
+    mounter: &Mounter<'_>,
+    paths: &[String],
+) -> Result<(), String> {
+    let image = |task: &Task| task.spec().container().map(|it| it.image.clone());
+    let has_data = |old: &Task| old.status.has_process() && !old.volumes.is_empty();
+    let mut tasks = view.tasks_in_slot(&mounter.id, task.slot);
+    let replaces_data = tasks.any(|old| has_data(old) && image(old) != image(task));
+    if !replaces_data || known_image(view, mounter.id, task.spec()).is_some() {
+        return Ok(());
+    }
+    let is_new =
+        |path: &&String| view.volume_by_name(&mounter.anonymous(path, task.slot).name).is_none();
+    match paths.iter().find(is_new) {
+        Some(path) => Err(format!(
+            "the new image keeps data in {path}, which would start empty, and the plan could not read \
+             that image: deploy it again to see the full plan"
+        )),
+        None => Ok(()),
+    }
 }

@@ -60,10 +60,13 @@ fn route_to_an_image_without_exactly_one_port_is_refused() {
 }
 
 #[test]
-fn plan_says_that_it_could_not_read_an_image() {
+fn unreadable_image_is_checked_before_the_old_task_stops() {
     scenario("unreadable_image", DATABASE, |shop| {
         shop.push("db:1", Image::default().unreadable());
+        shop.push("db:2", Image::default().unreadable().volume("/var/db"));
 
         shop.run("IMAGE=db:1 TARGET=/data swarm up");
+        shop.run("IMAGE=db:2 TARGET=/data MONITOR=1h swarm up");
+        shop.run("swarm ps");
     });
 }

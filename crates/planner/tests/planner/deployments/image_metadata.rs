@@ -236,6 +236,29 @@ fn unreadable_image_gets_a_warning_and_is_read_again_only_for_new_tasks() {
 }
 
 #[test]
+fn new_volume_of_an_image_that_the_plan_could_not_read_does_not_replace_a_task_with_data() {
+    for (is_readable, mounts, is_allowed) in
+        [(false, &["pg:/old"][..], false), (true, &["pg:/old"], true), (false, &[], true)]
+    {
+        let mut rig = Rig::with_disk();
+        let first = rig.push("db:1", &[], &[]);
+        let second = rig.push("db:2", &["/new"], &[]);
+        if !is_readable {
+            rig.registry.insert(second.clone(), Err("no answer".to_owned()));
+        }
+        rig.deploy(&up(&first, mounts));
+        rig.submit(&up(&second, mounts), DeployOptions::default());
+        rig.world.settle();
+        let view = rig.world.view();
+        let new = view.tasks().find(|task| image(task) == second).unwrap();
+
+        let requested = image_volumes(&view, new, &["/new".to_owned()], &mut rig.ids);
+
+        assert_eq!(requested.is_ok(), is_allowed, "{is_readable} {mounts:?}: {requested:?}");
+    }
+}
+
+#[test]
 fn first_plan_and_forecast_know_the_volume_of_an_image() {
     for (has_compose_rules, warning, effect, loss) in [
         (true, "volume db.1.data must not have two writers", "stops", "all"),

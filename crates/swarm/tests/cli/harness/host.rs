@@ -80,8 +80,15 @@ impl Host {
     async fn request_volumes(&self, task: TaskId, paths: Vec<String>) -> Result<(), ExecError> {
         let SessionClient { mut client, id: session_id, epoch } = self.session()?;
         let task = field::put_id(task);
+        let path = paths[0].clone();
         let request = v1::ReportImageVolumesRequest { session_id, epoch, task, paths };
-        client.report_image_volumes(request).await.map(drop).map_err(retry)
+        match client.report_image_volumes(request).await {
+            Err(status) if status.code() == tonic::Code::FailedPrecondition => {
+                let reason = status.message().to_owned();
+                Err(ExecError::Refused(TaskFault::ImageVolumeRefused { path, reason }))
+            }
+            answer => answer.map(drop).map_err(retry),
+        }
     }
 
     async fn report(&self, disk: &Disk) -> Result<(), ExecError> {
