@@ -21,7 +21,6 @@ use crate::{ClusterTime, Deployment, Service, Task, TaskState, defaults};
 /// restart delay this takes a minute, and a service often fails a few times until its database has started.
 pub const MAX_FAILURES: usize = 10;
 
-
 /// Whether the rollout of a task worked.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum TaskVerdict {

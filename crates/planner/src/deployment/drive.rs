@@ -7,12 +7,11 @@
 //! | fails with `continue` | fails after the other services have ended their updates |
 //! | gets another spec or is removed by hand | is superseded |
 //!
-//! A missed progress deadline is a failure of the service that blocks the deployment. The deadline does not
-//! count time that the service's spec grants, such as a grace period.
+//! A missed progress deadline is a failure of the service that blocks the deployment.
 //! Too many failed requests are a failure of the service that has the limit. If that one is unchanged,
 //! the actions of the changed services apply.
 
-use std::time::Duration;
+mod deadline;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
@@ -32,12 +31,8 @@ use super::health::{Health, Verdict};
 use super::request_watch::{self, Look, Phase};
 use super::{rollback, service_of};
 use crate::RequestHistory;
-use crate::disruption::Outlook;
-use crate::orchestrate::budget::blocked_update;
-use crate::orchestrate::dependencies::unmet_dependency;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::sidecars::has_yet_to_follow;
-use crate::slots::granted::{self, Drain};
 use crate::slots::restart::{stays_interrupted, was_cut_off};
 use crate::stack::is_same_release;
 
@@ -180,7 +175,7 @@ impl<'v> Step<'v> {
             self.fail(position, rollback.cause.clone().unwrap_or(RolloutFault::ServiceChanged));
             return None;
         }
-        let health = Health::of(self.view, service, self.deployment.meta.created_at);
+        let health = self.health(service);
         let mut status = self.status.services.get(position)?.clone();
         let drain = health.drain(self.now).or_else(|| self.pruned_drain(&health));
         status.drained_at = drain.map_or(status.drained_at.min(self.now), |it| it.ends);
@@ -291,86 +286,17 @@ impl<'v> Step<'v> {
         awaited.filter_map(move |(entry, _)| service_of(view, deployment.stack(), &entry.name))
     }
 
-    /// Fails the services that are left if there was no progress for too long. The pauses that an update
-    /// makes by its settings do not count, and tasks get the time to outlive those that crashed.
-    fn check_deadline(&mut self) {
-        if self.progress > self.status.progress {
-            self.status.progress = self.progress;
-            self.status.progressed_at = self.now;
-        }
-        let configs = self.pending.iter().flat_map(|(_, it)| [&it.spec.update, &it.spec.rollback]);
-        let pauses = configs.flatten().map(|it| it.delay.saturating_add(it.monitor));
-        let deadline = self.deployment.progress_deadline;
-        let limit = deadline.saturating_add(pauses.max().unwrap_or(Duration::ZERO));
-        let since = self.status.progressed_at.max(self.deployment.meta.created_at);
-        let at = since.after(limit).max(self.watched_until);
-        if at > self.now {
-            self.wake = self.wake.min(at);
-            return;
-        }
-        // A long backup of a member fails neither its service nor the dependent services.
-        let view = self.view;
-        let now = self.now;
-        let is_copied = |service: &Service| {
-            blocked_update(view, service, now).is_some_and(|it| it.outlook == Outlook::Copying)
-        };
-        let waits =
-            |service: &Service| unmet_dependency(view, service).is_some() || is_copied(service);
-        let mut late = std::mem::take(&mut self.pending);
-        let mut in_time = Vec::new();
-        late.retain(|&(position, service)| {
-            let start = since.max(self.status.services[position].drained_at);
-            let at = start.after(limit.saturating_add(self.granted_time(service)));
-            if at > now {
-                self.wake = self.wake.min(at);
-                in_time.push((position, service));
-            }
-            at <= now
+    /// Judges a service by its failures since the deployment began, or since it began to roll back: an unchanged
+    /// sidecar may have failed only because of the release.
+    fn health(&self, service: &'v Service) -> Health<'v> {
+        let returning = self.deployment.entries().filter(|(_, status)| {
+            matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack)
         });
-        let has_copy = late.iter().any(|(_, service)| is_copied(service));
-        if has_copy {
-            self.status.progressed_at = now;
-            self.wake = self.wake.min(now.after(limit));
-        }
-        if has_copy || !in_time.is_empty() {
-            (self.pending, late) =
-                late.into_iter().partition(|(_, it)| waits(it) || has_yet_to_follow(view, it));
-        } else if !late.iter().all(|(_, service)| waits(service)) {
-            (self.pending, late) = late.into_iter().partition(|(_, service)| waits(service));
-        }
-        self.pending.append(&mut in_time);
-        for (position, service) in late {
-            let health = Health::of(view, service, self.deployment.meta.created_at);
-            let cause = health.waits_for(now).map(Box::new);
-            self.fail(position, RolloutFault::NoProgress { deadline, cause });
-        }
-    }
-
-    /// The time that the service's spec grants to the start of a task, and to the restarts so far.
-    fn granted_time(&self, service: &Service) -> Duration {
-        let health = Health::of(self.view, service, self.deployment.meta.created_at);
-        let restarts = health.slots.all.iter().map(|slot| health.failures_in(slot)).max();
-        let restarts = u32::try_from(restarts.unwrap_or(0)).unwrap_or(u32::MAX);
-        let delays = service.spec.task.restart.delay.saturating_mul(restarts);
-        granted::start_time(&service.spec).saturating_add(delays)
-    }
-
-    /// The drain of a service that this deployment has removed. It may hold the volume or the port that a
-    /// task without a node needs.
-    fn pruned_drain(&self, health: &Health<'v>) -> Option<Drain<'v>> {
-        let view = self.view;
-        let removes = self.deployment.entries().any(|(entry, _)| {
-            if self.rolls_back() { entry.before.is_none() } else { entry.spec.is_none() }
+        let written = returning.filter_map(|(entry, _)| {
+            let service = service_of(self.view, self.deployment.stack(), &entry.name)?;
+            Some(service.revisions.last()?.created_at)
         });
-        let is_unplaced = |task: &Task| task.wanted() && task.status.state < TaskState::Assigned;
-        if !removes || !health.slots.any_fresh(is_unplaced) {
-            return None;
-        }
-        let left = view.tasks().map(AsRef::as_ref).filter(|task: &&Task| {
-            task.template.service_annotations.stack() == self.deployment.stack()
-                && task.service().is_some_and(|id| view.service(&id).is_none())
-        });
-        Drain::current(view, left, self.now)
+        Health::of(self.view, service, written.fold(self.deployment.meta.created_at, Ord::max))
     }
 
     fn fail(&mut self, position: usize, fault: RolloutFault) {

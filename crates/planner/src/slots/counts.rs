@@ -38,8 +38,12 @@ impl TaskCounts {
                 || is_job && task.wanted() && task.status.state == TaskState::Complete
         };
         let is_wanted = |task: &Task| task.wanted() && !view.is_lost(task);
+        // No update replaces the tasks of a job's run, although they may have an earlier spec.
+        let is_updated =
+            |task: &Task| if is_job { task.is_up_to_date(service) } else { slots.is_current(task) };
         let mut outdated = BTreeMap::new();
-        let earlier = all().flat_map(|slot| slots.outdated(slot));
+        let tasks = all().flat_map(|slot| slot.wanted());
+        let earlier = tasks.filter(|task| is_wanted(task) && !is_updated(task));
         for task in earlier.filter(|task| task.status.state == TaskState::Running) {
             let image = task.spec().container().map(|it| it.image.clone());
             *outdated.entry(image.unwrap_or_default()).or_default() += 1;
@@ -47,7 +51,7 @@ impl TaskCounts {
         let is_one_shot = !is_job && service.kind == ServiceKind::OneShot;
         Self {
             running: count(&runs),
-            updated: count(&|task| runs(task) && slots.is_current(task)),
+            updated: count(&|task| runs(task) && is_updated(task)),
             desired: match service.spec.mode {
                 ServiceMode::Global => count(&is_wanted),
                 // A node on which the job has failed still belongs to it.

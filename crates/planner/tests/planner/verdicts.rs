@@ -1,6 +1,6 @@
 //! The verdicts of tasks, and the failures that a slot remembers.
 
-use swarm_planner::Scope;
+use swarm_planner::{Scope, TaskCounts};
 use swarm_types::fault::VerdictFault;
 use swarm_types::object::service::UpdateState;
 use swarm_types::problem::ProblemKind;
@@ -177,4 +177,21 @@ fn leader_whose_clock_is_behind_misses_no_deadline() {
 
     assert_eq!(world.update_state(web), Some(UpdateState::Updating));
     assert_eq!(world.finish(web), Some(UpdateState::Completed));
+}
+
+#[test]
+fn counts_tell_the_tasks_of_an_earlier_spec_apart() {
+    let (mut world, web) = running(3, UpdateConfig::default());
+    let counts = |world: &World| {
+        let view = world.view();
+        let counts = TaskCounts::of(&view, view.service(&web).unwrap());
+        (counts.running, counts.updated, counts.outdated.get("web").copied(), counts.desired)
+    };
+    world.roll(web, "web:2");
+    world.run();
+    assert_eq!(counts(&world), (3, 1, Some(2), 3));
+
+    world.down(world.of(web, "web")[0].node.unwrap());
+
+    assert_eq!(counts(&world), (2, 1, Some(1), 3));
 }
