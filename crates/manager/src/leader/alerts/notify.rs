@@ -1,8 +1,9 @@
 //! Decides which message a receiver gets next.
 //!
 //! An incident makes two messages: one when it has lasted a minute, and one when it is over. Effects that
-//! appear in between join it without a message, and stay with it after their cause has ended. Only a
-//! warning that becomes a fault is sent again.
+//! appear in between join it without a message, and stay with it after their cause has ended. An
+//! incident is sent again only if the receiver must act: a warning has become a fault, or a new effect is a
+//! fault with its own fix, such as a release that was not rolled back.
 //!
 //! Only the problems that were sent are replicated. A new leader starts without sightings, so it may be
 //! late with a message, but repeats none.
@@ -98,7 +99,9 @@ impl Sightings {
         let mut open = OpenIncidents(sent.iter().map(|it| (it.key.clone(), it.clone())).collect());
         let mut has_grown = false;
         for incident in &incidents {
-            has_grown |= open.add_effects(incident);
+            let silent = incident.effects.iter().filter(|it| !open.needs_message(it));
+            let silent = Vec::from_iter(silent.copied());
+            has_grown |= open.add_effects(incident.root, &silent);
         }
         let begun = incidents.iter().find_map(|it| Some((self.beginning(it, &mut open)?, it)));
         let (lines, incident) = begun.unzip();
@@ -108,7 +111,7 @@ impl Sightings {
         Some(Message { lines, problems, sent: open.0.into_values().collect() })
     }
 
-    /// The message about an incident that is new, or has become a fault. It is due when one of its most
+    /// The message about an incident that is new, or must be sent again. It is due when one of its most
     /// urgent problems is, so a warning never precedes a fault that is already known.
     fn beginning(&self, incident: &Incident<'_>, open: &mut OpenIncidents) -> Option<Vec<String>> {
         let severity = incident.severity();
@@ -118,15 +121,16 @@ impl Sightings {
         let is_due =
             |it: &Problem| self.by_key.get(&it.key).is_some_and(|it| it.due_at <= self.now);
         let mut urgent = incident.problems().filter(|it| it.severity == severity);
+        let has_new_fix = incident.effects.iter().any(|it| open.needs_message(it) && is_due(it));
         let is_due = urgent.any(|it| is_unsent(it) && is_due(it))
             || known.is_none() && is_due(incident.root) && incident.problems().all(is_due);
-        let is_news = known.map_or(open.has_room(), |it| severity < it.severity);
+        let is_news = known.map_or(open.has_room(), |it| severity < it.severity || has_new_fix);
         if !is_due || !is_news {
             return None;
         }
         let root = known.cloned().unwrap_or_else(|| record(incident.root, None));
         open.0.insert(root.key.clone(), SentProblem { severity, ..root });
-        open.add_effects(incident);
+        open.add_effects(incident.root, &incident.effects);
 
         let mut lines = describe(&format!("{}:", severity.as_str().to_uppercase()), incident.root);
         lines.extend(incident.effects.iter().flat_map(|it| describe("-", it)));
@@ -173,6 +177,12 @@ impl OpenIncidents {
         self.0.len() < Alert::MAX_SENT
     }
 
+    /// Whether an effect needs an action of which the receiver doesn't know yet.
+    fn needs_message(&self, effect: &Problem) -> bool {
+        let needs_action = effect.severity == Severity::Fault && !effect.advice.is_empty();
+        needs_action && self.has_room() && !self.0.contains_key(&effect.key)
+    }
+
     /// The root cause of the incident to which the problem belongs.
     fn root_of(&self, key: &str) -> Option<&SentProblem> {
         let sent = self.0.get(key)?;
@@ -185,12 +195,12 @@ impl OpenIncidents {
 
     /// Adds the current effects to an open incident. An effect that was sent as an incident of its own
     /// brings its effects and its severity along. Returns whether anything has changed.
-    fn add_effects(&mut self, incident: &Incident<'_>) -> bool {
-        let Some(root) = self.root_of(&incident.root.key).map(|it| it.key.clone()) else {
+    fn add_effects(&mut self, cause: &Problem, effects: &[&Problem]) -> bool {
+        let Some(root) = self.root_of(&cause.key).map(|it| it.key.clone()) else {
             return false;
         };
         let mut has_changed = false;
-        for effect in incident.effects.iter().filter(|it| it.key != root) {
+        for effect in effects.iter().filter(|it| it.key != root) {
             match self.0.get(&effect.key).cloned() {
                 Some(sent) if sent.cause.as_ref() == Some(&root) => continue,
                 Some(sent) => self.merge(&sent, &root),

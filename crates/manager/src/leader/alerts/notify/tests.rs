@@ -8,13 +8,14 @@ use swarm_types::{RequestId, Sensitive};
 
 use super::*;
 
-/// A problem as `KEY`, `KEY<CAUSE` or `KEY?` for a warning, and the seconds in which it is listed.
+/// A problem as `KEY`, `KEY<CAUSE`, `KEY?` for a warning or `KEY!` with advice, and the seconds in which it is listed.
 type Listed = (&'static str, Range<u64>);
 
 fn problem(text: &str) -> Problem {
     let (key, cause) = text.split_once('<').map_or((text, None), |it| (it.0, Some(it.1)));
     let severity = if key.ends_with('?') { Severity::Warning } else { Severity::Fault };
-    let key = key.trim_end_matches('?').to_owned();
+    let advice = if key.ends_with('!') { "act" } else { "" };
+    let key = key.trim_end_matches(['?', '!']).to_owned();
     Problem {
         fault: None,
         text: key.clone(),
@@ -25,7 +26,7 @@ fn problem(text: &str) -> Problem {
         node: None,
         stack: String::new(),
         since: None,
-        advice: String::new(),
+        advice: advice.to_owned(),
         cause: cause.map(str::to_owned),
     }
 }
@@ -143,7 +144,7 @@ fn failover_makes_two_messages_although_its_effects_come_and_go() {
 
 #[test]
 fn incident_survives_changes_of_its_causes() {
-    let cases: [(&[Listed], &[&str]); 6] = [
+    let cases: [(&[Listed], &[&str]); 7] = [
         // The effect outlasts its cause, and has effects of its own.
         (
             &[("node", 0..100), ("db<node", 0..100), ("db", 100..180), ("web<db", 110..190)],
@@ -168,6 +169,11 @@ fn incident_survives_changes_of_its_causes() {
         (
             &[("node?", 0..300), ("web<node", 30..300)],
             &["90 FAULT: node - web", "310 RESOLVED: node - web"],
+        ),
+        // A release fails after its service has crashed, and the user must roll it back.
+        (
+            &[("web", 0..300), ("release!<web", 100..300)],
+            &["60 FAULT: web", "160 FAULT: web - release Fix: act", "310 RESOLVED: web - release"],
         ),
         // An unrelated problem is not swallowed.
         (&[("node", 0..600), ("job", 100..600)], &["60 FAULT: node", "160 FAULT: job"]),
