@@ -94,7 +94,10 @@ impl Cluster {
                 deployment.failures.iter().find_map(|it| it.task)
             }
             Address::Service(_) | Address::Stack(_) => {
-                let roots = self.problems_where(|it| it.cause.is_none());
+                let releases = self.problems_where(|it| it.kind == ProblemKind::DeploymentFailed);
+                let roots = self.problems_where(|it| {
+                    it.cause.as_ref().is_none_or(|key| releases.iter().any(|it| it.key == *key))
+                });
                 let is_root = |task: &&Task| {
                     let service = &task.template.service_annotations.name;
                     roots.iter().any(|it| it.object == *service && shows_in_log(it.kind))

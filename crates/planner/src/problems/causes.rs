@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
-use swarm_types::problem::{Problem, ProblemKind, Subject};
-use swarm_types::{ClusterTime, Node, Service, Task, Volume};
+use swarm_types::problem::{Problem, ProblemKind, Severity, Subject};
+use swarm_types::{ClusterTime, Deployment, Node, Service, Task, Volume};
 
 use super::observations::Observations;
 use super::wording::service_key;
@@ -53,6 +53,7 @@ pub(super) fn link(
         });
     }
     all.extend(recovering.into_values());
+    blame_releases(view, all);
     follow_chains(all);
     drop_needless_advice(statuses, all);
 }
@@ -206,6 +207,49 @@ impl<'v> Causes<'v> {
         let name = &service.spec.annotations.name;
         self.statuses.iter().filter(move |it| it.services.contains(name))
     }
+}
+
+/// Makes a failed release the cause of its services' problems, unless they have another cause. The
+/// deployment says all that the paused updates of its services would say.
+fn blame_releases(view: &Snapshot, all: &mut Vec<Problem>) {
+    let keys: BTreeSet<String> = all.iter().map(|it| it.key.clone()).collect();
+    // The key of the failed release, by the key of its service.
+    let mut releases = BTreeMap::new();
+    for problem in all.iter().filter(|it| it.kind == ProblemKind::UpdatePaused) {
+        if view.service_by_name(&problem.object).is_some_and(|it| it.is_paused()) {
+            releases.insert(service_key(&problem.object), problem.key.clone());
+        }
+    }
+    let mut redundant = BTreeSet::new();
+    let is_broken =
+        |it: &&Problem| it.kind == ProblemKind::DeploymentFailed && it.severity == Severity::Fault;
+    for problem in all.iter().filter(is_broken) {
+        let deployment = view.newest_deployments().find(|it| it.stack() == problem.stack);
+        for name in deployment.into_iter().flat_map(|it| failed_services(view, it)) {
+            redundant.extend(releases.insert(service_key(name), problem.key.clone()));
+        }
+    }
+    all.retain(|it| it.kind != ProblemKind::UpdatePaused || !redundant.contains(&it.key));
+    let mut blamed = BTreeSet::new();
+    for problem in all.iter_mut().filter(|it| !it.cause.iter().any(|key| keys.contains(key))) {
+        problem.cause = releases.get(&problem.key).cloned();
+        blamed.extend(problem.cause.iter().map(|release| (release.clone(), problem.key.clone())));
+    }
+    // A release names its service as its cause, which would now be a cycle.
+    for problem in all {
+        problem.cause.take_if(|cause| blamed.contains(&(problem.key.clone(), cause.clone())));
+    }
+}
+
+/// The names of the services that have failed in a deployment, and that no user has updated since.
+fn failed_services<'v>(view: &Snapshot, deployment: &'v Deployment) -> Vec<&'v str> {
+    let is_unchanged = |name: &&str| {
+        let service = view.service_by_name(name);
+        let rollout = service.and_then(|it| it.revision(it.current_revision()?.rollout));
+        rollout
+            .is_some_and(|it| it.author.is_empty() || it.created_at <= deployment.meta.created_at)
+    };
+    deployment.status.failures.iter().map(|it| it.service.as_str()).filter(is_unchanged).collect()
 }
 
 /// Drops causes that are not in the list, and replaces the others by the end of their chain. In a cycle,

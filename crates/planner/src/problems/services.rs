@@ -258,7 +258,8 @@ fn paused_update(service: &Service) -> Option<Problem> {
     let name = &service.spec.annotations.name;
     let (why, fault) = paused_by(update);
     let text = format!("the update of service {name} is paused: {why}");
-    let advice = format!("update the service again, or run `swarm service rollback {name}`");
+    let advice =
+        format!("go back with `swarm service rollback {name}`, or update the service again");
     Some(Problem { fault, ..update_warning(service, &text, advice) })
 }
 
@@ -331,6 +332,7 @@ fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option
     let revision = deployment.revision;
     let status = &deployment.status;
     let outcome = match status.state {
+        DeploymentState::Failed if deployment.is_first => "stays in place",
         DeploymentState::Failed | DeploymentState::NotRolledBack => "was not rolled back",
         DeploymentState::RolledBack => "was rolled back",
         _ => return None,
@@ -350,7 +352,7 @@ fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option
             "`swarm stack status {stack}` says what to do; the next deployment clears this problem"
         )
     } else {
-        format!("deploy a fix, or go back with `swarm stack rollback {stack}`")
+        format!("go back with `swarm stack rollback {stack}`, or deploy a fix")
     };
     let candidates = failure.map(|it| service_key(&it.service));
     let mut candidates = candidates.into_iter().flat_map(|key| [key.clone(), key + "/update"]);

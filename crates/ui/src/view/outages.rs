@@ -74,6 +74,9 @@ impl<'a> Outage<'a> {
                 host => format!("the data of {} is on {host}", name_in_stack(user)),
             };
         }
+        if self.root.kind == ProblemKind::DeploymentFailed {
+            return format!("the release of {} has failed", name_in_stack(self.row));
+        }
         let Some(service) = self.culprit(cluster).map(name_in_stack) else {
             return self.root.text.clone();
         };
@@ -82,6 +85,7 @@ impl<'a> Outage<'a> {
             ProblemKind::Unhealthy => format!("{service} is unhealthy"),
             ProblemKind::NotReady => format!("{service} has no ready task"),
             ProblemKind::ShortOfTasks => format!("{service} does not run"),
+            ProblemKind::UpdatePaused => format!("the update of {service} has failed"),
             _ => format!("requests to {service} fail"),
         }
     }
@@ -133,10 +137,17 @@ fn card(scene: &Scene<'_>, rows: &[ServiceRow]) -> Option<Markup> {
 fn cure<'a>(scene: &Scene<'a>, outage: &Outage<'a>) -> Markup {
     let Some(listed) = outage.volume else {
         let culprit = outage.culprit(scene.cluster);
+        let root = outage.root;
+        let is_release = root.kind == ProblemKind::DeploymentFailed;
+        let mut deployments = scene.cluster.deployments.iter();
+        let has_earlier = deployments.any(|it| it.stack == root.stack && it.revision > 1);
+        // The heading has the text of any other root cause.
+        let described = if is_release || culprit.is_some() { root } else { outage.problem };
         return html! {
-            p.clamp { (message(&culprit.map_or(outage.problem, |_| outage.root).text)) }
+            p.clamp { (message(&described.text)) }
             p.dim { (message(&outage.root.advice)) }
             @if let Some(row) = culprit { (actions::buttons(scene.visitor, Target::Service(row))) }
+            @if is_release && has_earlier { (actions::buttons(scene.visitor, Target::Stack(&root.stack))) }
         };
     };
     let activity = &listed.volume.activity;

@@ -131,6 +131,20 @@ async fn outage_blames_the_root_cause_and_offers_no_action_on_an_effect() {
 }
 
 #[tokio::test]
+async fn outage_after_a_release_blames_the_release() {
+    let mut cluster = cluster(&[]);
+    cluster.services[0].running = 0;
+    let release = problem(ProblemKind::DeploymentFailed, "shop", "revision 2 was not rolled back");
+    let effect = problem(ProblemKind::CrashLoop, "web", "exit 3");
+    cluster.problems = vec![Problem { cause: Some("shop".to_owned()), ..effect }, release];
+
+    let page = html_of(&Address::Overview, &cluster);
+
+    assert_in_order(&page, &["the release of web has failed", "was not rolled back", "1 effect"]);
+    assert!(!page.contains("Restart"), "{page}");
+}
+
+#[tokio::test]
 async fn pages_of_a_crash_show_the_end_of_its_log() {
     let mut cluster = cluster(&[(1, "exit 1")]);
     let task = cluster.tasks[0].id;

@@ -3,7 +3,7 @@
 //! An incident makes two messages: one when it has lasted a minute, and one when it is over. Effects that
 //! appear in between join it without a message, and stay with it after their cause has ended. An
 //! incident is sent again only if the receiver must act: a warning has become a fault, or a new effect is a
-//! fault with its own fix, such as a release that was not rolled back.
+//! fault with its own fix, such as a volume in conflict.
 //!
 //! Only the problems that were sent are replicated. A new leader starts without sightings, so it may be
 //! late with a message, but repeats none.

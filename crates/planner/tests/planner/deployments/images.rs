@@ -4,6 +4,7 @@ use swarm_planner::{AdmissionContext, ConflictPolicy, RollbackTarget, Submission
 use swarm_types::fault::RolloutFault;
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{DeploymentState, RolloutState};
+use swarm_types::problem::Incident;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::FailureAction;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
@@ -235,15 +236,13 @@ fn retained_image_is_recorded_as_not_rolled_back_also_if_the_node_answers_late()
         assert!(status.cause.is_some(), "{case}");
         assert!(matches!(status.obstacle, Some(RolloutFault::DataChanged { .. })), "{case}");
         let problems = rig.world.problems();
-        let keys = ["service/db/update", "stack/s"];
-        for key in &keys[..=usize::from(is_deploy)] {
-            let problem = problems.iter().find(|it| it.key == *key).unwrap();
-            let why = "service db was not rolled back: volume pg may have changed since db:crash";
-            assert!(
-                problem.text.contains(why) && problem.advice.contains(" rollback "),
-                "{problem:?}"
-            );
-        }
+        let incidents = Incident::group(&problems);
+        let root = incidents[0].root;
+        let why = "service db was not rolled back: volume pg may have changed since db:crash";
+        assert_eq!(root.key, if is_deploy { "stack/s" } else { "service/db/update" });
+        assert!(root.text.contains(why) && root.advice.contains(" rollback "), "{root:?}");
+        let effects = incidents[0].effects.iter().map(|it| (it.key.as_str(), it.advice.as_str()));
+        assert_eq!(Vec::from_iter(effects), [("service/db", "")], "{case}");
         assert!(problems.iter().all(|it| !it.text.contains("was rolled back")), "{problems:?}");
     }
 }

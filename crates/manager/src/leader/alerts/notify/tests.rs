@@ -170,10 +170,10 @@ fn incident_survives_changes_of_its_causes() {
             &[("node?", 0..300), ("web<node", 30..300)],
             &["90 FAULT: node - web", "310 RESOLVED: node - web"],
         ),
-        // A release fails after its service has crashed, and the user must roll it back.
+        // Fixing the cause is not enough for this effect.
         (
-            &[("web", 0..300), ("release!<web", 100..300)],
-            &["60 FAULT: web", "160 FAULT: web - release Fix: act", "310 RESOLVED: web - release"],
+            &[("node", 0..300), ("volume!<node", 100..300)],
+            &["60 FAULT: node", "160 FAULT: node - volume Fix: act", "310 RESOLVED: node - volume"],
         ),
         // An unrelated problem is not swallowed.
         (&[("node", 0..600), ("job", 100..600)], &["60 FAULT: node", "160 FAULT: job"]),
