@@ -222,7 +222,8 @@ pub fn outage(deployment: &DeploymentView) -> Option<String> {
 }
 
 /// Whether the service has lost tasks since the deployment completed.
-fn is_short(deployment: &DeploymentView, service: &ServiceView) -> bool {
+#[must_use]
+pub fn is_short(deployment: &DeploymentView, service: &ServiceView) -> bool {
     deployment.state == DeploymentState::Completed && service.waits_for.is_some()
 }
 
@@ -231,6 +232,8 @@ fn is_short(deployment: &DeploymentView, service: &ServiceView) -> bool {
 pub fn status(deployment: &DeploymentView, service: &ServiceView) -> String {
     let state = progress(deployment, service);
     match &service.waits_for {
+        // `swarm doctor` has the advice for the root cause.
+        Some(cause) if is_short(deployment, service) => format!("{state}: {cause}"),
         Some(cause) => format!("{state}: {}", cause.with_advice()),
         None => state,
     }

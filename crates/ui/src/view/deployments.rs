@@ -1,8 +1,10 @@
 //! The deployments of a stack, and the page of one with its differences.
 
 use maud::{Markup, html};
-use swarm_client::deployment_report::{failures, progress, release_name, summary, versions};
-use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState};
+use swarm_client::deployment_report::{
+    failures, is_short, progress, release_name, summary, versions,
+};
+use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState, ServiceView};
 
 use super::layout::Page;
 use super::parts::{self, Tone, badge, card, empty, fact, message, service_link, time};
@@ -85,7 +87,7 @@ fn rollout(deployment: &DeploymentView) -> Markup {
             tr {
                 td { (service_link(&service.name)) }
                 td.text {
-                    (badge(tone(deployment, service.state), &progress(deployment, service)))
+                    (badge(tone(deployment, service), &progress(deployment, service)))
                     @if let Some(cause) = &service.waits_for { p.dim { (message(&cause.with_advice())) } }
                 }
                 td.mono.text { (versions(service).replace("->", "→")) }
@@ -95,8 +97,9 @@ fn rollout(deployment: &DeploymentView) -> Markup {
     parts::table(&["Service", "State", "Image"], rows)
 }
 
-const fn tone(deployment: &DeploymentView, state: RolloutState) -> Tone {
-    match state {
+fn tone(deployment: &DeploymentView, service: &ServiceView) -> Tone {
+    match service.state {
+        _ if is_short(deployment, service) => Tone::Bad,
         RolloutState::Healthy => Tone::Good,
         RolloutState::InProgress | RolloutState::RollingBack if deployment.state.is_active() => {
             Tone::Busy
