@@ -20,7 +20,7 @@ act only through these calls. A test writes this page from `crates/access/src/ca
 
 - **checked**: only for objects of the caller's stacks. Managers also check each write as a whole.
 - **filtered**: the answer lacks other stacks. For a viewer it also lacks environment values, config data,
-  options of drivers, and the output of health checks.
+  options of drivers, the output of health checks, and the `output` of [faults](faults.md).
 
 | call | viewer | deployer | admin |
 |---|---|---|---|
