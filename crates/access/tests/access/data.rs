@@ -2,6 +2,7 @@
 
 use swarm_access::{Action, authorize};
 use swarm_types::labels::Kind;
+use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume::{CopyMark, ReportedVolume};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, VolumeActivity,
@@ -195,6 +196,7 @@ fn a_version_that_a_service_with_host_access_uses_cannot_be_removed() {
     version.set_version_of(Some("shop_script"));
     world.apply(&[create_secret(version)]);
     world.apply(&[world.update("shop_agent", |it| world.add_secret(it, "shop_script.v1"))]);
+    world.reach("shop_agent", UpdateState::Completed);
     let secret = world.0.secret_by_name("shop_script.v1").unwrap();
     // The state refuses the removal too, but only while the present spec or a task has the secret.
     let id = secret.id;

@@ -96,6 +96,7 @@ fn a_rollback_does_not_bring_host_access_back() {
     let mut world = World::new();
     world.apply(&[world.update("shop_agent", |it| *it = spec("shop_agent", "shop"))]);
     world.apply(&[world.update("shop_web", |it| container(it).privileged = true)]);
+    world.reach("shop_web", UpdateState::Completed);
     world.apply(&[world.update("shop_web", |it| *it = spec("shop_web", "shop"))]);
 
     let status = Box::new(UpdateStatus::new(UpdateState::RollbackStarted, world.0.at()));

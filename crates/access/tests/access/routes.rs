@@ -67,7 +67,11 @@ fn options_need_the_rights_of_their_names_and_secrets() {
 fn rollback_restores_no_host_name_without_a_grant() {
     let mut world = World::new();
     world.apply(&[world.update("shop_web", |spec| label(spec, LABEL, "bank.example"))]);
-    world.apply(&[world.update("shop_web", |spec| label(spec, LABEL, "shop.example"))]);
+    world.reach("shop_web", UpdateState::Completed);
+    world.apply(&[world.update("shop_web", |spec| {
+        label(spec, LABEL, "shop.example");
+        spec.task.force_update += 1;
+    })]);
 
     let back = Change::RollbackService(
         world.service("shop_web").id,

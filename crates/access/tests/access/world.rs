@@ -4,6 +4,7 @@ use swarm_access::{Action, Caller, Denied, authorize};
 use swarm_state::{Snapshot, State};
 use swarm_types::labels::Kind;
 use swarm_types::object::node::NodeDescription;
+use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume, VolumeScope};
 use swarm_types::readiness::{self, ReadinessCheck};
 use swarm_types::spec::container::ContainerSpec;
@@ -170,6 +171,12 @@ impl World {
     /// Writes as an admin.
     pub(crate) fn apply(&mut self, changes: &[Change]) {
         self.0 = self.0.after(changes).unwrap();
+    }
+
+    /// Gives the update of a service that state. Only a completed one becomes a rollback target.
+    pub(crate) fn reach(&mut self, service: &str, state: UpdateState) {
+        let status = Box::new(UpdateStatus::new(state, self.0.at()));
+        self.apply(&[Change::SetUpdateStatus(self.service(service).id, status)]);
     }
 
     fn add_task(&mut self, service: &str) {

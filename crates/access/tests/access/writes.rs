@@ -7,6 +7,8 @@ use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentStatus, RolloutState, ServiceStatus,
 };
+use swarm_types::object::revision::RevisionKind;
+use swarm_types::object::service::UpdateState;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::PREDEFINED_LABEL;
 use swarm_types::spec::service::{PublishMode, ServiceMode, ServiceSpec};
@@ -296,7 +298,8 @@ fn update_keeps_no_rollback_target_that_an_admin_has_withdrawn() {
         world.apply(&[create(spec("shop_new", "shop"))]);
         let Service { id, spec: plain, .. } = world.service("shop_new").clone();
         world.apply(&[world.update("shop_new", |it| give(&world, it))]);
-        world.apply(&[Change::UpdateService(id, Box::new(plain))]);
+        world.apply(&[Change::ReviseService(id, Box::new(plain), RevisionKind::Rollback)]);
+        world.reach("shop_new", UpdateState::Paused);
         let update = |edit: Edit| world.update("shop_new", edit);
         let release: Edit = |it| container(it).args = vec!["false".into()];
         let scale: Edit = |it| it.mode = ServiceMode::Replicated { replicas: 3 };

@@ -29,6 +29,7 @@ pub(super) fn used(
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::object::service::{UpdateState, UpdateStatus};
     use swarm_types::spec::service::ServiceSpec;
     use swarm_types::spec::task::TaskRuntime;
     use swarm_types::{Change, Service};
@@ -54,6 +55,8 @@ mod tests {
         world.change(Change::CreateService(Box::new(service))).await;
         for image in [format!("web:2@{digest}"), "r.io/web:3".to_owned()] {
             world.change(Change::UpdateService(id, Box::new(spec(&image)))).await;
+            let completed = UpdateStatus::new(UpdateState::Completed, world.core.raft.now());
+            world.change(Change::SetUpdateStatus(id, Box::new(completed))).await;
         }
 
         let hub = "docker.io/library/web";

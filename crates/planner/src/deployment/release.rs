@@ -312,9 +312,12 @@ impl<'v> Release<'v> {
     }
 }
 
-/// The current spec of the service, or its rollback target while the update to it hasn't completed.
+/// The current spec of the service, or its rollback target while the update to it hasn't completed. A
+/// target that the service's data forbids doesn't count.
 fn proven_spec<'s>(view: &Snapshot, service: &'s Service) -> &'s ServiceSpec {
-    let target = service.previous_spec().filter(|_| service.is_unproven());
+    let obstacle = service.update_status().and_then(|it| it.obstacle.as_ref());
+    let may_return = !matches!(obstacle, Some(RolloutFault::DataChanged { .. }));
+    let target = service.previous_spec().filter(|_| service.is_unproven() && may_return);
     target.filter(|spec| view.can_take(service.id, spec)).unwrap_or(&service.spec)
 }
 
