@@ -13,7 +13,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::service::UpdateStatus;
 use swarm_types::spec::node::Availability;
 use swarm_types::verdict::{MAX_FAILURES, PastFailure};
-use swarm_types::{ClusterTime, Service, Task, TaskState};
+use swarm_types::{ClusterTime, Service, ServiceKind, Task, TaskState};
 
 use super::crashes::Crashes;
 use crate::orchestrate::budget::blocked_update;
@@ -113,7 +113,7 @@ impl<'v> Health<'v> {
             return Verdict::Failed(self.fault_of(update));
         }
         if let Crashes::Fatal(task) = crashes {
-            return Verdict::Failed(failed(task, self.crashes.len()));
+            return Verdict::Failed(failed(self.service, task, self.crashes.len()));
         }
         let may_fail = stable_at.is_none() && !self.stays_paused;
         if let Some(task) = self.hopeless_task(crashes).filter(|_| may_fail) {
@@ -171,7 +171,7 @@ impl<'v> Health<'v> {
 
     fn describe(&self, last: &Task) -> RolloutFault {
         let slot = self.slots.all.iter().find(|it| (it.number, it.node) == last.slot_key());
-        failed(last, slot.map_or(0, |slot| self.failures_in(slot)))
+        failed(self.service, last, slot.map_or(0, |slot| self.failures_in(slot)))
     }
 
     /// The failure of a service with a task that has failed its probe for the progress deadline, counted from
@@ -338,7 +338,7 @@ pub(super) fn cut_short(service: &Service) -> Option<RolloutFault> {
     }
 }
 
-fn failed(last: &Task, count: usize) -> RolloutFault {
+fn failed(service: &Service, last: &Task, count: usize) -> RolloutFault {
     let count = count as u64;
     let cause = last.status.fault.clone().map(Box::new);
     if last.was_interrupted() {
@@ -346,6 +346,20 @@ fn failed(last: &Task, count: usize) -> RolloutFault {
     } else if last.has_failed() {
         RolloutFault::TasksFailed { count, cause }
     } else {
-        RolloutFault::TasksExited { count }
+        RolloutFault::TasksExited { count, reason: why_server(service).to_owned() }
+    }
+}
+
+/// What has made the service a server, in the user's terms.
+fn why_server(service: &Service) -> &'static str {
+    let spec = &service.spec;
+    if spec.is_routed() {
+        "it has a route"
+    } else if !spec.endpoint.ports.is_empty() {
+        "it publishes a port"
+    } else if ServiceKind::declared_by(spec) == ServiceKind::Server {
+        "its restart policy always restarts it"
+    } else {
+        "its first run did"
     }
 }

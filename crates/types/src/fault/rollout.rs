@@ -25,9 +25,10 @@ faults! {
         /// Tasks keep failing, or the restart policy allows no further attempt.
         TasksFailed "tasks_failed" { count: u64, cause: Option<Box<TaskFault>> }
             => format!("a task failed {}", times(*count));
-        /// The tasks of a server exit with code 0.
-        TasksExited "tasks_exited" { count: u64 }
-            => format!("a task ended {}: exit code 0", times(*count));
+        /// The tasks of a server exit with code 0. `reason` says why the service is a server.
+        TasksExited "tasks_exited" { count: u64, reason: String }
+            => format!("a task ended {}: exit code 0, but the service must keep running because {reason}", times(*count)),
+            "fix its command, or make it a job if it is meant to exit";
         /// A drain or an outage has stopped a task that the restart policy doesn't replace.
         TaskNotRestarted "task_not_restarted" { cause: Option<Box<TaskFault>> }
             => "its restart policy does not restart a task";

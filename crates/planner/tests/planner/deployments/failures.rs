@@ -371,7 +371,7 @@ fn server_that_exits_with_code_0_fails_under_every_restart_policy() {
         assert_eq!(rig.deploy(&release("app:7", "worker:ends", edit)), RolledBack);
 
         assert!(
-            rig.newest().failures[0].to_string().ends_with("exit code 0"),
+            rig.newest().failures[0].to_string().contains("exit code 0, but the service must"),
             "{:?}",
             rig.newest()
         );

@@ -86,7 +86,8 @@ fn new_server_that_exits_with_zero_fails_its_release_and_is_a_problem() {
         for attempt in 1..=2 {
             assert_eq!(rig.deploy(&files("app:ends", edit)), Failed);
 
-            assert!(rig.newest().failures[0].to_string().contains("exit code 0"));
+            let failure = rig.newest().failures[0].to_string();
+            assert!(failure.contains("must keep running because it publishes a port"), "{failure}");
             assert!(rig.world.problems().iter().any(|it| it.object == "app"));
             assert_eq!(rig.started("app").len(), attempt);
         }
