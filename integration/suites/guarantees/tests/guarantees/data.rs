@@ -130,7 +130,10 @@ impl Ledger<'_> {
             return Err(Violation::new("G3/standby-empty", evidence(lost)));
         }
         if excuses.iter().all(|it| it.name == "volume restore") {
-            let lost = missing(&found.rows, &saved_rows(store, excuse.start, events));
+            let mut saved = saved_rows(store, excuse.start, events);
+            // `found` lacks the rows of the other project on the same files.
+            saved.retain(|id, _| is_own(id));
+            let lost = missing(&found.rows, &saved);
             if lost > 0 {
                 return Err(Violation::new("G3/backup-incomplete", evidence(lost)));
             }

@@ -13,6 +13,9 @@ fn verdict(history: &[&str]) -> &'static str {
         if let Some((line, result)) = step.split_once(" -> ") {
             let command = Step::parse(line).command().unwrap().clone();
             let mut event = Event::begin(&command, &Project::new("s"), witnesses.clone());
+            if result.contains("staging") {
+                event.before[0].found.as_mut().unwrap().rows.insert(99, 5);
+            }
             event.code = result[..1].parse().ok();
             event.is_refused = result.starts_with('1');
             event.output = result.into();
@@ -42,7 +45,7 @@ fn only_an_order_or_a_warning_excuses_a_finding() {
     let backup = "swarm volume backup s_v -> 0";
     let restore = "swarm volume restore s_v -> 0";
     let upgrade = "swarm service update --image witness:2 s_db -> 0";
-    let cases: [(&[&str], &str); 11] = [
+    let cases: [(&[&str], &str); 12] = [
         (&["finds 5"], "holds"),
         (&["finds 4"], "G1/rows-lost"),
         (&["finds 5 0 1"], "G3/foreign-rows"),
@@ -51,6 +54,7 @@ fn only_an_order_or_a_warning_excuses_a_finding() {
         (&["swarm volume reset s_v -> 1", "finds"], "G1/rows-lost"),
         (&["swarm volume reset s_other -> 0", "finds"], "G1/rows-lost"),
         (&[backup, restore, "finds 5"], "holds"),
+        (&["swarm volume backup s_v -> 0 with rows of staging", restore, "finds 5"], "holds"),
         (&[backup, restore, "finds 4"], "G3/backup-incomplete"),
         (&[upgrade, "finds 6 newer"], "G2/older-image"),
         (&[upgrade, "swarm service rollback s_db -> 0", "finds 7 newer"], "holds"),
