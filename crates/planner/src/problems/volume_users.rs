@@ -112,11 +112,19 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     let has_data = volume.scope == VolumeScope::PerNode || volume.copy.has_data();
     (status.services.is_empty() && has_data && !status.copies.is_empty()).then(|| {
         let text = format!("volume {name} has data, and no service mounts it");
-        let advice = format!(
-            "mount it again ({}), or remove it if you do not need it; `swarm volume inspect {name}` \
-             shows where it is",
-            how_to_mount(name, &volume.stack)
-        );
+        let advice = if volume.anonymous_path.is_empty() {
+            format!(
+                "mount it again ({}), or remove it if you do not need it; `swarm volume inspect \
+                 {name}` shows where it is",
+                how_to_mount(name, &volume.stack)
+            )
+        } else {
+            format!(
+                "it was the anonymous volume at {}; if you don't need its data, run `swarm volume rm \
+                 {name}`",
+                volume.anonymous_path
+            )
+        };
         let key = format!("{}/unused_volume", key(volume));
         let kind = ProblemKind::UnusedVolume;
         Problem { severity: Severity::Warning, ..of_volume(volume, key, kind, &text, &advice) }

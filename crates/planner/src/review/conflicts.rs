@@ -51,7 +51,8 @@ pub(crate) struct Review {
     /// rollback, whose warnings no user reads in time.
     pub(crate) hazard: Option<Conflict>,
     pub(crate) warnings: Vec<String>,
-    /// The warnings about data that a service no longer mounts.
+    /// The warnings about data that a service no longer mounts. The volume of a failed image is left
+    /// out, because an automatic rollback is expected to drop it.
     left_data: Vec<String>,
     /// All data that stays behind, also that of removed services, and the paths that it leaves empty.
     pub(crate) left_behind: Vec<DataEffect>,
@@ -67,7 +68,11 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
     let unmounted = left_behind::of_changed_services(effect);
     let mut review = Review {
         conflicts,
-        left_data: unmounted.iter().map(|it| it.warning.clone()).collect(),
+        left_data: unmounted
+            .iter()
+            .filter(|it| !it.is_of_image)
+            .map(|it| it.warning.clone())
+            .collect(),
         left_behind: Vec::new(),
         hazard: None,
         warnings,

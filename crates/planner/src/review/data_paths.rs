@@ -135,7 +135,7 @@ impl<'s> PathChange<'s> {
             self.new_paths.join(", "),
             Vec::from_iter(places.take(MAX_NAMED)).join(", ")
         );
-        LeftData { effects, warning }
+        LeftData { effects, warning, is_of_image: true }
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use swarm_state::{Event, Snapshot};
+use swarm_types::image::familiar;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind};
 use swarm_types::object::folder::HostFolder;
 use swarm_types::spec::mount::Mount;
@@ -30,6 +31,8 @@ pub(super) struct Mounted {
 pub(crate) struct LeftData {
     pub(crate) effects: Vec<DataEffect>,
     pub(crate) warning: String,
+    /// Only the image causes it; no mount has changed.
+    pub(crate) is_of_image: bool,
 }
 
 /// The data that services lose by a change of their mounts or their image.
@@ -86,6 +89,9 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
                     && declares(&moved.target)
                     && !declares(&it.target);
                 return (!follows_image).then(|| moved_data(old, &it, &moved.target, &now));
+            }
+            if !has_mount(old, &it) && !has_mount(&new.spec, &it) {
+                return Some(undeclared_data(&new.spec, &it));
             }
             let successor = now.iter().find(|new| new.data == it.data && new.target == it.target);
             let has_subpath = successor.is_some_and(|new| !new.subpath.is_empty());
@@ -152,7 +158,7 @@ pub(super) fn of_recreated_services(effect: &Effect<'_>) -> Vec<LeftData> {
             );
             let kind = DataEffectKind::LeftBehind;
             let effects = vec![DataEffect { kind, service, data: data.to_string() }];
-            found.push(LeftData { effects, warning });
+            found.push(LeftData { effects, warning, is_of_image: false });
         }
     }
     found
@@ -215,7 +221,23 @@ fn left_data(old: &ServiceSpec, left: &Mounted, cause: &str, has_subpath_now: bo
     let kind = DataEffectKind::LeftBehind;
     let service = service.clone();
     let data = data.to_string();
-    LeftData { effects: vec![DataEffect { kind, service, data }], warning }
+    LeftData { effects: vec![DataEffect { kind, service, data }], warning, is_of_image: false }
+}
+
+/// The anonymous volume for a `VOLUME` that the `new` image lacks. That image has no use for a mount there.
+fn undeclared_data(new: &ServiceSpec, left: &Mounted) -> LeftData {
+    let data = left.data.to_string();
+    let warning = format!(
+        "the data in {data} stays behind: image {} has no VOLUME at {}",
+        familiar(new.image()),
+        left.target.display()
+    );
+    let service = new.annotations.name.clone();
+    LeftData {
+        effects: vec![DataEffect { kind: DataEffectKind::LeftBehind, service, data }],
+        warning,
+        is_of_image: true,
+    }
 }
 
 /// Data whose mount only gets the target `to`. The program may use the former target even if its
@@ -238,7 +260,7 @@ fn moved_data(old: &ServiceSpec, left: &Mounted, to: &Path, now: &BTreeSet<Mount
     if !now.iter().any(fills_path) {
         effects.push(effect(DataEffectKind::StartsEmpty, format!("{from} in {service}")));
     }
-    LeftData { effects, warning }
+    LeftData { effects, warning, is_of_image: false }
 }
 
 /// The part of [`mounted`] that may hold data of the service. A read-only path holds only its input.
