@@ -15,6 +15,30 @@ const NO_COMMAND: &str = "cannot execute \"nothing\": executable file not found 
 
 #[test]
 #[ignore = "needs root"]
+fn doctor_reports_a_crashing_container_until_it_is_stopped() {
+    let node = Node::start();
+    let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
+    let docker = Docker::at(&node.dir().join("run/docker.sock"));
+    let reports = |expected: bool| {
+        until("doctor tells the truth", || {
+            let doctor = node.swarm(&["doctor"]);
+            let is_listed = doctor.stdout.contains("container cron is in a crash loop");
+            if is_listed == expected { Ok(()) } else { Err(doctor.to_string()) }
+        })
+    };
+    let run = ["run", "-d", "--name", "cron", "--restart", "always", "busybox:test", "false"];
+
+    let _ = docker.run(&run).ok();
+
+    reports(true);
+    let _ = node.swarm(&["init", "--advertise-addr", "127.0.0.1"]).ok();
+    reports(true);
+    let _ = docker.run(&["stop", "cron"]).ok();
+    reports(false);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn containers_run_stop_and_start_on_a_node_in_no_cluster() {
     let node = Node::start();
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::DockerArchive)]).ok();
