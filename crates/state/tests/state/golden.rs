@@ -11,8 +11,8 @@ use crate::kit::*;
 
 /// By level, from 1.
 const HASHES: [&str; LEVEL as usize] = [
-    "18241fa94fbf29e972129bc4e8280e5ac15f74e772cca5cc7bae9ae7d7be8168",
-    "8aee4ed99657dda8b21edc762a3fc4d10ab879ff4424d028e0891d48804f97ff",
+    "438c16d61154f7b0b07e975ca39fd163881a99d55db4e0bfd31f97a0d42c70d5",
+    "742fc391ff71d219b7d4fa0969c9e98731cd69243c7cbebd6e7b908b4ddc3a07",
 ];
 
 /// Returns an id that depends only on this number.
