@@ -50,7 +50,8 @@ impl<'v> DeployDraft<'v> {
         ids: &mut IdSource,
         now: ClusterTime,
     ) -> Result<Self, DeployError> {
-        let mut release = Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?);
+        let mut release =
+            Release::new(view, &stack.name, ObjectChanges::of(view, stack, ids)?, now);
         release.declared = declarations::of_files(stack);
         let bound = view.after(&release.objects.changes)?;
         let candidates = stack.services.iter().map(|file| Candidate::of(&release, &bound, file));
@@ -120,7 +121,10 @@ pub(crate) fn is_revival(
 ) -> bool {
     if let Some(job) = present.job {
         let has_failed = job.outcome().is_some_and(|it| it != RunOutcome::Succeeded);
-        return has_failed && !present.waits_for_schedule() && !differs(spec, &present.spec);
+        // The timeout is a label, so a new one wouldn't start a run by itself.
+        let is_retry =
+            !differs(spec, &present.spec) || spec.job_timeout() != present.spec.job_timeout();
+        return has_failed && !present.waits_for_schedule() && is_retry;
     }
     // A new spec would end the pause, and replace the tasks that the failed update has spared.
     let spares_tasks = present.is_paused()

@@ -18,6 +18,7 @@ use swarm_types::{
 
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
 use super::{DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, data_effects};
+use crate::first_run::corrected_kind;
 use crate::one_shot::is_cancelled;
 use crate::orchestrate::desired::replaced_tasks;
 use crate::review::conflicts::{Conflict, ConflictPolicy, Review, review};
@@ -31,6 +32,7 @@ use crate::volumes::writers::written;
 pub(crate) struct Release<'v> {
     /// The state before the changes.
     pub(super) view: &'v Snapshot,
+    now: ClusterTime,
     pub(super) stack: &'v str,
     pub(super) objects: ObjectChanges,
     /// Changes of services.
@@ -51,9 +53,15 @@ pub(crate) struct Header {
 }
 
 impl<'v> Release<'v> {
-    pub(super) fn new(view: &'v Snapshot, stack: &'v str, objects: ObjectChanges) -> Self {
+    pub(super) fn new(
+        view: &'v Snapshot,
+        stack: &'v str,
+        objects: ObjectChanges,
+        now: ClusterTime,
+    ) -> Self {
         Self {
             view,
+            now,
             stack,
             objects,
             changes: Vec::new(),
@@ -189,7 +197,11 @@ impl<'v> Release<'v> {
             let Some(service) = after.service_by_name(&entry.name) else { continue };
             // A cancelled run stays a one-shot, also if the rollback has removed its dependents.
             let is_cancelled = status.state == RolloutState::Cancelled;
-            entry.kind = if is_cancelled { ServiceKind::OneShot } else { service.kind };
+            entry.kind = if is_cancelled {
+                ServiceKind::OneShot
+            } else {
+                corrected_kind(&after, service, self.now)
+            };
         }
         let is_same = plan.objects.is_empty()
             && self.services.values().all(|(entry, _)| entry.action == DeployAction::Keep)

@@ -73,7 +73,7 @@ pub(crate) fn draft_rollback<'v>(
 ) -> Result<(Release<'v>, Header), DeployError> {
     let Resolved { revision, specs, undone } = Resolved::of(view, stack, target)
         .map_err(|message| DeployError::NoRollbackTarget { stack: stack.to_owned(), message })?;
-    let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()));
+    let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()), now);
     release.declared = declarations::of_revision(view, stack, revision);
     let bound = view.after(&release.objects.changes)?;
     for (name, earlier) in specs {
@@ -138,7 +138,7 @@ pub(super) fn after_failure(
 ) -> Result<DeployPlan, DeployError> {
     let stack = deployment.stack();
     let objects = ObjectChanges::undoing(view, deployment.versions.iter());
-    let mut release = Release::new(view, stack, objects);
+    let mut release = Release::new(view, stack, objects, now);
     let bound = view.after(&release.objects.changes)?;
     let cause = stack_failed(deployment);
     let mut retained = Vec::new();

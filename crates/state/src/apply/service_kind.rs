@@ -14,10 +14,10 @@ use crate::claims::{Claim, NameOf};
 use crate::event::Event;
 
 impl Txn {
-    /// Records what the first run has shown. The first decision stands.
+    /// Records what a run has shown, unless the specs declare the kind.
     pub(super) fn decide_kind(&mut self, id: ServiceId, kind: ServiceKind) -> Result<(), Refusal> {
         let old = self.need::<Service>(id)?;
-        if old.kind != ServiceKind::Undecided {
+        if old.is_awaited || ServiceKind::declared_by(&old.spec) != ServiceKind::Undecided {
             return Ok(());
         }
         let service = Service { kind, ..Service::clone(old) };
@@ -36,7 +36,10 @@ impl Txn {
             } else if before.is_some_and(|it| self.keeps_kind(&it.spec, service)) {
                 service.kind
             } else {
-                restored_kind(service).unwrap_or_else(|| ServiceKind::declared_by(&service.spec))
+                match ServiceKind::declared_by(&service.spec) {
+                    ServiceKind::Undecided => restored_kind(service).unwrap_or_default(),
+                    declared => declared,
+                }
             };
             if kind != service.kind || is_awaited != service.is_awaited {
                 let service = Service { kind, is_awaited, ..Service::clone(service) };
@@ -98,5 +101,5 @@ impl Txn {
 /// After a rollback, the kind that the service had with the restored spec.
 fn restored_kind(service: &Service) -> Option<ServiceKind> {
     let restored = service.revision(service.current_revision()?.restored?)?;
-    Some(restored.service_kind).filter(|kind| *kind != ServiceKind::Undecided)
+    Some(restored.service_kind)
 }

@@ -159,6 +159,47 @@ fn new_image_keeps_the_kind() {
 }
 
 #[test]
+fn one_shot_that_has_served_for_hours_is_rolled_back_as_a_server() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&files("app:1-ends", |_| {}));
+    assert_eq!(rig.deploy(&files("app:2", |_| {})), Completed);
+    rig.world.pass(7200 * SECOND);
+
+    assert_eq!(rig.deploy(&files("app:crash", |_| {})), RolledBack);
+
+    let app = rig.service("app");
+    assert_eq!((app.kind, app.spec.image()), (Server, "app:2"));
+}
+
+#[test]
+fn init_container_that_was_replaced_halfway_is_a_one_shot_once_it_completes() {
+    let mut rig = Rig::new(1);
+    rig.deploy(&files("app:1", |_| {}));
+    assert_eq!(rig.deploy(&files("app:2-ends", |_| {})), RolledBack);
+
+    let (rerun, ..) = rig.starts[rig.starts.len() - 1];
+    rig.world.report(rerun, TaskState::Complete);
+    rig.pass(10);
+
+    assert_eq!(rig.service("app").kind, OneShot);
+    assert_eq!(rig.deploy(&files("app:2-ends", |_| {})), Completed);
+}
+
+#[test]
+fn failed_job_runs_again_with_a_new_timeout() {
+    let mut rig = Rig::new(1);
+    assert_eq!(rig.deploy(&files("app:crash", make_job)), Failed);
+    rig.pass(20);
+
+    rig.update("app", |it| {
+        _ = it.annotations.labels.insert("swarm.job.timeout".into(), "1h".into())
+    });
+    rig.pass(20);
+
+    assert_eq!(rig.started("app").len(), 2);
+}
+
+#[test]
 fn awaited_service_is_a_one_shot_despite_inherited_ports() {
     let mut rig = Rig::new(1);
     let mut files = with_migration(MIGRATION_MODES[0], "m:ends", "app:1");
