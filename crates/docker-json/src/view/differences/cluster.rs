@@ -1,6 +1,8 @@
 //! The settings of the cluster, named after the flags of `swarm update`.
 
-use swarm_types::spec::cluster::{BackupConfig, CaConfig, ClusterSpec, HttpsConfig, RaftConfig};
+use swarm_types::spec::cluster::{
+    BackupConfig, CaConfig, ClusterSpec, ExternalCa, HttpsConfig, RaftConfig,
+};
 use swarm_types::text::format_duration;
 
 use super::settings::Settings;
@@ -30,9 +32,21 @@ pub(super) fn add(all: &mut Settings, spec: &ClusterSpec) {
     let CaConfig { node_cert_expiry, external_cas, signing_cert, signing_key: _, force_rotate } =
         ca;
     all.duration("cert-expiry", *node_cert_expiry);
-    all.set("external-ca", external_cas.iter().map(|it| &it.url));
+    add_external_cas(all, external_cas);
     all.opaque("root certificate", signing_cert);
     all.value("root rotations", force_rotate);
+}
+
+/// Their options may hold credentials, so only the URLs are shown.
+fn add_external_cas(all: &mut Settings, cas: &[ExternalCa]) {
+    let mut hidden = Vec::new();
+    for ExternalCa { protocol, url, options, ca_cert } in cas {
+        all.set("external-ca", [url]);
+        hidden.push((protocol, options, ca_cert));
+    }
+    let mut parts = Settings::default();
+    parts.opaque("settings", format!("{hidden:?}"));
+    all.parts("external-ca", parts);
 }
 
 fn add_raft(all: &mut Settings, raft: &RaftConfig) {

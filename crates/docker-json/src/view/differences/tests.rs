@@ -2,6 +2,7 @@
 
 use swarm_types::IdSource;
 use swarm_types::spec::Driver;
+use swarm_types::spec::cluster::{ClusterSpec, ExternalCa};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind, VolumeOptions};
 use swarm_types::spec::secret::{ConfigReference, FileTarget};
@@ -123,5 +124,28 @@ fn secret_values_appear_only_on_request() {
         assert!(
             format!("{found:#}").contains("hunter2") && found.summary(true).contains("hunter2")
         );
+    }
+}
+
+#[test]
+fn settings_of_an_external_ca_differ_without_their_values() {
+    let settings = |token: Option<&str>| {
+        let mut spec = ClusterSpec::default();
+        spec.ca.external_cas.extend(token.map(|it| ExternalCa {
+            protocol: "cfssl".to_owned(),
+            url: "https://ca".to_owned(),
+            options: [("token".to_owned(), it.to_owned())].into(),
+            ca_cert: String::new(),
+        }));
+        let mut all = Settings::default();
+        cluster::add(&mut all, &spec);
+        all
+    };
+    for (old, expected) in
+        [(Some("old"), "settings of external-ca: changed"), (None, "external-ca: + https://ca")]
+    {
+        let found = compare(&settings(old), &settings(Some("new")));
+
+        assert_eq!(Vec::from_iter(found.iter().map(|it| format!("{it:#}"))), [expected]);
     }
 }
