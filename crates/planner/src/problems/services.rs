@@ -239,7 +239,8 @@ fn start_timeout(view: &Snapshot, service: &Service) -> Duration {
     let mut seen = BTreeSet::from([service.id]);
     let dependencies =
         iter::successors(awaited(&service), awaited).take_while(|it| seen.insert(it.id));
-    let granted = dependencies.chain([service]).map(|it| granted::start_time(&it.spec));
+    let granted =
+        dependencies.chain([service]).map(|it| ServiceSlots::of(view, it).granted_start_time());
     granted.fold(START_TIMEOUT, Duration::saturating_add)
 }
 

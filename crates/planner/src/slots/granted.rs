@@ -8,6 +8,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::text::format_duration;
 use swarm_types::{ClusterTime, Task};
 
+use super::ServiceSlots;
 use crate::node_names::node_name;
 
 /// How long a node may take to report the end of a task after its grace period.
@@ -17,6 +18,17 @@ pub(crate) const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// its health check, and the time limit of a job.
 pub(crate) fn start_time(spec: &ServiceSpec) -> Duration {
     spec.task.start_period().saturating_add(spec.job_timeout().unwrap_or_default())
+}
+
+impl ServiceSlots<'_> {
+    /// The [`start_time`] once a task of the current spec uses it. It doesn't excuse the wait for a node.
+    pub(crate) fn granted_start_time(&self) -> Duration {
+        if self.any_fresh(Task::may_have_started) {
+            start_time(&self.service.spec)
+        } else {
+            Duration::ZERO
+        }
+    }
 }
 
 /// The time between the order to stop a task that has started, and its end.

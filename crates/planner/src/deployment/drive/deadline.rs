@@ -14,7 +14,7 @@ use crate::disruption::Outlook;
 use crate::orchestrate::budget::blocked_update;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::sidecars::has_yet_to_follow;
-use crate::slots::granted::{self, Drain};
+use crate::slots::granted::Drain;
 
 impl<'v> Step<'v> {
     /// Fails the services that are left if there was no progress for too long. The pauses that an update
@@ -78,7 +78,7 @@ impl<'v> Step<'v> {
         let restarts = health.slots.all.iter().map(|slot| health.failures_in(slot)).max();
         let restarts = u32::try_from(restarts.unwrap_or(0)).unwrap_or(u32::MAX);
         let delays = service.spec.task.restart.delay.saturating_mul(restarts);
-        granted::start_time(&service.spec).saturating_add(delays)
+        health.slots.granted_start_time().saturating_add(delays)
     }
 
     /// The drain of a service that this deployment has removed. It may hold the volume or the port that a

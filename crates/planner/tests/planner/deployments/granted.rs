@@ -249,6 +249,21 @@ fn start_period_job_timeout_and_restart_delay_extend_the_deadline_by_their_lengt
 }
 
 #[test]
+fn job_timeout_does_not_extend_the_wait_for_a_node() {
+    let mut release = with_migration(MIGRATION_MODES[1], "migrate:ends", "app:1");
+    let job = &mut release.services[1].spec;
+    job.task.placement.constraints = vec!["node.labels.disk==ssd".to_owned()];
+    job.annotations.labels.insert("swarm.job.timeout".to_owned(), "6h".to_owned());
+    swarm_types::labels::derive(job);
+    let mut rig = Rig::new(1);
+    rig.submit(&release, DeployOptions::default());
+
+    rig.pass_minutes(12);
+
+    assert!(!rig.newest().state.is_active(), "{:?}", rig.newest());
+}
+
+#[test]
 fn start_period_of_the_image_counts_unless_the_spec_has_its_own_or_disables_the_check() {
     let disabled = HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() };
     let own = HealthConfig { start_period: MINUTE, ..HealthConfig::default() };
