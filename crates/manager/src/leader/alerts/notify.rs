@@ -3,7 +3,8 @@
 //! An incident makes two messages: one when it has lasted a minute, and one when it is over. Effects that
 //! appear in between join it without a message, and stay with it after their cause has ended. An
 //! incident is sent again only if the receiver must act: a warning has become a fault, or a new effect is a
-//! fault with its own fix, such as a volume in conflict.
+//! fault with its own fix, such as a volume in conflict. An effect that has lost its cause while the incident
+//! lasts is an incident of its own.
 //!
 //! Only the problems that were sent are replicated. A new leader starts without sightings, so it may be
 //! late with a message, but repeats none.
@@ -47,6 +48,8 @@ struct Sighting {
     seen_at: Duration,
     /// When it was last a fault.
     fault_at: Option<Duration>,
+    /// When it last had a cause.
+    effect_at: Option<Duration>,
 }
 
 /// The next step for a receiver.
@@ -75,8 +78,10 @@ impl Sightings {
                 Some(it) => it.due_at,
             };
             let fault_at = is_fault.then_some(now).or(last_fault);
-            self.by_key
-                .insert(problem.key.clone(), Sighting { problem, due_at, seen_at: now, fault_at });
+            let last_effect = known.and_then(|it| it.effect_at);
+            let effect_at = problem.cause.is_some().then_some(now).or(last_effect);
+            let sighting = Sighting { problem, due_at, seen_at: now, fault_at, effect_at };
+            self.by_key.insert(sighting.problem.key.clone(), sighting);
         }
         self.by_key.retain(|_, it| now < it.seen_at + MAX_LINGER);
         self.now = now;
@@ -97,6 +102,7 @@ impl Sightings {
             }
         }
         let mut open = OpenIncidents(sent.iter().map(|it| (it.key.clone(), it.clone())).collect());
+        open.0.retain(|_, it| !self.has_left_incident(it));
         let mut has_grown = false;
         for incident in &incidents {
             let silent = incident.effects.iter().filter(|it| !open.needs_message(it));
@@ -109,6 +115,16 @@ impl Sightings {
         let lines = lines.or_else(|| self.end(&mut open, faults_only));
         let lines = lines.or_else(|| has_grown.then(Vec::new))?;
         Some(Message { lines, problems, sent: open.0.into_values().collect() })
+    }
+
+    /// Whether a former effect is now a problem of its own, although its former cause lasts. A node may stay
+    /// down for a week, and must not hide the later outages of its services.
+    fn has_left_incident(&self, sent: &SentProblem) -> bool {
+        let present = |key: &str| self.by_key.get(key).filter(|it| it.seen_at == self.now);
+        let is_own = |it: &Sighting| {
+            it.due_at <= self.now && it.effect_at.is_none_or(|at| at + MAX_LINGER <= self.now)
+        };
+        sent.cause.as_deref().and_then(present).is_some() && present(&sent.key).is_some_and(is_own)
     }
 
     /// The message about an incident that is new, or must be sent again. It is due when one of its most
@@ -131,6 +147,11 @@ impl Sightings {
         let root = known.cloned().unwrap_or_else(|| record(incident.root, None));
         open.0.insert(root.key.clone(), SentProblem { severity, ..root });
         open.add_effects(incident.root, &incident.effects);
+        for effect in &incident.effects {
+            if let Some(sent) = open.0.get_mut(&effect.key) {
+                sent.severity = sent.severity.min(effect.severity);
+            }
+        }
 
         let mut lines = describe(&format!("{}:", severity.as_str().to_uppercase()), incident.root);
         lines.extend(incident.effects.iter().flat_map(|it| describe("-", it)));
@@ -180,7 +201,8 @@ impl OpenIncidents {
     /// Whether an effect needs an action of which the receiver doesn't know yet.
     fn needs_message(&self, effect: &Problem) -> bool {
         let needs_action = effect.severity == Severity::Fault && !effect.advice.is_empty();
-        needs_action && self.has_room() && !self.0.contains_key(&effect.key)
+        let sent = self.0.get(&effect.key);
+        needs_action && sent.map_or(self.has_room(), |it| it.severity == Severity::Warning)
     }
 
     /// The root cause of the incident to which the problem belongs.

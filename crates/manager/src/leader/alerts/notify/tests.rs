@@ -184,6 +184,31 @@ fn incident_survives_changes_of_its_causes() {
 }
 
 #[test]
+fn former_effect_with_its_own_outage_is_sent_while_the_incident_lasts() {
+    let again = [("node", 0..600), ("web<node", 0..100), ("web", 300..500)];
+    let stays = [("node", 0..600), ("web<node", 0..100), ("web", 100..500)];
+    let moment = [("node", 0..600), ("web<node", 0..100), ("web", 100..150)];
+
+    let first = "60 FAULT: node - web";
+    let last = "510 RESOLVED: web";
+    for election in [0, 200] {
+        assert_eq!(messages(&again, election, &(0..0)), [first, "360 FAULT: web", last]);
+    }
+    assert_eq!(messages(&stays, 0, &(0..0)), [first, "215 FAULT: web", last]);
+    assert_eq!(messages(&moment, 0, &(0..0)), [first]);
+}
+
+#[test]
+fn effect_that_becomes_a_fault_with_its_own_fix_is_sent_once() {
+    let listed = [("node", 0..600), ("volume?<node", 0..200), ("volume!<node", 200..600)];
+
+    let expected = ["60 FAULT: node - volume", "230 FAULT: node - volume Fix: act"];
+    for election in [0, 300] {
+        assert_eq!(messages(&listed, election, &(0..0)), expected);
+    }
+}
+
+#[test]
 fn pager_gets_only_faults_that_last() {
     let moment = [("a?", 0..100), ("a", 100..110), ("a?", 110..600)];
     let outage = [("b?", 0..100), ("b", 100..200), ("b?", 200..600), ("c?<b", 0..600)];
