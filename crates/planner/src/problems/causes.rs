@@ -18,12 +18,15 @@ use super::observations::Observations;
 use super::wording::service_key;
 use super::{nodes, survived, volumes};
 use crate::needs::{needed_by, needed_by_routes};
+use crate::slots::ServiceSlots;
 use crate::{VolumeState, VolumeStatus, constraint};
 
 /// How long services may take to work again after an outage. After that, a failure is their own.
 const RECOVERY_TIME: Duration = Duration::from_secs(180);
 /// How long a node may have been dead before the leader declares it down.
 const DETECTION_TIME: Duration = Duration::from_secs(60);
+/// How long after a failed deployment a problem may begin and still count as its effect.
+const RELEASE_TIME: Duration = Duration::from_secs(3600);
 /// Longest chain of causes that is followed. Dependencies of services can form a cycle.
 const MAX_CHAIN: usize = 16;
 
@@ -96,7 +99,8 @@ impl<'v> Causes<'v> {
         let needed = needed.filter(|it| {
             self.recent_loss(it).is_none_or(|(_, lost_at)| self.began_with(symptom, lost_at))
         });
-        let mut causes = own.chain(readiness).chain(needed.filter_map(|it| self.outage(it)));
+        let mut causes =
+            own.chain(readiness).chain(needed.filter_map(|it| self.outage(it, service)));
         // A failed run is listed until the next one, so it may be much older than the other problem.
         let may_follow = |cause: &&Problem| {
             let earliest = cause.since.map(|since| since.before(DETECTION_TIME));
@@ -128,13 +132,24 @@ impl<'v> Causes<'v> {
         self.view.tasks_of_service(&service.id).any(|it| it.wanted() && it.node.is_none())
     }
 
-    /// The problem that keeps the service from serving.
-    fn outage(&self, service: &Service) -> Option<&Problem> {
-        let of_tasks = self.listed.get(&service_key(&service.spec.annotations.name));
+    /// The problem that keeps the service from serving `dependent`.
+    fn outage(&self, service: &Service, dependent: &Service) -> Option<&Problem> {
+        let name = &service.spec.annotations.name;
+        // A sidecar needs the task in its own slot.
+        let is_sidecar = dependent.spec.task.is_sidecar_of(name);
         let is_out = |it: &&Problem| {
-            it.kind == ProblemKind::CrashLoop || !survived::serves(self.view, service)
+            it.kind == ProblemKind::CrashLoop && (is_sidecar || !self.serves_steadily(service))
+                || !survived::serves(self.view, service)
         };
-        of_tasks.filter(is_out).or_else(|| self.readiness(service))
+        self.listed.get(&service_key(name)).filter(is_out).or_else(|| self.readiness(service))
+    }
+
+    /// Whether enough slots serve that are not in a crash loop.
+    fn serves_steadily(&self, service: &Service) -> bool {
+        let slots = ServiceSlots::of(self.view, service);
+        let serving = slots.all.iter().filter(|it| slots.is_serving(it));
+        let steady = serving.filter(|it| slots.crash_loop(it, self.observed.now).is_none());
+        steady.count() as u64 >= service.spec.min_serving_tasks()
     }
 
     fn readiness(&self, service: &Service) -> Option<&Problem> {
@@ -209,10 +224,10 @@ impl<'v> Causes<'v> {
     }
 }
 
-/// Makes a failed release the cause of its services' problems, unless they have another cause. The
-/// deployment says all that the paused updates of its services would say.
+/// Makes a failed release the cause of its services' problems, unless they have another cause or began
+/// much later. The deployment says all that the paused updates of its services would say.
 fn blame_releases(view: &Snapshot, all: &mut Vec<Problem>) {
-    let keys: BTreeSet<String> = all.iter().map(|it| it.key.clone()).collect();
+    let starts: BTreeMap<_, _> = all.iter().map(|it| (it.key.clone(), it.since)).collect();
     // The key of the failed release, by the key of its service.
     let mut releases = BTreeMap::new();
     for problem in all.iter().filter(|it| it.kind == ProblemKind::UpdatePaused) {
@@ -231,8 +246,14 @@ fn blame_releases(view: &Snapshot, all: &mut Vec<Problem>) {
     }
     all.retain(|it| it.kind != ProblemKind::UpdatePaused || !redundant.contains(&it.key));
     let mut blamed = BTreeSet::new();
-    for problem in all.iter_mut().filter(|it| !it.cause.iter().any(|key| keys.contains(key))) {
-        problem.cause = releases.get(&problem.key).cloned();
+    for problem in all.iter_mut().filter(|it| !it.cause.iter().any(|key| starts.contains_key(key)))
+    {
+        let began_at = problem.since;
+        let is_recent = |release: &&String| {
+            let failed_at = starts.get(*release).copied().flatten();
+            failed_at.is_none_or(|at| began_at <= Some(at.after(RELEASE_TIME)))
+        };
+        problem.cause = releases.get(&problem.key).filter(is_recent).cloned();
         blamed.extend(problem.cause.iter().map(|release| (release.clone(), problem.key.clone())));
     }
     // A release names its service as its cause, which would now be a cycle.

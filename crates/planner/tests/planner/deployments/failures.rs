@@ -444,3 +444,21 @@ fn pruned_sidecar_of_a_deployer_blocks_host_access_before_and_after_its_rollback
     assert_eq!(rig.finish(), RolledBack);
     assert!(refusal(&rig).unwrap().contains("spy (by dora) shares"));
 }
+
+#[test]
+fn failed_release_is_not_the_cause_of_a_much_later_problem() {
+    for (seconds, expected) in [(60, Some("stack/s")), (30 * 86_400, None)] {
+        let mut rig = Rig::new(1);
+        assert_eq!(rig.deploy(&stack([service("app", "app:missing")])), Failed);
+        rig.world.run();
+        rig.world.pass(SECOND * seconds);
+
+        let task = rig.world.wanted_in(rig.service("app").id, 1).id;
+        rig.world.report_health(task, TaskState::Running, true);
+
+        let problems = rig.world.problems();
+        let app = problems.iter().find(|it| it.key == "service/app").unwrap();
+        assert_eq!(app.cause.as_deref(), expected, "{problems:?}");
+        assert_eq!(app.advice.is_empty(), expected.is_some(), "{problems:?}");
+    }
+}

@@ -223,3 +223,22 @@ fn services_that_need_each_other_are_one_incident() {
 
     assert_eq!(root(&rig, Unhealthy).object, "api");
 }
+
+#[test]
+fn crash_loop_of_a_needed_service_is_no_cause_while_another_slot_serves() {
+    for (replicas, expected) in [(1, "api"), (3, "web")] {
+        let mut rig = Rig::new(3);
+        let api = rig.service("api", replicas, &[], |_| {});
+        let web = web(&mut rig, |it| depend(it, "api"));
+
+        for _ in 0..4 {
+            rig.world.report(rig.world.wanted_in(api, 1).id, TaskState::Failed);
+            rig.run();
+            rig.wait(SECOND);
+        }
+        fail_check(&mut rig, web);
+
+        assert!(rig.world.problems().iter().any(|it| it.kind == CrashLoop), "{replicas}");
+        assert_eq!(root(&rig, Unhealthy).object, expected);
+    }
+}
