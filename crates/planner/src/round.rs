@@ -13,7 +13,7 @@ use crate::plan_builder::PlanBuilder;
 use crate::rebalance::rebalance;
 use crate::{
     Dirty, Plan, Scope, allocate, deployment, evict, first_run, orchestrate, proxy, reap, removal,
-    schedule, sidecars, volumes,
+    restore, schedule, sidecars, volumes,
 };
 
 /// Plans a part of the cluster from a snapshot alone.
@@ -45,6 +45,7 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Cluste
     builder.examined = work.examined;
     let mut rest = Work::default();
     allocate_networks(&mut builder, &work, &mut rest);
+    restore::release_devices(&mut builder);
     let evicting = evict(&mut builder, &mut work);
     dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes));
     let slots = complete(view, &mut work);

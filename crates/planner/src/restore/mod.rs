@@ -2,16 +2,18 @@
 //!
 //! [`snapshots`] finds out which snapshots in the repository are whose, and chooses one for each volume.
 //! [`survivors`] looks for data that is newer than any backup, which must not be overwritten. [`waivers`] lets
-//! the restored manager stand in for lost nodes.
+//! the restored manager stand in for lost nodes, and [`devices`] ends the ties to their devices.
 //!
 //! The inputs are lists that a client can read, because only the client has the repository at this point.
 
+mod devices;
 mod snapshots;
 mod survivors;
 mod waivers;
 
 use swarm_types::Volume;
 
+pub(crate) use devices::release_devices;
 pub use snapshots::{
     RepositoryListing, RestoreSource, VolumeRestore, catalog_source, plan_restore,
 };

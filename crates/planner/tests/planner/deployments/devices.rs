@@ -1,11 +1,14 @@
 //! Services of `swarm up` stay with their devices, as they do with their host folders.
 
-use swarm_planner::{explain, forecast, tied_services};
+use swarm_planner::{Scope, explain, forecast, tied_services};
 use swarm_types::forecast::LossEffect;
+use swarm_types::object::cluster::RestorePoint;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
+use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::Device;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::stack::StackServiceSpec;
+use swarm_types::{Change, Cluster};
 
 use super::folders::{cluster, task, up};
 use super::{container, service, stack};
@@ -70,5 +73,34 @@ fn move_or_constraint_frees_one_service_and_leaves_others_with_the_same_device()
         assert!(!warnings.contains("data"), "{warnings}");
         let found = ["hub", "other"].map(|it| task(&rig, it).node);
         assert_eq!(found, [Some(nodes[2]), Some(nodes[1])]);
+    }
+}
+
+#[test]
+fn restore_frees_a_service_from_its_device_only_if_the_node_is_lost() {
+    for is_lost in [true, false] {
+        let (mut rig, nodes) = cluster();
+        rig.world.found_as(ClusterSpec::default());
+        up(&mut rig, &stack([with_stick("hub", "hub:1")]), nodes[1]);
+        rig.world.state.forget_sessions().expect("the nodes do not conflict");
+        let mut restored = Cluster::clone(rig.world.view().cluster().expect("it is founded"));
+        let written_at = rig.world.now;
+        restored.restored =
+            Some(RestorePoint { node: nodes[0], backup: String::new(), index: 1, written_at });
+        rig.world.change(Change::SetCluster(Box::new(restored)));
+        rig.world.dirty.mark(Scope::All);
+        rig.world.up_as(nodes[0], |it| it.hostname = "n0".to_owned());
+        rig.pass(1);
+
+        if is_lost {
+            rig.world.down(nodes[1]);
+        } else {
+            rig.world.up_as(nodes[1], |it| it.hostname = "n1".to_owned());
+        }
+        rig.pass(60);
+
+        let home = if is_lost { nodes[0] } else { nodes[1] };
+        assert_eq!(task(&rig, "hub").node, Some(home), "{is_lost}");
+        assert_eq!(tied_services(&rig.world.view(), home).len(), 1, "{is_lost}");
     }
 }

@@ -9,6 +9,7 @@ use swarm_client::Client;
 use swarm_client::Consistency::Linearizable;
 use swarm_planner::{constraints_to_waive, unsaved_data};
 use swarm_types::constraint::WAIVER_LABEL;
+use swarm_types::object::folder::FolderUse;
 
 use super::volumes::recorded;
 use crate::cmd::edits;
@@ -29,6 +30,12 @@ pub(super) async fn prepare(client: &Client, out: &mut Printer) -> anyhow::Resul
         if !unsaved.is_empty() {
             out.warn(format_args!(
                 "data of service {name} is in no backup, and is not restored: {unsaved}"
+            ));
+        }
+        let has_only_devices = |user: FolderUse<'_>| user.folders.iter().all(|it| it.is_device);
+        if !info.is_drill && FolderUse::of_spec(spec).is_some_and(has_only_devices) {
+            out.note(format_args!(
+                "If the node of service {name} is lost, it starts on another one, which needs its devices."
             ));
         }
     }
