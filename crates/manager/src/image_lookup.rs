@@ -1,5 +1,5 @@
 //! Reads the metadata of images before admission: on this node or in the registry, and else on the
-//! nodes that have the image.
+//! other managers' nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -10,9 +10,9 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use swarm_crypto::tls::Credentials;
 use swarm_planner::ImageReadings;
-use swarm_types::Sensitive;
 use swarm_types::image::ImageRef;
 use swarm_types::image_metadata::ImageMetadata;
+use swarm_types::{Principal, Sensitive};
 use tokio::time::{Instant, timeout_at};
 
 use crate::dispatcher::reported_text::clean_text;
@@ -20,21 +20,33 @@ use crate::{Core, image_sources};
 
 /// Limit for all images of a request together. Clients repeat a call after 12 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
+/// The time after which an [`ImageReader`] gives up.
+const READER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long dry runs skip a read that has timed out. Writes skip it twice as long, so a write within
+/// this time after a dry run has no data effect that the user didn't see.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Images of one request that are read at a time.
 const MAX_CONCURRENT_READS: usize = 32;
-/// Maximum number of cached images.
+/// Maximum number of cached images, and of remembered timeouts.
 const MAX_CACHED: usize = 256;
 
 /// Access to the images of the manager's own node, and to registries.
 pub trait ImageReader: fmt::Debug + Send + Sync {
     /// Reads the metadata without downloading any layer. `login` is as in Docker's `X-Registry-Auth`.
     /// The error says why the image is unreadable. The reader should give up after 5 s, so that the
-    /// manager has time to ask the other nodes.
+    /// manager has time to ask the other managers.
     fn read<'a>(
         &'a self,
         reference: &'a str,
         login: &'a Sensitive,
     ) -> BoxFuture<'a, Result<ImageMetadata, String>>;
+}
+
+/// The request for which images are read.
+#[derive(Clone, Copy)]
+pub(crate) struct Requester<'a> {
+    pub(crate) caller: &'a Principal,
+    pub(crate) is_dry_run: bool,
 }
 
 /// Finds the metadata of images.
@@ -44,26 +56,32 @@ pub(crate) struct ImageLookup {
     credentials: Credentials,
     /// Pinned images, oldest first. A deploy follows its dry run, and registries limit their requests.
     cache: Mutex<VecDeque<(String, ImageMetadata)>>,
+    timeouts: Timeouts,
 }
 
 impl ImageLookup {
     pub(crate) fn new(reader: Arc<dyn ImageReader>, credentials: Credentials) -> Self {
-        Self { reader, credentials, cache: Mutex::default() }
+        Self { reader, credentials, cache: Mutex::default(), timeouts: Timeouts::default() }
     }
 
     /// Reads each image with its login. Returns within [`TIMEOUT`].
     pub(crate) async fn read_all(
         &self,
         core: &Core,
+        requester: Requester<'_>,
         images: BTreeMap<String, Sensitive>,
     ) -> ImageReadings {
         let deadline = Instant::now() + TIMEOUT;
         let mut reads = Vec::new();
         for (reference, login) in images {
             reads.push(async move {
-                let read = timeout_at(deadline, self.read(core, &reference, &login)).await;
-                let late = |_| Err(format!("no answer within {} s", TIMEOUT.as_secs()));
-                (reference, read.unwrap_or_else(late))
+                let read = self.read(core, requester, &reference, &login);
+                let read = timeout_at(deadline, read).await.unwrap_or_else(|_| {
+                    let cause = format!("no answer within {} s", TIMEOUT.as_secs());
+                    self.timeouts.record(requester.caller, &reference, &cause);
+                    Err(cause)
+                });
+                (reference, read)
             });
         }
         futures::stream::iter(reads).buffer_unordered(MAX_CONCURRENT_READS).collect().await
@@ -72,13 +90,19 @@ impl ImageLookup {
     async fn read(
         &self,
         core: &Core,
+        requester: Requester<'_>,
         reference: &str,
         login: &Sensitive,
     ) -> Result<ImageMetadata, String> {
+        let image = reference.parse::<ImageRef>().map_err(|error| error.to_string())?;
+        // Before the cache, which another caller may have filled since the dry run.
+        if let Some(cause) = self.timeouts.recent(requester, reference) {
+            return self.ask_managers(core, &image).await.ok_or(cause);
+        }
         if let Some(cached) = self.cached(reference) {
             return Ok(cached);
         }
-        let image = reference.parse::<ImageRef>().map_err(|error| error.to_string())?;
+        let began = Instant::now();
         match self.reader.read(reference, login).await {
             Ok(metadata) => {
                 if image.digest().is_some() {
@@ -88,21 +112,22 @@ impl ImageLookup {
             }
             Err(mut cause) => {
                 clean_text(&mut cause);
-                self.ask_nodes(core, &image).await.ok_or(cause)
+                if began.elapsed() >= READER_TIMEOUT {
+                    self.timeouts.record(requester.caller, reference, &cause);
+                }
+                self.ask_managers(core, &image).await.ok_or(cause)
             }
         }
     }
 
-    /// Prefers a manager's answer, because a worker may be hostile.
-    async fn ask_nodes(&self, core: &Core, image: &ImageRef) -> Option<ImageMetadata> {
+    /// Workers aren't asked: a hostile one could hide the `VOLUME` of any stack's image.
+    async fn ask_managers(&self, core: &Core, image: &ImageRef) -> Option<ImageMetadata> {
         let images = [image.canonical()];
-        let survey = image_sources::survey(core, &self.credentials, &images, None).await;
-        let snapshot = core.raft.snapshot();
-        let answers = survey.holders.into_iter().flatten().filter_map(|holder| {
-            let is_worker = !snapshot.node(&holder.node)?.is_manager();
-            Some((is_worker, ImageMetadata::try_from(holder.image.metadata?).ok()?))
-        });
-        answers.min_by_key(|(is_worker, _)| *is_worker).map(|(_, metadata)| metadata.normalized())
+        let managers =
+            core.raft.snapshot().nodes().filter(|it| it.is_manager()).map(|it| it.id).collect();
+        let survey = image_sources::survey(core, &self.credentials, &images, Some(managers)).await;
+        let mut answers = survey.holders.into_iter().flatten().filter_map(|it| it.image.metadata);
+        answers.find_map(|it| ImageMetadata::try_from(it).ok()).map(ImageMetadata::normalized)
     }
 
     fn cached(&self, reference: &str) -> Option<ImageMetadata> {
@@ -119,5 +144,95 @@ impl ImageLookup {
 
     fn cache(&self) -> MutexGuard<'_, VecDeque<(String, ImageMetadata)>> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The reads that have timed out, oldest first. Each counts only for its caller, because a request
+/// with many slow images makes any other image time out.
+#[derive(Debug, Default)]
+struct Timeouts(Mutex<VecDeque<TimedOutRead>>);
+
+#[derive(Debug)]
+struct TimedOutRead {
+    caller: Principal,
+    reference: String,
+    cause: String,
+    at: Instant,
+}
+
+impl TimedOutRead {
+    fn is_of(&self, caller: &Principal, reference: &str) -> bool {
+        self.caller == *caller && self.reference == reference
+    }
+}
+
+impl Timeouts {
+    /// The error of a read that this request must not repeat. Forgets the read if a retry is due.
+    fn recent(&self, requester: Requester<'_>, reference: &str) -> Option<String> {
+        let max_age = if requester.is_dry_run { RETRY_AFTER } else { 2 * RETRY_AFTER };
+        let mut reads = self.reads();
+        reads.retain(|it| !it.is_of(requester.caller, reference) || it.at.elapsed() < max_age);
+        reads.iter().find(|it| it.is_of(requester.caller, reference)).map(|it| it.cause.clone())
+    }
+
+    fn record(&self, caller: &Principal, reference: &str, cause: &str) {
+        let mut reads = self.reads();
+        if reads.iter().any(|it| it.is_of(caller, reference)) {
+            return;
+        }
+        if reads.len() == MAX_CACHED {
+            reads.pop_front();
+        }
+        reads.push_back(TimedOutRead {
+            caller: caller.clone(),
+            reference: reference.to_owned(),
+            cause: cause.to_owned(),
+            at: Instant::now(),
+        });
+    }
+
+    fn reads(&self) -> MutexGuard<'_, VecDeque<TimedOutRead>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::IdSource;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const DRY_RUN: Requester<'static> =
+        Requester { caller: &Principal::LocalAdmin, is_dry_run: true };
+    const WRITE: Requester<'static> = Requester { is_dry_run: false, ..DRY_RUN };
+
+    #[tokio::test(start_paused = true)]
+    async fn write_skips_the_read_that_its_dry_run_has_skipped() {
+        let timeouts = Timeouts::default();
+        let is_skipped = |requester| timeouts.recent(requester, "db:1").is_some();
+        timeouts.record(DRY_RUN.caller, "db:1", "no answer");
+
+        sleep(Duration::from_secs(59)).await;
+        assert!(is_skipped(DRY_RUN));
+        sleep(Duration::from_secs(59)).await;
+        assert!(is_skipped(WRITE));
+
+        assert!(!is_skipped(DRY_RUN));
+        assert!(!is_skipped(WRITE), "the second dry run has read the image");
+    }
+
+    #[test]
+    fn timeouts_are_bounded_and_count_only_for_their_caller() {
+        let timeouts = Timeouts::default();
+        let other = Principal::User(IdSource::seeded(1).draw());
+
+        for number in 0..=MAX_CACHED {
+            timeouts.record(WRITE.caller, &format!("db:{number}"), "no answer");
+        }
+
+        assert_eq!(timeouts.recent(WRITE, "db:0"), None);
+        assert_eq!(timeouts.recent(WRITE, "db:1").as_deref(), Some("no answer"));
+        assert_eq!(timeouts.recent(Requester { caller: &other, ..WRITE }, "db:1"), None);
     }
 }

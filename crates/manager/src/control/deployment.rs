@@ -99,7 +99,7 @@ impl Control {
                 return Ok(response(&snapshot, id, plan, false));
             }
             let mut plan = self
-                .admit(&snapshot, submission?, policy, &mut images)
+                .admit(&snapshot, submission?, policy, dry_run, &mut images)
                 .await
                 .map_err(|it| self.with_names(&errors::rejected(&it)))?;
             // This check calls the repository of the backups, so sizes and rights come first.

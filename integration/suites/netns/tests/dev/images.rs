@@ -188,7 +188,7 @@ mod long {
 
 #[test]
 #[ignore = "needs root"]
-fn manager_reads_metadata_from_a_registry_from_its_own_node_and_from_a_worker() {
+fn manager_reads_metadata_from_a_registry_and_its_own_node_but_not_from_a_worker() {
     let cluster = Cluster::up(1);
     let image = |name: &str, port: u16| {
         let exposed = vec!["80/tcp".to_owned(), format!("{port}/tcp")];
@@ -211,12 +211,15 @@ fn manager_reads_metadata_from_a_registry_from_its_own_node_and_from_a_worker() 
     };
 
     let pushed = format!("{}/pushed:1", registry.host());
-    for (image, port) in [(pushed.as_str(), 81), ("local:1", 82), ("remote:1", 83)] {
+    for (image, port) in [(pushed.as_str(), 81), ("local:1", 82)] {
         let created = create(image);
         assert!(created.refusal().contains(&format!("several ports [80, {port}]")), "{created}");
     }
     assert!(!has(&cluster, "m1", &pushed), "the manager has pulled the image");
 
-    let unknown = create(&format!("{}/missing:1", registry.host()));
-    assert!(unknown.code == Some(0) && unknown.stderr.contains("cannot read image"), "{unknown}");
+    for image in ["remote:1".to_owned(), format!("{}/missing:1", registry.host())] {
+        let unread = create(&image);
+        assert!(unread.code == Some(0) && unread.stderr.contains("cannot read image"), "{unread}");
+        let _ = swarm(&cluster, "m1", "service rm web").ok();
+    }
 }
