@@ -1,9 +1,12 @@
 //! What the cluster knows about the image of a service.
 
+use std::path::Path;
+
 use swarm_state::Snapshot;
-use swarm_types::ServiceId;
 use swarm_types::image_metadata::ImageMetadata;
+use swarm_types::object::service::UpdateState;
 use swarm_types::spec::task::TaskSpec;
+use swarm_types::{Service, ServiceId};
 
 /// The metadata of the image in a current, earlier or planned spec of a service. If no manager could
 /// read the image, this is what a node has reported for a task with that image.
@@ -18,4 +21,37 @@ pub(crate) fn known_image<'a>(
             .filter(|task| task.spec().container().is_some_and(|it| it.image == container.image))
             .find_map(|task| task.image_metadata())
     })
+}
+
+/// False only if the image certainly has no `VOLUME` at this path. A bare tag may move at any time, and
+/// the manager's record is of its own platform, so the report of any task counts too.
+pub(crate) fn may_declare(
+    view: &Snapshot,
+    service: ServiceId,
+    spec: &TaskSpec,
+    path: &str,
+) -> bool {
+    let Some(container) = spec.container().filter(|it| it.is_pinned()) else { return true };
+    known_image(view, service, spec).is_none_or(|image| lists(image, path) || is_cut(image, path))
+        || view
+            .tasks_of_service(&service)
+            .filter(|task| task.spec().container().is_some_and(|it| it.image == container.image))
+            .any(|task| task.image_metadata().is_some_and(|image| lists(image, path)))
+}
+
+/// Whether the update to an image that nobody has read is paused. No plan has checked its data path yet.
+pub(crate) fn is_paused_unread(view: &Snapshot, service: &Service) -> bool {
+    service.update_state() == Some(UpdateState::Paused)
+        && known_image(view, service.id, &service.spec.task).is_none()
+}
+
+fn lists(image: &ImageMetadata, path: &str) -> bool {
+    image.volumes.iter().any(|it| Path::new(it) == Path::new(path))
+}
+
+/// Whether the size limits would have removed this path from the record.
+fn is_cut(image: &ImageMetadata, path: &str) -> bool {
+    let mut extended = image.clone();
+    extended.volumes.push(path.to_owned());
+    !lists(&extended.normalized(), path)
 }

@@ -5,7 +5,6 @@
 //! its task.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use swarm_state::Snapshot;
 use swarm_template::Placeholders;
@@ -14,14 +13,13 @@ use swarm_types::object::volume::{
     SCOPE_LABEL, VolumeMount, has_compose_rules, is_volume_name, is_volume_option,
 };
 use swarm_types::spec::Annotations;
-use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::volume_names::{SLOT, anonymous_name, anonymous_prefix};
 use swarm_types::{Node, Service, ServiceId, Template};
 
-use crate::known_image::known_image;
+use crate::known_image::{known_image, may_declare};
 
 /// A tracked volume of a task.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -161,19 +159,11 @@ impl<'s> Mounter<'s> {
         image.map(|(image, container)| image.unmounted(container)).unwrap_or_default()
     }
 
-    /// False only if the image certainly has no `VOLUME` at this path. A bare tag may move at any time.
-    fn may_declare(&self, view: &Snapshot, path: &str) -> bool {
-        let path = Path::new(path);
-        !self.task.container().is_some_and(ContainerSpec::is_pinned)
-            || known_image(view, self.id, self.task)
-                .is_none_or(|image| image.volumes.iter().any(|it| Path::new(it) == path))
-    }
-
     fn inherited(&self, view: &Snapshot, slot: u64) -> Vec<TrackedMount> {
         let mut mounts = Vec::new();
         for path in self.anonymous_paths(view, slot) {
             let tracked = match self.mount_at(path) {
-                None if self.may_declare(view, path) => self.anonymous(path, slot),
+                None if may_declare(view, self.id, self.task, path) => self.anonymous(path, slot),
                 Some(it) if is_anonymous(it) && !self.has_compose_rules() => {
                     TrackedMount { read_only: it.read_only, ..self.anonymous(&it.target, slot) }
                 }

@@ -13,6 +13,7 @@ use swarm_types::{Change, IdSource, Sensitive, Service};
 
 use super::{AdmissionContext, Rejection, Submission, screen, spec};
 use crate::deployment::{DeployDraft, images};
+use crate::known_image::is_paused_unread;
 
 /// For each image reference, its metadata, or why the manager could not read it.
 pub type ImageReadings = BTreeMap<String, Result<ImageMetadata, String>>;
@@ -26,15 +27,21 @@ pub fn images_to_read(
     ids: &mut IdSource,
 ) -> BTreeMap<String, Sensitive> {
     let mut wanted = BTreeMap::<String, Sensitive>::new();
-    let Ok(effect) = draft(cx, submission, ids).and_then(|changes| screen(cx, &changes)) else {
-        return wanted;
-    };
-    for (old, new) in effect.services() {
+    let Ok(changes) = draft(cx, submission, ids) else { return wanted };
+    let Ok(effect) = screen(cx, &changes) else { return wanted };
+    // Scaling must not wait for a registry.
+    let restarted = effect
+        .services()
+        .filter(|(old, new)| old.is_none_or(|old| !new.runs_alike(old, &new.spec)));
+    let resumed = changes.iter().filter_map(|change| {
+        let Change::SetUpdateStatus(id, _) = change else { return None };
+        cx.view.service(id).filter(|it| is_paused_unread(cx.view, it))?;
+        effect.after.service(id).map(|it| &**it)
+    });
+    for new in restarted.map(|(_, new)| new).chain(resumed) {
         let Some(container) = new.spec.task.container() else { continue };
         let is_known = container.is_pinned() && container.image_metadata().is_some();
-        // Scaling must not wait for a registry.
-        let keeps_tasks = old.is_some_and(|old| new.runs_alike(old, &new.spec));
-        if !is_known && !keeps_tasks {
+        if !is_known {
             let login = wanted.entry(container.image.clone()).or_default();
             if new.spec.has_login() {
                 login.clone_from(&container.pull.registry_auth);

@@ -19,6 +19,7 @@ use super::health::cut_short;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
 use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial};
+use crate::known_image::is_paused_unread;
 use crate::one_shot::{is_cancelled, is_migration};
 use crate::review::conflicts::ConflictPolicy;
 use crate::slots::{ServiceSlots, has_stopped_slot};
@@ -227,7 +228,15 @@ impl<'a> Candidate<'a> {
         } else {
             DeployAction::Keep
         };
-        Ok(Self { file, spec, present: Some(present), action })
+        let learns_image = spec.image() == present.spec.image()
+            && spec.image_metadata().is_some()
+            && is_paused_unread(release.view, present);
+        let mut candidate = Self { file, spec, present: Some(present), action };
+        // Comparisons ignore the metadata, and only a spec that differs is stored and reviewed.
+        if learns_image {
+            candidate.replace_tasks();
+        }
+        Ok(candidate)
     }
 
     /// A job would run again, so only its next run goes to the new node.

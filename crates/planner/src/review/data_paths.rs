@@ -12,6 +12,8 @@ use swarm_types::Service;
 use swarm_types::image::familiar;
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind};
+use swarm_types::object::volume_image::is_same_image;
+use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::ServiceSpec;
 
 use super::left_behind::{LeftData, Mounted, mounted, slots, stored};
@@ -29,6 +31,9 @@ pub(super) struct PathChange<'s> {
     pub(super) abandoned: Vec<Mounted>,
     /// Never empty.
     new_paths: Vec<&'s str>,
+    /// The same image has written the data. So either a mount has moved, or the user has removed an
+    /// anonymous volume, and nothing records which.
+    is_same_image: bool,
 }
 
 impl<'s> PathChange<'s> {
@@ -77,16 +82,20 @@ impl<'s> PathChange<'s> {
         let now = mounted(view, new.id, spec, slots(spec));
         let mut new_paths = image.unmounted(spec.task.container()?);
         new_paths.retain(|path| !has_target(&now, path));
+        let former_images = |it: &Mounted| {
+            let Data::Volume(name) = &it.data else { return Vec::new() };
+            let records = view.volume_by_name(name).into_iter().flat_map(|it| &it.images);
+            let own = records.filter(|record| record.service == spec.annotations.name);
+            Vec::from_iter(own.map(|record| record.image.clone()))
+        };
         let mut data = written(now, spec);
         data.retain(|it| {
-            let Data::Volume(name) = &it.data else { return false };
-            let mut records = view.volume_by_name(name).into_iter().flat_map(|it| &it.images);
-            records.any(|record| {
-                record.service == spec.annotations.name
-                    && (has_compose_rules || repository(&record.image) != repository(spec.image()))
-            })
+            let is_other_program = |old: &String| repository(old) != repository(spec.image());
+            former_images(it).iter().any(|old| has_compose_rules || is_other_program(old))
         });
-        Self::of_unknown_layout(new, image, data, new_paths)
+        let is_same_image = spec.task.container().is_some_and(ContainerSpec::is_pinned)
+            && data.iter().flat_map(former_images).all(|old| is_same_image(&old, spec.image()));
+        Some(Self { is_same_image, ..Self::of_unknown_layout(new, image, data, new_paths)? })
     }
 
     /// Nothing says which part of `data` is the program's. If the image declares one part, that's the one.
@@ -105,7 +114,7 @@ impl<'s> PathChange<'s> {
 
     fn new(service: &'s Service, abandoned: Vec<Mounted>, new_paths: Vec<&'s str>) -> Option<Self> {
         let is_change = !abandoned.is_empty() && !new_paths.is_empty();
-        is_change.then_some(Self { service, abandoned, new_paths })
+        is_change.then_some(Self { service, abandoned, new_paths, is_same_image: false })
     }
 
     /// The warning and the effects. Data that stays mounted above or below a new path gets only the warning,
@@ -113,6 +122,17 @@ impl<'s> PathChange<'s> {
     pub(super) fn describe(&self, view: &Snapshot) -> LeftData {
         let spec = &self.service.spec;
         let name = &spec.annotations.name;
+        let places =
+            self.abandoned.iter().map(|it| format!("{} at {}", it.data, it.target.display()));
+        let places = Vec::from_iter(places.take(MAX_NAMED)).join(", ");
+        if self.is_same_image {
+            let warning = format!(
+                "service {name} starts without data in {}, and its existing data is in {places}; if \
+                 that mount had another path before, restore it",
+                self.new_paths.join(", ")
+            );
+            return LeftData { effects: Vec::new(), warning, is_of_image: true };
+        }
         let now = mounted(view, self.service.id, spec, slots(spec));
         let is_within_reach = |it: &Mounted| {
             now.contains(it) && self.new_paths.iter().any(|path| is_nested(it, path))
@@ -126,14 +146,11 @@ impl<'s> PathChange<'s> {
             let empty = self.new_paths.iter().map(|path| format!("{path} in {name}"));
             effects.extend(empty.map(|data| effect(DataEffectKind::StartsEmpty, data)));
         }
-        let places =
-            self.abandoned.iter().map(|it| format!("{} at {}", it.data, it.target.display()));
         let warning = format!(
             "the data path of service {name} changes: image {} keeps its data in {}, but the existing \
-             data is in {}; follow the image's upgrade notes, and mount the data at the new path",
+             data is in {places}; follow the image's upgrade notes, and mount the data at the new path",
             familiar(spec.image()),
             self.new_paths.join(", "),
-            Vec::from_iter(places.take(MAX_NAMED)).join(", ")
         );
         LeftData { effects, warning, is_of_image: true }
     }

@@ -13,7 +13,7 @@ use swarm_types::{Object, Service, ServiceId};
 
 use super::data_paths::PathChange;
 use super::effect::Effect;
-use crate::known_image::known_image;
+use crate::known_image::{is_paused_unread, known_image};
 use crate::mounts::{Mounter, concurrency, is_socket, users_of};
 use crate::stack::services_of;
 use crate::volumes::members::{has_data, planned_volumes, slot_numbers};
@@ -41,7 +41,9 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let mut found = Vec::new();
     for (old, new) in effect.services() {
         let Some(old) = old else { continue };
-        let path_change = PathChange::of_update(view, old, new);
+        let paused = view.service(&new.id).filter(|it| is_paused_unread(view, it));
+        let last_run = paused.and_then(|it| it.previous_spec()).unwrap_or(old);
+        let path_change = PathChange::of_update(view, last_run, new);
         found.extend(path_change.iter().map(|it| it.describe(view)));
         if mounts(old) == mounts(&new.spec) && old.image() == new.spec.image() {
             continue;

@@ -301,7 +301,7 @@ pub fn image_volumes(
 }
 
 /// If no manager could read the image, the plan couldn't warn of a changed data path. So a new volume
-/// must not take the place of a task with data. The next plan knows the image, because a node has it now.
+/// must not take the place of a task with data.
 fn check_planned(
     view: &Snapshot,
     task: &Task,
@@ -320,7 +320,8 @@ fn check_planned(
     match paths.iter().find(is_new) {
         Some(path) => Err(format!(
             "the new image keeps data in {path}, which would start empty, and the plan could not read \
-             that image: deploy it again to see the full plan"
+             that image: load it on a manager or let the managers reach its registry, and deploy \
+             again"
         )),
         None => Ok(()),
     }

@@ -3,14 +3,16 @@
 use swarm_planner::{Observations, forecast, volume_statuses};
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::deployment::DataEffectKind::{LeftBehind, StartsEmpty};
+use swarm_types::object::task::ContainerStatus;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::route::{LABEL, PORT_LABEL};
 use swarm_types::spec::mount::Mount;
-use swarm_types::spec::service::{UpdateConfig, UpdateOrder};
+use swarm_types::spec::service::{FailureAction, UpdateConfig, UpdateOrder};
 
 use super::*;
 
 const PATH_CHANGES: &str = "the data path of service db changes";
+const WITHOUT_DATA: &str = "service db starts without data in /old";
 
 impl Rig {
     /// Adds an image to the registry, and returns its pinned reference.
@@ -133,14 +135,79 @@ fn changed_mount_or_data_path_is_found_after_the_service_was_removed() {
     rig.world.change(Change::RemoveService(rig.service("db").id));
     rig.pass(10);
 
-    for (image, mount, effects) in [
-        (&first, "pg:/old", ""),
-        (&second, "pg:/new", ""),
-        (&first, "pg:/typo", "empty volume db.1.old; left volume pg"),
-        (&second, "pg:/old", "empty volume db.1.new; left volume pg"),
+    for (image, mount, effects, warning) in [
+        (&first, "pg:/old", "", None),
+        (&second, "pg:/new", "", None),
+        // The state is the same as after `pg:/typo` from the start and a `volume prune`.
+        (&first, "pg:/typo", "empty volume db.1.old", Some(WITHOUT_DATA)),
+        (&second, "pg:/old", "empty volume db.1.new; left volume pg", Some(PATH_CHANGES)),
     ] {
-        assert_eq!(losses(&rig.dry_run(&up(image, &[mount]))), effects, "{image} {mount}");
+        let plan = rig.dry_run(&up(image, &[mount]));
+
+        assert_eq!(losses(&plan), effects, "{image} {mount}");
+        for text in [WITHOUT_DATA, PATH_CHANGES] {
+            assert_eq!(warns(&plan, text), warning == Some(text), "{:?}", plan.warnings);
+        }
     }
+}
+
+#[test]
+fn anonymous_volume_stays_with_its_service_if_the_record_may_be_incomplete() {
+    let many = Vec::from_iter((0..32).map(|number| format!("/a{number}")));
+    let many = Vec::from_iter(many.iter().map(String::as_str));
+    for (recorded, reported, stays) in
+        [(&[][..], &[][..], false), (&[], &["/old"], true), (&many[..], &[], true)]
+    {
+        let mut rig = Rig::with_disk();
+        let first = rig.push("db:1", &["/old"], &[]);
+        let second = rig.push("db:2", recorded, &[]);
+        rig.deploy(&up(&first, &[]));
+        // Without Compose's rules, the recorded paths get no volumes of their own.
+        let mut spec = deployed(&second, &[]).services.remove(0).spec;
+        spec.update = rig.service("db").spec.update.clone();
+        rig.update("db", |stored| *stored = spec);
+        rig.pass(30);
+        let view = rig.world.view();
+        let task = view.tasks().find(|task| image(task) == second && task.wanted()).unwrap();
+        let volumes = reported.iter().map(ToString::to_string).collect();
+        let image = Some(ImageMetadata { volumes, ..ImageMetadata::default() });
+        let mut status = task.status.clone();
+        status.container = Some(ContainerStatus { pid: 7, image, ..ContainerStatus::default() });
+        status.revision += 1;
+
+        rig.world.observe(task.id, status).unwrap();
+
+        let statuses = volume_statuses(&rig.world.view());
+        let old = statuses.iter().find(|it| it.volume.name() == "db.1.old").unwrap();
+        assert_eq!(!old.services.is_empty(), stays, "{recorded:?} {reported:?}");
+    }
+}
+
+#[test]
+fn repeated_deploy_of_a_paused_unread_image_shows_the_full_plan() {
+    let mut rig = Rig::with_disk();
+    let first = rig.push("db:1", &["/old"], &[]);
+    let second = rig.push("db:missing", &["/new"], &[]);
+    let readable = rig.registry.insert(second.clone(), Err("no answer".to_owned())).unwrap();
+    rig.deploy(&up(&first, &["pg:/old"]));
+    let files = up(&second, &["pg:/old"]);
+    let pause = DeployOptions { failure_action: FailureAction::Pause, ..Default::default() };
+    rig.submit(&files, pause);
+    rig.pass(1);
+    let refused = rig.world.view().tasks().find(|task| image(task) == second).unwrap().id;
+    rig.world.report(refused, TaskState::Rejected);
+    rig.finish();
+    assert!(rig.service("db").is_paused());
+
+    let unread = rig.dry_run(&files);
+    rig.registry.insert(second, readable);
+    let read = rig.submit(&files, pause);
+
+    assert!(warns(&unread, "cannot read image"), "{:?}", unread.warnings);
+    assert_eq!(losses(&read), "empty volume db.1.new; left volume pg");
+    let stored = rig.service("db");
+    assert_eq!(stored.spec.image_metadata().unwrap().volumes, ["/new"]);
+    assert_eq!(stored.previous_spec().unwrap().image(), first);
 }
 
 #[test]
