@@ -98,7 +98,6 @@ pub(crate) fn task(task: &mut v1::Task) {
         template(own);
     }
     task.status.iter_mut().for_each(|it| fault(&mut it.fault));
-    task.verdict.iter_mut().for_each(|it| fault(&mut it.fault));
 }
 
 /// Removes what other programs printed. A health check, for example, may repeat a password.

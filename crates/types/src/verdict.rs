@@ -14,7 +14,6 @@
 use std::time::Duration;
 
 use crate::crash_loop::{MAX_CRASH_RUN, stable_run};
-use crate::fault::VerdictFault;
 use crate::{ClusterTime, Deployment, Service, Task, TaskState, defaults};
 
 /// Number of failures that a slot remembers. A rollout fails when one slot has that many: with the default
@@ -32,12 +31,10 @@ pub enum TaskVerdict {
         /// When, on the cluster's clock.
         at: ClusterTime,
     },
-    /// It did not get that far.
+    /// It did not get that far. Its status says why.
     Failed {
         /// When, on the cluster's clock.
         at: ClusterTime,
-        /// Why.
-        fault: VerdictFault,
     },
 }
 
@@ -47,7 +44,7 @@ impl TaskVerdict {
     pub const fn at(&self) -> Option<ClusterTime> {
         match self {
             Self::Pending => None,
-            Self::Healthy { at } | Self::Failed { at, .. } => Some(*at),
+            Self::Healthy { at } | Self::Failed { at } => Some(*at),
         }
     }
 
@@ -110,18 +107,13 @@ impl VerdictRule {
     #[must_use]
     pub fn upcoming(&self, task: &Task) -> TaskVerdict {
         let at = task.status.applied_at;
-        let failed = |fault| TaskVerdict::Failed { at, fault };
         match task.status.state {
             TaskState::Complete if self.may_complete => TaskVerdict::Healthy { at },
-            TaskState::Complete => failed(VerdictFault::EarlyExit),
-            TaskState::Failed => failed(VerdictFault::EarlyFailure),
-            TaskState::Rejected => failed(VerdictFault::NotStarted),
-            _ if self.must_complete || !task.is_under_review() => TaskVerdict::Pending,
-            _ if task.fails_probe() => {
-                let limit = self.probe_limit;
-                let fault = VerdictFault::NeverHealthy { limit };
-                TaskVerdict::Failed { at: at.after(limit), fault }
+            TaskState::Complete | TaskState::Failed | TaskState::Rejected => {
+                TaskVerdict::Failed { at }
             }
+            _ if self.must_complete || !task.is_under_review() => TaskVerdict::Pending,
+            _ if task.fails_probe() => TaskVerdict::Failed { at: at.after(self.probe_limit) },
             _ => TaskVerdict::Healthy { at: at.max(task.ran_at.after(self.monitor)) },
         }
     }

@@ -1,13 +1,12 @@
 //! The verdicts of tasks, and the failures that a slot remembers.
 
 use swarm_planner::{Scope, TaskCounts};
-use swarm_types::fault::VerdictFault;
 use swarm_types::object::service::UpdateState;
 use swarm_types::problem::ProblemKind;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec, UpdateConfig};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::verdict::{MAX_FAILURES, TaskVerdict};
-use swarm_types::{Change, ServiceId, TaskId, TaskState, defaults};
+use swarm_types::{Change, ServiceId, TaskId, TaskState};
 
 use crate::update::{SECOND, running};
 use crate::world::World;
@@ -26,30 +25,23 @@ fn crash(world: &mut World, service: ServiceId) {
 #[test]
 fn first_event_decides_the_verdict() {
     use TaskState::{Complete, Failed, Rejected, Running};
-    use VerdictFault::{EarlyExit, EarlyFailure, NeverHealthy, NotStarted};
     type Edit = fn(&mut ServiceSpec);
     type Event = fn(&mut World, TaskId);
-    /// The second of the verdict, and its fault.
-    type Expected = Option<(u32, Option<VerdictFault>)>;
+    /// The second of the verdict, and whether it is healthy.
+    type Expected = Option<(u32, bool)>;
     let server: Edit = |_| {};
     let once: Edit = |it| it.task.restart.condition = RestartCondition::None;
     let job: Edit = |it| it.mode = ServiceMode::GlobalJob;
-    let never_healthy = NeverHealthy { limit: defaults::PROGRESS_DEADLINE };
     let cases: [(&str, Edit, Event, Expected); 11] = [
-        ("runs", server, |_, _| {}, Some((5, None))),
-        ("fails", server, |it, id| it.report(id, Failed), Some((1, Some(EarlyFailure)))),
-        ("rejected", server, |it, id| it.report(id, Rejected), Some((1, Some(NotStarted)))),
-        ("server exits", server, |it, id| it.report(id, Complete), Some((1, Some(EarlyExit)))),
-        ("one-shot exits", once, |it, id| it.report(id, Complete), Some((1, None))),
+        ("runs", server, |_, _| {}, Some((5, true))),
+        ("fails", server, |it, id| it.report(id, Failed), Some((1, false))),
+        ("rejected", server, |it, id| it.report(id, Rejected), Some((1, false))),
+        ("server exits", server, |it, id| it.report(id, Complete), Some((1, false))),
+        ("one-shot exits", once, |it, id| it.report(id, Complete), Some((1, true))),
         ("job runs", job, |_, _| {}, None),
-        ("job exits", job, |it, id| it.report(id, Complete), Some((1, None))),
+        ("job exits", job, |it, id| it.report(id, Complete), Some((1, true))),
         ("interrupted", server, |it, id| it.interrupt(it.task(id).service().unwrap()), None),
-        (
-            "unhealthy",
-            server,
-            |it, id| it.report_health(id, Running, true),
-            Some((601, Some(never_healthy))),
-        ),
+        ("unhealthy", server, |it, id| it.report_health(id, Running, true), Some((601, false))),
         (
             "recovers",
             server,
@@ -58,7 +50,7 @@ fn first_event_decides_the_verdict() {
                 wait(it, 20);
                 it.report_health(id, Running, false);
             },
-            Some((21, None)),
+            Some((21, true)),
         ),
         (
             "fails after its monitor period, while no leader planned",
@@ -67,7 +59,7 @@ fn first_event_decides_the_verdict() {
                 it.pass(20 * SECOND);
                 it.report(id, Failed);
             },
-            Some((5, None)),
+            Some((5, true)),
         ),
     ];
     for (case, edit, event, expected) in cases {
@@ -81,9 +73,9 @@ fn first_event_decides_the_verdict() {
         event(&mut world, task);
         wait(&mut world, 3600);
 
-        let expected = expected.map_or(TaskVerdict::Pending, |(second, fault)| {
+        let expected = expected.map_or(TaskVerdict::Pending, |(second, is_healthy)| {
             let at = start.after(second * SECOND);
-            fault.map_or(TaskVerdict::Healthy { at }, |fault| TaskVerdict::Failed { at, fault })
+            if is_healthy { TaskVerdict::Healthy { at } } else { TaskVerdict::Failed { at } }
         });
         assert_eq!(world.task(task).verdict, expected, "{case}");
     }

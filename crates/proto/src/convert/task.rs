@@ -10,9 +10,7 @@ use swarm_types::readiness::ReadinessStatus;
 use swarm_types::verdict::{PastFailure, TaskVerdict};
 use swarm_types::{Reason, Task, TaskState, TaskStatus, Template};
 
-use crate::codec::{
-    id, list, maybe_fault, maybe_id, maybe_word, mirror, need, same, time, times, word, words,
-};
+use crate::codec::{id, list, maybe_id, maybe_word, mirror, need, same, time, times, word, words};
 use crate::error::Why;
 use crate::v1::task::Template as WireTemplate;
 use crate::{DecodeError, v1};
@@ -72,20 +70,13 @@ mirror!(PastFailure { is_crash: same } as {
 });
 
 fn encode_verdict(it: &TaskVerdict) -> Option<v1::TaskVerdict> {
-    let fault = match it {
-        TaskVerdict::Failed { fault, .. } => Some((&fault.to_fault()).into()),
-        TaskVerdict::Pending | TaskVerdict::Healthy { .. } => None,
-    };
-    Some(v1::TaskVerdict { at_ns: time::enc(&it.at()?), fault })
+    Some(v1::TaskVerdict { at_ns: time::enc(&it.at()?), is_failed: it.is_failed() })
 }
 
 fn decode_verdict(it: Option<v1::TaskVerdict>) -> Result<TaskVerdict, DecodeError> {
     let Some(it) = it else { return Ok(TaskVerdict::Pending) };
     let at = time::dec(it.at_ns, "verdict.at_ns")?;
-    Ok(match maybe_fault::dec(it.fault, "verdict.fault")? {
-        Some(fault) => TaskVerdict::Failed { at, fault },
-        None => TaskVerdict::Healthy { at },
-    })
+    Ok(if it.is_failed { TaskVerdict::Failed { at } } else { TaskVerdict::Healthy { at } })
 }
 
 /// With a template of its own.

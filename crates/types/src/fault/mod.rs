@@ -19,7 +19,6 @@ mod rollout;
 mod route;
 mod table;
 mod task;
-mod verdict;
 mod volume;
 mod words;
 
@@ -37,13 +36,11 @@ pub use rollout::RolloutFault;
 pub use route::{CertificateFault, RouteFault};
 pub use table::Entry;
 pub use task::TaskFault;
-pub use verdict::VerdictFault;
 pub use volume::VolumeFault;
 
 /// All tables of faults, each with its heading in `docs/reference/faults.md`.
 pub const TABLES: &[(&str, &[Entry])] = &[
     ("Tasks", TaskFault::ENTRIES),
-    ("Verdicts on tasks", VerdictFault::ENTRIES),
     ("Updates and deployments", RolloutFault::ENTRIES),
     ("Nodes", NodeFault::ENTRIES),
     ("Hosts", HostFault::ENTRIES),

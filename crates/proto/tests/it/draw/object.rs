@@ -1,7 +1,7 @@
 //! Objects.
 
 use swarm_types::cdi::CdiDevice;
-use swarm_types::fault::{Output, RolloutFault, TaskFault, VerdictFault};
+use swarm_types::fault::{Output, RolloutFault, TaskFault};
 use swarm_types::object::alert::*;
 use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
@@ -181,7 +181,7 @@ cases! {
     ]
     TaskVerdict [
         |_| TaskVerdict::Pending, |from| TaskVerdict::Healthy { at: from.draw() },
-        |from| TaskVerdict::Failed { at: from.draw(), fault: VerdictFault::EarlyExit },
+        |from| TaskVerdict::Failed { at: from.draw() },
     ]
     AlertKind [|_| AlertKind::Json, |_| AlertKind::Text, |_| AlertKind::Heartbeat]
     Severity [|_| Severity::Fault, |_| Severity::Warning]
