@@ -97,7 +97,7 @@ pub(crate) fn task(task: &mut v1::Task) {
     if let Some(v1::task::Template::Own(own)) = &mut task.template {
         template(own);
     }
-    task.status.iter_mut().for_each(|it| fault(&mut it.fault));
+    task.status.iter_mut().for_each(|it| fault(it.fault.iter_mut().chain(&mut it.warnings)));
 }
 
 /// Removes what other programs printed. A health check, for example, may repeat a password.

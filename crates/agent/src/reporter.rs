@@ -65,11 +65,11 @@ pub(crate) type Batch = Vec<(TaskId, TaskStatus)>;
 impl Reporter {
     /// Stores a status for the next report. An older state than the stored one is ignored.
     pub(crate) fn observe(&self, task: TaskId, mut status: TaskStatus) {
-        for text in [&mut status.message, &mut status.warning] {
-            let end = (0..=MAX_STATUS_TEXT_BYTES.min(text.len()))
-                .rev()
-                .find(|end| text.is_char_boundary(*end));
-            text.truncate(end.unwrap_or(0));
+        let longest = MAX_STATUS_TEXT_BYTES.min(status.message.len());
+        let end = (0..=longest).rfind(|end| status.message.is_char_boundary(*end));
+        status.message.truncate(end.unwrap_or(0));
+        for warning in &mut status.warnings {
+            *warning = warning.to_fault().limited(|_| {}).into();
         }
         status.fault = status.fault.map(|fault| fault.to_fault().limited(|_| {}).into());
         let mut latest = self.latest();

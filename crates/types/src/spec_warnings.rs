@@ -178,18 +178,6 @@ fn socket_rights(service: &str, container: &ContainerSpec) -> Option<String> {
     Some(format!("{source} makes service {service} {rights}; `:ro` does not restrict this access"))
 }
 
-/// The warning for the paths of an image's `VOLUME` at which a service mounts nothing.
-#[must_use]
-pub fn unmounted_volumes(paths: &[String]) -> Option<String> {
-    (!paths.is_empty()).then(|| {
-        format!(
-            "the data in {} is lost whenever a task is replaced, because the image declares a \
-             VOLUME there: mount a named volume to keep the data",
-            paths.join(", ")
-        )
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@ use swarm_access::{Caller, Context, Denied, Filter, call};
 use swarm_proto::records::encode_object;
 use swarm_proto::shared::{TemplateReader, TemplateWriter};
 use swarm_proto::{field, v1};
-use swarm_types::fault::{Output, RolloutFault, TaskFault};
+use swarm_types::fault::{Output, RolloutFault, TaskFault, TaskWarning};
 use swarm_types::object::deployment::DeploymentFailure;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::spec::{Driver, NAMESPACE_LABEL};
@@ -316,6 +316,8 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
     let sick = TaskFault::Unhealthy { exit_code: None, output: Output(PASSWORD.into()) };
     let fault = TaskFault::LastTry { cause: Box::new(sick.to_fault()) };
     task.status.fault = Some(fault.clone());
+    let output = Output(PASSWORD.into());
+    task.status.warnings = vec![TaskWarning::ImageNotRefreshed { image: "web".into(), output }];
     let fault = Some(v1::Fault::from(&fault.to_fault()));
     let failed =
         RolloutFault::TasksFailed { count: 1, cause: task.status.fault.clone().map(Box::new) };

@@ -12,6 +12,7 @@ use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
 use swarm_net::port_probe::PortState;
 use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime, Signal};
+use swarm_types::fault::TaskWarning;
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::route;
 use swarm_types::spec::container::ContainerSpec;
@@ -222,9 +223,12 @@ impl Containerd {
     }
 
     /// Warns of `VOLUME` paths in the image that have no mount: their data ends with the task.
-    async fn unkept_data(&self, config: &ContainerConfig) -> Result<Option<String>, ExecError> {
+    async fn unkept_data(
+        &self,
+        config: &ContainerConfig,
+    ) -> Result<Option<TaskWarning>, ExecError> {
         let paths = self.runtime.image_volumes(config).await.map_err(|it| read("prepare", it))?;
-        Ok(swarm_types::spec_warnings::unmounted_volumes(&paths))
+        Ok(TaskWarning::of_unmounted(paths))
     }
 
     /// Creates the container. If the image was removed since it was pulled, this pulls it again.

@@ -2,7 +2,7 @@
 
 use swarm_runtime::{Auth, Error, RegistryError, Runtime};
 use swarm_types::Sensitive;
-use swarm_types::fault::{Output, TaskFault};
+use swarm_types::fault::{Output, TaskFault, TaskWarning};
 use swarm_types::text::with_causes;
 use tracing::{info, warn};
 
@@ -53,7 +53,7 @@ pub(super) async fn refresh_image(
     runtime: &Runtime,
     image: &str,
     login: &Sensitive,
-) -> Option<String> {
+) -> Option<TaskWarning> {
     let refreshed = async {
         let auth = Auth::from_header(login.expose())?;
         if runtime.is_superseded(image, &auth).await? {
@@ -65,14 +65,11 @@ pub(super) async fn refresh_image(
     let error = refreshed.await.err().map(|error| with_causes(&error));
     if let Ok(Some(platform)) = Box::pin(runtime.foreign_platform(image)).await {
         warn!(image, platform, ?error, "the task uses an image of another platform");
-        return Some(format!(
-            "this node has {image} for {platform}, which is not its platform: remove it with \
-             `swarm image rm --force {image}`, or load the right one"
-        ));
+        return Some(TaskWarning::ForeignPlatform { image: image.to_owned(), platform });
     }
     let error = error?;
     warn!(image, error, "cannot get the present build of a tag; the task uses the local image");
-    Some(format!("the task uses the local image, which may be an old build of {image}: {error}"))
+    Some(TaskWarning::ImageNotRefreshed { image: image.to_owned(), output: Output(error) })
 }
 
 /// An error from a pull, which was already retried. As in Docker, the task is rejected, and the

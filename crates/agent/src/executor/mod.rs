@@ -27,7 +27,7 @@ pub(crate) use config::grace;
 pub use resolv::{bridge_resolv_conf, host_servers};
 use swarm_net::port_probe::PortState;
 use swarm_types::drill::Breach;
-use swarm_types::fault::{Output, TaskFault};
+use swarm_types::fault::{Output, TaskFault, TaskWarning};
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::spec::service::PortConfig;
@@ -119,7 +119,7 @@ pub struct Prepared {
     /// The host-mode ports with the chosen numbers.
     pub ports: Vec<PortConfig>,
     /// Problems that do not stop the task, for the user.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<TaskWarning>,
     /// Digest of the container's image.
     pub image_id: String,
     /// What that image declares.

@@ -319,7 +319,7 @@ impl<E: Executor> Runner<E> {
                         ..self.container(0)
                     });
                     status.ports = prepared.ports;
-                    status.warning = prepared.warnings.join("; ");
+                    status.warnings = prepared.warnings;
                 }),
                 Err(error) if error.is_temporary() => Done::Again("prepare", error),
                 // The container was not started.

@@ -17,6 +17,8 @@ const MAX_NAME_CHARS: usize = 256;
 const MAX_ITEMS: usize = 256;
 /// Maximum number of warnings of a node or of a volume operation.
 const MAX_FAULTS: usize = 64;
+/// Maximum number of warnings of a task.
+const MAX_TASK_WARNINGS: usize = 4;
 /// Maximum number of names of CDI devices and of their units, together.
 const MAX_DEVICE_NAMES: usize = 1024;
 /// Maximum size of the root certificate in PEM, and of its subject and key, in bytes.
@@ -49,7 +51,7 @@ where
 pub(super) fn clean_status(status: &mut TaskStatus) {
     clean(&mut status.message, MAX_TEXT_CHARS);
     status.fault = status.fault.as_ref().map(clean_fault);
-    clean(&mut status.warning, MAX_TEXT_CHARS);
+    status.warnings = status.warnings.iter().take(MAX_TASK_WARNINGS).map(clean_fault).collect();
     shorten(&mut status.ports);
     if let Some(container) = &mut status.container {
         clean(&mut container.id, MAX_NAME_CHARS);

@@ -240,9 +240,12 @@ impl<'v> Health<'v> {
     /// Empty without either.
     pub(super) fn warning(&self) -> String {
         let mut new = self.slots.fresh_tasks().filter(|it| it.meta.created_at >= self.since);
-        let text = new.find(|it| !it.status.warning.is_empty()).and_then(|task| {
+        let text = new.find(|it| !it.status.warnings.is_empty()).and_then(|task| {
             let host = &self.view.node(&task.node?)?.description.hostname;
-            Some(format!("node {host}: {}", task.status.warning))
+            // Viewers get this text, and redaction doesn't search strings.
+            let warnings = task.status.warnings.iter();
+            let messages = warnings.map(|it| it.to_fault().without_output().with_advice());
+            Some(format!("node {host}: {}", Vec::from_iter(messages).join("; ")))
         });
         let mut running =
             self.tasks().filter(|it| it.status.state == TaskState::Running).peekable();

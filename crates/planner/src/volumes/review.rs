@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::TaskWarning;
 use swarm_types::names::has_better_claim;
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{ServiceSpec, UpdateOrder};
-use swarm_types::spec_warnings::unmounted_volumes;
 use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{Change, Node, NodeId, ServiceId, Volume};
 
@@ -235,7 +235,7 @@ impl Findings {
         }
         let kept = mounter.planned_in(view, u64::from(!mounter.is_global));
         paths.retain(|path| kept.iter().all(|it| it.target != *path));
-        let warning = unmounted_volumes(&Vec::from_iter(paths.into_iter().map(str::to_owned)));
+        let warning = TaskWarning::of_unmounted(paths.into_iter().map(str::to_owned).collect());
         self.warnings.extend(warning.map(|it| format!("service {}: {it}", spec.annotations.name)));
     }
 

@@ -48,7 +48,7 @@ mirror!(TaskStatus {
     unhealthy: same,
     readiness: filled,
     revision: same,
-    warning: same,
+    warnings: faults,
     interruption: maybe_word,
     lease_index: same,
     restarts: same,

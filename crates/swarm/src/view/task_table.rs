@@ -106,7 +106,7 @@ fn error(task: &Task) -> String {
     match task.desired_reason {
         Some(reason @ Reason::RunTimedOut) if task.status.fault.is_none() => reason.to_string(),
         _ if task.status.is_healthy() && task.status.restarts > 0 => task.status.message.clone(),
-        _ if task.status.fault.is_none() && task.wanted() => task.status.warning.clone(),
+        _ if task.status.fault.is_none() && task.wanted() => task.status.warning(),
         _ => task.status.error(),
     }
 }

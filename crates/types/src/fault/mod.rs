@@ -19,6 +19,7 @@ mod rollout;
 mod route;
 mod table;
 mod task;
+mod task_warning;
 mod volume;
 mod words;
 
@@ -36,11 +37,13 @@ pub use rollout::RolloutFault;
 pub use route::{CertificateFault, RouteFault};
 pub use table::Entry;
 pub use task::TaskFault;
+pub use task_warning::TaskWarning;
 pub use volume::VolumeFault;
 
 /// All tables of faults, each with its heading in `docs/reference/faults.md`.
 pub const TABLES: &[(&str, &[Entry])] = &[
     ("Tasks", TaskFault::ENTRIES),
+    ("Warnings of tasks", TaskWarning::ENTRIES),
     ("Updates and deployments", RolloutFault::ENTRIES),
     ("Nodes", NodeFault::ENTRIES),
     ("Hosts", HostFault::ENTRIES),

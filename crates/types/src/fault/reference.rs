@@ -35,7 +35,7 @@ fn codes_are_unique_and_explained() {
     let mut seen = BTreeSet::new();
     for Entry { code, meaning, .. } in TABLES.iter().flat_map(|(_, entries)| *entries) {
         assert!(seen.insert(code), "{code} is declared twice");
-        assert!(code.bytes().all(|it| it.is_ascii_lowercase() || it == b'_'), "{code}");
+        assert!(code.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'_')), "{code}");
         assert!(!meaning.is_empty(), "{code} has no doc comment");
     }
 }

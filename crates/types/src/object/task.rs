@@ -9,7 +9,7 @@ use ipnetwork::IpNetwork;
 use super::Meta;
 use super::volume::{TaskVolume, is_volume_option};
 use crate::compose_labels;
-use crate::fault::TaskFault;
+use crate::fault::{TaskFault, TaskWarning};
 use crate::image_metadata::ImageMetadata;
 use crate::labels::LabelFields;
 use crate::readiness::ReadinessStatus;
@@ -379,8 +379,8 @@ pub struct TaskStatus {
     /// Number of reports that did not change the state: the start of the process, changes of health,
     /// and errors that the node retries.
     pub revision: u64,
-    /// A problem that did not stop the task, for people; empty without one.
-    pub warning: String,
+    /// Problems that did not stop the task.
+    pub warnings: Vec<TaskWarning>,
     /// Why its node ends it without an order. Such a task ends in the state SHUTDOWN.
     pub interruption: Option<Interruption>,
     /// The newest [`Task::lease_index`] that its node enforces.
@@ -405,6 +405,12 @@ impl TaskStatus {
     #[must_use]
     pub fn error(&self) -> String {
         self.fault.as_ref().map(TaskFault::message).unwrap_or_default()
+    }
+
+    /// The messages of its warnings, for display; empty without any.
+    #[must_use]
+    pub fn warning(&self) -> String {
+        Vec::from_iter(self.warnings.iter().map(TaskWarning::with_advice)).join("; ")
     }
 
     /// Order of the statuses of one task: a later report never goes back.

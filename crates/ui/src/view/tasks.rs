@@ -133,7 +133,7 @@ pub(super) fn page(scene: &Scene<'_>, id: TaskId) -> Option<Page> {
         @if let Some(reason) = reasons.get(&id) {
             p class={ "note " (tone.class()) } id="reason" { (message(&reason.message())) }
         }
-        @if !task.status.warning.is_empty() { p.note.warn { (message(&task.status.warning)) } }
+        @for warning in &task.status.warnings { p.note.warn { (message(&warning.with_advice())) } }
         @if let Some(successor) = successor {
             p.note id="successor" {
                 "This task was replaced. "

@@ -23,7 +23,7 @@ use swarm_crypto::https::generate_fallback;
 use swarm_net::port_probe::{self, PortState};
 use swarm_net::{ClusterNetwork, HostPort, NetError};
 use swarm_proto::v1;
-use swarm_types::fault::TaskFault;
+use swarm_types::fault::{TaskFault, TaskWarning};
 use swarm_types::object::certificate::KeyPair;
 use swarm_types::proxy::{FOLDER, NAME};
 use swarm_types::{Task, Timestamp};
@@ -168,12 +168,10 @@ impl Networks {
     }
 
     /// A warning if this task of the proxy should take clients with IPv6, and cannot.
-    pub(crate) fn proxy_warning(&self, task: &Task) -> Option<String> {
+    pub(crate) fn proxy_warning(&self, task: &Task) -> Option<TaskWarning> {
         let wants_ipv6 = task.template.is_proxy()
             && task.template.endpoint.ports.iter().any(|it| it.host_ip.is_some());
-        (wants_ipv6 && self.check_proxy_ipv6().is_err()).then(|| {
-            "--proxy-ipv6 has no effect on this node: it needs IPv6 on the host, and an MTU of at least 1280".to_owned()
-        })
+        (wants_ipv6 && self.check_proxy_ipv6().is_err()).then_some(TaskWarning::NoProxyIpv6)
     }
 
     fn check_proxy_ipv6(&self) -> Result<(), NetError> {

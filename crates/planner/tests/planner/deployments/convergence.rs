@@ -303,20 +303,24 @@ fn repeated_update_that_stays_paused_fails_the_wait() {
 }
 
 #[test]
-fn warning_of_a_new_task_reaches_the_command_with_its_node() {
+fn warning_of_a_new_task_reaches_the_command_with_its_node_and_without_output() {
+    use swarm_types::fault::{Output, TaskWarning};
     let mut command = Command::create("web:1", |_| {});
     command.rig.world.settle();
     let task = command.rig.world.wanted_in(command.id, 1);
     let node = command.rig.world.view().node(&task.node.unwrap()).unwrap().clone();
     let state = TaskState::Running;
-    let warning = "an old build".to_owned();
-    let status = swarm_types::TaskStatus { state, warning, ..Default::default() };
+    let output = Output("token=hunter2".to_owned());
+    let warnings = vec![TaskWarning::ImageNotRefreshed { image: "web:1".to_owned(), output }];
+    let status = swarm_types::TaskStatus { state, warnings, ..Default::default() };
     let session = node.session.as_ref().unwrap().id;
     let report = swarm_types::ObserveTask { task: task.id, node: node.id, session, status };
 
     command.rig.world.change(Change::ObserveTask(report.into()));
 
-    let expected = format!("node {}: an old build", node.description.hostname);
+    let host = &node.description.hostname;
+    let expected =
+        format!("node {host}: the task uses the local image, which may be an old build of web:1");
     assert_eq!(command.wait().warning, expected);
     command.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
     assert_eq!(command.wait().warning, "");

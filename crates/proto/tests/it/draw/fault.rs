@@ -20,4 +20,5 @@ macro_rules! typed {
 
 typed! {
     CertificateFault ClusterBackupFault CopyFault HostFault NodeFault OperationFault OperationWarning
+    TaskWarning
 }

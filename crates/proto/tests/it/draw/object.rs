@@ -119,7 +119,7 @@ fields! {
     PastFailure { created_at, ended_at, run, is_crash }
     Template { service, spec_version, service_annotations, endpoint, global, spec }
     TaskStatus {
-        state, at, message, fault, container, ports, applied_at, stopping, unhealthy, revision, warning,
+        state, at, message, fault, container, ports, applied_at, stopping, unhealthy, revision, warnings,
         interruption, lease_index, restarts, readiness
     }
     ContainerStatus {

@@ -12,10 +12,9 @@ use swarm_agent::simulation::{
 };
 use swarm_net::port_probe::PortState;
 use swarm_proto::{field, v1};
-use swarm_types::fault::{Output, TaskFault};
+use swarm_types::fault::{Output, TaskFault, TaskWarning};
 use swarm_types::object::volume::{CurrentCopy, has_compose_rules};
 use swarm_types::spec::container::ContainerSpec;
-use swarm_types::spec_warnings::unmounted_volumes;
 use swarm_types::{Task, TaskId};
 use tokio::sync::{Mutex, watch};
 
@@ -153,7 +152,7 @@ impl Executor for Host {
         self.provide_volumes(task).await?;
         let prepared = Prepared {
             ports: Vec::new(),
-            warnings: Vec::from_iter(unmounted_volumes(&unmounted)),
+            warnings: Vec::from_iter(TaskWarning::of_unmounted(unmounted)),
             image_id: digest(&spec.image),
             image: image.metadata(),
         };
