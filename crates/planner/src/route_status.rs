@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::fault::RouteFault;
 use swarm_types::object::certificate::Certificate;
-use swarm_types::route::{Route, RouteNeed, RouteStatus, UnknownPort};
+use swarm_types::route::{Route, RouteNeed, RouteStatus};
 use swarm_types::{ClusterTime, Service, TaskState, Timestamp};
 
 use crate::RequestHistory;
@@ -150,12 +150,7 @@ pub(crate) fn port(view: &Snapshot, service: &Service, route: &Route) -> Result<
         return Ok(port);
     }
     let mut tasks = view.tasks_of_service(&service.id).filter(|task| task.wanted());
-    tasks.try_fold(0, |known, task| match route.port_of(task) {
-        Ok(port) => Ok(port),
-        Err(UnknownPort::NotReported) => Ok(known),
-        Err(UnknownPort::NoneExposed) => Err(RouteFault::UnknownPort { exposed: Vec::new() }),
-        Err(UnknownPort::Several(exposed)) => Err(RouteFault::UnknownPort { exposed }),
-    })
+    tasks.try_fold(0, |known, task| Ok(route.port_of(task)?.unwrap_or(known)))
 }
 
 /// Why a node rejected the last task that has ended, such as an image without a single port.

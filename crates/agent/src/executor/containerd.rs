@@ -216,7 +216,7 @@ impl Containerd {
         // The proxy could not reach this task. It must not replace a task that serves.
         let routes = &task.template.service_annotations.fields.routes;
         if let Some(Err(error)) = routes.first().map(|it| it.port_among(&image.ports)) {
-            return Err(ExecError::Spec { field: route::LABEL, why: error.to_string() });
+            return Err(ExecError::Spec { field: route::LABEL, why: error.with_advice() });
         }
         let ports = config::bound(task, attached.as_ref());
         Ok(Prepared { ports, warnings, image_id, image })

@@ -131,7 +131,8 @@ fn reserved_hosts(view: &Snapshot, page: Option<HostName>) -> Vec<String> {
 ///
 /// A task keeps the port with which it was created, because a change of the port replaces the tasks.
 pub(super) fn port(task: &Task) -> Option<v1::PortConfig> {
-    let target = task.template.service_annotations.fields.routes.first()?.port_of(task).ok()?;
+    let target =
+        task.template.service_annotations.fields.routes.first()?.port_of(task).ok().flatten()?;
     Some((&PortConfig { target, ..PortConfig::default() }).into())
 }
 

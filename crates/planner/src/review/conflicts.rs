@@ -293,7 +293,7 @@ fn check_route_port(old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(),
     let Some((route, image)) = route.zip(spec.image_metadata()) else { return Ok(()) };
     match route.port_among(&image.ports) {
         Ok(_) => Ok(()),
-        Err(error) => Err(format!("cannot route {}: {error}", route.address())),
+        Err(fault) => Err(format!("cannot route {}: {}", route.address(), fault.with_advice())),
     }
 }
 

@@ -91,20 +91,6 @@ pub enum InvalidRoute {
     WildcardRedirect(HostName),
 }
 
-/// Why the port of a task is not known.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum UnknownPort {
-    /// No manager could read the image, and the node has not reported its ports yet.
-    #[error("the task has no container yet")]
-    NotReported,
-    /// The image exposes no TCP port.
-    #[error("the image exposes no port: set the label {PORT_LABEL}")]
-    NoneExposed,
-    /// The image exposes these TCP ports.
-    #[error("the image exposes several ports {0:?}: set the label {PORT_LABEL}")]
-    Several(Vec<u16>),
-}
-
 /// The state of a route, as `swarm route ls` shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RouteStatus {
@@ -229,15 +215,15 @@ impl Route {
     }
 
     /// The port to which the proxy sends requests for a task: the port in the label, or else the only TCP
-    /// port that the task's image exposes.
+    /// port that the task's image exposes. `None` while neither a manager nor the node has read the image.
     ///
     /// # Errors
     ///
-    /// [`UnknownPort::NotReported`] is temporary. For the other errors, the user must set the label.
-    pub fn port_of(&self, task: &Task) -> Result<u16, UnknownPort> {
+    /// As [`Self::port_among`].
+    pub fn port_of(&self, task: &Task) -> Result<Option<u16>, RouteFault> {
         match task.image_metadata() {
-            Some(image) => self.port_among(&image.ports),
-            None => self.port.ok_or(UnknownPort::NotReported),
+            Some(image) => self.port_among(&image.ports).map(Some),
+            None => Ok(self.port),
         }
     }
 
@@ -246,11 +232,10 @@ impl Route {
     /// # Errors
     ///
     /// Without the label, the image exposes no port or several.
-    pub fn port_among(&self, exposed: &[u16]) -> Result<u16, UnknownPort> {
+    pub fn port_among(&self, exposed: &[u16]) -> Result<u16, RouteFault> {
         match (self.port, exposed) {
             (Some(port), _) | (None, &[port]) => Ok(port),
-            (None, []) => Err(UnknownPort::NoneExposed),
-            (None, several) => Err(UnknownPort::Several(several.to_vec())),
+            (None, _) => Err(RouteFault::UnknownPort { exposed: exposed.to_vec() }),
         }
     }
 }

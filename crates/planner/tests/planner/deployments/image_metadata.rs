@@ -235,8 +235,8 @@ fn route_needs_exactly_one_exposed_port_or_the_label() {
         (&[80][..], None, None),
         (&[80, 443], Some("80"), None),
         (&[], Some("80"), None),
-        (&[80, 443], None, Some("several ports [80, 443]: set the label swarm.https.port")),
-        (&[], None, Some("exposes no port: set the label swarm.https.port")),
+        (&[80, 443], None, Some("several ports [80, 443]; set the label swarm.https.port")),
+        (&[], None, Some("exposes no port; set the label swarm.https.port")),
     ] {
         let mut rig = Rig::new(1);
         let image = rig.push("web:1", &[], ports);

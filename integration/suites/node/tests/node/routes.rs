@@ -31,7 +31,7 @@ fn image_gives_the_port_of_a_route_and_an_update_to_several_ports_fails() {
     node.serve("bare", &[], &["httpd", "-f"]);
     let route = ["--label-add", "swarm.https=bare.internal"];
     let routed = node.swarm(&[&["service", "update"][..], &route, &["bare"]].concat());
-    let refusal = "the image exposes no port: set the label swarm.https.port";
+    let refusal = "the image exposes no port; set the label swarm.https.port";
     assert!(routed.refusal().contains(refusal), "{routed}");
     node.update("bare", &[&route[..], &["--label-add", "swarm.https.port=80"]].concat());
     node.running("bare", 1);
