@@ -98,28 +98,34 @@ impl SlotProgress {
 /// A fault for each task that does not run. A new task shows how the previous one in its slot
 /// ended, so `tasks` must contain the history.
 #[must_use]
-pub fn reasons<'t>(
-    tasks: impl IntoIterator<Item = &'t Task> + Clone,
-) -> BTreeMap<TaskId, TaskFault> {
-    let slot = |it: &Task| (it.service(), it.slot_key());
-    let mut failed = BTreeMap::new();
-    for task in tasks.clone().into_iter().filter(|task| task.has_failed()) {
-        let last = failed.entry(slot(task)).or_insert(task);
-        if last.meta.created_at < task.meta.created_at {
-            *last = task;
+pub fn reasons<'t>(tasks: impl IntoIterator<Item = &'t Task>) -> BTreeMap<TaskId, TaskFault> {
+    let mut slots = BTreeMap::<_, Vec<&Task>>::new();
+    for task in tasks {
+        slots.entry((task.service(), task.slot_key())).or_default().push(task);
+    }
+    let mut all = BTreeMap::new();
+    for slot in slots.values_mut() {
+        slot.sort_by_key(|task| task.meta.created_at);
+        for (position, task) in slot.iter().enumerate() {
+            let last_try = || {
+                let is_starting = task.status.state < TaskState::Running;
+                let earlier = is_starting.then(|| &slot[..position])?;
+                let failed = last_attempt(earlier, task).filter(|it| it.has_failed())?;
+                Some(TaskFault::LastTry { cause: Box::new(ending(failed)) })
+            };
+            all.extend(task.status.fault.clone().or_else(last_try).map(|fault| (task.id, fault)));
         }
     }
-    let reason = |task: &Task| {
-        if task.status.fault.is_some() {
-            return task.status.fault.clone();
-        }
-        let last = failed.get(&slot(task))?;
-        let is_next = task.status.state < TaskState::Running
-            && last.meta.created_at < task.meta.created_at
-            && last.spec() == task.spec();
-        is_next.then(|| TaskFault::LastTry { cause: Box::new(ending(last)) })
-    };
-    tasks.into_iter().filter_map(|task| Some((task.id, reason(task)?))).collect()
+    all
+}
+
+/// The newest of a slot's `tasks` that has ended by itself, or has run before `next`. `None` if it has
+/// another spec. The tasks are sorted, oldest first.
+#[must_use]
+pub fn last_attempt<'t>(tasks: &[&'t Task], next: &Task) -> Option<&'t Task> {
+    let has_tried = |it: &&Task| it.ended_by_itself() || it.id != next.id && it.has_run();
+    let last = tasks.iter().copied().rfind(has_tried);
+    last.filter(|it| it.spec_version() == next.spec_version() || it.spec() == next.spec())
 }
 
 /// How a task ended that was not asked to stop.

@@ -1,6 +1,6 @@
 //! Why a slot does not serve, or is not ready.
 
-use swarm_types::convergence::ending;
+use swarm_types::convergence::{ending, last_attempt};
 use swarm_types::fault::{Fault, TaskFault};
 use swarm_types::{ClusterTime, Reason, Task, TaskState};
 
@@ -181,11 +181,4 @@ impl<'v> ServiceSlots<'v> {
         let theirs = primaries.flat_map(|it| tasks_in(self.view, it, slot.number, slot.node));
         slot.tasks.iter().copied().chain(theirs).collect()
     }
-}
-
-/// The newest of `tasks` that has ended by itself, or has run before `next`. `None` if it has another spec.
-fn last_attempt<'t>(tasks: &[&'t Task], next: &Task) -> Option<&'t Task> {
-    let has_tried = |it: &&Task| it.ended_by_itself() || it.id != next.id && it.has_run();
-    let last = tasks.iter().copied().rfind(has_tried);
-    last.filter(|it| it.spec_version() == next.spec_version() || it.spec() == next.spec())
 }

@@ -187,3 +187,30 @@ fn counts_tell_the_tasks_of_an_earlier_spec_apart() {
 
     assert_eq!(counts(&world), (2, 1, Some(1), 3));
 }
+
+#[test]
+fn starting_task_shows_a_failure_only_until_a_later_task_has_run() {
+    let mut world = World::new(1);
+    let service = world.service_of(1, |_| {});
+    world.run();
+    let reason = |world: &World| {
+        let view = world.view();
+        let mut reasons = swarm_types::convergence::reasons(view.tasks().map(|it| &**it));
+        reasons.remove(&world.wanted_in(service, 1).id).map(|it| it.to_fault().code)
+    };
+
+    world.pass(SECOND);
+    world.report(world.wanted_in(service, 1).id, TaskState::Failed);
+    world.pass(SECOND);
+    world.settle();
+    assert_eq!(reason(&world).as_deref(), Some("last_try"));
+
+    wait(&mut world, 60);
+    world.run();
+    assert!(world.wanted_in(service, 1).has_run());
+    world.pass(SECOND);
+    world.interrupt(service);
+    world.settle();
+    assert!(world.wanted_in(service, 1).status.state < TaskState::Running);
+    assert_eq!(reason(&world), None);
+}
