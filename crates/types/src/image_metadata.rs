@@ -59,12 +59,13 @@ impl ImageMetadata {
         Self { volumes: volumes.collect(), ports, start_period, ..self }
     }
 
-    /// The `VOLUME` paths for which a container gets anonymous volumes. As in Docker, only a mount at
-    /// exactly that path prevents this; a mount of a parent folder doesn't.
+    /// The `VOLUME` paths for which a container gets anonymous volumes. As in Docker, only a mount, a
+    /// secret or a config at exactly that path prevents this; a mount of a parent folder doesn't.
     #[must_use]
     pub fn unmounted(&self, container: &ContainerSpec) -> Vec<&str> {
         let targets = container.mounts.iter().filter_map(|mount| clean_target(&mount.target));
-        let targets = BTreeSet::from_iter(targets);
+        let files = container.files().filter_map(|(_, _, path)| clean_target(&path));
+        let targets = BTreeSet::from_iter(targets.chain(files));
         self.volumes.iter().filter(|path| !targets.contains(*path)).map(String::as_str).collect()
     }
 }
@@ -156,6 +157,31 @@ mod tests {
         assert_eq!(usual.volumes, ["/conf", "/data"]);
         assert_eq!((large.volumes.len(), large.ports.len()), (MAX_VOLUMES, MAX_PORTS));
         assert!(long.volumes.is_empty());
+    }
+
+    #[test]
+    fn secret_or_config_at_the_path_of_a_volume_replaces_it() {
+        use crate::IdSource;
+        use crate::spec::secret::{ConfigReference, FileTarget, SecretReference};
+        let paths = ["/conf", "/data", "/run/secrets/keys"].map(String::from);
+        let image = ImageMetadata::new(&paths, &[], false);
+        let mut ids = IdSource::seeded(1);
+        let at = |name: &str| FileTarget { name: name.to_owned(), ..FileTarget::default() };
+        let secrets = ["keys", "/data/key"].map(|path| SecretReference {
+            id: ids.draw(),
+            name: "key".into(),
+            target: at(path),
+        });
+        let config =
+            ConfigReference { id: ids.draw(), name: "conf".into(), target: Some(at("conf")) };
+
+        let container = ContainerSpec {
+            secrets: secrets.into(),
+            configs: vec![config],
+            ..ContainerSpec::default()
+        };
+
+        assert_eq!(image.unmounted(&container), ["/data"]);
     }
 
     #[test]

@@ -62,7 +62,7 @@ pub fn spec_warnings(spec: &ServiceSpec) -> Vec<String> {
             mount.source
         ));
     }
-    for (kind, name, target) in files(container) {
+    for (kind, name, target) in container.files() {
         if let Some(mount) = mount_of(container, &target).filter(|it| it.kind == MountKind::Bind) {
             spec_warnings.push(format!(
                 "{kind} {name} appears at {target}, in {} of the node: an empty file is there as long as \
@@ -135,19 +135,6 @@ fn is_of_engine(mount: &Mount) -> bool {
     mount.kind == MountKind::Bind
         && source.starts_with(ENGINE_DIR)
         && source != Path::new(ENGINE_VOLUMES)
-}
-
-/// Kind, name and path in the container of each secret and config.
-fn files(container: &ContainerSpec) -> impl Iterator<Item = (&'static str, &str, String)> {
-    let at = |dir: &str, name: &str| Path::new(dir).join(name).to_string_lossy().into_owned();
-    let secrets = container.secrets.iter();
-    let secrets =
-        secrets.map(move |it| ("secret", it.name.as_str(), at("/run/secrets", &it.target.name)));
-    let configs = container.configs.iter().filter_map(move |it| {
-        let target = it.target.as_ref()?;
-        Some(("config", it.name.as_str(), at("/", &target.name)))
-    });
-    secrets.chain(configs)
 }
 
 /// The innermost mount that contains a path.

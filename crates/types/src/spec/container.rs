@@ -1,6 +1,7 @@
 //! A container: image, process, files and health.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use super::mount::Mount;
@@ -112,6 +113,19 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    /// Kind, name and path in the container of each secret and config.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&'static str, &str, String)> {
+        let at = |dir: &str, name: &str| Path::new(dir).join(name).to_string_lossy().into_owned();
+        let secrets = self.secrets.iter();
+        let secrets = secrets
+            .map(move |it| ("secret", it.name.as_str(), at("/run/secrets", &it.target.name)));
+        let configs = self.configs.iter().filter_map(move |it| {
+            let target = it.target.as_ref()?;
+            Some(("config", it.name.as_str(), at("/", &target.name)))
+        });
+        secrets.chain(configs)
+    }
+
     /// Whether `command` is one empty word, which is Docker's way to say: no entry point. A task then runs
     /// `args`, or the image's command.
     #[must_use]
