@@ -65,6 +65,7 @@ impl Txn {
         }
         service.revisions.push(revision);
         service.trim_revisions(MAX_REVISIONS);
+        service.drop_old_logins();
         self.update(service, writer)?;
         if is_ordered { self.renew_image_guards(id) } else { Ok(()) }
     }

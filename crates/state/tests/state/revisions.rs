@@ -2,9 +2,10 @@
 
 use swarm_types::object::revision::{MAX_REVISIONS, RevisionKind};
 use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
-use swarm_types::spec::task::RestartCondition;
-use swarm_types::{Change, Origin, Service, ServiceId, ServiceKind, TaskState};
+use swarm_types::spec::task::{RestartCondition, TaskRuntime};
+use swarm_types::{Change, Origin, Sensitive, Service, ServiceId, ServiceKind, TaskState};
 
 use crate::kit::*;
 
@@ -46,6 +47,14 @@ impl Shop {
     fn reach(&mut self, state: UpdateState) {
         let status = UpdateStatus::new(state, self.world.view().at());
         self.world.must(Change::SetUpdateStatus(self.id, Box::new(status)));
+    }
+
+    /// Completes a release of `image`, whose name is also its registry login.
+    fn release(&mut self, image: &str) {
+        let mut container = ContainerSpec { image: image.to_owned(), ..ContainerSpec::default() };
+        container.pull.registry_auth = Sensitive::new(image.into());
+        self.update(|spec| spec.task.runtime = TaskRuntime::Container(container.into()));
+        self.reach(UpdateState::Completed);
     }
 
     /// Runs a task of the current spec.
@@ -221,4 +230,36 @@ fn rollback_restores_the_kind_that_the_first_run_has_decided() {
     shop.world.must(Change::RollbackService(shop.id, Box::new(rollback())));
 
     assert_eq!(shop.stored().kind, ServiceKind::OneShot);
+}
+
+#[test]
+fn scaling_keeps_the_orders_of_earlier_images() {
+    let mut shop = Shop::new();
+    let images = ["web:1", "web:2", "web:3"];
+    images.iter().for_each(|image| shop.release(image));
+    let before = images.map(|image| shop.stored().order_of(image));
+
+    for replicas in 2..30 {
+        shop.update(|spec| spec.mode = ServiceMode::Replicated { replicas });
+    }
+
+    assert!(before.iter().all(|order| order.index > 0));
+    assert_eq!(images.map(|image| shop.stored().order_of(image)), before);
+    assert_eq!(shop.stored().revisions.len(), MAX_REVISIONS);
+}
+
+#[test]
+fn only_the_current_revision_and_the_rollback_target_have_a_login() {
+    let mut shop = Shop::new();
+    let with_login = |shop: &Shop| {
+        let revisions = shop.stored().revisions.into_iter().filter(|it| it.spec.has_login());
+        Vec::from_iter(revisions.map(|it| it.spec.image().to_owned()))
+    };
+
+    ["web:1", "web:2", "web:3"].iter().for_each(|image| shop.release(image));
+    assert_eq!(with_login(&shop), ["web:2", "web:3"]);
+
+    let status = UpdateStatus::new(UpdateState::RollbackStarted, shop.world.view().at());
+    shop.world.must(Change::RollbackService(shop.id, Box::new(status)));
+    assert_eq!(with_login(&shop), ["web:3", "web:2"]);
 }

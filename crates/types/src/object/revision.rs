@@ -7,7 +7,8 @@ use std::sync::Arc;
 use super::service::{UpdateState, UpdateStatus};
 use super::volume_image::ImageOrder;
 use crate::spec::service::ServiceSpec;
-use crate::{ClusterTime, Service, ServiceKind};
+use crate::spec::task::TaskRuntime;
+use crate::{ClusterTime, Sensitive, Service, ServiceKind};
 
 /// Maximum number of revisions of a service.
 pub const MAX_REVISIONS: usize = 8;
@@ -20,7 +21,7 @@ pub struct Revision {
     /// Why it was written.
     pub kind: RevisionKind,
     /// The spec. While the revision is the rollback target, its spec follows scaling and rotations, so
-    /// that a rollback doesn't undo them.
+    /// that a rollback doesn't undo them. Only that revision and the current one have a registry login.
     pub spec: Arc<ServiceSpec>,
     /// The version that tasks of this spec have. A rollback reuses the version of its target, so the
     /// target's remaining tasks are up to date again.
@@ -154,16 +155,44 @@ impl Service {
         with_image.map(|it| it.image_order).max().unwrap_or_default()
     }
 
-    /// Drops the oldest revisions above `limit`. Those that the views read always stay.
+    /// Drops revisions above `limit`, oldest first. Those that the views read always stay.
+    ///
+    /// Scaling must not make the service forget who ordered an image. So an old revision whose order another
+    /// one repeats goes before the others. The newer half stays complete, because commands wait for it.
     pub fn trim_revisions(&mut self, limit: usize) {
         let needed = [self.current_revision(), self.rollback_target(), self.last_reported()];
         let needed = needed.map(|it| it.map(|it| it.number));
-        let mut surplus = self.revisions.len().saturating_sub(limit);
-        self.revisions.retain(|it| {
-            let is_dropped = surplus > 0 && !needed.contains(&Some(it.number));
-            surplus -= usize::from(is_dropped);
-            !is_dropped
-        });
+        let rollout = self.current_revision().map(|it| it.rollout);
+        while self.revisions.len() > limit {
+            let may_go = |it: &Revision| !needed.contains(&Some(it.number));
+            let is_repeated = |it: &Revision| {
+                let mut others = self.revisions.iter().filter(|other| other.number != it.number);
+                others.any(|other| {
+                    other.spec.image() == it.spec.image() && other.image_order >= it.image_order
+                })
+            };
+            let mut older = self.revisions.iter().take(self.revisions.len() - limit / 2);
+            let repeated =
+                older.position(|it| may_go(it) && Some(it.number) != rollout && is_repeated(it));
+            let Some(position) = repeated.or_else(|| self.revisions.iter().position(may_go)) else {
+                return;
+            };
+            self.revisions.remove(position);
+        }
+    }
+
+    /// Removes the registry logins of the revisions from which no task can be created again.
+    pub fn drop_old_logins(&mut self) {
+        let needed = [self.current_revision(), self.rollback_target()];
+        let needed = needed.map(|it| it.map(|it| it.number));
+        let old = self.revisions.iter_mut().filter(|it| !needed.contains(&Some(it.number)));
+        for revision in old.filter(|it| it.spec.has_login()) {
+            if let TaskRuntime::Container(container) =
+                &mut Arc::make_mut(&mut revision.spec).task.runtime
+            {
+                container.pull.registry_auth = Sensitive::default();
+            }
+        }
     }
 
     /// The revision that has the state of the current rollout.
