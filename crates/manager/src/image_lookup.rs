@@ -22,8 +22,7 @@ use crate::{Core, image_sources};
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// The time after which an [`ImageReader`] gives up.
 const READER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long dry runs skip a read that has timed out. Writes skip it twice as long, so a write within
-/// this time after a dry run has no data effect that the user didn't see.
+/// How long a caller skips a read that has timed out, so that a silent registry delays only one request.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Images of one request that are read at a time.
 const MAX_CONCURRENT_READS: usize = 32;
@@ -40,13 +39,6 @@ pub trait ImageReader: fmt::Debug + Send + Sync {
         reference: &'a str,
         login: &'a Sensitive,
     ) -> BoxFuture<'a, Result<ImageMetadata, String>>;
-}
-
-/// The request for which images are read.
-#[derive(Clone, Copy)]
-pub(crate) struct Requester<'a> {
-    pub(crate) caller: &'a Principal,
-    pub(crate) is_dry_run: bool,
 }
 
 /// Finds the metadata of images.
@@ -68,17 +60,17 @@ impl ImageLookup {
     pub(crate) async fn read_all(
         &self,
         core: &Core,
-        requester: Requester<'_>,
+        caller: &Principal,
         images: BTreeMap<String, Sensitive>,
     ) -> ImageReadings {
         let deadline = Instant::now() + TIMEOUT;
         let mut reads = Vec::new();
         for (reference, login) in images {
             reads.push(async move {
-                let read = self.read(core, requester, &reference, &login);
+                let read = self.read(core, caller, &reference, &login);
                 let read = timeout_at(deadline, read).await.unwrap_or_else(|_| {
                     let cause = format!("no answer within {} s", TIMEOUT.as_secs());
-                    self.timeouts.record(requester.caller, &reference, &cause);
+                    self.timeouts.record(caller, &reference, &cause);
                     Err(cause)
                 });
                 (reference, read)
@@ -90,17 +82,16 @@ impl ImageLookup {
     async fn read(
         &self,
         core: &Core,
-        requester: Requester<'_>,
+        caller: &Principal,
         reference: &str,
         login: &Sensitive,
     ) -> Result<ImageMetadata, String> {
         let image = reference.parse::<ImageRef>().map_err(|error| error.to_string())?;
-        // Before the cache, which another caller may have filled since the dry run.
-        if let Some(cause) = self.timeouts.recent(requester, reference) {
-            return self.ask_managers(core, &image).await.ok_or(cause);
-        }
         if let Some(cached) = self.cached(reference) {
             return Ok(cached);
+        }
+        if let Some(cause) = self.timeouts.recent(caller, reference) {
+            return self.ask_managers(core, &image).await.ok_or(cause);
         }
         let began = Instant::now();
         match self.reader.read(reference, login).await {
@@ -113,7 +104,7 @@ impl ImageLookup {
             Err(mut cause) => {
                 clean_text(&mut cause);
                 if began.elapsed() >= READER_TIMEOUT {
-                    self.timeouts.record(requester.caller, reference, &cause);
+                    self.timeouts.record(caller, reference, &cause);
                 }
                 self.ask_managers(core, &image).await.ok_or(cause)
             }
@@ -168,11 +159,10 @@ impl TimedOutRead {
 
 impl Timeouts {
     /// The error of a read that this request must not repeat. Forgets the read if a retry is due.
-    fn recent(&self, requester: Requester<'_>, reference: &str) -> Option<String> {
-        let max_age = if requester.is_dry_run { RETRY_AFTER } else { 2 * RETRY_AFTER };
+    fn recent(&self, caller: &Principal, reference: &str) -> Option<String> {
         let mut reads = self.reads();
-        reads.retain(|it| !it.is_of(requester.caller, reference) || it.at.elapsed() < max_age);
-        reads.iter().find(|it| it.is_of(requester.caller, reference)).map(|it| it.cause.clone())
+        reads.retain(|it| !it.is_of(caller, reference) || it.at.elapsed() < RETRY_AFTER);
+        reads.iter().find(|it| it.is_of(caller, reference)).map(|it| it.cause.clone())
     }
 
     fn record(&self, caller: &Principal, reference: &str, cause: &str) {
@@ -203,23 +193,17 @@ mod tests {
 
     use super::*;
 
-    const DRY_RUN: Requester<'static> =
-        Requester { caller: &Principal::LocalAdmin, is_dry_run: true };
-    const WRITE: Requester<'static> = Requester { is_dry_run: false, ..DRY_RUN };
+    const ADMIN: &Principal = &Principal::LocalAdmin;
 
     #[tokio::test(start_paused = true)]
-    async fn write_skips_the_read_that_its_dry_run_has_skipped() {
+    async fn read_that_has_timed_out_is_skipped_for_a_minute() {
         let timeouts = Timeouts::default();
-        let is_skipped = |requester| timeouts.recent(requester, "db:1").is_some();
-        timeouts.record(DRY_RUN.caller, "db:1", "no answer");
+        timeouts.record(ADMIN, "db:1", "no answer");
 
         sleep(Duration::from_secs(59)).await;
-        assert!(is_skipped(DRY_RUN));
-        sleep(Duration::from_secs(59)).await;
-        assert!(is_skipped(WRITE));
-
-        assert!(!is_skipped(DRY_RUN));
-        assert!(!is_skipped(WRITE), "the second dry run has read the image");
+        assert!(timeouts.recent(ADMIN, "db:1").is_some());
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(timeouts.recent(ADMIN, "db:1"), None);
     }
 
     #[test]
@@ -228,11 +212,11 @@ mod tests {
         let other = Principal::User(IdSource::seeded(1).draw());
 
         for number in 0..=MAX_CACHED {
-            timeouts.record(WRITE.caller, &format!("db:{number}"), "no answer");
+            timeouts.record(ADMIN, &format!("db:{number}"), "no answer");
         }
 
-        assert_eq!(timeouts.recent(WRITE, "db:0"), None);
-        assert_eq!(timeouts.recent(WRITE, "db:1").as_deref(), Some("no answer"));
-        assert_eq!(timeouts.recent(Requester { caller: &other, ..WRITE }, "db:1"), None);
+        assert_eq!(timeouts.recent(ADMIN, "db:0"), None);
+        assert_eq!(timeouts.recent(ADMIN, "db:1").as_deref(), Some("no answer"));
+        assert_eq!(timeouts.recent(&other, "db:1"), None);
     }
 }

@@ -115,8 +115,37 @@ impl Client {
         options: &'a DeployOptions,
         mode: WriteMode,
     ) -> BoxFuture<'a, Result<DeployOutcome, ClientError>> {
+        self.send_stack(stack, options, mode, None)
+    }
+
+    /// As [`Self::deploy_stack`], after the user has seen the dry run `plan`. The managers may know more by
+    /// now, for example about an image that they could not read.
+    ///
+    /// # Errors
+    ///
+    /// Also [`ClientError::Refused`] with the code `OutOfSequence`, if the write has a loss that `plan` lacks.
+    pub fn deploy_planned_stack<'a>(
+        &'a self,
+        stack: &'a StackSpec,
+        options: &'a DeployOptions,
+        mode: WriteMode,
+        plan: &DeployOutcome,
+    ) -> BoxFuture<'a, Result<DeployOutcome, ClientError>> {
+        let losses = plan.data_effects.iter().filter(|it| it.is_loss());
+        let reviewed = v1::ReviewedEffects { effects: losses.map(Into::into).collect() };
+        self.send_stack(stack, options, mode, Some(reviewed))
+    }
+
+    fn send_stack<'a>(
+        &'a self,
+        stack: &'a StackSpec,
+        options: &'a DeployOptions,
+        mode: WriteMode,
+        reviewed: Option<v1::ReviewedEffects>,
+    ) -> BoxFuture<'a, Result<DeployOutcome, ClientError>> {
         Box::pin(async move {
             let request = v1::DeployStackRequest {
+                reviewed,
                 request_id: request_id(),
                 stack: Some(stack.into()),
                 options: Some(options.into()),

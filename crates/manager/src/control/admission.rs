@@ -10,7 +10,6 @@ use tonic::Status;
 
 use super::Control;
 use crate::errors::rejected;
-use crate::image_lookup::Requester;
 
 impl Control {
     /// Admits and writes a service or network. Returns warnings.
@@ -50,7 +49,7 @@ impl Control {
         if view.request(&request).is_some() {
             return Ok(self.plan_of_retry(view, submission, policy));
         }
-        self.admit(view, submission, policy, false, images).await
+        self.admit(view, submission, policy, images).await
     }
 
     /// Reads the submission's new images, and then admits it. `images` keeps the results for further
@@ -60,15 +59,13 @@ impl Control {
         view: &Snapshot,
         submission: Submission,
         policy: &ConflictPolicy,
-        is_dry_run: bool,
         images: &mut ImageReadings,
     ) -> Result<DeployPlan, Rejection> {
         if let Some(lookup) = &self.core.images {
             let cx = self.context(view, policy, images);
             let mut wanted = images_to_read(cx, submission.clone(), &mut IdSource::system());
             wanted.retain(|image, _| !images.contains_key(image));
-            let requester = Requester { caller: &self.principal.principal, is_dry_run };
-            images.extend(lookup.read_all(&self.core, requester, wanted).await);
+            images.extend(lookup.read_all(&self.core, &self.principal.principal, wanted).await);
         }
         admit(self.context(view, policy, images), submission, &mut IdSource::system())
     }

@@ -27,6 +27,29 @@ const MAX_ATTEMPTS: usize = 20;
 /// Bytes of secrets and configs that a deployment's own entry may have. An entry has at most 2 MiB.
 const MAX_INLINE_BYTES: usize = 1 << 20;
 
+/// The caller's conditions for a deploy or a rollback.
+struct Terms {
+    dry_run: bool,
+    policy: ConflictPolicy,
+    /// `None` if the caller accepts any loss.
+    reviewed: Option<v1::ReviewedEffects>,
+}
+
+impl Terms {
+    /// Refuses a loss that the user hasn't seen, as when the dry run could not read an image.
+    fn check_losses(&self, plan: &DeployPlan) -> Result<(), Status> {
+        let Some(reviewed) = &self.reviewed else { return Ok(()) };
+        let mut losses = plan.data_effects.iter().filter(|it| it.is_loss());
+        let unseen = losses.find(|it| !reviewed.effects.contains(&v1::DataEffect::from(*it)));
+        let Some(loss) = unseen else { return Ok(()) };
+        let text = format!(
+            "the plan did not show what happens to {}, and nothing was written: review a new plan",
+            loss.data
+        );
+        Err(RefusalCode::OutOfSequence.on(Status::failed_precondition(text)))
+    }
+}
+
 impl Control {
     pub(super) async fn deploy(
         &self,
@@ -42,9 +65,8 @@ impl Control {
             Ok(Submission::Deploy(stack.clone(), options, origin))
         };
         let version = stack_version(&snapshot, &stack.name);
-        let secrets = &stack.secrets;
-        let response =
-            self.release(request, snapshot, deploy.dry_run, &policy, secrets, &submission).await?;
+        let terms = Terms { dry_run: deploy.dry_run, policy, reviewed: deploy.reviewed };
+        let response = self.release(request, snapshot, &terms, &stack.secrets, &submission).await?;
         Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 
@@ -66,8 +88,8 @@ impl Control {
         };
         let snapshot = self.view(false).await?.snapshot;
         let version = stack_version(&snapshot, stack);
-        let response =
-            self.release(request, snapshot, rollback.dry_run, &policy, &[], &submission).await?;
+        let terms = Terms { dry_run: rollback.dry_run, policy, reviewed: None };
+        let response = self.release(request, snapshot, &terms, &[], &submission).await?;
         Ok(v1::DeployStackResponse { stack_version: version, ..response })
     }
 
@@ -77,11 +99,11 @@ impl Control {
         &self,
         request: RequestId,
         mut snapshot: Snapshot,
-        dry_run: bool,
-        policy: &ConflictPolicy,
+        terms: &Terms,
         mut unchecked_secrets: &[SecretSpec],
         submission: &(dyn Fn(&Snapshot, DeploymentOrigin) -> Result<Submission, Status> + Sync),
     ) -> Result<v1::DeployStackResponse, Status> {
+        let policy = &terms.policy;
         let id: DeploymentId = request.created();
         let origin = DeploymentOrigin {
             id,
@@ -99,14 +121,15 @@ impl Control {
                 return Ok(response(&snapshot, id, plan, false));
             }
             let mut plan = self
-                .admit(&snapshot, submission?, policy, dry_run, &mut images)
+                .admit(&snapshot, submission?, policy, &mut images)
                 .await
                 .map_err(|it| self.with_names(&errors::rejected(&it)))?;
             // This check calls the repository of the backups, so sizes and rights come first.
             for spec in std::mem::take(&mut unchecked_secrets) {
                 super::backup::check_rotation(&snapshot, spec).await?;
             }
-            if dry_run {
+            terms.check_losses(&plan)?;
+            if terms.dry_run {
                 return Ok(response(&snapshot, id, plan, true));
             }
             if let Some(cause) = plan.blocked_by {

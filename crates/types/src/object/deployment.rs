@@ -174,6 +174,14 @@ pub struct DataEffect {
     pub data: String,
 }
 
+impl DataEffect {
+    /// Whether a deploy with this effect needs the user's consent, also without a terminal.
+    #[must_use]
+    pub const fn is_loss(&self) -> bool {
+        matches!(self.kind, DataEffectKind::LeftBehind | DataEffectKind::Unprotected)
+    }
+}
+
 /// Kind of a [`DataEffect`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DataEffectKind {

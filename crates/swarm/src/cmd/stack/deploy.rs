@@ -125,9 +125,12 @@ pub(crate) async fn submit(
             print_changes(&outcome, out);
             return Ok(outcome);
         }
-        out.warn(format_args!("Stack {} has changed since this plan.", stack.name));
+        out.warn(format_args!("This plan for stack {} is out of date.", stack.name));
     }
-    anyhow::bail!("nothing was deployed: stack {} keeps changing; try again", stack.name)
+    anyhow::bail!(
+        "nothing was deployed: the plan for stack {} keeps changing; try again",
+        stack.name
+    )
 }
 
 /// Returns `None` if the stack no longer has the version of `mode`, or if the `confirmed` plan has missed
@@ -149,17 +152,17 @@ async fn write(
     loop {
         // Each refused write takes a log entry, so the wait polls with dry runs.
         let mode = if is_blocked { WriteMode::DryRun } else { mode };
-        let blocked_by = match client.deploy_stack(stack, options, mode).await {
-            Err(error) if error.refusal_code() == Some(RefusalCode::OutOfSequence) => {
-                return Ok(None);
-            }
-            Err(error) if error.refusal_code() == Some(RefusalCode::Blocked) => {
-                Some(error.to_string())
-            }
-            Ok(plan) if is_blocked && confirmed.misses_loss_of(&plan) => return Ok(None),
-            Ok(plan) if is_blocked => plan.blocked_by,
-            other => return Ok(Some(other?)),
-        };
+        let blocked_by =
+            match client.deploy_planned_stack(stack, options, mode, &confirmed.outcome).await {
+                Err(error) if error.refusal_code() == Some(RefusalCode::OutOfSequence) => {
+                    return Ok(None);
+                }
+                Err(error) if error.refusal_code() == Some(RefusalCode::Blocked) => {
+                    Some(error.to_string())
+                }
+                Ok(plan) if is_blocked => plan.blocked_by,
+                other => return Ok(Some(other?)),
+            };
         is_blocked = blocked_by.is_some();
         let Some(migration) = blocked_by else { continue };
         anyhow::ensure!(

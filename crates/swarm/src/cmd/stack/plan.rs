@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 
 use swarm_client::{Client, DeployOutcome, WriteMode};
 use swarm_types::Service;
-use swarm_types::object::deployment::{DataEffect, DataEffectKind, DeployAction, PlannedObject};
+use swarm_types::object::deployment::{DataEffectKind, DeployAction, PlannedObject};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
 use crate::flags::show_values::ShowValues;
@@ -110,14 +110,6 @@ impl Plan {
         } else {
             WriteMode::Write
         })
-    }
-
-    /// Whether a later dry run of the same request has a loss that this plan lacks.
-    pub(super) fn misses_loss_of(&self, later: &DeployOutcome) -> bool {
-        let is_loss = |it: &&DataEffect| {
-            matches!(it.kind, DataEffectKind::LeftBehind | DataEffectKind::Unprotected)
-        };
-        later.data_effects.iter().filter(is_loss).any(|it| !self.outcome.data_effects.contains(it))
     }
 
     fn question(&self) -> Option<String> {
@@ -265,7 +257,11 @@ mod tests {
         let outcome = DeployOutcome {
             deployment: None,
             objects: vec![PlannedObject::new("network", "back", DeployAction::Create), updated],
-            data_effects: vec![DataEffect { kind: DataEffectKind::Interrupted, service, data }],
+            data_effects: vec![swarm_types::object::deployment::DataEffect {
+                kind: DataEffectKind::Interrupted,
+                service,
+                data,
+            }],
             warnings: Vec::new(),
             blocked_by: None,
             target_revision: 0,
