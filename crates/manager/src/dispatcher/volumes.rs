@@ -25,6 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const VOLUMES_PER_REPORT: usize = 10;
 /// Maximum length of the path of an image's volume, in bytes.
 const MAX_PATH: usize = 1024;
+/// Maximum number of recorded paths at which a service mounts one volume.
+const MAX_TARGETS: usize = 4;
 /// Maximum length of the name of a service or an image in a report, in bytes.
 const MAX_NAME: usize = 1024;
 
@@ -176,7 +178,14 @@ impl Dispatcher {
 
 /// The name appears in messages and in the commands that they suggest, so it must be valid.
 fn volume(volume: Option<v1::ReportedVolume>) -> Result<ReportedVolume, Status> {
-    let volume: ReportedVolume = field::part(volume, "volume").map_err(invalid)?;
+    let mut volume: ReportedVolume = field::part(volume, "volume").map_err(invalid)?;
+    // An honest node reports whatever the spec mounts, so unusual targets only count as unknown.
+    for targets in volume.images.iter_mut().map(|it| &mut it.targets) {
+        let is_usual = |it: &String| it.len() <= MAX_PATH && !it.contains(char::is_control);
+        if targets.len() > MAX_TARGETS || !targets.iter().all(is_usual) {
+            *targets = Vec::new();
+        }
+    }
     if volume.images.len() > MAX_RECORDS || !volume.images.iter().all(is_valid_record) {
         return Err(invalid("invalid images of a volume"));
     }

@@ -31,9 +31,6 @@ pub(super) struct PathChange<'s> {
     pub(super) abandoned: Vec<Mounted>,
     /// Never empty.
     new_paths: Vec<&'s str>,
-    /// The same image has written the data. So either a mount has moved, or the user has removed an
-    /// anonymous volume, and nothing records which.
-    is_same_image: bool,
 }
 
 impl<'s> PathChange<'s> {
@@ -93,9 +90,13 @@ impl<'s> PathChange<'s> {
             let is_other_program = |old: &String| repository(old) != repository(spec.image());
             former_images(it).iter().any(|old| has_compose_rules || is_other_program(old))
         });
-        let is_same_image = spec.task.container().is_some_and(ContainerSpec::is_pinned)
-            && data.iter().flat_map(former_images).all(|old| is_same_image(&old, spec.image()));
-        Some(Self { is_same_image, ..Self::of_unknown_layout(new, image, data, new_paths)? })
+        // The same image has the same paths, so the user has removed the missing volume.
+        if spec.task.container().is_some_and(ContainerSpec::is_pinned)
+            && data.iter().flat_map(former_images).all(|old| is_same_image(&old, spec.image()))
+        {
+            return None;
+        }
+        Self::of_unknown_layout(new, image, data, new_paths)
     }
 
     /// Nothing says which part of `data` is the program's. If the image declares one part, that's the one.
@@ -114,7 +115,7 @@ impl<'s> PathChange<'s> {
 
     fn new(service: &'s Service, abandoned: Vec<Mounted>, new_paths: Vec<&'s str>) -> Option<Self> {
         let is_change = !abandoned.is_empty() && !new_paths.is_empty();
-        is_change.then_some(Self { service, abandoned, new_paths, is_same_image: false })
+        is_change.then_some(Self { service, abandoned, new_paths })
     }
 
     /// The warning and the effects. Data that stays mounted above or below a new path gets only the warning,
@@ -125,14 +126,6 @@ impl<'s> PathChange<'s> {
         let places =
             self.abandoned.iter().map(|it| format!("{} at {}", it.data, it.target.display()));
         let places = Vec::from_iter(places.take(MAX_NAMED)).join(", ");
-        if self.is_same_image {
-            let warning = format!(
-                "service {name} starts without data in {}, and its existing data is in {places}; if \
-                 that mount had another path before, restore it",
-                self.new_paths.join(", ")
-            );
-            return LeftData { effects: Vec::new(), warning, is_of_image: true };
-        }
         let now = mounted(view, self.service.id, spec, slots(spec));
         let is_within_reach = |it: &Mounted| {
             now.contains(it) && self.new_paths.iter().any(|path| is_nested(it, path))

@@ -7,6 +7,7 @@ use swarm_state::{Event, Snapshot};
 use swarm_types::image::familiar;
 use swarm_types::object::deployment::{DataEffect, DataEffectKind};
 use swarm_types::object::folder::HostFolder;
+use swarm_types::object::volume_image::is_same_image;
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, Service, ServiceId};
@@ -143,7 +144,11 @@ pub(super) fn of_recreated_services(effect: &Effect<'_>) -> Vec<LeftData> {
     let mut found = Vec::new();
     for (_, service) in created {
         let view = effect.before;
-        found.extend(PathChange::of_recreated(view, service).map(|it| it.describe(view)));
+        let moved = moved_mounts(view, service);
+        if moved.is_empty() {
+            found.extend(PathChange::of_recreated(view, service).map(|it| it.describe(view)));
+        }
+        found.extend(moved);
         let annotations = &service.spec.annotations;
         for data in former_data(effect, service) {
             let advice = match &data {
@@ -164,6 +169,53 @@ pub(super) fn of_recreated_services(effect: &Effect<'_>) -> Vec<LeftData> {
         }
     }
     found
+}
+
+/// The data that a service of this name last mounted at a path at which it no longer does.
+fn moved_mounts(view: &Snapshot, service: &Service) -> Vec<LeftData> {
+    let spec = &service.spec;
+    let now = mounted(view, service.id, spec, slots(spec));
+    let declared = spec.image_metadata().map_or(&[][..], |it| &it.volumes);
+    let declares = |path: &Path| declared.iter().any(|it| Path::new(it) == path);
+    let mut found = Vec::new();
+    for new in &now {
+        let Some((image, targets)) = last_mount(view, spec, &new.data) else { continue };
+        let is_kept =
+            |path: &&PathBuf| now.iter().any(|it| it.data == new.data && it.target == **path);
+        let left = targets.iter().find(|it| !is_kept(it));
+        let Some(from) = left.filter(|_| !targets.contains(&new.target)) else { continue };
+        let follows_image =
+            !is_same_image(image, spec.image()) && declares(&new.target) && !declares(from);
+        if !follows_image {
+            let left = Mounted { target: from.clone(), ..new.clone() };
+            found.push(moved_data(spec, &left, &new.target, &now));
+        }
+    }
+    found
+}
+
+/// The image with which a service of this name last wrote to the data, and the paths at which it did.
+fn last_mount<'v>(
+    view: &'v Snapshot,
+    spec: &ServiceSpec,
+    data: &Data,
+) -> Option<(&'v str, Vec<PathBuf>)> {
+    let name = &spec.annotations.name;
+    match data {
+        Data::Volume(volume) => {
+            let record =
+                view.volume_by_name(volume)?.images.iter().find(|it| it.service == *name)?;
+            Some((record.image.as_str(), record.targets.iter().map(PathBuf::from).collect()))
+        }
+        Data::Path(path) => {
+            let tie =
+                view.folder_ties(spec.annotations.stack()).iter().find(|it| it.service == *name)?;
+            let same =
+                tie.folders.iter().filter(|it| it.is_writable && Path::new(&it.path) == path);
+            Some((tie.image.as_str(), same.map(|it| PathBuf::from(&it.target)).collect()))
+        }
+        Data::Unmanaged(_) => None,
+    }
 }
 
 /// The data that a service of this name once had, and to which nothing writes now. If the service finds data

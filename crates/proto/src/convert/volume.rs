@@ -52,6 +52,7 @@ mirror!(ImageRecord {
     order: need,
     checkpoint: same,
     predecessors: list,
+    targets: same,
 });
 mirror!(Predecessor { image: same, checkpoint: same });
 mirror!(ImageGuard {
@@ -61,6 +62,7 @@ mirror!(ImageGuard {
     is_shared: same,
     inherited: list,
     removed: same,
+    targets: same,
 });
 mirror!(FolderTie {
     stack: same,

@@ -239,22 +239,25 @@ struct StoredRecord {
     index: u64,
     checkpoint: u64,
     predecessors: Vec<(String, u64)>,
+    #[serde(default)]
+    targets: Vec<String>,
 }
 
 impl StoredRecord {
     fn of(record: ImageRecord) -> Self {
-        let ImageRecord { service, writer, image, order, checkpoint, predecessors } = record;
+        let ImageRecord { service, writer, image, order, checkpoint, predecessors, targets } =
+            record;
         let predecessors = predecessors.into_iter().map(|it| (it.image, it.checkpoint)).collect();
         let ImageOrder { epoch, index } = order;
-        Self { service, writer, image, epoch, index, checkpoint, predecessors }
+        Self { service, writer, image, epoch, index, checkpoint, predecessors, targets }
     }
 
     fn into_record(self) -> ImageRecord {
-        let Self { service, writer, image, epoch, index, checkpoint, predecessors } = self;
+        let Self { service, writer, image, epoch, index, checkpoint, predecessors, targets } = self;
         let predecessor = |(image, checkpoint)| Predecessor { image, checkpoint };
         let predecessors = predecessors.into_iter().map(predecessor).collect();
         let order = ImageOrder { epoch, index };
-        ImageRecord { service, writer, image, order, checkpoint, predecessors }
+        ImageRecord { service, writer, image, order, checkpoint, predecessors, targets }
     }
 }
 

@@ -56,11 +56,11 @@ impl Txn {
     }
 
     pub(super) fn set_image_guards(&self, task: &mut Task) {
-        let mut volumes = std::mem::take(&mut task.volumes);
-        for volume in &mut volumes {
-            volume.image_guard = self.image_guard(task, &volume.mount.name, &volume.mount.target);
+        let mounts = task.volumes.iter().map(|it| &it.mount);
+        let guards = Vec::from_iter(mounts.map(|it| self.image_guard(task, &it.name, &it.target)));
+        for (volume, guard) in task.volumes.iter_mut().zip(guards) {
+            volume.image_guard = guard;
         }
-        task.volumes = volumes;
     }
 
     fn image_guard(&self, task: &Task, volume: &str, target: &str) -> Option<ImageGuard> {
@@ -78,7 +78,9 @@ impl Txn {
         inherited.iter_mut().for_each(ImageRecord::forget_checkpoints);
         let is_removed =
             |name: &String| self.tables.claims.get(&Claim::name(NameOf::Service, name)).is_none();
+        let mounts = task.volumes.iter().map(|it| &it.mount).filter(|it| it.name == volume.name());
         Some(ImageGuard {
+            targets: mounts.map(|it| it.target.clone()).collect(),
             service: service.spec.annotations.name.clone(),
             image: container.image.clone(),
             order: service.order_of(&container.image),

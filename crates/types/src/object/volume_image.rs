@@ -35,6 +35,8 @@ pub struct ImageRecord {
     pub checkpoint: u64,
     /// Earlier images whose files had not changed when the node last looked, oldest first.
     pub predecessors: Vec<Predecessor>,
+    /// The paths at which the service's last task mounted the volume; empty if they are unknown.
+    pub targets: Vec<String>,
 }
 
 /// An image that another one has replaced.
@@ -95,6 +97,8 @@ pub struct ImageGuard {
     pub inherited: Vec<ImageRecord>,
     /// The writers in these records that no longer exist.
     pub removed: Vec<String>,
+    /// The paths at which the task mounts the volume.
+    pub targets: Vec<String>,
 }
 
 impl ImageGuard {
@@ -142,6 +146,9 @@ impl ImageGuard {
                 let earlier = starts.iter().filter(|(order, _)| *order > record.order);
                 let first = earlier.map(|(_, it)| *it).fold(checkpoint, u64::min);
                 record.replace_image(&self.image, first);
+            }
+            if record.service == self.service {
+                record.targets.clone_from(&self.targets);
             }
             record.writer.clone_from(&self.service);
             record.order = record.order.max(self.order);

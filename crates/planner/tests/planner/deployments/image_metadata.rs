@@ -12,7 +12,7 @@ use swarm_types::spec::service::{FailureAction, UpdateConfig, UpdateOrder};
 use super::*;
 
 const PATH_CHANGES: &str = "the data path of service db changes";
-const WITHOUT_DATA: &str = "service db starts without data in /old";
+const MOVED: &str = "service db mounts it at /typo instead of /old";
 
 impl Rig {
     /// Adds an image to the registry, and returns its pinned reference.
@@ -138,16 +138,37 @@ fn changed_mount_or_data_path_is_found_after_the_service_was_removed() {
     for (image, mount, effects, warning) in [
         (&first, "pg:/old", "", None),
         (&second, "pg:/new", "", None),
-        // The state is the same as after `pg:/typo` from the start and a `volume prune`.
-        (&first, "pg:/typo", "empty volume db.1.old", Some(WITHOUT_DATA)),
+        (
+            &first,
+            "pg:/typo",
+            "empty /old in db; empty volume db.1.old; left volume pg",
+            Some(MOVED),
+        ),
         (&second, "pg:/old", "empty volume db.1.new; left volume pg", Some(PATH_CHANGES)),
     ] {
         let plan = rig.dry_run(&up(image, &[mount]));
 
         assert_eq!(losses(&plan), effects, "{image} {mount}");
-        for text in [WITHOUT_DATA, PATH_CHANGES] {
+        for text in [MOVED, PATH_CHANGES] {
             assert_eq!(warns(&plan, text), warning == Some(text), "{:?}", plan.warnings);
         }
+    }
+}
+
+#[test]
+fn moved_mount_is_found_after_the_service_was_removed_although_the_image_declares_nothing() {
+    let mut rig = Rig::with_disk();
+    let image = rig.push("db:1", &[], &[]);
+    rig.deploy(&up(&image, &["pg:/old"]));
+    rig.world.change(Change::RemoveService(rig.service("db").id));
+    rig.pass(10);
+
+    for (mounts, effects) in [
+        (&["pg:/old"][..], ""),
+        (&["pg:/old", "pg:/also"], ""),
+        (&["pg:/typo"], "empty /old in db; left volume pg"),
+    ] {
+        assert_eq!(losses(&rig.dry_run(&up(&image, mounts))), effects, "{mounts:?}");
     }
 }
 

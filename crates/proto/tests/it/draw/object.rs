@@ -169,9 +169,9 @@ fields! {
     TaskVolume { mount, copy, image_guard, lease }
     VolumeLease { duration, index }
     ImageOrder { epoch, index }
-    ImageRecord { service, writer, image, order, checkpoint, predecessors }
+    ImageRecord { service, writer, image, order, checkpoint, predecessors, targets }
     Predecessor { image, checkpoint }
-    ImageGuard { service, image, order, is_shared, inherited, removed }
+    ImageGuard { service, image, order, is_shared, inherited, removed, targets }
 }
 
 cases! {
