@@ -2,13 +2,13 @@
 //! stopped by an expired lease.
 
 use swarm_state::Snapshot;
-use swarm_types::fault::ProtectionFault;
+use swarm_types::fault::{FailoverFault, ProtectionFault};
 use swarm_types::object::old_copy::OldCopy;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClusterTime, Service, Volume};
 
 use super::nodes;
-use super::volumes::{key, of_volume, standby_cause};
+use super::volumes::{key, lost_writes_key, of_volume, standby_cause};
 use super::wording::service_fault;
 use crate::node_names::hostname;
 use crate::volumes::failover::{blocker, few_managers};
@@ -18,7 +18,7 @@ use crate::{VolumeState, VolumeStatus};
 pub(super) fn problems(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Problem> {
     let volume = &*status.volume;
     let lost = volume.activity.old_copies.iter().filter_map(|old| lost_writes(view, volume, old));
-    let all = lost.chain(unprotected(view, status, now));
+    let all = lost.chain(at_risk(view, status, now));
     all.map(|it| Problem { severity: Severity::Warning, ..it }).collect()
 }
 
@@ -57,24 +57,27 @@ fn lost_writes(view: &Snapshot, volume: &Volume, old: &OldCopy) -> Option<Proble
     let advice = format!(
         "when {host} is up and you do not need them: `swarm volume rm --node {host} {copy}`"
     );
-    let key = format!("{}/failover/{}", key(volume), old.generation);
+    let key = lost_writes_key(volume, old);
     let cause = view.is_down(node.id).then(|| nodes::key(node.id));
     Some(Problem { cause, ..of_volume(volume, key, ProblemKind::Failover, &text, &advice) })
 }
 
-fn unprotected(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Option<Problem> {
+/// Too few managers are a problem of their own, which neither ends nor begins again with an outage.
+fn at_risk(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Problem> {
     let volume = &*status.volume;
-    let is_used = status.state == VolumeState::Ready && !status.services.is_empty();
-    if volume.policy().auto_failover.is_none() || !is_used || view.is_drill() {
-        return None;
+    if volume.policy().auto_failover.is_none() || status.services.is_empty() || view.is_drill() {
+        return Vec::new();
     }
-    let blocker = blocker(view, volume, now);
-    let lost_node = blocker.as_ref().and_then(|_| standby_cause(view, volume));
-    let cause = Box::new(blocker.or_else(|| few_managers(view))?);
-    let fault = ProtectionFault::FailoverAtRisk { volume: volume.name().to_owned(), cause };
-    let key = format!("{}/no_failover", key(volume));
-    let problem = of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "");
-    Some(Problem { cause: lost_node, ..problem.with_fault(&fault) })
+    let problem = |suffix: &str, why: FailoverFault| {
+        let name = volume.name().to_owned();
+        let fault = ProtectionFault::FailoverAtRisk { volume: name, cause: Box::new(why) };
+        let key = format!("{}/{suffix}", key(volume));
+        of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "").with_fault(&fault)
+    };
+    let blocked = blocker(view, volume, now).filter(|_| status.state == VolumeState::Ready);
+    let blocked = blocked
+        .map(|why| Problem { cause: standby_cause(view, volume), ..problem("no_failover", why) });
+    blocked.into_iter().chain(few_managers(view).map(|why| problem("few_managers", why))).collect()
 }
 
 /// The watchdog kills a task whose daemon stays stopped, and no agent reports that.

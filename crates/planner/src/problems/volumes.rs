@@ -6,6 +6,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::fault::{Fault, ProtectionFault};
 use swarm_types::object::node::NodeState;
+use swarm_types::object::old_copy::OldCopy;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{ClockReading, Volume, VolumeId};
 
@@ -22,6 +23,11 @@ const USUAL_FIRST_DELAY: Duration = Duration::from_secs(120);
 /// Key of the problem that tasks cannot use the volume.
 pub(super) fn key(volume: &Volume) -> String {
     format!("volume/{}", volume.name())
+}
+
+/// Key of the problem that an automatic failover has left writes in the `old` copy.
+pub(super) fn lost_writes_key(volume: &Volume, old: &OldCopy) -> String {
+    format!("{}/failover/{}", key(volume), old.generation)
 }
 
 pub(super) fn problems(
@@ -176,8 +182,18 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
             };
             let advice = format!("{condition}: `swarm volume rm --node {host} {name}`");
             let stale = of_volume(volume, key, ProblemKind::StaleCopy, &text, &advice);
-            all.push(Problem { severity: Severity::Warning, ..stale });
+            let cause = volume.old_copy(name, mark).and_then(|old| failover_of(view, volume, old));
+            all.push(Problem { severity: Severity::Warning, cause, ..stale });
         }
     }
     all
+}
+
+/// Key of the problem of the automatic failover that has ended this standby copy. While the lost node is
+/// down, that is the node's problem.
+fn failover_of(view: &Snapshot, volume: &Volume, standby: &OldCopy) -> Option<String> {
+    let mut same_switch =
+        volume.activity.old_copies.iter().filter(|it| it.left_at == standby.left_at);
+    let (old, lost) = same_switch.find_map(|it| Some((it, it.lost_writes?)))?;
+    Some(if view.is_down(lost.node) { nodes::key(lost.node) } else { lost_writes_key(volume, old) })
 }

@@ -1,11 +1,12 @@
 //! An outage is one incident, whatever its effects are and however long they last.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swarm_planner::{Observations, problems};
 use swarm_types::problem::ProblemKind::{
     self, CrashLoop, Failover, JobOverdue, NodeDown, Recovering, RouteFailing, ShortOfTasks,
-    Unhealthy,
+    StaleCopy, Unhealthy,
 };
 use swarm_types::problem::{Incident, Problem, Severity};
 use swarm_types::route::requests::{RequestCounts, Tally};
@@ -189,6 +190,35 @@ fn automatic_failover_is_one_warning_that_says_to_wait() {
     assert!(!rig.nodes_of(db).is_empty());
     rig.wait(120 * SECOND);
     assert_eq!(root(&rig, Unhealthy).kind, Unhealthy);
+}
+
+#[test]
+fn failover_neither_begins_nor_ends_another_incident() {
+    let (mut rig, _) = protected();
+    // The second round leaves a spare standby copy, which the failover doesn't use.
+    rig.wait(61 * SECOND);
+    rig.finish();
+    let roots = |rig: &Rig| {
+        let roots = rig.world.problems().into_iter().filter(|it| it.cause.is_none());
+        BTreeSet::from_iter(roots.filter(|it| it.kind != NodeDown).map(|it| it.key))
+    };
+    let stale = |rig: &Rig| rig.world.problems().into_iter().find(|it| it.kind == StaleCopy);
+    let before = roots(&rig);
+    assert!(before.contains("volume/pg/few_managers"), "{before:?}");
+
+    rig.world.down(rig.nodes[0]);
+
+    for second in 0..150 {
+        rig.wait(SECOND);
+        assert_eq!(roots(&rig), before, "{second}");
+        rig.finish();
+    }
+    assert_eq!(stale(&rig).unwrap().cause, Some(format!("node/{}", rig.nodes[0])));
+    rig.up(0);
+    rig.finish();
+    let left = stale(&rig).unwrap();
+    assert_eq!(left.cause.as_deref(), Some("volume/pg/failover/1"));
+    assert!(left.advice.contains("swarm volume rm"), "{left:?}");
 }
 
 #[test]

@@ -176,9 +176,13 @@ pub(crate) fn await_loss(webhook: &Webhook, loss: &Loss) -> Verdict {
     check_loss(&webhook.messages(), loss)
 }
 
+/// The script must have waited for the alerts about volumes that were due before the loss.
 fn check_loss(messages: &[Message], loss: &Loss) -> Verdict {
     let node = format!("node {}", loss.node);
     let recent = messages.iter().filter(|it| it.at > loss.at);
+    if let Some(other) = recent.clone().find(|it| it.text.starts_with("volume ")) {
+        return Err(Violation::new("G8/alert-repeated", &other.text));
+    }
     let mut own = recent
         .filter(|message| {
             let subject = message.text.split(" is ").next();
