@@ -1,5 +1,7 @@
 //! Outages: the stacks with a service that is not serving, and the action that fixes it.
 
+use std::time::Duration;
+
 use maud::{Markup, html};
 use swarm_client::{ClusterVolume, ServiceRow};
 use swarm_types::problem::{Problem, ProblemKind, Severity, Subject};
@@ -12,6 +14,8 @@ use crate::cluster::{Cluster, name, name_in_stack, stack};
 
 /// Maximum number of cards. The list of problems has the rest.
 const MAX_OUTAGES: usize = 6;
+/// How long the managers may need to notice a lost node, including an election.
+const DETECTION_TIME: Duration = Duration::from_secs(15);
 
 /// A service that does not serve.
 struct Outage<'a> {
@@ -58,6 +62,15 @@ impl<'a> Outage<'a> {
             || !spec.endpoint.ports.is_empty()
             || stack.len() == 1
             || dependencies.any(|it| it.service == name(self.row))
+    }
+
+    /// Whether the root is only a symptom, and so new that a node may have died without the managers knowing.
+    fn may_have_unknown_cause(&self, scene: &Scene<'_>) -> bool {
+        use ProblemKind::{CrashLoop, NotReady, ShortOfTasks, Unhealthy};
+        let is_new = self.root.since.is_some_and(|at| scene.now.since(at) < DETECTION_TIME);
+        is_new
+            && scene.cluster.nodes.len() > 1
+            && matches!(self.root.kind, CrashLoop | NotReady | ShortOfTasks | Unhealthy)
     }
 
     /// The service that has the root cause.
@@ -119,13 +132,19 @@ fn card(scene: &Scene<'_>, rows: &[ServiceRow]) -> Option<Markup> {
     } else {
         "partly down"
     };
+    let is_explained = !first.may_have_unknown_cause(scene);
     Some(html! {
         section.outage.bad id={ "outage-" (name(first.row)) } {
             header {
-                h2 { (subject) " is " (state) ": " (first.cause(scene.cluster)) }
+                h2 { (subject) " is " (state) @if is_explained { ": " (first.cause(scene.cluster)) } }
                 @if let Some(since) = first.problem.since { (time(since)) }
             }
-            (cure(scene, first))
+            @if is_explained {
+                (cure(scene, first))
+            } @else {
+                p.clamp { (message(&first.root.text)) }
+                p.dim { "This has just begun. The managers need a few seconds to rule out a lost node." }
+            }
             @if !others.is_empty() {
                 p.dim { "Also affected:" @for it in others { " " (service_link(name(it.row))) } }
             }

@@ -131,6 +131,26 @@ async fn outage_blames_the_root_cause_and_offers_no_action_on_an_effect() {
 }
 
 #[tokio::test]
+async fn outage_blames_no_service_while_a_lost_node_may_be_undetected() {
+    for (nodes, age_secs, is_blamed) in [(2, 3, false), (2, 20, true), (1, 3, true)] {
+        let mut cluster = cluster(&[]);
+        let mut ids = IdSource::seeded(1);
+        let role = swarm_types::spec::node::NodeRole::Worker;
+        cluster.nodes = (0..nodes).map(|_| testkit::objects::node(ids.draw(), role)).collect();
+        cluster.services[0].running = 0;
+        let since = Some(Timestamp(-age_secs * 1_000_000_000));
+        cluster.problems =
+            vec![Problem { since, ..problem(ProblemKind::Unhealthy, "web", "no db") }];
+
+        let page = html_of(&Address::Overview, &cluster);
+
+        assert_in_order(&page, &["web is down", "no db"]);
+        assert_eq!(page.contains("is down: web is unhealthy"), is_blamed, "{page}");
+        assert_eq!(page.contains("Restart"), is_blamed, "{page}");
+    }
+}
+
+#[tokio::test]
 async fn outage_after_a_release_blames_the_release() {
     let mut cluster = cluster(&[]);
     cluster.services[0].running = 0;
