@@ -11,14 +11,20 @@ use swarm_types::{
     Change, Expect, Expected, IdSource, Node, NodeId, ObjectId, Refusal, RequestId, Timestamp,
     defaults,
 };
-use tokio::time::timeout_at;
+use tokio::time::{sleep, timeout_at};
 use tonic::Status;
 
 use super::disruption::Drain;
 use super::outcome::was_applied;
 use super::{Control, invalid, object_id, retry, volume};
 use crate::errors;
-use crate::leader::role_manager;
+use crate::leader::role_manager::{self, Keep};
+
+/// How long a demotion waits for the other managers to answer. A busy one may miss a few heartbeats, and a
+/// follower learns of that only with a delay.
+const QUORUM_WAIT: Duration = Duration::from_secs(2);
+/// Interval between two checks during that wait.
+const QUORUM_POLL: Duration = Duration::from_millis(100);
 
 /// How long the state remembers a removed node after the expiry of its certificate. This covers
 /// differences between clocks.
@@ -95,7 +101,7 @@ impl Control {
                     warnings.extend_from_slice(&of_labels);
                 }
                 if stored.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker {
-                    expect.extend(self.demotable(&snapshot, id)?);
+                    expect.extend(self.demotable(&snapshot, id).await?);
                 }
             }
             expect.extend(drain.expect);
@@ -124,13 +130,23 @@ impl Control {
 
     /// Checks that the remaining managers have a quorum. The returned expectation makes the
     /// demotion fail if the spec of another manager changes before.
-    fn demotable(&self, snapshot: &Snapshot, id: NodeId) -> Result<Vec<Expect>, Status> {
-        let info = self.core.raft.info();
-        let voters = info.voter_nodes().into_iter().collect();
+    async fn demotable(&self, snapshot: &Snapshot, id: NodeId) -> Result<Vec<Expect>, Status> {
         let is_to_be = |role| snapshot.nodes().filter(move |node| node.spec.role == role);
         let leaving = is_to_be(NodeRole::Worker).map(|node| node.id).collect();
-        role_manager::may_demote(id, &voters, &self.core.reachable(), &leaving)
-            .map_err(|why| Status::failed_precondition(why.to_string()))?;
+        let deadline = Instant::now() + QUORUM_WAIT;
+        loop {
+            // A follower knows who answers only while it hears the leader.
+            let fit = self.core.require_fit();
+            let voters = self.core.raft.info().voter_nodes().into_iter().collect();
+            match role_manager::may_demote(id, &voters, &self.core.reachable(), &leaving) {
+                Ok(()) => break,
+                Err(Keep::Quorum) if Instant::now() < deadline => sleep(QUORUM_POLL).await,
+                Err(why) => {
+                    fit?;
+                    return Err(Status::failed_precondition(why.to_string()));
+                }
+            }
+        }
         let others = is_to_be(NodeRole::Manager).filter(|node| node.id != id);
         let unchanged = others.map(|node| Expect {
             object: ObjectId::Node(node.id),

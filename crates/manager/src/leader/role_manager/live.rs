@@ -38,8 +38,10 @@ async fn the_leader_is_demoted_through_a_follower_and_the_next_one_ends_it() {
     let many = Many::of(3).await;
     let leader = many.leader().await.node;
     let follower = many.follower().await;
-    let reached = || (follower.manager.core.reachable().len() == 3).then_some(());
-    eventually("all are reached", reached).await;
+    // As after a moment in which the leader didn't hear the third manager.
+    let applied = follower.snapshot().applied();
+    let heard = BTreeSet::from([leader, follower.node]);
+    follower.manager.core.leader_contact().record_reply(applied, crate::clock::boot_time(), heard);
 
     patiently(|| ask(follower, leader, NodeRole::Worker)).await.unwrap();
 
