@@ -247,6 +247,42 @@ mod tests {
     use crate::testing::{World, create, manager, spec};
 
     #[tokio::test]
+    async fn deployment_that_was_not_rolled_back_has_its_own_state() {
+        use swarm_types::spec::service::ServiceSpec;
+        use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
+        let mut world = World::new().await;
+        let control = crate::control::Control::new(world.core.clone(), Access::Local);
+        let mut web = ServiceSpec::try_from(spec("shop_web", 1)).unwrap();
+        web.annotations.labels.insert(swarm_types::spec::NAMESPACE_LABEL.into(), "shop".into());
+        web.task.networks.clear();
+        let services = vec![StackServiceSpec { spec: web, ..Default::default() }];
+        let stack = StackSpec { name: "shop".to_owned(), services, ..StackSpec::default() };
+        let request = swarm_proto::v1::DeployStackRequest {
+            request_id: swarm_proto::field::put_id(world.request()),
+            stack: Some((&stack).into()),
+            options: Some((&DeployOptions::default()).into()),
+            ..Default::default()
+        };
+        swarm_proto::v1::control_server::Control::deploy_stack(
+            &control,
+            tonic::Request::new(request),
+        )
+        .await
+        .unwrap();
+        let snapshot = world.core.raft.snapshot();
+        let deployment = snapshot.newest_deployments().next().unwrap();
+        let mut status = deployment.status.clone();
+        status.state = DeploymentState::NotRolledBack;
+
+        world.change(Change::SetDeploymentStatus(deployment.id, Box::new(status))).await;
+
+        let family = deployments(&world.core.raft.snapshot());
+        let page = TextEncoder::new().encode_to_string(&[family]).unwrap();
+        assert!(page.contains("{stack=\"shop\",state=\"not rolled back\"} 1\n"), "{page}");
+        assert!(page.contains("{stack=\"shop\",state=\"rolled back\"} 0\n"), "{page}");
+    }
+
+    #[tokio::test]
     async fn services_and_nodes_are_counted() {
         let mut world = World::new().await;
         let control = crate::control::Control::new(world.core.clone(), Access::Local);

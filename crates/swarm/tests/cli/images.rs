@@ -60,6 +60,30 @@ fn route_to_an_image_without_exactly_one_port_is_refused() {
 }
 
 #[test]
+fn loss_that_the_plan_missed_needs_confirmation() {
+    scenario("loss_that_the_plan_missed", DATABASE, |shop| {
+        shop.push("db:1", Image::default().volume("/data").writes("/data"));
+        shop.push("db:2", Image::default().unreadable_once().volume("/var/db"));
+        shop.given("IMAGE=db:1 TARGET=/data swarm up");
+
+        shop.run("IMAGE=db:2 TARGET=/data swarm up");
+        shop.run("swarm ps");
+    });
+}
+
+#[test]
+fn mistyped_target_after_down_needs_confirmation() {
+    scenario("mistyped_target_after_down", DATABASE, |shop| {
+        shop.push("db:1", Image::default().volume("/data").writes("/data"));
+        shop.given("IMAGE=db:1 TARGET=/data swarm up");
+        shop.given("IMAGE=db:1 TARGET=/data swarm down");
+
+        shop.run("IMAGE=db:1 TARGET=/dta swarm up");
+        shop.run("IMAGE=db:1 TARGET=/data swarm up");
+    });
+}
+
+#[test]
 fn unreadable_image_is_checked_before_the_old_task_stops() {
     scenario("unreadable_image", DATABASE, |shop| {
         shop.push("db:1", Image::default().unreadable());

@@ -165,6 +165,42 @@ async fn outage_after_a_release_blames_the_release() {
 }
 
 #[tokio::test]
+async fn page_of_a_deployment_says_that_it_was_not_rolled_back_and_why() {
+    use swarm_types::fault::RolloutFault;
+    use swarm_types::object::deployment::{DeploymentFailure, DeploymentState, DeploymentView};
+    let changed = RolloutFault::DataChanged {
+        service: "db".into(),
+        volume: "pg".into(),
+        image: "pg:18".into(),
+    };
+    let mut cluster = cluster(&[]);
+    cluster.deployments = vec![DeploymentView {
+        id: IdSource::seeded(1).draw(),
+        stack: "shop".to_owned(),
+        revision: 2,
+        caller: String::new(),
+        provenance: Default::default(),
+        build_commits: Vec::new(),
+        is_first: false,
+        is_rollback: false,
+        target_revision: 0,
+        index: 0,
+        created_at: Timestamp(0),
+        state: DeploymentState::NotRolledBack,
+        failures: vec![DeploymentFailure::new("db", changed)],
+        services: Vec::new(),
+        drifted_services: Vec::new(),
+    }];
+
+    let page = html_of(&Address::Deployment("shop".to_owned(), 2), &cluster);
+
+    assert_in_order(
+        &page,
+        &["bad", ">not rolled back<", "db was not rolled back: volume pg may have"],
+    );
+}
+
+#[tokio::test]
 async fn pages_of_a_crash_show_the_end_of_its_log() {
     let mut cluster = cluster(&[(1, "exit 1")]);
     let task = cluster.tasks[0].id;

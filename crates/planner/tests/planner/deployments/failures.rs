@@ -303,6 +303,21 @@ fn service_whose_new_image_wrote_to_a_single_volume_is_not_rolled_back() {
 }
 
 #[test]
+fn repeated_release_that_was_not_rolled_back_fails_again_and_keeps_the_way_back() {
+    let mut rig = Rig::with_disk();
+    rig.deploy(&release("app:7", "db:16", database));
+
+    // In the end the service counts as broken before the deploy, which then tries no rollback.
+    for expected in [NotRolledBack, NotRolledBack, Failed] {
+        assert_eq!(rig.deploy(&release("app:7", "db:crash", database)), expected);
+        assert_eq!(rig.service("worker").spec.image(), "db:crash");
+    }
+
+    assert_eq!(rig.roll_back(swarm_planner::RollbackTarget::Previous), Completed);
+    assert_eq!(rig.service("worker").spec.image(), "db:16");
+}
+
+#[test]
 fn rollback_completes_a_partial_one_whose_service_was_returned_by_hand() {
     let mut rig = Rig::with_disk();
     rig.deploy(&release("app:7", "db:16", database));

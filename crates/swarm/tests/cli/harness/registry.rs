@@ -28,6 +28,7 @@ pub(crate) struct Image {
     /// How long it keeps running after the stop signal.
     pub(super) drain: Duration,
     is_unreadable: bool,
+    fails_first_read: bool,
 }
 
 impl Image {
@@ -80,6 +81,11 @@ impl Image {
         Self { is_unreadable: true, ..self }
     }
 
+    /// The registry fails only when the manager reads the image for the first time.
+    pub(crate) fn unreadable_once(self) -> Self {
+        Self { fails_first_read: true, ..self }
+    }
+
     pub(super) fn metadata(&self) -> ImageMetadata {
         let ports = Vec::from_iter(self.ports.iter().map(u16::to_string));
         ImageMetadata::new(&self.volumes, &ports, self.health_check.is_some())
@@ -96,6 +102,7 @@ impl fmt::Display for Image {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut facts = Vec::new();
         facts.extend(self.is_unreadable.then(|| "cannot be read by the manager".to_owned()));
+        facts.extend(self.fails_first_read.then(|| "cannot be read at first".to_owned()));
         facts.extend(self.ports.iter().map(|port| format!("exposes port {port}")));
         facts.extend(self.volumes.iter().map(|path| format!("declares VOLUME {path}")));
         if self.probe_failure.is_some() {
@@ -138,8 +145,9 @@ impl ImageReader for Registry {
         _: &'a Sensitive,
     ) -> BoxFuture<'a, Result<ImageMetadata, String>> {
         Box::pin(async move {
-            let image = self.pull(reference).ok_or("not found")?;
-            if image.is_unreadable {
+            let mut images = self.0.lock().unwrap();
+            let image = images.get_mut(&familiar(reference)).ok_or("not found")?;
+            if image.is_unreadable || std::mem::take(&mut image.fails_first_read) {
                 return Err("the registry does not answer".to_owned());
             }
             Ok(image.metadata())

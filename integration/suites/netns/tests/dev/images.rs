@@ -223,3 +223,37 @@ fn manager_reads_metadata_from_a_registry_and_its_own_node_but_not_from_a_worker
         let _ = swarm(&cluster, "m1", "service rm web").ok();
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn manager_reads_a_private_image_with_the_login_of_the_spec() {
+    let cluster = Cluster::up(0);
+    let dir = tempfile::tempdir().unwrap();
+    let login = Front { login: Some(("ann".into(), "pw".into())), ..Front::default() };
+    let strict = cluster.netns("m1").run(|| {
+        let open = Registry::start(dir.path(), &Front::default());
+        let config =
+            Config { exposed: vec!["80/tcp".into(), "81/tcp".into()], ..Config::default() };
+        busybox("web:1", &config, Layers::Gzip).push(&open.host(), "web", "1").unwrap();
+        Registry::start(dir.path(), &login)
+    });
+    let create = |auth: &str| {
+        let auths = format!(r#"{{"auths":{{"{}":{{"auth":"{auth}"}}}}}}"#, strict.host());
+        fs::write(dir.path().join("config.json"), auths).unwrap();
+        let line = format!(
+            "exec m1 -- swarm service create -d --name web --replicas 0 --label swarm.https=web.internal \
+             --no-resolve-image --with-registry-auth {}/web:1",
+            strict.host()
+        );
+        let words = Vec::from_iter(line.split(' '));
+        let output = cluster.command(&words).env("DOCKER_CONFIG", dir.path()).output().unwrap();
+        String::from_utf8(output.stderr).unwrap()
+    };
+
+    // The logins are ann:pw and ann:old.
+    let read = create("YW5uOnB3");
+    let unread = create("YW5uOm9sZA==");
+
+    assert!(read.contains("several ports [80, 81]"), "{read}");
+    assert!(unread.contains("cannot read image") && !unread.contains("YW5u"), "{unread}");
+}
