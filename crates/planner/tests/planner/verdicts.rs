@@ -158,6 +158,26 @@ fn slot_remembers_its_failures_without_a_task_history() {
 }
 
 #[test]
+fn crash_after_the_successor_was_created_does_not_count() {
+    let mut world = World::new(2);
+    let web = world.service_of(1, |spec| spec.task.restart.delay = Default::default());
+    world.run();
+    let loops = |world: &World| world.problems().iter().any(|it| it.kind == ProblemKind::CrashLoop);
+    crash(&mut world, web);
+    crash(&mut world, web);
+    let old = world.wanted_in(web, 1);
+    world.set_availability(old.node.unwrap(), swarm_types::spec::node::Availability::Drain);
+    world.settle();
+
+    world.report(old.id, TaskState::Failed);
+    world.run();
+    assert!(!loops(&world));
+
+    crash(&mut world, web);
+    assert!(loops(&world));
+}
+
+#[test]
 fn leader_whose_clock_is_behind_misses_no_deadline() {
     let (mut world, web) = running(1, UpdateConfig::default());
     world.roll(web, "web:2");
