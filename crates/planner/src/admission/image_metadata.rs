@@ -87,7 +87,7 @@ pub(super) fn attach(cx: AdmissionContext<'_>, spec: &mut ServiceSpec) -> Option
     spec.set_image_metadata(metadata);
     let cause = reading?.as_ref().err().filter(|_| spec.image_metadata().is_none())?;
     Some(format!(
-        "cannot read image {} of service {}, so its VOLUME and EXPOSE were not checked: {cause}",
+        "the managers cannot read image {} of service {}, so its VOLUME and EXPOSE were not checked: {cause}",
         familiar(spec.image()),
         spec.annotations.name
     ))

@@ -86,7 +86,7 @@ fn an_update_to_a_tag_that_was_pushed_again_runs_the_new_build() {
     let warning = format!("image {name} could not be accessed on a registry to record its digest");
     assert!(alone.ok() == "app" && alone.stderr.contains(&warning), "{alone}");
     assert!(quiet.ok() == "app" && !quiet.stderr.contains(&warning), "{quiet}");
-    assert!(quiet.stderr.starts_with(&format!("cannot read image {name}")), "{quiet}");
+    assert!(quiet.stderr.starts_with(&format!("the managers cannot read image {name}")), "{quiet}");
     assert_eq!(inspect(&node, IMAGE), name);
 }
 
