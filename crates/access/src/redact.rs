@@ -68,6 +68,8 @@ pub(crate) fn service(service: &mut v1::Service) {
         job: _,
         deployer: _,
         removal: _,
+        run_state: _,
+        started_at_ns: _,
         kind: _,
         is_awaited: _,
     } = service;

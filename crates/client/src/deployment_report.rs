@@ -221,6 +221,15 @@ pub fn outage(deployment: &DeploymentView) -> Option<String> {
     })
 }
 
+/// The sentence about the stack's stopped services; `None` without any.
+#[must_use]
+pub fn stopped(deployment: &DeploymentView) -> Option<String> {
+    let names = deployment.stopped_services.join(", ");
+    let stack = &deployment.stack;
+    (!names.is_empty())
+        .then(|| format!("Stopped: {names}. To start, run `swarm stack start {stack}`."))
+}
+
 /// Whether the service has lost tasks since the deployment completed.
 #[must_use]
 pub fn is_short(deployment: &DeploymentView, service: &ServiceView) -> bool {
@@ -246,9 +255,17 @@ pub fn progress(deployment: &DeploymentView, service: &ServiceView) -> String {
     let desired = service.desired;
     let failure = deployment.failures.iter().rfind(|it| it.service == service.name);
     let failure = failure.filter(|it| {
-        !matches!(it.fault, RolloutFault::ServiceChanged | RolloutFault::ServiceRemoved)
+        !matches!(
+            it.fault,
+            RolloutFault::ServiceChanged
+                | RolloutFault::ServiceRemoved
+                | RolloutFault::ServiceStopped
+        )
     });
     match service.state {
+        _ if deployment.stopped_services.contains(&service.name) && !service.is_job => {
+            "stopped".to_owned()
+        }
         _ if is_short(deployment, service) && service.serving == 0 => "down".to_owned(),
         _ if is_short(deployment, service) => "degraded".to_owned(),
         RolloutState::InProgress | RolloutState::RollingBack if !deployment.state.is_active() => {
@@ -319,6 +336,7 @@ mod tests {
             failures: Vec::new(),
             services,
             drifted_services: Vec::new(),
+            stopped_services: Vec::new(),
         }
     }
 

@@ -133,7 +133,7 @@ pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{
     DeployOutcome, ImageLookup, SpecChange, StackChange, StackError, StackRemoval, StackStep,
-    WriteMode,
+    WriteMode, stack_state,
 };
 pub use stored_logs::{LogAddresses, LogFilter, StoredLog, StoredLogs};
 pub use swarm_proto::RefusalCode;

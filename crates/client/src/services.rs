@@ -48,6 +48,7 @@ impl ServiceRow {
     #[must_use]
     pub fn concurrent(&self) -> u64 {
         match (self.service.spec.mode, self.job) {
+            _ if self.service.is_stopped() => 0,
             (ServiceMode::ReplicatedJob { max_concurrent, .. }, _) => max_concurrent,
             (_, Some(job)) => self.desired.saturating_sub(job.completed),
             (_, None) => self.desired,

@@ -168,7 +168,7 @@ fn deployments(snapshot: &Snapshot) -> MetricFamily {
     gauge("swarm_deployment_state", help, ["stack", "state"], samples)
 }
 
-fn services(snapshot: &Snapshot) -> [MetricFamily; 5] {
+fn services(snapshot: &Snapshot) -> [MetricFamily; 6] {
     let counted: Vec<(&Service, TaskCounts)> = snapshot
         .services()
         .map(|service| (&**service, TaskCounts::of(snapshot, service)))
@@ -201,7 +201,12 @@ fn services(snapshot: &Snapshot) -> [MetricFamily; 5] {
         family(
             "swarm_service_updating",
             "1 while an update or a rollback is under way.",
-            |service, _| flag(service.is_updating()),
+            |service, _| flag(service.is_updating() && !service.is_stopped()),
+        ),
+        family(
+            "swarm_service_stopped",
+            "1 from `swarm stack stop` until the service is started again.",
+            |service, _| flag(service.is_stopped()),
         ),
         family(
             "swarm_service_update_paused",

@@ -134,7 +134,8 @@ pub use admission::{
 pub use allocate::default_mtu;
 pub use deployment::{
     DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, RollbackTarget,
-    deployment_view, service_progress, upload_payload,
+    RunStateError, RunStatePlan, deployment_view, service_progress, start_stack, stop_stack,
+    upload_payload,
 };
 pub use dirty::{Dirty, Scope};
 pub use disruption::{OverBudget, check_disruption, drain_members};

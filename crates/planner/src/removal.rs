@@ -61,7 +61,7 @@ pub fn remove_stack(
 }
 
 /// The service itself, and those of its stack that depend on it or join it, also through others.
-fn dependents(view: &Snapshot, service: &Service) -> BTreeSet<ServiceId> {
+pub(crate) fn dependents(view: &Snapshot, service: &Service) -> BTreeSet<ServiceId> {
     let mut found = BTreeSet::from([service.id]);
     let mut unvisited = vec![service];
     while let Some(next) = unvisited.pop() {

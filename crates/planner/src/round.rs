@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
+use swarm_types::object::service::RunState;
 use swarm_types::{ClusterTime, IdSource, NodeId, ObjectId, ServiceId, Task, TaskId};
 
 use crate::allocate::Allocated;
@@ -176,7 +177,7 @@ fn plan_slot(builder: &mut PlanBuilder<'_>, service: ServiceId, node: NodeId) {
 }
 
 /// True if the slot cannot be planned alone, because an update is running or may start, because the
-/// service is a job, or because it is or was removed.
+/// service is a job, or because it is stopped or removed.
 fn is_part_of_more(view: &Snapshot, id: ServiceId, node: NodeId) -> bool {
     let Some(service) = view.service(&id) else { return true };
     let mut tasks = view.tasks_of_service_on_node(&id, &node).peekable();
@@ -185,7 +186,8 @@ fn is_part_of_more(view: &Snapshot, id: ServiceId, node: NodeId) -> bool {
         let counts = task.wanted() || tasks.peek().is_none();
         other_spec |= counts && task.spec_version() != service.meta.spec_version;
     }
-    other_spec || service.is_updating() || service.spec.mode.is_job() || service.removal.is_some()
+    let is_held = service.removal.is_some() || service.run_state != RunState::Started;
+    other_spec || service.is_updating() || service.spec.mode.is_job() || is_held
 }
 
 fn plan_tasks(
@@ -207,6 +209,9 @@ fn plan_tasks(
             Allocated::Changed => return,
             Allocated::Missing(missing) => builder.lack(ObjectId::Service(service), missing),
             Allocated::Ready => {}
+        }
+        if orchestrate::run_state::holds(builder, &found, &tasks) {
+            return;
         }
         let cancelled = deployment::jobs::cancellation(builder.view, &found);
         let unmet = cancelled.or_else(|| unmet_dependency(builder.view, &found));

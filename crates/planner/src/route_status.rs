@@ -80,7 +80,12 @@ pub fn route_statuses(view: &Snapshot, now: Timestamp) -> Vec<RouteStatus> {
         let rejected = rejected.map(|(idle, fault)| Blocker { fault: Some(fault), ..idle });
         let login = shared.login.clone().filter(|_| route.redirect_to.is_none());
         let proxy = proxy.clone().or(starting);
-        let blocker = no_port.or(login).or(rejected).or(proxy).or(uncertified).or(idle);
+        let stopped = stop_fault(service).map(|fault| Blocker {
+            need: RouteNeed::Task,
+            fault: Some(fault),
+            is_stuck: false,
+        });
+        let blocker = stopped.or(no_port).or(login).or(rejected).or(proxy).or(uncertified).or(idle);
 
         RouteStatus {
             address: route.address(),
@@ -126,10 +131,20 @@ fn login_blocker(view: &Snapshot, service: &Service) -> Option<Blocker> {
         Ok(auth) => {
             let idle =
                 view.service(&auth.service?).filter(|it| !runs(view, it) && runs(view, service))?;
-            (RouteFault::AuthDown { service: idle.spec.annotations.name.clone() }, false)
+            let down = RouteFault::AuthDown { service: idle.spec.annotations.name.clone() };
+            (stop_fault(idle).unwrap_or(down), false)
         }
     };
     Some(Blocker { need: RouteNeed::Login, fault: Some(fault), is_stuck })
+}
+
+/// The fault of the routes that need the service; `None` unless it is stopped.
+pub(crate) fn stop_fault(service: &Service) -> Option<RouteFault> {
+    let annotations = &service.spec.annotations;
+    service.is_stopped().then(|| RouteFault::StackStopped {
+        service: annotations.name.clone(),
+        stack: annotations.stack().to_owned(),
+    })
 }
 
 /// Adds the route's request counts to its status.

@@ -1,5 +1,5 @@
 //! The history: past changes of specs, with their callers and the specs before. A node that goes down
-//! or returns is recorded too, with its state instead of a spec.
+//! or returns is recorded too, with its state instead of a spec, and so is a service that stops or starts.
 //!
 //! An entry holds only the object before the change. The object after it is the one before the next
 //! change, or the present one. So the creation of a service costs about 250 bytes, and an update the
@@ -134,7 +134,9 @@ fn is_recorded(before: Option<&Object>, after: Option<&Object>) -> bool {
             let is_down = |node: &Node| node.status.state == NodeState::Down;
             old.spec != new.spec || is_down(old) != is_down(new)
         }
-        (Some(Object::Service(old)), Some(Object::Service(new))) => old.spec != new.spec,
+        (Some(Object::Service(old)), Some(Object::Service(new))) => {
+            old.spec != new.spec || old.is_stopped() != new.is_stopped()
+        }
         (Some(Object::Network(old)), Some(Object::Network(new))) => old.spec != new.spec,
         (Some(Object::Secret(old)), Some(Object::Secret(new))) => {
             old.spec != new.spec && !new.internal
@@ -189,7 +191,8 @@ fn encoded(object: &Object) -> Option<Vec<u8>> {
             if let TaskRuntime::Container(container) = &mut spec.task.runtime {
                 container.pull.registry_auth = Sensitive::default();
             }
-            Object::Service(Service { meta: it.meta, ..Service::new(it.id, spec) }.into())
+            let service = Service::new(it.id, spec);
+            Object::Service(Service { meta: it.meta, run_state: it.run_state, ..service }.into())
         }
         Object::Secret(it) => {
             let mut secret = Secret::clone(it);

@@ -24,7 +24,7 @@ use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
 use crate::object::page_session::PageSession;
 use crate::object::revision::RevisionKind;
 use crate::object::secret::{Config, Secret};
-use crate::object::service::{Endpoint, PendingRemoval, Service, UpdateStatus};
+use crate::object::service::{Endpoint, PendingRemoval, RunState, Service, UpdateStatus};
 use crate::object::task::{NetworkAttachment, TaskStatus};
 use crate::object::user::User;
 use crate::object::volume::{ReportedVolume, Volume, VolumeMount, VolumeScope};
@@ -229,6 +229,9 @@ pub enum Change {
     RemoveService(ServiceId),
     /// A user removes the stack of a service that others depend on; the planner removes the service later.
     DeferRemoval(ServiceId, Box<PendingRemoval>),
+    /// A user stops or starts a service, or the planner finds that its dependencies are ready. Starting a
+    /// service that is not stopped changes nothing.
+    SetRunState(ServiceId, RunState),
     /// Records that a user has requested the service's current image again.
     OrderImage(ServiceId),
     /// The planner says where an update stands.

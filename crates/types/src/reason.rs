@@ -21,6 +21,10 @@ pub enum Reason {
     ServiceRemoved,
     /// The service has more slots than replicas.
     ScaledDown,
+    /// A user has stopped the stack.
+    StackStopped,
+    /// A user has started the stack, and the service's dependencies are ready.
+    StackStarted,
     /// All tasks in the slot have orders to stop, and the slot is not needed.
     SlotUnused,
     /// The service has fewer slots than replicas.
@@ -91,6 +95,8 @@ impl fmt::Display for Reason {
             Self::NotAllocated => "lacks an address or a port",
             Self::ServiceRemoved => "service removed",
             Self::ScaledDown => "service scaled down",
+            Self::StackStopped => "stack stopped",
+            Self::StackStarted => "stack started",
             Self::SlotUnused => "slot not needed",
             Self::SlotEmpty => "slot empty",
             Self::TaskEnded => "task ended",

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 pub use self::backup_retention::Retention;
 use crate::schedule::ScheduleSpec;
+use crate::spec::Annotations;
 use crate::text::parse_duration;
 
 /// Label with the cron line of a volume's backups.
@@ -60,6 +61,18 @@ pub struct VolumePolicy {
     pub rate_limit: Option<u64>,
     /// See [`SHARED_LABEL`].
     pub is_shared: bool,
+}
+
+impl VolumePolicy {
+    /// Whether the command before a backup may run in the tasks of a service that mounts the volume.
+    #[must_use]
+    pub fn may_run_command_in(&self, service: &Annotations) -> bool {
+        // Compose files name a service without its stack.
+        let is_named = |it: &String| {
+            service.name == *it || service.name == format!("{}_{it}", service.stack())
+        };
+        self.service.as_ref().is_none_or(is_named)
+    }
 }
 
 pub(crate) fn duration(text: &str, min: Duration) -> Option<Duration> {

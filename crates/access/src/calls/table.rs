@@ -59,6 +59,14 @@ pub static CALLS: &[Call] = &[
         .request(|cx, bytes| filter(bytes, |it: &mut v1::RemoveStackServicesRequest| {
             cx.authorize(Change(&it.stack))
         })),
+    Call::new("Control/StopStack", Deployer)
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::StackRunStateRequest| {
+            cx.authorize(Change(&it.stack))
+        })),
+    Call::new("Control/StartStack", Deployer)
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::StackRunStateRequest| {
+            cx.authorize(Change(&it.stack))
+        })),
     Call::new("Control/ListDeployments", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListDeploymentsResponse| {
             list(cx, &mut it.deployments, answers::deployment)

@@ -115,6 +115,15 @@ impl StackChange {
                     "up again"
                 }
             }
+            (Some(Object::Service(old)), Some(Object::Service(new)))
+                if old.is_stopped() != new.is_stopped() =>
+            {
+                if new.is_stopped() {
+                    "stopped"
+                } else {
+                    "started"
+                }
+            }
             (_, Some(Object::Service(_))) if self.origin.caller.is_empty() => "rolled back",
             _ => "updated",
         }

@@ -9,6 +9,7 @@ mod deploy;
 mod deployments;
 mod history;
 mod remove;
+mod run_state;
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,7 @@ use crate::{Client, ClientError, Consistency, ServiceRow};
 pub use deploy::{DeployOutcome, ImageLookup, WriteMode};
 pub use history::{SpecChange, StackChange};
 pub use remove::StackRemoval;
+pub use run_state::stack_state;
 
 /// A step of a removal.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,10 +32,10 @@ pub enum StackStep {
     Warn(String),
 }
 
-/// Why a stack was not removed. Earlier steps are not undone. The command can be repeated.
+/// Why a stack was not removed or stopped. Earlier steps are not undone. The command can be repeated.
 #[derive(Debug, thiserror::Error)]
 pub enum StackError {
-    /// Tasks of a removed stack did not end in time. Their networks stay.
+    /// Tasks did not end in time. The networks of a removed stack stay.
     #[error(
         "tasks have not ended within {seconds} s: {tasks}; check the daemons of their nodes, then \
          run the command again"
@@ -44,6 +46,9 @@ pub enum StackError {
         /// Names of the tasks and their nodes.
         tasks: String,
     },
+    /// Another user has started the stack before all its tasks had ended.
+    #[error("the stack was started again meanwhile")]
+    Restarted,
     /// The cluster refused a step, or did not answer.
     #[error("{step}")]
     Failed {
@@ -63,18 +68,18 @@ impl StackError {
 }
 
 impl Client {
-    /// Names of all stacks with at least one service, and the number of their services.
+    /// Names of all stacks with at least one service, and their services.
     ///
     /// # Errors
     ///
     /// As [`Self::services`].
-    pub fn stacks(&self) -> BoxFuture<'_, Result<BTreeMap<String, usize>, ClientError>> {
+    pub fn stacks(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<ServiceRow>>, ClientError>> {
         Box::pin(async move {
-            let mut stacks = BTreeMap::new();
+            let mut stacks = BTreeMap::<String, Vec<ServiceRow>>::new();
             for row in self.services(Consistency::Linearizable).await?.value {
-                let name = &row.service.spec.annotations.fields.stack;
+                let name = row.service.spec.annotations.fields.stack.clone();
                 if !name.is_empty() {
-                    *stacks.entry(name.clone()).or_default() += 1;
+                    stacks.entry(name).or_default().push(row);
                 }
             }
             Ok(stacks)

@@ -203,7 +203,7 @@ impl Client {
 }
 
 /// True if the node of the task is down or removed.
-fn is_lost(task: &Task, nodes: &[Node]) -> bool {
+pub(super) fn is_lost(task: &Task, nodes: &[Node]) -> bool {
     let node = nodes.iter().find(|node| Some(node.id) == task.node);
     task.node.is_some() && node.is_none_or(|it| it.status.state == NodeState::Down)
 }
@@ -217,7 +217,7 @@ fn has_only_lost_tasks(network: NetworkId, tasks: &[Task], nodes: &[Node]) -> bo
 }
 
 /// Whether all tasks have ended. Tasks on nodes that are down are ignored.
-fn have_ended(
+pub(super) fn have_ended(
     tasks: &[Task],
     nodes: &[Node],
     limit: Option<Duration>,

@@ -13,7 +13,7 @@ pub(super) fn families<'s>(
     services: impl Iterator<Item = &'s Service>,
     wall: Timestamp,
 ) -> Vec<MetricFamily> {
-    let services = services.filter(|it| !it.spec.task.container().is_some_and(|it| it.attached));
+    let services = services.filter(|it| !it.is_attached());
     let jobs: Vec<_> = services.filter_map(|service| Some((service, service.job?))).collect();
     let family = |kind, name: &str, help: &str, value: Value<'_>| {
         let samples = jobs.iter().filter_map(|(service, job)| {
@@ -29,7 +29,7 @@ pub(super) fn families<'s>(
     let ended = |_: &Service, job: &JobStatus| Some(seconds(job.last_run?.ended_at));
     let succeeded = |_: &Service, job: &JobStatus| Some(seconds(job.last_run?.succeeded_at));
     let next = |service: &Service, job: &JobStatus| {
-        let schedule = service.spec.schedule()?;
+        let schedule = service.spec.schedule().filter(|_| !service.is_stopped())?;
         schedule.next_run(job, wall).map(seconds)
     };
     let mut families = vec![

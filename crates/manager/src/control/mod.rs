@@ -26,6 +26,7 @@ mod removal;
 mod retry;
 mod root_rotation;
 mod route;
+mod run_state;
 mod server;
 mod service;
 mod single_calls;

@@ -89,6 +89,22 @@ impl v1::control_server::Control for Control {
         call.run(|id, stack, _| self.remove_services_of(id, stack)).await
     }
 
+    async fn stop_stack(
+        &self,
+        request: Request<v1::StackRunStateRequest>,
+    ) -> Answer<v1::StackRunStateResponse> {
+        let call = self.audit("StopStack", request, |it| named(&it.request_id, it.stack.clone()));
+        call.run(|id, stack, _| self.stop_services_of(id, stack)).await
+    }
+
+    async fn start_stack(
+        &self,
+        request: Request<v1::StackRunStateRequest>,
+    ) -> Answer<v1::StackRunStateResponse> {
+        let call = self.audit("StartStack", request, |it| named(&it.request_id, it.stack.clone()));
+        call.run(|id, stack, _| self.start_services_of(id, stack)).await
+    }
+
     async fn create_user(
         &self,
         request: Request<v1::CreateUserRequest>,

@@ -91,6 +91,14 @@ impl Control {
                     task.name()
                 )))
             };
+            if task.service().and_then(|id| snapshot.service(&id)).is_some_and(|it| it.is_stopped())
+            {
+                let stack = task.template.service_annotations.stack();
+                return Err(Status::failed_precondition(format!(
+                    "cannot restart task {}: its service is stopped; run `swarm stack start {stack}`",
+                    task.name()
+                )));
+            }
             if task.service().is_none() || task.job_iteration.is_some() {
                 return refuse("it belongs to a job");
             }

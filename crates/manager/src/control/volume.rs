@@ -158,7 +158,8 @@ fn listed(snapshot: &Snapshot, status: VolumeStatus, clock: ClockReading) -> v1:
     faults.extend(missing_repository(snapshot, status.volume.name(), status.volume.policy()));
     let failover = status.failover_node(snapshot);
     let restore = status.restore_node(snapshot);
-    let VolumeStatus { volume, state, node, problem, services, copies, standby_problem } = status;
+    let VolumeStatus { volume, state, node, problem, services, copies, standby_problem, .. } =
+        status;
     let state = match state {
         VolumeState::New => State::New,
         VolumeState::Ready => State::Ready,
@@ -256,8 +257,9 @@ fn stop_writers(
                 )
             } else {
                 format!(
-                    "volume {name} is in use by service {service}: run `swarm service scale \
-                     {service}=0` first, or add --force to replace its tasks"
+                    "volume {name} is in use by service {service}: run `{}` first, or add --force \
+                     to replace its tasks",
+                    task.template.service_annotations.stop_command()
                 )
             });
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_proto::{field, v1};
 use swarm_state::{Event, Snapshot};
 use swarm_types::route::{HostName, router_name};
-use swarm_types::spec::service::{PortConfig, ServiceMode};
+use swarm_types::spec::service::PortConfig;
 use swarm_types::{NodeId, Object, Service, Task};
 
 use super::sessions::ChangeSet;
@@ -96,7 +96,7 @@ fn proxy_service(
 ) -> v1::ProxyService {
     let options = &service.spec.annotations.fields.route_options;
     let auth = view.route_auth(&service.spec);
-    let is_closed = auth.is_err() || service.spec.mode == ServiceMode::Replicated { replicas: 0 };
+    let is_closed = auth.is_err() || service.is_turned_off();
     if let Some(secret) = &options.basic_auth
         && let Ok(auth) = &auth
     {

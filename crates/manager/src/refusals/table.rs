@@ -59,6 +59,8 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "ListDeployments",
             "ForgetDeployments",
             "RemoveStackServices",
+            "StopStack",
+            "StartStack",
             "RemoveService",
             "GetService",
             "ListServices",

@@ -41,7 +41,7 @@ pub use spec::{Submitted, admit_spec};
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
     DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, draft_rollback,
-    external_volumes, images, is_revival,
+    external_volumes, images, is_revival, stays_stopped,
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
@@ -186,6 +186,7 @@ fn plan(
         Submission::UpdateService(id, version, mut spec) => {
             let stored = service_at(cx.view, id, version)?;
             may_update(&stored.spec, &spec).map_err(|it| Rejection::Unsupported(it.to_string()))?;
+            check_run(stored, &spec)?;
             let order = cx.policy.allow_older_image.then(|| order_again(cx.view, stored, &spec));
             if spec.update.as_ref().is_some_and(|it| it.failure_action == FailureAction::Rollback) {
                 data_warning = release_warning(cx.view, stored, &spec);
@@ -214,6 +215,7 @@ fn plan(
         .warnings
         .extend(effect.services().filter_map(|(old, new)| unwatched_warning(old, &new.spec)));
     review.warnings.extend(data_warning);
+    review.warnings.extend(effect.services().filter_map(|(_, new)| stays_stopped(new)));
     if let Some(conflict) = review.conflicts.into_iter().next() {
         return Err(Rejection::Conflict(conflict.message));
     }
@@ -223,6 +225,18 @@ fn plan(
         warnings: review.warnings,
         ..DeployPlan::default()
     })
+}
+
+/// Refuses `swarm service run` of a stopped job, which would otherwise run at some later start.
+fn check_run(stored: &Service, spec: &ServiceSpec) -> Result<(), Rejection> {
+    let is_forced = spec.task.force_update != stored.spec.task.force_update;
+    if stored.is_stopped() && stored.job.is_some() && is_forced {
+        let name = &stored.spec.annotations.name;
+        let stack = stored.spec.annotations.stack();
+        let text = format!("job {name} is stopped: run `swarm stack start {stack}` first");
+        return Err(Rejection::Conflict(text));
+    }
+    Ok(())
 }
 
 /// The cheap steps. They run before any check whose cost grows with the replicas or templates of a spec.

@@ -40,7 +40,10 @@ pub fn service_progress(
 
     // A deployment does not wait for paused nodes. A command has no result until a task has started.
     let is_global = service.spec.mode.is_global();
-    let has_no_node = is_global && health.slots.desired == 0 && !has_tasks(view, service);
+    let has_no_node = is_global
+        && !service.is_stopped()
+        && health.slots.desired == 0
+        && !has_tasks(view, service);
     let later = LaterChanges::of(service, revision);
     let is_updated = service.update_status().is_some_and(|it| {
         matches!(it.state, UpdateState::Updating | UpdateState::Completed)

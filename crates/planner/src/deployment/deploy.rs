@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::host_access::gains_host_access;
-use swarm_types::object::deployment::{DeployAction, DeployedService};
+use swarm_types::object::deployment::{DeployAction, DeployedService, PlannedObject};
 use swarm_types::object::job::RunOutcome;
-use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::object::service::{RunState, UpdateState, UpdateStatus};
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
-use swarm_types::spec::service::{DependencyCondition, FailureAction, ServiceSpec};
+use swarm_types::spec::service::{DependencyCondition, FailureAction, ServiceMode, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackServiceSpec, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::update::may_update;
@@ -18,6 +18,7 @@ use super::folders::FolderPlan;
 use super::health::cut_short;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
+use super::run_state::stays_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial};
 use crate::known_image::is_paused_unread;
 use crate::one_shot::{is_cancelled, is_migration};
@@ -108,6 +109,7 @@ impl<'v> DeployDraft<'v> {
         let unchanged = plan.objects.iter().filter(|it| it.action == DeployAction::Keep);
         let unchanged = unchanged.filter_map(|it| view.service_by_name(&it.name));
         plan.warnings.extend(unchanged.filter_map(|it| shortage(view, it)));
+        plan.warnings.extend(left_off(view, stack, &plan));
         Ok(plan)
     }
 }
@@ -165,6 +167,9 @@ fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     if service.spec.mode.is_job() || service.is_awaited {
         return false;
     }
+    if service.is_stopped() {
+        return has_given_up(view, service, DeployAction::Keep, now);
+    }
     let slots = ServiceSlots::of(view, service);
     let has_failed = slots.failed_tasks().next().is_some();
     if slots.ready() < slots.desired {
@@ -186,11 +191,30 @@ fn shortage(view: &Snapshot, service: &Service) -> Option<String> {
     let ready = slots.ready();
     let desired = slots.desired;
     let is_server = !service.spec.mode.is_job() && !service.is_awaited;
-    (is_server && ready < desired).then(|| {
+    (is_server && !service.is_stopped() && ready < desired).then(|| {
         format!(
             "service {name} has {ready} of {desired} healthy tasks; see `swarm service ps {name}`"
         )
     })
+}
+
+/// A warning for each service of the stack that has no task after the deploy, on purpose.
+fn left_off(view: &Snapshot, stack: &StackSpec, plan: &DeployPlan) -> Vec<String> {
+    let warning = |object: &PlannedObject| {
+        let name = &object.name;
+        let spec = object.spec.as_ref()?;
+        let Some(file) = stack.services.iter().find(|it| it.spec.annotations.name == *name) else {
+            return stays_stopped(view.service_by_name(name)?);
+        };
+        let why = if file.keeps_scale {
+            format!("stays at 0 replicas; run `swarm service scale {name}=1`")
+        } else {
+            "has 0 replicas, as the files say".to_owned()
+        };
+        (spec.mode == ServiceMode::Replicated { replicas: 0 })
+            .then(|| format!("service {name} {why}"))
+    };
+    plan.objects.iter().filter_map(warning).collect()
 }
 
 impl<'a> Candidate<'a> {
@@ -277,6 +301,8 @@ impl<'a> Candidate<'a> {
                 release.changes.push(Change::CreateService(Box::new(service)));
             }
         }
+        let stopped = self.present.filter(|it| it.is_stopped());
+        release.changes.extend(stopped.map(|it| Change::SetRunState(it.id, RunState::Starting)));
         let named = self.spec.update.as_ref().filter(|_| self.file.names_failure_action);
         let named = named.map(|it| it.failure_action).filter(|it| *it != FailureAction::Rollback);
         let named = named.or(was_broken.then_some(FailureAction::Continue));

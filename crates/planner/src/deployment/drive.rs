@@ -5,7 +5,7 @@
 //! | fails with the action `rollback` | rolls back, unless it is the stack's first |
 //! | fails with `pause` | fails at once, and pauses the updates of the other services |
 //! | fails with `continue` | fails after the other services have ended their updates |
-//! | gets another spec or is removed by hand | is superseded |
+//! | gets another spec, or is stopped or removed by hand | is superseded |
 //!
 //! A missed progress deadline is a failure of the service that blocks the deployment.
 //! Too many failed requests are a failure of the service that has the limit. If that one is unchanged,
@@ -155,6 +155,10 @@ impl<'v> Step<'v> {
         let Some(service) = service.filter(|it| it.removal.is_none()) else {
             return Some(RolloutFault::ServiceRemoved);
         };
+        // A release needs tasks to prove itself. The specs of a rollback have run before.
+        if service.is_stopped() && !self.rolls_back() && !self.deployment.is_rollback {
+            return Some(RolloutFault::ServiceStopped);
+        }
         let spec = if self.rolls_back() { &entry.before } else { &entry.spec };
         let is_replaced = service.meta.spec_version != self.deployment.meta.spec_version
             && !spec.as_ref().is_some_and(|spec| is_same_release(service, spec));

@@ -78,8 +78,11 @@ impl<'v> Health<'v> {
         let first_later = service.revisions.partition_point(|it| it.number < number);
         let (earlier, later) = service.revisions.split_at(first_later);
         let own = later.first();
-        let mut health = Self::of(view, service, own.map_or(view.at(), |it| it.created_at));
-        health.has_earlier_update = later.iter().all(|it| it.update.is_none());
+        let written_at = own.map_or(view.at(), |it| it.created_at);
+        // A start after the change is the service's next try.
+        let mut health = Self::of(view, service, written_at.max(service.started_at));
+        health.has_earlier_update = later.iter().all(|it| it.update.is_none())
+            || service.started_at > written_at && !service.is_updating();
         health.stays_paused = health.has_earlier_update && service.is_paused();
         // Scaling to the current number leaves the spec as it is.
         health.needs_all_slots = own
@@ -96,7 +99,7 @@ impl<'v> Health<'v> {
 
     pub(super) fn verdict(&self, crashes: &Crashes<'_>, now: ClusterTime) -> Verdict {
         let must_complete = self.slots.rule.must_complete;
-        if self.service.waits_for_schedule() && !must_complete {
+        if self.service.is_stopped() || self.service.waits_for_schedule() && !must_complete {
             return Verdict::Healthy;
         }
         if let Some(fault) = cut_short(self.service) {

@@ -27,6 +27,7 @@ mod release;
 pub(crate) mod request_watch;
 mod rollback;
 mod rollback_rules;
+mod run_state;
 mod view;
 
 use swarm_state::Snapshot;
@@ -40,6 +41,8 @@ pub(crate) use deploy::{DeployDraft, is_revival};
 pub use objects::upload_payload;
 pub(crate) use rollback::draft_rollback;
 pub use rollback::{EarlierSpec, RollbackTarget};
+pub(crate) use run_state::stays_stopped;
+pub use run_state::{RunStateError, RunStatePlan, start_stack, stop_stack};
 pub use view::deployment_view;
 
 /// Number of deployments of a stack that managers store. The newest completed one is always retained.

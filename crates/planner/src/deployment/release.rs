@@ -9,6 +9,7 @@ use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
     PlannedObject, RolloutState, ServiceStatus,
 };
+use swarm_types::object::service::RunState;
 use swarm_types::provenance::Provenance;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
@@ -17,6 +18,7 @@ use swarm_types::{
 };
 
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
+use super::run_state::is_stack_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, data_effects};
 use crate::first_run::corrected_kind;
 use crate::one_shot::is_cancelled;
@@ -185,6 +187,9 @@ impl<'v> Release<'v> {
                 self.keep(service);
             }
         }
+        if header.target_revision.is_some() {
+            self.stay_stopped();
+        }
         let entries = self.services.values().map(|(entry, _)| entry).collect();
         let files = Files { entries, is_rollback: header.target_revision.is_some() };
         let mut review = review(&Effect::of(view, &self.all_changes())?.with_files(files), policy)?;
@@ -220,6 +225,7 @@ impl<'v> Release<'v> {
         if is_same && is_settled || services_of(&after, stack).is_empty() {
             return Ok(plan);
         }
+        self.await_started(&after);
         let revision = last.map_or(1, |it| it.revision.saturating_add(1));
         let mut changes = Vec::new();
         if let Some(last) = last.filter(|it| it.status.state.is_active()) {
@@ -234,6 +240,39 @@ impl<'v> Release<'v> {
         unused.extend(remove_unused_archives(view, &recorded, stack));
         plan.changes.extend(changes.into_iter().chain(unused));
         Ok(plan)
+    }
+
+    /// In a stopped stack, the services that a rollback creates again are stopped too.
+    fn stay_stopped(&mut self) {
+        if !is_stack_stopped(self.view, self.stack) {
+            return;
+        }
+        let created = self.changes.iter().filter_map(|change| match change {
+            Change::CreateService(it) => Some(Change::SetRunState(it.id, RunState::Stopped)),
+            _ => None,
+        });
+        let mut stops = Vec::from_iter(created);
+        self.changes.append(&mut stops);
+        let stack = self.stack;
+        let warning = format!("stack {stack} stays stopped; `swarm stack start {stack}` starts it");
+        self.objects.warnings.push(warning);
+    }
+
+    /// Makes the deployment wait for the unchanged servers that it starts. The release has not touched them,
+    /// so their failure rolls nothing back.
+    fn await_started(&mut self, after: &Snapshot) {
+        for (name, service) in services_of(self.view, self.stack) {
+            let Some((entry, _)) = self.services.get(name) else { continue };
+            let is_server = service.job.is_none() && service.kind != ServiceKind::OneShot;
+            if entry.action == DeployAction::Keep && is_server && is_started(service, after) {
+                let action = DeployAction::Await;
+                let failure_action = FailureAction::Continue;
+                self.record(
+                    DeployedService { action, failure_action, ..entry.clone() },
+                    Some(service),
+                );
+            }
+        }
     }
 
     /// Whether the files declare writers that a user has added by hand. Only a deployment records that.
@@ -268,6 +307,7 @@ impl<'v> Release<'v> {
             if entry.action != DeployAction::Keep
                 || sidecar.kind == ServiceKind::OneShot
                 || sidecar.spec.mode.is_job()
+                || sidecar.is_stopped()
                 || !primaries.iter().copied().any(is_replaced)
             {
                 continue;
@@ -350,11 +390,17 @@ fn planned(view: &Snapshot, after: &Snapshot, entry: &DeployedService) -> Option
         slots.ready() < slots.desired
     };
     object.runs_job = (is_new_run || is_released) && new.blocks_release();
+    object.starts = old.is_some_and(|it| is_started(it, after));
     object.spec = Some(new.spec.clone());
     if entry.action != DeployAction::Keep {
         object.replaced_tasks = replaced_tasks(after, new);
     }
     Some(object)
+}
+
+/// Whether the changes that lead to `after` start the stopped service.
+fn is_started(service: &Service, after: &Snapshot) -> bool {
+    service.is_stopped() && after.service(&service.id).is_some_and(|it| !it.is_stopped())
 }
 
 fn supersede(last: &Deployment, revision: u64, caller: &str) -> Change {

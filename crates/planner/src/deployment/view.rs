@@ -48,6 +48,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
             .map(|(entry, status)| service_view(view, deployment, entry, status))
             .collect(),
         drifted_services: drifted_services(view, deployment),
+        stopped_services: stopped_services(view, deployment),
     }
 }
 
@@ -65,6 +66,14 @@ pub(super) fn drifted_services(view: &Snapshot, deployment: &Deployment) -> Vec<
     }
     drifted.extend(present.into_keys().map(str::to_owned));
     drifted
+}
+
+fn stopped_services(view: &Snapshot, deployment: &Deployment) -> Vec<String> {
+    if newest(view, deployment.stack()).is_none_or(|it| it.id != deployment.id) {
+        return Vec::new();
+    }
+    let services = services_of(view, deployment.stack()).into_iter();
+    services.filter(|(_, it)| it.is_stopped()).map(|(name, _)| name.to_owned()).collect()
 }
 
 fn service_view(
@@ -110,7 +119,10 @@ fn shortage(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -
     let is_live = deployment.status.state == DeploymentState::Completed
         && newest(view, deployment.stack()).is_some_and(|it| it.id == deployment.id);
     let service = service_of(view, deployment.stack(), &entry.name);
-    let slots = ServiceSlots::of(view, service.filter(|it| is_live && it.job.is_none())?);
+    let slots = ServiceSlots::of(
+        view,
+        service.filter(|it| is_live && it.job.is_none() && !it.is_stopped())?,
+    );
     let (_, gap) = slots.worst_gap(view.at())?;
     gap.obstacle.fault().filter(|_| !gap.obstacle.is_expected())
 }

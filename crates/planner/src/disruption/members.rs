@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
+use swarm_types::object::service::RunState;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::node::Availability;
 use swarm_types::{
@@ -176,7 +177,9 @@ impl<'v> Members<'v> {
 }
 
 pub(super) fn has_budget(service: &Service) -> bool {
-    service.removal.is_none() && service.spec.has_members()
+    service.removal.is_none()
+        && service.run_state == RunState::Started
+        && service.spec.has_members()
 }
 
 /// True if the task has a process, which is neither lost nor about to end.

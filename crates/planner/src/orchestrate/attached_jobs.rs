@@ -24,7 +24,7 @@ pub(super) fn remove_left(
     tasks: &[Arc<Task>],
 ) -> bool {
     let service = desired.service;
-    if !service.spec.task.container().is_some_and(|spec| spec.attached) {
+    if !service.is_attached() {
         return false;
     }
     let Some(at) = left_at(service.meta.created_at, tasks) else { return false };

@@ -14,6 +14,7 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode};
 use swarm_types::{Service, Task, TaskState};
 
+use super::run_state::awaited_at_start;
 use crate::plan_builder::UnmetDependency;
 use crate::sidecars::{chain, is_healthy_for_sidecars, is_live};
 use crate::volumes::handover::former_writer;
@@ -23,7 +24,9 @@ const MAX_CYCLE: usize = 64;
 
 /// The first unmet dependency of a service; `None` if its tasks may start.
 pub(crate) fn unmet_dependency(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
-    unmet_in_spec(view, service).or_else(|| former_writer(view, service))
+    awaited_at_start(view, service)
+        .or_else(|| unmet_in_spec(view, service))
+        .or_else(|| former_writer(view, service))
 }
 
 fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
@@ -32,7 +35,7 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
     missing.peek()?;
     let has_started = |task: &Task| {
         let has_ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
-        task.may_run() || has_ended || task.status.container.is_some()
+        task.may_run() || task.has_run() || has_ended || task.status.container.is_some()
     };
     let started: Vec<_> =
         view.tasks_of_service(&service.id).filter(|task| has_started(task)).collect();
@@ -54,7 +57,7 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
     Some(UnmetDependency { service: missing.service.clone(), fault })
 }
 
-fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool {
+pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool {
     let Some(service) = view.service_by_name(&dependency.service) else { return false };
     let mut tasks = view.tasks_of_service(&service.id).filter(|task| !view.is_lost(task));
     match dependency.condition {

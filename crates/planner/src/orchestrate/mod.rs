@@ -22,6 +22,7 @@ mod relocate;
 mod replicated;
 mod restart_delay;
 pub(crate) mod roll_forward;
+pub(crate) mod run_state;
 mod scale_down;
 mod scale_up;
 mod scheduled_runs;

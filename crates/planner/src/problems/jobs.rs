@@ -10,11 +10,12 @@ use crate::deployment::jobs::cancellation;
 use crate::orchestrate::dependencies::unmet_dependency;
 
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
-    // The user of `swarm run --like` has seen the result.
-    let is_attached = |job: &Service| job.spec.task.container().is_some_and(|it| it.attached);
     let wall = observed.wall_now();
     let mut all = Vec::new();
-    for job in view.services().filter(|it| it.job.is_some() && !is_attached(it)) {
+    // The user of `swarm run --like` has seen the result.
+    for job in
+        view.services().filter(|it| it.job.is_some() && !it.is_attached() && !it.is_stopped())
+    {
         all.extend(failed(view, job, wall));
         let overdue = paused(job).or_else(|| unplaced(view, job)).or_else(|| hanging(job, wall));
         all.extend(overdue.map(|it| Problem { key: format!("{}/overdue", it.key), ..it }));

@@ -3,7 +3,6 @@
 use swarm_state::Snapshot;
 use swarm_types::fault::RouteFault;
 use swarm_types::problem::{Problem, ProblemKind};
-use swarm_types::spec::service::ServiceMode;
 
 use super::observations::Observations;
 use super::services::closed_route;
@@ -25,7 +24,7 @@ pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem>
             ..fault
         };
         // The user has stopped such a service, and expects the 503.
-        (service.spec.mode != ServiceMode::Replicated { replicas: 0 }).then_some(problem)
+        (!service.is_turned_off()).then_some(problem)
     });
     failing.collect()
 }

@@ -11,7 +11,6 @@ use swarm_types::convergence::ending;
 use swarm_types::fault::{Fault, Output, RouteFault, TaskFault};
 use swarm_types::object::deployment::{DeploymentFailure, DeploymentState};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
-use swarm_types::spec::service::ServiceMode;
 use swarm_types::{Deployment, Service, Task, TaskState};
 
 use super::failovers::ended_lease;
@@ -40,7 +39,7 @@ pub(super) fn add_problems(
 ) {
     let review = Review::new(view, observed, statuses);
     let mut waiting = Vec::new();
-    for service in view.services().filter(|service| service.job.is_none()) {
+    for service in view.services().filter(|it| it.job.is_none() && !it.is_stopped()) {
         match review.tasks(service) {
             Some(Verdict::Problem(mut problem)) => {
                 if let Some(advice) = folders::advice(view, service) {
@@ -316,10 +315,10 @@ pub(super) fn closed_route(view: &Snapshot, service: &Service) -> Option<Problem
         Err(closed) => closed,
         // An auth service that lacks wanted tasks has a problem of its own.
         Ok(auth) => {
-            let is_stopped = |it: &Service| it.spec.mode == ServiceMode::Replicated { replicas: 0 };
-            let auth =
-                view.service(&auth.service?).filter(|it| is_stopped(it) && !is_stopped(service))?;
-            RouteFault::AuthStopped { service: auth.spec.annotations.name.clone() }
+            let auth = view.service(&auth.service?);
+            let auth = auth.filter(|it| it.is_turned_off() && !service.is_turned_off())?;
+            let name = auth.spec.annotations.name.clone();
+            route_status::stop_fault(auth).unwrap_or(RouteFault::AuthStopped { service: name })
         }
     };
     let text = format!("the routes of service {} are closed: {why}", service.spec.annotations.name);

@@ -402,6 +402,6 @@ fn failed_after_move(service: &Service, task: &Task) -> bool {
 
 /// Whether the service runs all the time, and no change of it is in progress.
 fn is_settled(service: &Service) -> bool {
-    let runs = matches!(service.spec.mode, ServiceMode::Replicated { .. });
+    let runs = matches!(service.spec.mode, ServiceMode::Replicated { .. }) && !service.is_stopped();
     runs && !service.is_updating() && !service.is_paused()
 }

@@ -15,7 +15,7 @@ pub struct TaskCounts {
     pub running: u64,
     /// Of these, the ones that an update does not have to replace.
     pub updated: u64,
-    /// Number of tasks that should run. For a job, the number of completions.
+    /// Number of tasks that should run: 0 while it is stopped. For a job, the number of completions.
     pub desired: u64,
     /// Number of running tasks that have an earlier spec, by their image.
     pub outdated: BTreeMap<String, u64>,
@@ -53,6 +53,7 @@ impl TaskCounts {
             running: count(&runs),
             updated: count(&|task| runs(task) && is_updated(task)),
             desired: match service.spec.mode {
+                _ if service.is_stopped() && !is_job => 0,
                 ServiceMode::Global => count(&is_wanted),
                 // A node on which the job has failed still belongs to it.
                 ServiceMode::GlobalJob => count(&|task| is_wanted(task) || task.ended_by_itself()),

@@ -143,6 +143,10 @@ impl<'v> ServiceSlots<'v> {
             return gap(task.meta.created_at, Obstacle::Unplaced(task));
         }
         let is_held = slot.wanted().next().is_some();
+        if !is_held && task.desired_reason == Some(Reason::StackStopped) && !task.ended_by_itself()
+        {
+            return gap(self.service.started_at, Obstacle::Starting(task));
+        }
         let last = last_attempt(tasks, task);
         // Once the next task has run, an earlier failure is over.
         let failed =

@@ -189,6 +189,10 @@ pub(crate) fn is_unconditional(task: &Task, reason: Option<Reason>) -> bool {
         Some(Reason::Drained | Reason::Restarted | Reason::VolumeOperation) => true,
         // Only its restart policy says whether a job may run twice.
         Some(Reason::PrimaryEnded) => task.job_iteration.is_none(),
+        // A task that never ran counts as cancelled, and one that exited in time has done its work.
+        Some(Reason::StackStopped) => {
+            task.job_iteration.is_none() && task.has_run() && !task.ended_by_itself()
+        }
         _ => false,
     }
 }

@@ -219,8 +219,9 @@ pub fn check_reset(view: &Snapshot, volume: &Volume, now: ClusterTime) -> Result
         };
         return Err(format!(
             "cannot reset volume {}: the member {name}.{slot} is healthy, and {why}; to discard \
-             its data anyway, run `swarm service scale {name}=0` first",
-            volume.name()
+             its data anyway, run `{}` first",
+            volume.name(),
+            service.spec.annotations.stop_command()
         ));
     }
     Ok(())

@@ -10,6 +10,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::node::Availability;
 use swarm_types::{Node, NodeId, Service, Volume};
 
+use super::backup_hook;
 use super::failover::is_pending;
 use super::folders::check_move;
 use super::group::VolumeGroup;
@@ -79,6 +80,8 @@ pub struct VolumeStatus {
     pub copies: Vec<NodeId>,
     /// Why a failover cannot use its standby copy; `None` if it can, or if it has none.
     pub standby_problem: Option<FailoverFault>,
+    /// Its backups need a task, and wait because the stack is stopped.
+    pub is_backup_suspended: bool,
 }
 
 impl VolumeStatus {
@@ -139,7 +142,17 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
         let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
         let standby_problem = standby_problem(view, volume);
         let volume = Arc::clone(volume);
-        VolumeStatus { volume, state, node, problem, services, copies, standby_problem }
+        let is_backup_suspended = backup_hook::is_suspended(view, &volume);
+        VolumeStatus {
+            volume,
+            state,
+            node,
+            problem,
+            services,
+            copies,
+            standby_problem,
+            is_backup_suspended,
+        }
     };
     view.volumes_with_prefix("").map(status).collect()
 }

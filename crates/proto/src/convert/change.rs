@@ -119,6 +119,7 @@ changes! {
         DecideKind DecideKind "decide_kind" { service: id, kind: word }
         UseVersion UseVersion "use_version" { service: id, version: need }
         DeferRemoval DeferRemoval "defer_removal" { service: id, removal: boxed }
+        SetRunState SetRunState "set_run_state" { service: id, state: word }
         SetEndpoint SetEndpoint "set_endpoint" { service: id, endpoint: boxed }
         UpdateNode UpdateNode "update_node" { node: id, spec: need }
         SetNodeRole SetNodeRole "set_node_role" { node: id, role: word }

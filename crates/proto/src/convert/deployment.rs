@@ -69,6 +69,7 @@ mirror!(PlannedObject {
     name: same,
     action: word,
     runs_job: same,
+    starts: same,
     spec: maybe,
     replaced_tasks: ids,
 });
@@ -86,6 +87,7 @@ mirror!(DeploymentView {
     failures: list,
     services: list,
     drifted_services: same,
+    stopped_services: same,
     index: same,
 } as { created_at_ns = created_at: time });
 mirror!(ServiceView {

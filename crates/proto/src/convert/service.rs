@@ -5,7 +5,7 @@ use std::sync::Arc;
 use swarm_types::object::job::{Gap, JobStatus, RunOutcome, RunResult};
 use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::service::{
-    Endpoint, PendingRemoval, UpdateState, UpdateStatus, VirtualIp,
+    Endpoint, PendingRemoval, RunState, UpdateState, UpdateStatus, VirtualIp,
 };
 use swarm_types::spec::service::{
     Dependency, DependencyCondition, EndpointMode, EndpointSpec, FailureAction, PortConfig,
@@ -21,6 +21,7 @@ words! {
     FailureAction { Pause, Continue, Rollback }
     ServiceKind { Undecided, Server, OneShot, Periodic }
     UpdateOrder { StopFirst, StartFirst }
+    RunState { Started, Stopped, Starting }
     EndpointMode { Vip, DnsRr }
     Protocol { Tcp, Udp, Sctp }
     PublishMode { Ingress, Host }
@@ -96,6 +97,8 @@ impl From<&Service> for v1::Service {
             job: maybe::enc(&it.job),
             deployer: it.deployer.clone(),
             removal: maybe::enc(&it.removal),
+            run_state: word::enc(&it.run_state),
+            started_at_ns: time::enc(&it.started_at),
         }
     }
 }
@@ -121,6 +124,8 @@ impl TryFrom<v1::Service> for Service {
             job: maybe::dec(it.job, "job")?,
             deployer: it.deployer,
             removal: maybe::dec(it.removal, "removal")?,
+            run_state: word::dec(it.run_state, "run_state")?,
+            started_at: time::dec(it.started_at_ns, "started_at_ns")?,
         })
     }
 }

@@ -25,7 +25,8 @@ words! {
         ScaledDown, SlotUnused, SlotEmpty, TaskEnded, NodeInvalid, NodeUnfit, Updated, RunDue,
         RunAgain, ClientGone, Superseded, Paused, Update, NotReplaced, MayStart, Placed,
         VolumeMounted, NoNode, Uneven, Restarted, AttachTimeout, VolumeOperation,
-        RunEnded, RunTimedOut, PrimaryEnded, Proxy, DependencyAway, Drained, VerdictDue
+        RunEnded, RunTimedOut, PrimaryEnded, Proxy, DependencyAway, Drained, VerdictDue,
+        StackStopped, StackStarted
     }
     Interruption { Shutdown, Lease, Lost }
 }

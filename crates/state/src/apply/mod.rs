@@ -339,6 +339,7 @@ impl Txn {
             Change::RollbackService(id, status) => self.rollback_service(*id, status),
             Change::RemoveService(id) => self.remove_service(*id),
             Change::DeferRemoval(id, removal) => self.defer_removal(*id, removal),
+            Change::SetRunState(id, state) => self.set_run_state(*id, *state),
             Change::OrderImage(id) => self.order_present_image(*id),
             Change::SetUpdateStatus(id, status) => self.set_update_status(*id, status),
             Change::SetJobStatus(id, status) => self.set_job_status(*id, *status),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use swarm_types::object::job::{Gaps, JobStatus};
 use swarm_types::object::revision::{Revision, RevisionKind};
-use swarm_types::object::service::{Endpoint, PendingRemoval, UpdateStatus};
+use swarm_types::object::service::{Endpoint, PendingRemoval, RunState, UpdateStatus};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::service::{PortConfig, PublishMode, ServiceMode, ServiceSpec};
 use swarm_types::{Config, ObjectId, Refusal, Secret, Service, ServiceId};
@@ -181,6 +181,22 @@ impl Txn {
     ) -> Result<(), Refusal> {
         let old = self.need::<Service>(id)?;
         let service = Service { removal: Some(removal.clone()), ..(**old).clone() };
+        self.update(service, Writer::Planner)
+    }
+
+    pub(super) fn set_run_state(&mut self, id: ServiceId, state: RunState) -> Result<(), Refusal> {
+        let old = self.need::<Service>(id)?;
+        let mut service = Service { run_state: state, ..(**old).clone() };
+        match (old.run_state, state) {
+            (RunState::Started | RunState::Starting, RunState::Stopped) => {}
+            (RunState::Stopped, RunState::Starting) => service.started_at = self.at,
+            // The runs that were due meanwhile neither start late nor count as missed.
+            (RunState::Starting, RunState::Started) if old.spec.is_scheduled() => {
+                service.job = old.job.map(|job| self.new_schedule(job));
+            }
+            (RunState::Starting, RunState::Started) => {}
+            _ => return Ok(()),
+        }
         self.update(service, Writer::Planner)
     }
 

@@ -4,6 +4,7 @@
 //! newest task of the slot that has not ended.
 
 use swarm_client::{Client, Consistency, NodeVerdict, Prefer, TaskFilter, Verdict};
+use swarm_types::Reason;
 use swarm_types::convergence::reasons;
 use swarm_types::forecast::Forecast;
 
@@ -64,6 +65,10 @@ pub(crate) async fn run(args: Explain, client: &Client, out: &mut Printer) -> an
     let name = super::folder::full_name(&reference, client).await?;
     let found = client.service_or_task(&name, Prefer::Live, args.read.consistency()).await?;
     let task = task::only_task(found, Prefer::Live, "swarm service ps", client).await?;
+    if task.desired_reason == Some(Reason::StackStopped) {
+        let stack = task.template.service_annotations.stack();
+        out.warn(format_args!("{reference} was stopped by `swarm stack stop {stack}`"));
+    }
     let verdicts = client.explain(task.id, args.read.consistency()).await?;
     let verdicts = args.read.unwrap(verdicts, out);
     let services = task.service().into_iter().collect();

@@ -53,6 +53,19 @@ pub(super) fn stack_that_defines(typed: &str) -> Option<String> {
     keys.iter().any(|key| is_of(typed, key)).then_some(stack)
 }
 
+/// The `given` stack, or else that of this folder.
+pub(super) fn stack_or_default(given: Option<String>) -> anyhow::Result<String> {
+    if let Some(stack) = given {
+        return Ok(stack);
+    }
+    let name = ProjectArgs::default().locate()?.name;
+    anyhow::ensure!(
+        !name.is_empty(),
+        "this folder has no compose file: name a stack that `swarm stack ls` lists"
+    );
+    Ok(name)
+}
+
 /// The name of this folder's stack, and the services in its files; `None` outside of a project.
 fn project() -> anyhow::Result<Option<(String, BTreeSet<String>)>> {
     if !ProjectArgs::has_default_files() {

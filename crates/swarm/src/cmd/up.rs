@@ -219,7 +219,8 @@ fn keep_at_parents(stack: &mut Stack, here: Option<NodeId>) {
 async fn addresses(stack: &str, client: &Client) -> anyhow::Result<Vec<String>> {
     let host: Option<IpAddr> = client.info().await?.host().parse().ok();
     let nodes = client.nodes(Linearizable).await?.value;
-    let rows = client.stack_services(stack).await?;
+    let mut rows = client.stack_services(stack).await?;
+    rows.retain(|row| !row.service.is_turned_off());
     let services = rows.iter().map(|row| row.service.id).collect();
     let filter = TaskFilter { services, ..TaskFilter::default() };
     let tasks = client.tasks(&filter, Linearizable).await?.value;

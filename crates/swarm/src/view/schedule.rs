@@ -5,9 +5,9 @@ use swarm_types::{Service, Timestamp};
 
 use super::ago;
 
-/// Returns the job's next run in its time zone, or `None` without a schedule.
+/// Returns the job's next run in its time zone, or `None` without a schedule and while it is stopped.
 pub(crate) fn next_run(service: &Service, now: Timestamp) -> Option<String> {
-    let schedule = service.spec.schedule()?;
+    let schedule = service.spec.schedule().filter(|_| !service.is_stopped())?;
     Some(schedule.local(schedule.next_run(&service.job?, now)?))
 }
 

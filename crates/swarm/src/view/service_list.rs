@@ -90,6 +90,10 @@ fn name(row: &ServiceRow) -> &str {
 }
 
 fn replicas(row: &ServiceRow) -> String {
+    if row.service.is_stopped() {
+        let running = row.job.map_or(row.running, |job| job.running);
+        return format!("{running}/0 (stopped)");
+    }
     if let Some(job) = row.job {
         let most = row.concurrent();
         let total = row.desired;

@@ -42,4 +42,5 @@ mod harness;
 mod images;
 mod nodes;
 mod releases;
+mod stops;
 mod volumes;

@@ -35,6 +35,10 @@ faults! {
         /// The volume's node is still renaming a copy that was just made current.
         Switching "volume_switching" { volume: String }
             => format!("volume {volume} is switching to a new copy"), "try again shortly";
+        /// The command of `swarm.backup.before` needs a task, and a user has stopped the stack.
+        HookStopped "backup_hook_stopped" { volume: String, stack: String }
+            => format!("the command before the backup of volume {volume} cannot run while stack {stack} is stopped"),
+            format!("run `swarm stack start {stack}` first");
         /// Volumes that share services, and so are copied together, are on different nodes.
         GroupSplit "volume_group_split" { volumes: Vec<String> }
             => format!("these volumes are on different nodes: {}", volumes.join(", "));

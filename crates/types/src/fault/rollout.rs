@@ -75,6 +75,8 @@ faults! {
         ServiceChanged "service_changed" => "it was updated meanwhile";
         /// A user removed the service during the deployment.
         ServiceRemoved "service_removed" => "it was removed meanwhile";
+        /// A user stopped the service's stack during the deployment.
+        ServiceStopped "service_stopped" => "it was stopped meanwhile";
     }
 }
 

@@ -45,6 +45,9 @@ faults! {
         AuthStopped "auth_service_stopped" { service: String }
             => format!("auth service {service} has no replicas"),
             format!("run `swarm service scale {service}=1`");
+        /// A user has stopped the stack of the route's service or auth service, so the proxy answers 503.
+        StackStopped "route_stack_stopped" { service: String, stack: String }
+            => format!("service {service} is stopped"), format!("run `swarm stack start {stack}`");
         /// The service has no healthy task, and a node rejected its last one.
         TaskRejected "route_task_rejected" { cause: Box<Fault> } => "the last task was rejected";
         /// The proxy has no task, usually because no node meets its constraint.

@@ -147,6 +147,8 @@ pub struct PlannedObject {
     pub action: DeployAction,
     /// Whether the plan orders a run of this job or migration.
     pub runs_job: bool,
+    /// Whether the plan starts this stopped service.
+    pub starts: bool,
     /// The spec of a service after the plan. Clients get it only in a dry run, without credentials.
     pub spec: Option<ServiceSpec>,
     /// The tasks of a service that the plan replaces. Clients get them only in a dry run.
@@ -159,7 +161,8 @@ impl PlannedObject {
     pub fn new(kind: &str, name: &str, action: DeployAction) -> Self {
         let kind = kind.to_owned();
         let name = name.to_owned();
-        Self { kind, name, action, runs_job: false, spec: None, replaced_tasks: Vec::new() }
+        let replaced_tasks = Vec::new();
+        Self { kind, name, action, runs_job: false, starts: false, spec: None, replaced_tasks }
     }
 }
 
@@ -396,6 +399,8 @@ pub struct DeploymentView {
     /// Services of the stack that were created, changed or removed since, by name. Scaling, forced
     /// restarts and rotations do not count. Empty unless the deployment has completed.
     pub drifted_services: Vec<String>,
+    /// Services of the stack that are stopped now, by name. Empty unless the deployment is the newest.
+    pub stopped_services: Vec<String>,
 }
 
 /// A service of a [`DeploymentView`]. The numbers of tasks are those of the present time.

@@ -43,6 +43,23 @@ pub struct Service {
     pub deployer: String,
     /// Set while the service outlasts the removal of its stack. Nothing clears it.
     pub removal: Option<PendingRemoval>,
+    /// Whether a user has stopped it with its stack.
+    pub run_state: RunState,
+    /// When a user last started it after a stop; 0 if it was never stopped.
+    pub started_at: ClusterTime,
+}
+
+/// Whether the managers run a service's tasks. It is not part of the spec, so no update or rollback
+/// changes it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum RunState {
+    /// The service has the tasks that its spec asks for.
+    #[default]
+    Started,
+    /// It gets no new task, and its tasks stop after those of the services that depend on it.
+    Stopped,
+    /// A user has started it. It gets no task until its dependencies are ready.
+    Starting,
 }
 
 /// The removal of a service that waits for the services which depend on it.
@@ -75,7 +92,27 @@ impl Service {
             job: None,
             deployer,
             removal: None,
+            run_state: RunState::Started,
+            started_at: ClusterTime::default(),
         }
+    }
+
+    /// True from `swarm stack stop` until a user starts the service again.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.run_state == RunState::Stopped
+    }
+
+    /// Whether it is down on purpose: stopped, or scaled to 0.
+    #[must_use]
+    pub fn is_turned_off(&self) -> bool {
+        self.is_stopped() || self.spec.mode == ServiceMode::Replicated { replicas: 0 }
+    }
+
+    /// True for the job of `swarm run --like` or `swarm debug`, which lasts as long as its client.
+    #[must_use]
+    pub fn is_attached(&self) -> bool {
+        self.spec.task.container().is_some_and(|it| it.attached)
     }
 
     /// True while an update or a rollback is under way.

@@ -46,6 +46,15 @@ pub struct Annotations {
 }
 
 impl Annotations {
+    /// The command that stops the service with these annotations. Only a stack has a run state.
+    #[must_use]
+    pub fn stop_command(&self) -> String {
+        match self.stack() {
+            "" => format!("swarm service scale {}=0", self.name),
+            stack => format!("swarm stack stop {stack}"),
+        }
+    }
+
     /// Whether the object has this name, or had it until a newer version got it.
     #[must_use]
     pub fn had_name(&self, name: &str) -> bool {

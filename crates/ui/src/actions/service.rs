@@ -18,12 +18,16 @@ pub(super) async fn read(client: &Client, id: &str) -> Result<ServiceRow, Refusa
 /// Asks for the new number of tasks. The question follows.
 pub(super) async fn replicas_form(client: &Client, request: &Request) -> Result<Markup, Refusal> {
     let row = read(client, &request.target).await?;
+    let replicas = match row.service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicas,
+        _ => row.desired,
+    };
     Ok(html! {
         form data-next=(request.address()) {
             h2 { "Scale " (name(&row)) }
             label {
                 "Number of tasks"
-                input type="number" name="replicas" min="0" value=(row.desired) required autofocus;
+                input type="number" name="replicas" min="0" value=(replicas) required autofocus;
             }
             footer {
                 button.button type="button" data-close { "Cancel" }
@@ -41,6 +45,9 @@ pub(super) fn scale(row: ServiceRow, replicas: u64) -> Result<Question, Refusal>
     let mut effects = vec![match replicas {
         _ if replicas == present => {
             return Err(Refusal::conflict(format!("{name} has {} already.", tasks(present))));
+        }
+        _ if row.service.is_stopped() => {
+            "The service stays stopped until its stack starts.".to_owned()
         }
         0 => format!("{} will stop, and the service will answer no request.", tasks(present)),
         _ if replicas < present => format!("{} will stop.", tasks(present - replicas)),

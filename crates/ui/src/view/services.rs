@@ -47,6 +47,7 @@ pub(super) fn state(cluster: &Cluster, row: &ServiceRow) -> Markup {
     let service = &row.service;
     problems::worst(&cluster.problems_of(Subject::Service, name(row))).unwrap_or_else(|| {
         match service.update_state() {
+            _ if service.is_stopped() => badge(Tone::Neutral, "stopped"),
             _ if service.spec.mode.is_job() => jobs::state(service),
             Some(UpdateState::Updating) => badge(Tone::Busy, "updating"),
             Some(UpdateState::RollbackStarted) => badge(Tone::Busy, "rolling back"),

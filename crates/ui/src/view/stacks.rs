@@ -1,7 +1,7 @@
 //! The list of stacks, and the page of one.
 
 use maud::{Markup, html};
-use swarm_client::{ClusterVolume, ServiceRow};
+use swarm_client::{ClusterVolume, ServiceRow, stack_state};
 use swarm_types::object::deployment::DeploymentView;
 use swarm_types::route::RouteStatus;
 
@@ -94,6 +94,9 @@ fn frame(scene: &Scene<'_>, name: &str, body: Markup) -> Option<Page> {
     let badge = match (newest.filter(|it| it.state.is_active()), problems::tone(&problems)) {
         (Some(_), _) => badge(Tone::Busy, "deploying"),
         (None, Some(tone)) => badge(tone, &counted(problems::count(&problems), "problem")),
+        (None, None) if rows.iter().any(|it| it.service.is_stopped()) => {
+            badge(Tone::Neutral, stack_state(rows))
+        }
         (None, None) => badge(Tone::Good, "no problems"),
     };
     let is_first = newest.is_some_and(|it| it.is_first && it.drifted_services.is_empty());

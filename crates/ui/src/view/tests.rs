@@ -190,6 +190,8 @@ async fn page_of_a_deployment_says_that_it_was_not_rolled_back_and_why() {
         failures: vec![DeploymentFailure::new("db", changed)],
         services: Vec::new(),
         drifted_services: Vec::new(),
+        stopped_services: Vec::new(),
+        lost_images: Vec::new(),
     }];
 
     let page = html_of(&Address::Deployment("shop".to_owned(), 2), &cluster);

@@ -162,7 +162,7 @@ async fn run_command(job: &Job, volume: &Volume, policy: &VolumePolicy) -> Resul
     let Some(command) = &policy.before else { return Ok(()) };
     let tasks: Vec<Task> =
         job.node.tasks.subscribe().borrow().values().map(|it| it.task.clone()).collect();
-    let task = command_task(&tasks, volume.name(), policy.service.as_deref())?;
+    let task = command_task(&tasks, volume.name(), policy)?;
     let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
     let config = ExecConfig { args, ..ExecConfig::default() };
     let probe = job.runtime().probe(task.as_str(), &config, COMMAND_TIMEOUT).await?;
@@ -181,17 +181,13 @@ async fn run_command(job: &Job, volume: &Volume, policy: &VolumePolicy) -> Resul
 }
 
 /// The running task in which the command of a volume runs.
-fn command_task(tasks: &[Task], volume: &str, service: Option<&str>) -> Result<TaskId, JobFault> {
+fn command_task(tasks: &[Task], volume: &str, policy: &VolumePolicy) -> Result<TaskId, JobFault> {
     let name = |task: &Task| task.template.service_annotations.name.clone();
-    // Compose files name a service without its stack.
-    let is_named = |task: &Task| {
-        let stack = task.template.service_annotations.stack();
-        service.is_none_or(|it| [it.to_owned(), format!("{stack}_{it}")].contains(&name(task)))
-    };
+    let is_named = |task: &Task| policy.may_run_command_in(&task.template.service_annotations);
     let runs = |task: &Task| task.wanted() && task.status.has_process();
     let mut tasks = tasks.iter().filter(|it| it.mounts_volume(volume) && runs(it) && is_named(it));
     let Some(first) = tasks.next() else {
-        let service = service.map(str::to_owned);
+        let service = policy.service.clone();
         return Err(JobFault::HookWithoutTask { volume: volume.to_owned(), service });
     };
     match tasks.find(|other| other.service() != first.service()) {

@@ -158,9 +158,10 @@ async fn end(api: &Api, task: &Task, query: &Query) -> Result<(), ApiError> {
         RestartCondition::None => signal(api, task, grace).await,
         _ if is_of_compose => {
             let service = &task.template.service_annotations.name;
+            let stop = task.template.service_annotations.stop_command();
             Err(ApiError::not_supported(format!(
-                "service {service} would start another container at once: stop the service with \
-                 `swarm service scale {service}=0`, or replace the container with `docker restart`"
+                "service {service} would start another container at once: stop it with \
+                 `{stop}`, or replace the container with `docker restart`"
             )))
         }
         _ => replace(api, task, grace, true).await,

@@ -20,6 +20,7 @@ use super::failover::{as_move, standby_node};
 use super::running::{Running, VolumeDecision, ended};
 use crate::fit::services::best_node_for;
 use crate::node_names::{hostname, node_name};
+use crate::volumes::backup_hook;
 use crate::volumes::folders::check_move;
 use crate::volumes::group::{VolumeGroup, is_node_unreachable, is_unreachable, tasks_of};
 use crate::volumes::locate::locate;
@@ -249,7 +250,10 @@ pub(super) fn check<'v>(
     }
     let node = match kind {
         Move | Standby => target(view, volume, &group, request)?,
-        Backup => source(view, &group)?.id,
+        Backup => match group.volumes.iter().find_map(|it| backup_hook::stop_fault(view, it)) {
+            Some(fault) => return Err(fault),
+            None => source(view, &group)?.id,
+        },
         Failover => standby_node(view, volume, now, &mut warnings)?,
         Check | Cleanup | Expire | Restore | RestoreAs | Import => {
             let node = request.node.or_else(|| view.volume_node(volume));

@@ -19,6 +19,7 @@ use super::budget::has_turn;
 use super::running::{Step, VolumeDecision, ended};
 use super::start::{OperationRequest, check};
 use crate::plan_builder::PlanBuilder;
+use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::is_readable;
 use crate::volumes::repository_refusal;
@@ -63,7 +64,13 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let group = VolumeGroup::of(view, volume);
     builder.examined += group.examined;
     let is_mounted = !group.services.is_empty();
-    let is_needed = |kind: &OperationKind| is_mounted || *kind == OperationKind::Cleanup;
+    // A task's health marks its volumes, so the backup needs no timer while it is suspended.
+    let is_suspended = || group.volumes.iter().any(|it| backup_hook::is_suspended(view, it));
+    let is_needed = |kind: &OperationKind| match kind {
+        OperationKind::Cleanup => true,
+        OperationKind::Backup => is_mounted && !is_suspended(),
+        _ => is_mounted,
+    };
     let kinds = due.into_iter().map(|(kind, _)| kind).filter(is_needed);
     kinds.fold(wait, |step, kind| step.or_else(|| start(builder, volume, &group, kind)))
 }
@@ -281,7 +288,13 @@ impl VolumeStatus {
             volume.activity.outcome(Backup).into_iter().flat_map(|it| it.warnings.clone());
         let warned = warnings
             .map(|it| ProtectionFault::BackupWarned { volume: name(), cause: Box::new(it) });
+        // A backup that was suspended overnight is late when it begins.
+        let catches_up = policy(volume).before.is_some()
+            && volume
+                .operations()
+                .any(|it| it.kind == Backup && clock.now.since(it.started_at) < HOUR);
         let overdue = overdue_by(volume, clock)
+            .filter(|_| !self.is_backup_suspended && !catches_up)
             .map(|late| ProtectionFault::BackupOverdue { volume: name(), late });
         failed.into_iter().flatten().chain(warned).chain(overdue).collect()
     }

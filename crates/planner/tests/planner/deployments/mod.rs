@@ -22,6 +22,7 @@ mod references;
 mod refusals;
 mod requests;
 mod rollback;
+mod run_state;
 mod sizes;
 mod writers;
 

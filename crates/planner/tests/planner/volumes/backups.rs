@@ -3,11 +3,12 @@
 use swarm_planner::{JobReport, Scope, release_volume};
 use swarm_state::Removal;
 use swarm_types::fault::CopyFault;
+use swarm_types::object::service::RunState;
 use swarm_types::object::volume_operation::OperationKind::{Backup, Check, Move, Standby};
 use swarm_types::object::volume_operation::OperationPhase::Copying;
 use swarm_types::object::volume_operation::{Operation, PhaseResult};
 use swarm_types::spec::cluster::BackupConfig;
-use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, STANDBY_LABEL};
+use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, BACKUP_SCHEDULE_LABEL, STANDBY_LABEL};
 use swarm_types::{Change, Cluster, ServiceId};
 
 use super::Rig;
@@ -80,6 +81,33 @@ fn scheduled_backup_saves_the_group_once_at_its_time() {
     assert_eq!(saved.map(|it| it.taken_at), [rig.world.now.latest_wall(); 2]);
     assert_eq!(rig.world.plan(Scope::All).groups, []);
     assert_eq!(rig.world.wanted_in(db, 1).id, task);
+}
+
+#[test]
+fn stopped_stack_keeps_its_backups_unless_they_need_a_task() {
+    for has_hook in [false, true] {
+        let (mut rig, db) = scheduled();
+        let home = rig.nodes_of(db);
+        if has_hook {
+            rig.label("pg", BACKUP_BEFORE_LABEL, "pg_dump").expect("it is valid");
+        }
+        rig.world.change(Change::SetRunState(db, RunState::Stopped));
+        rig.run();
+
+        rig.wait(5 * HOUR);
+        assert_eq!(rig.kind("wal"), (!has_hook).then_some(Backup));
+        if has_hook {
+            assert!(!has_fault(&rig, ""));
+        } else {
+            rig.finish();
+        }
+
+        rig.world.change(Change::SetRunState(db, RunState::Starting));
+        rig.run();
+        assert_eq!(rig.kind("wal"), has_hook.then_some(Backup));
+        assert!(!has_fault(&rig, ""));
+        assert_eq!(rig.nodes_of(db), home);
+    }
 }
 
 #[test]

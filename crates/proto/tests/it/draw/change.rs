@@ -102,6 +102,7 @@ cases! {
         |from| Change::RollbackService(from.draw(), from.draw()),
         |from| Change::RemoveService(from.draw()),
         |from| Change::DeferRemoval(from.draw(), from.draw()),
+        |from| Change::SetRunState(from.draw(), from.draw()),
         |from| Change::OrderImage(from.draw()),
         |from| Change::SetUpdateStatus(from.draw(), from.draw()),
         |from| Change::DecideKind(from.draw(), from.draw()),

@@ -94,7 +94,9 @@ fields! {
     NodeStatus { state, fault, addr, hostname_taken, stopped_at, host_stops, down_at, returned_at }
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
-    Service { id, meta, spec, kind, is_awaited, revisions, endpoint, job, deployer, removal }
+    Service {
+        id, meta, spec, kind, is_awaited, revisions, endpoint, job, deployer, removal, run_state, started_at
+    }
     PendingRemoval { after, deadline, origin }
     Revision {
         number, kind, spec, spec_version, scales, author, index, created_at, image_order, rollback_target,
@@ -196,7 +198,7 @@ cases! {
         |_| Reason::Placed, |_| Reason::VolumeMounted, |_| Reason::NoNode, |_| Reason::Uneven,
         |_| Reason::Restarted, |_| Reason::AttachTimeout, |_| Reason::VolumeOperation,
         |_| Reason::PrimaryEnded, |_| Reason::Proxy, |_| Reason::DependencyAway, |_| Reason::Drained,
-        |_| Reason::VerdictDue,
+        |_| Reason::VerdictDue, |_| Reason::StackStopped, |_| Reason::StackStarted,
         |_| Reason::RunEnded, |_| Reason::RunTimedOut,
     ]
     TaskFault [
@@ -224,6 +226,7 @@ cases! {
     OperationPhase [
         |_| OperationPhase::Copying, |_| OperationPhase::Stopping, |_| OperationPhase::Finishing,
     ]
+    RunState [|_| RunState::Started, |_| RunState::Stopped, |_| RunState::Starting]
     UpdateState [
         |_| UpdateState::Updating, |_| UpdateState::Paused, |_| UpdateState::Completed,
         |_| UpdateState::RollbackStarted, |_| UpdateState::RollbackPaused,

@@ -75,7 +75,8 @@ pub(crate) async fn until_done(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    if wait.detach {
+    // The managers' warning has said that a stopped service gets no task.
+    if wait.detach || changed.service.is_stopped() {
         return Ok(());
     }
     let service = &changed.service;

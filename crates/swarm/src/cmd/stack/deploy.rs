@@ -13,11 +13,11 @@ use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::text::format_duration;
 
 use super::diff::{dry_run_result, preview};
-use super::files;
 use super::follow::{await_routes, follow};
 use super::input::{Files, Images, prepare};
 use super::plan::{Plan, PlanArgs};
 use super::provenance::Message;
+use super::{files, start};
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
 use crate::flags::choices::one_of;
@@ -191,20 +191,29 @@ pub(crate) async fn conclude(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     let Some(deployment) = &outcome.deployment else {
-        if outcome.objects.iter().all(|it| it.action == DeployAction::Keep) {
-            report_unchanged(&stack.name, client, out).await?;
+        if outcome.objects.iter().any(|it| it.starts) {
+            return start::conclude(&stack.name, wait, client, out).await;
         }
-        return if wait.detach {
-            Ok(())
-        } else {
-            await_routes(&stack.name, wait, client, out).await
-        };
+        let is_unchanged = outcome.objects.iter().all(|it| it.action == DeployAction::Keep);
+        let is_broken = is_unchanged && report_unchanged(stack, client, out).await?;
+        if wait.detach {
+            return Ok(());
+        }
+        await_routes(&stack.name, wait, client, out).await?;
+        anyhow::ensure!(!is_broken, "stack {} has a fault that a deploy doesn't fix", stack.name);
+        return Ok(());
     };
     follow(deployment, wait, client, out).await
 }
 
 /// A stack that matches its files may still be broken, and the user may be deploying it to fix that.
-async fn report_unchanged(stack: &str, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+/// Returns whether a fault concerns a service of the request. A job's failed run doesn't count.
+async fn report_unchanged(
+    request: &StackSpec,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<bool> {
+    let stack = request.name.as_str();
     let problems = client.problems().await?;
     let is_own_fault = |it: &Problem| it.stack == stack && it.severity == Severity::Fault;
     let mut faults = Incident::group(&problems);
@@ -215,7 +224,9 @@ async fn report_unchanged(stack: &str, client: &Client, out: &mut Printer) -> an
         out.warn(format_args!("Stack {stack} is up to date, but something is wrong:"));
         faults.iter().flat_map(incidents::lines).for_each(|line| out.warn(line));
     }
-    Ok(())
+    let servers = request.services.iter().filter(|it| !it.spec.mode.is_job());
+    let names = Vec::from_iter(servers.map(|it| &it.spec.annotations.name));
+    Ok(problems.iter().any(|it| is_own_fault(it) && names.contains(&&it.object)))
 }
 
 /// Makes a dry run of `swarm stack deploy --with-registry-auth`. Prints only its warnings.
@@ -241,6 +252,7 @@ pub(super) fn print_changes(outcome: &DeployOutcome, out: &mut Printer) {
             DeployAction::Create => "Creating",
             DeployAction::Update => "Updating",
             DeployAction::Remove => "Removing",
+            _ if object.starts => "Starting",
             DeployAction::Keep | DeployAction::Await => continue,
         };
         let _ = out.line(format_args!("{verb} {} {}", object.kind, object.name));

@@ -78,6 +78,10 @@ pub(crate) async fn preview(
             continue;
         };
         let preview = ServicePreview::of(object, spec, present, &tasks);
+        if object.starts && !preview.is_change() {
+            out.line(format_args!("service {name}: started"))?;
+            continue;
+        }
         lines(&preview, values).iter().try_for_each(|line| out.line(line))?;
     }
     let specs: Vec<_> = outcome.objects.iter().filter_map(|it| it.spec.as_ref()).collect();

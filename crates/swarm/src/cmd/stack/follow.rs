@@ -62,7 +62,8 @@ pub(super) async fn await_routes(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     let rows = client.stack_services(stack).await?;
-    let specs: Vec<_> = rows.into_iter().map(|row| row.service.spec).collect();
+    let started = rows.into_iter().map(|row| row.service).filter(|it| !it.is_stopped());
+    let specs: Vec<_> = started.map(|it| it.spec).collect();
     let width = specs.iter().map(|it| it.annotations.name.len()).max().unwrap_or(0);
     let routes = route::served(&specs, wait.timeout, client, out).await?;
     for route in &routes {

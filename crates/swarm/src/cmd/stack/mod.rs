@@ -16,7 +16,9 @@ mod ps;
 mod rm;
 mod rollback;
 mod services;
+mod start;
 mod status;
+mod stop;
 mod volumes;
 
 use swarm_client::Client;
@@ -43,6 +45,10 @@ pub(crate) enum Command {
     Status(With<status::Status, ListFlags>),
     /// Return to an earlier revision. No job runs, and secrets rotated by hand stay
     Rollback(With<rollback::Rollback, Quiet>),
+    /// Stop the services of a stack, dependents first; routes, secrets and data stay
+    Stop(With<stop::Stop, Quiet>),
+    /// Start a stopped stack, dependencies first
+    Start(With<start::Start, Quiet>),
     /// Give up the revisions of a stack, so that their secrets and images can be removed
     Forget(forget::Forget),
     /// List who deployed what, with the old and new values
@@ -74,6 +80,8 @@ pub(crate) async fn run(
         Command::Diff(args) => diff::run(args, client, out).await,
         Command::Rollback(args) => rollback::run(args.apply(out), client, out).await,
         Command::Status(args) => status::run(args.apply(out), client, out).await,
+        Command::Stop(args) => stop::run(args.apply(out), client, out).await,
+        Command::Start(args) => start::run(args.apply(out), client, out).await,
         Command::Forget(args) => forget::run(args, client, out).await,
         Command::History(args) => history::run(args.apply(out), client, out).await,
         Command::Logs(args) => logs::run(args, client, out).await,

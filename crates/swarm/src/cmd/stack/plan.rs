@@ -56,7 +56,10 @@ impl Plan {
         let mut objects = self.outcome.objects.iter();
         self.outcome.blocked_by.is_some()
             || objects.any(|it| {
-                it.action != DeployAction::Keep || it.runs_job || !it.replaced_tasks.is_empty()
+                it.action != DeployAction::Keep
+                    || it.runs_job
+                    || it.starts
+                    || !it.replaced_tasks.is_empty()
             })
     }
 
@@ -164,6 +167,7 @@ impl Plan {
         effects.extend(changes.map(|line| ("changes", vec![line])));
         effects.extend([
             ("removes", titled(DeployAction::Remove)),
+            ("starts", named(&|it| it.starts)),
             ("runs", named(&|it| it.runs_job)),
             ("restarts", objects().filter_map(restart).collect()),
             ("waits for", named(&|it| it.action == DeployAction::Await)),

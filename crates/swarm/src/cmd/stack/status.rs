@@ -4,7 +4,7 @@
 
 use anyhow::Context;
 use swarm_client::Client;
-use swarm_client::deployment_report::{outage, release_name, summary, table};
+use swarm_client::deployment_report::{outage, release_name, stopped, summary, table};
 use swarm_types::Timestamp;
 use swarm_types::object::deployment::DeploymentView;
 
@@ -80,6 +80,7 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
             deployment.drifted_services.join(", ")
         ));
     }
+    stopped(deployment).into_iter().for_each(|line| out.warn(line));
     let template = out.row_template()?;
     if args.wait {
         anyhow::ensure!(template.is_none(), "--format cannot be combined with --wait");

@@ -143,6 +143,9 @@ async fn wait_until_running(
     service: &Service,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    if service.is_stopped() {
+        return Ok(());
+    }
     let name = &service.spec.annotations.name;
     let all_run = Notify::new();
     let mut last = None;

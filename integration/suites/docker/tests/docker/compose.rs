@@ -98,8 +98,8 @@ mod long {
             (up("blog"), "in use by service shop_db"),
             (docker.run(&["create", "--name", "db", "busybox:test", "true"]), "of service shop_db"),
             (docker.run(&["rename", "other", "db"]), "of service shop_db"),
-            (docker.run(&["stop", "db"]), "`swarm service scale shop_db=0`"),
-            (docker.run(&["rm", "--force", "db"]), "`swarm service scale shop_db=0`"),
+            (docker.run(&["stop", "db"]), "`swarm stack stop shop`"),
+            (docker.run(&["rm", "--force", "db"]), "`swarm stack stop shop`"),
         ] {
             assert!(ran.refusal().contains(expected), "{ran}");
         }

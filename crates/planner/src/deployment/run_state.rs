@@ -1,0 +1,135 @@
+//! Turns `swarm stack stop` and `start` into changes. [`crate::orchestrate::run_state`] carries them out.
+//!
+//! Neither is a deployment: a stack that stops every night would lose its rollback targets.
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::DeploymentState;
+use swarm_types::object::revision::RevisionKind;
+use swarm_types::object::service::RunState;
+use swarm_types::{
+    Change, ClusterTime, Deployment, Expect, Expected, ObjectId, Service, ServiceKind,
+};
+
+use super::deploy::is_revival;
+use super::jobs::no_migration_runs;
+use crate::removal;
+use crate::stack::{newest, services_of};
+use crate::volumes::backup_hook;
+
+/// The changes that stop or start a stack, for one group.
+#[derive(Clone, Debug, Default)]
+pub struct RunStatePlan {
+    /// Conditions of the group.
+    pub expect: Vec<Expect>,
+    /// Empty if the stack is as requested.
+    pub changes: Vec<Change>,
+    /// For the user, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// Why a stack cannot be stopped or started.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum RunStateError {
+    /// The stack with this name has no service.
+    #[error("nothing found in stack: {0}")]
+    NotFound(String),
+    /// A migration or the removal of the stack must end first.
+    #[error("{0}")]
+    Busy(String),
+}
+
+/// Plans `swarm stack stop`.
+///
+/// # Errors
+///
+/// The stack doesn't exist, is being removed, or runs a migration, which must not end halfway.
+pub fn stop_stack(view: &Snapshot, stack: &str) -> Result<RunStatePlan, RunStateError> {
+    let mut services = members(view, stack)?;
+    services.retain(|it| !it.is_stopped());
+    if services.is_empty() {
+        return Ok(RunStatePlan::default());
+    }
+    let busy = |why| RunStateError::Busy(format!("stack {stack} was not stopped: {why}"));
+    let expect = no_migration_runs(view, stack).map_err(busy)?;
+    let changes = services.iter().map(|it| Change::SetRunState(it.id, RunState::Stopped));
+    let changes = Vec::from_iter(changes);
+    let mut warnings = Vec::from_iter(unfinished_release(view, stack));
+    warnings.extend(services.iter().filter_map(|it| interrupted_run(view, it)));
+    warnings.extend(view.after(&changes).iter().flat_map(|after| suspended_backups(view, after)));
+    Ok(RunStatePlan { expect, changes, warnings })
+}
+
+/// Plans `swarm stack start`. A server whose restart policy had given up gets new tasks too.
+///
+/// # Errors
+///
+/// The stack doesn't exist, or is being removed.
+pub fn start_stack(
+    view: &Snapshot,
+    stack: &str,
+    now: ClusterTime,
+) -> Result<RunStatePlan, RunStateError> {
+    let mut plan = RunStatePlan::default();
+    for service in members(view, stack)?.into_iter().filter(|it| it.is_stopped()) {
+        let is_server = service.job.is_none() && service.kind != ServiceKind::OneShot;
+        if is_server && is_revival(view, service, &service.spec, now) {
+            let mut spec = Box::new(service.spec.clone());
+            spec.task.force_update = spec.task.force_update.saturating_add(1);
+            let what = Expected::SpecVersion(service.meta.spec_version);
+            plan.expect.push(Expect { object: ObjectId::Service(service.id), what });
+            plan.changes.push(Change::ReviseService(service.id, spec, RevisionKind::Revival));
+        }
+        plan.changes.push(Change::SetRunState(service.id, RunState::Starting));
+    }
+    Ok(plan)
+}
+
+/// Whether the stack has services, and a user has stopped all of them.
+pub(super) fn is_stack_stopped(view: &Snapshot, stack: &str) -> bool {
+    members(view, stack).is_ok_and(|all| all.iter().all(|it| it.is_stopped()))
+}
+
+/// The warning for a change of a stopped service.
+pub(crate) fn stays_stopped(service: &Service) -> Option<String> {
+    let name = &service.spec.annotations.name;
+    let stack = service.spec.annotations.stack();
+    service
+        .is_stopped()
+        .then(|| format!("service {name} stays stopped; `swarm stack start {stack}` starts it"))
+}
+
+/// The services that stop and start with the stack. As in Compose, a user's one-off command continues.
+fn members<'v>(view: &'v Snapshot, stack: &str) -> Result<Vec<&'v Service>, RunStateError> {
+    if let Some(removal) = removal::in_progress(view, stack) {
+        return Err(RunStateError::Busy(removal));
+    }
+    let all = Vec::from_iter(services_of(view, stack).into_values().filter(|it| !it.is_attached()));
+    // Services outside of any stack have the empty name.
+    if stack.is_empty() || all.is_empty() {
+        return Err(RunStateError::NotFound(stack.to_owned()));
+    }
+    Ok(all)
+}
+
+fn unfinished_release(view: &Snapshot, stack: &str) -> Option<String> {
+    let is_release =
+        |it: &&Deployment| it.status.state == DeploymentState::Running && !it.is_rollback;
+    let revision = newest(view, stack).filter(is_release)?.revision;
+    Some(format!(
+        "revision {revision} has not completed, and is no longer rolled back if it fails; deploy it again \
+         to check it"
+    ))
+}
+
+fn interrupted_run(view: &Snapshot, service: &Service) -> Option<String> {
+    let name = &service.spec.annotations.name;
+    let runs = view.tasks_of_service(&service.id).any(|it| it.wanted() && it.may_have_process());
+    (service.job.is_some() && runs).then(|| format!("this stop interrupts the run of job {name}"))
+}
+
+fn suspended_backups(before: &Snapshot, after: &Snapshot) -> Vec<String> {
+    let scheduled = after.volumes().filter(|it| it.policy().schedule.is_some());
+    let suspended = scheduled.filter(|it| backup_hook::stop_fault(before, it).is_none());
+    let faults = suspended.filter_map(|it| backup_hook::stop_fault(after, it));
+    faults.map(|fault| format!("{fault}, so its backups wait until the start")).collect()
+}

@@ -1,0 +1,44 @@
+//! Backups that need a task, for the command of `swarm.backup.before`, while its stack is stopped.
+//!
+//! Such a backup often saves only the dump that the command writes. Without the command it would store an
+//! old dump as a new backup, so it waits until the stack runs again.
+
+use swarm_state::Snapshot;
+use swarm_types::fault::OperationFault;
+use swarm_types::{ClusterTime, Service, Volume};
+
+use crate::mounts::users_of;
+use crate::slots::serves;
+
+/// The services in whose tasks the command may run; empty for a volume without one.
+fn hosts<'v>(view: &'v Snapshot, volume: &Volume) -> Vec<&'v Service> {
+    let policy = volume.policy();
+    if policy.before.is_none() {
+        return Vec::new();
+    }
+    let mut users = users_of(view, volume.name(), volume.slot);
+    users.retain(|it| policy.may_run_command_in(&it.spec.annotations) && !it.is_attached());
+    users
+}
+
+/// Why the volume gets no backup now; `None` unless its command needs a stopped service.
+pub(crate) fn stop_fault(view: &Snapshot, volume: &Volume) -> Option<OperationFault> {
+    let hosts = hosts(view, volume);
+    let host = hosts.first().filter(|_| hosts.iter().all(|it| it.is_stopped()))?;
+    let stack = host.spec.annotations.stack().to_owned();
+    Some(OperationFault::HookStopped { volume: volume.name().to_owned(), stack })
+}
+
+/// True from the stop until a task serves again, or has failed to.
+pub(super) fn is_suspended(view: &Snapshot, volume: &Volume) -> bool {
+    let is_returning = |service: &Service| {
+        let tasks = || view.tasks_of_service(&service.id);
+        let mut new = tasks().filter(|it| it.meta.created_at >= service.started_at);
+        service.started_at != ClusterTime::default()
+            && !service.is_turned_off()
+            && service.job.is_none()
+            && new.all(|it| it.verdict.is_pending())
+            && !tasks().any(|it| serves(view, it))
+    };
+    stop_fault(view, volume).is_some() || hosts(view, volume).into_iter().any(is_returning)
+}
