@@ -6,35 +6,55 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use swarm_proto::v1;
 use swarm_proto::v1::build_request::Part;
-use tokio::io::{AsyncRead, DuplexStream};
+use swarm_proto::v1::build_response::What;
+use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, WriteHalf};
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::{Status, Streaming};
 
-pub use swarm_proto::v1::build_response::What as BuildStep;
-
 use crate::tar::{CHUNK, upload};
 use crate::{Client, ClientError};
+
+/// The progress of a build.
+#[derive(Debug)]
+pub enum BuildStep {
+    /// A line of the builder, with its newline.
+    Output(String),
+    /// The digest of the image. The build is complete.
+    Digest(String),
+}
 
 /// A build that runs. Dropping it ends the build.
 #[derive(Debug)]
 pub struct RunningBuild {
     answers: Streaming<v1::BuildResponse>,
     target: String,
+    /// Takes the builder's bytes of the session.
+    session: Option<WriteHalf<DuplexStream>>,
 }
 
 impl RunningBuild {
     /// The next line of output, or finally the digest of the image. A step may take any time, so the call has
-    /// no deadline.
+    /// no deadline. A session receives only during this call, and loses bytes if it is cancelled.
     ///
     /// # Errors
     ///
     /// [`ClientError::Refused`] with the message of the builder.
     pub async fn step(&mut self) -> Result<BuildStep, ClientError> {
-        let answer = self.answers.message().await.and_then(|answer| {
-            let step = answer.and_then(|it| it.what);
-            step.ok_or_else(|| Status::data_loss("the build ended without an image"))
-        });
-        answer.map_err(|status| ClientError::of(&self.target, status))
+        loop {
+            let answer = self.answers.message().await.and_then(|answer| {
+                let step = answer.and_then(|it| it.what);
+                step.ok_or_else(|| Status::data_loss("the build ended without an image"))
+            });
+            match answer.map_err(|status| ClientError::of(&self.target, status))? {
+                What::Output(line) => return Ok(BuildStep::Output(line)),
+                What::Digest(digest) => return Ok(BuildStep::Digest(digest)),
+                What::Session(bytes) => {
+                    let Some(session) = &mut self.session else { continue };
+                    // The builder reports a session that has ended.
+                    let _ = session.write_all(&bytes).await;
+                }
+            }
+        }
     }
 }
 
@@ -47,7 +67,7 @@ pub struct BuilderConnection {
 }
 
 impl Client {
-    /// Sends the contexts of a build, as [`v1::BuildRequest`] orders them, and starts the build.
+    /// Sends the context as a tar, and starts the build.
     ///
     /// # Errors
     ///
@@ -65,7 +85,32 @@ impl Client {
         let answer = upload(context, message(Part::Options(options)), chunk, call).await;
         let answer = answer.map_err(ClientError::Archive)?;
         let answer = answer.map_err(|status| ClientError::of(&self.target, status))?;
-        Ok(RunningBuild { answers: answer.into_inner(), target: self.target.clone() })
+        let target = self.target.clone();
+        Ok(RunningBuild { answers: answer.into_inner(), target, session: None })
+    }
+
+    /// Starts a build whose options have a `session_key`. The caller serves BuildKit's session on the returned
+    /// connection.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if an option is invalid, or the caller may not build.
+    pub fn build_with_session(
+        &self,
+        options: v1::BuildOptions,
+    ) -> BoxFuture<'_, Result<(RunningBuild, DuplexStream), ClientError>> {
+        let (own, connection) = tokio::io::duplex(CHUNK);
+        let (written, session) = tokio::io::split(own);
+        let chunks = ReaderStream::with_capacity(written, CHUNK);
+        let chunks = chunks.map(|it| Part::Chunk(it.unwrap_or_default().into()));
+        let parts = futures::stream::iter([Part::Options(options)]).chain(chunks);
+        let parts = parts.map(|part| v1::BuildRequest { part: Some(part) });
+        Box::pin(async move {
+            let answer = self.image_store().build(parts).await;
+            let answers = answer.map_err(|it| ClientError::of(&self.target, it))?.into_inner();
+            let target = self.target.clone();
+            Ok((RunningBuild { answers, target, session: Some(session) }, connection))
+        })
     }
 
     /// Connects to the builder, once it runs. With `session_headers`, each as `NAME:VALUE`, the builder is the

@@ -296,6 +296,12 @@ impl Project {
         data.map(Sensitive::new).map_err(|fault| self.fault(fault))
     }
 
+    /// The file of a secret that the files declare, if it has one.
+    #[must_use]
+    pub fn secret_file(&self, key: &str) -> Option<&str> {
+        self.config.secrets.get(key).map(|it| it.file.as_str()).filter(|it| !it.is_empty())
+    }
+
     /// Leaves out what is not supported, with a warning for each part.
     pub fn ignore_unsupported(&mut self) {
         self.leaves_out = true;

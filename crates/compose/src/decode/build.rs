@@ -42,6 +42,7 @@ pub(super) fn build(item: Item, context: &Context<'_>) -> Read<Value> {
                 let all = item.items()?.into_iter().map(mounts::reference);
                 json!(all.collect::<Read<Vec<_>>>()?)
             }
+            "ssh" => item.pairs()?.into_iter().map(|(id, path)| ssh(id, path, context)).collect(),
             "ulimits" => json!(process::ulimits(item)?),
             "no_cache" | "pull" | "privileged" => json!(item.truth()?),
             _ => item.value,
@@ -49,6 +50,14 @@ pub(super) fn build(item: Item, context: &Context<'_>) -> Read<Value> {
         keys.insert(key, value);
     }
     Ok(Value::Object(keys))
+}
+
+/// `ID` for the user's agent, or `ID=PATH` with the absolute path of a socket or a key.
+fn ssh(id: String, path: Option<String>, context: &Context<'_>) -> String {
+    match path.filter(|it| !it.is_empty()) {
+        Some(path) => format!("{id}={}", context.absolute(&path)),
+        None => id,
+    }
 }
 
 /// An absolute path; a URL and `service:NAME` stay.

@@ -8,7 +8,7 @@ use swarm_proto::v1::BuildOptions;
 use swarm_runtime::Platform;
 use swarm_types::image::{ImageRef, is_registry_cache};
 
-/// Folders within that of a build. A further context has its position as its name.
+/// Folders within that of a build. They are also the names of these contexts in a session.
 pub(super) const CONTEXT: &str = "context";
 pub(super) const DOCKERFILE: &str = "dockerfile";
 const MAX_CONTEXTS: usize = 64;
@@ -36,11 +36,14 @@ pub(super) fn check(options: &BuildOptions) -> Result<(), String> {
     if options.local_contexts.len() + options.pinned_images.len() > MAX_CONTEXTS {
         return Err(format!("too many contexts: a build can have {MAX_CONTEXTS}"));
     }
+    if options.session_key.is_empty() && !options.local_contexts.is_empty() {
+        return Err("further contexts need a session".into());
+    }
     let is_url = |text: &str| URL_PREFIXES.iter().any(|it| text.starts_with(it));
     if !options.context_url.is_empty() && !is_url(&options.context_url) {
         return unsupported("this URL as the context of a build; use http, https or git".into());
     }
-    for name in options.local_contexts.keys().chain(options.remote_contexts.keys()) {
+    for name in options.local_contexts.iter().chain(options.remote_contexts.keys()) {
         let source = options.remote_contexts.get(name);
         if name.contains('=')
             || source.is_some_and(|it| !is_url(it) && !it.starts_with("docker-image://"))
@@ -74,7 +77,6 @@ pub(super) fn command(options: &BuildOptions, socket: &str, gateway: Ipv4Addr) -
         format!("--local=dockerfile={dockerfile}"),
         format!("--output=type=moby,\"name={}\"", options.tags.join(",")),
     ];
-    all.extend((0..options.local_contexts.len()).map(|at| format!("--local={at}={at}")));
     all.extend(options.cache_from.iter().map(|it| format!("--import-cache={}", cache(it))));
     all.extend(options.cache_to.iter().map(|it| format!("--export-cache={}", cache(it))));
     all.extend((options.network == "host").then(|| "--allow=network.host".into()));
@@ -118,7 +120,7 @@ fn frontend_options(options: &BuildOptions, gateway: Ipv4Addr) -> Vec<String> {
     ] {
         all.extend(values.iter().map(|(name, value)| format!("{prefix}:{name}={value}")));
     }
-    let local = options.local_contexts.keys().enumerate();
+    let local = options.local_contexts.iter().enumerate();
     all.extend(local.map(|(at, name)| format!("context:{name}=local:{at}")));
     all
 }

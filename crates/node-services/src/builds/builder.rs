@@ -23,7 +23,7 @@ use super::grpc::{self, Peer, Scope};
 use super::messages::{DiskUsageResponse, PruneRequest, UsageRecord};
 use super::network::{self, StepNetworks};
 use super::registry::Registry;
-use super::session::Exports;
+use super::session::{Clients, Exports};
 use super::{BuildHost, failed};
 
 /// Prefix of the ids of the builders' containers and network namespaces.
@@ -50,6 +50,7 @@ pub(super) struct Builder {
     pub(super) config: Config,
     pub(super) registry: Arc<Registry>,
     pub(super) exports: Exports,
+    pub(super) sessions: Clients,
     /// Directory of the builder's sockets.
     pub(super) run_dir: PathBuf,
     /// The number of its clients, and when the last one has left.
@@ -78,6 +79,7 @@ impl Builder {
             config,
             registry: Arc::new(Registry::new(host.runtime.clone())),
             exports: Exports::default(),
+            sessions: Clients::default(),
             clients: Mutex::new((0, Instant::now())),
             failure: OnceLock::new(),
             stopping: host.stopping.child_token(),
@@ -170,7 +172,7 @@ impl Builder {
         url: &'static str,
         message: Vec<u8>,
     ) -> Result<Vec<T>, Status> {
-        let (scope, _tasks) = Scope::new(&self.host);
+        let (scope, _tasks) = self.host.scope();
         let call = async {
             let peer = self.connect(&scope).await?;
             grpc::answers(peer.forward(grpc::request(url, grpc::body(vec![message]))).await?).await

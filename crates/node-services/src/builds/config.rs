@@ -171,7 +171,7 @@ impl Config {
              \"org.mobyproject.buildkit.worker.moby.host-gateway-ip\" = '{gateway}'\n\
              [[worker.oci.gcpolicy]]\n\
              filters = ['{CONTEXT_FILTER}']\n\
-             keepDuration = '1h'\n\
+             keepDuration = '48h'\n\
              {registries}"
         )
     }

@@ -1,11 +1,10 @@
 //! The fields of BuildKit's protocol that the node reads or writes.
 //!
-//! Source: `control.proto`, `policy.proto`, `auth.proto` and `secrets.proto` of BuildKit. The numbers are the same
+//! Source: `control.proto`, `policy.proto` and `auth.proto` of BuildKit. The numbers are the same
 //! from version 0.13 to 0.32.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use prost::Message;
 
 pub(super) type Attrs = BTreeMap<String, String>;
@@ -81,20 +80,6 @@ impl Selector {
 pub(super) struct Update {
     #[prost(string, tag = "1")]
     pub(super) identifier: String,
-}
-
-/// A part of a session, or the value of a secret.
-#[derive(Message)]
-pub(super) struct Data {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(super) data: Bytes,
-}
-
-/// The first field of a request: the id of a secret or a build, or the host of a login.
-#[derive(Message)]
-pub(super) struct Lookup {
-    #[prost(string, tag = "1")]
-    pub(super) key: String,
 }
 
 #[derive(Message)]

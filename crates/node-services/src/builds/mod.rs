@@ -4,20 +4,19 @@
 //! has its own. The node stands between the builder and its clients, and lends it the node's image store.
 //! `docs/decisions/0038-builds.md` has the reasons.
 //!
-//! - `service`: the calls of the node's API. `buildctl` makes the command line for a context that comes as a tar.
+//! - `service`: the calls of the node's API. `buildctl` makes the command line for `swarm up` and `POST /build`.
 //! - `pool`: starts builders on demand, stops idle ones, and limits their caches (`cache`).
 //! - `builder`: one container, with its `config` and the `network` of its steps.
 //! - `proxy`: the calls of a client to the builder. `solve` edits the request for a build, and `bases` adds the
 //!   node's images to it, which `registry` serves.
 //! - `session`: the calls of the builder to a client.
-//! - `grpc`, `messages`: the transport, and the parts of BuildKit's protocol that the node reads.
+//! - `messages`: the parts of BuildKit's protocol that the node reads.
 
 mod bases;
 mod buildctl;
 mod builder;
 mod cache;
 mod config;
-mod grpc;
 mod messages;
 mod network;
 mod pool;
@@ -27,16 +26,14 @@ pub(crate) mod service;
 mod session;
 mod solve;
 
-use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use swarm_buildkit::grpc::{self, Scope, failed};
 use swarm_net::NetOnDemand;
 use swarm_runtime::Runtime;
-use swarm_types::text::with_causes;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-use tonic::Status;
 
 pub use pool::Builders;
 
@@ -80,7 +77,9 @@ pub struct BuildHost {
     pub stopping: CancellationToken,
 }
 
-/// Converts an error of this host. `doing` follows "cannot".
-fn failed<E: Error>(doing: &'static str) -> impl Fn(E) -> Status {
-    move |error| Status::failed_precondition(format!("cannot {doing}: {}", with_causes(&error)))
+impl BuildHost {
+    /// The tasks of one connection. They end when the guard is dropped, or the daemon stops.
+    fn scope(&self) -> (Scope, DropGuard) {
+        Scope::new(&self.tracker, &self.stopping)
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use http_body_util::{BodyStream, StreamBody};
 use prost::Message;
+use swarm_buildkit::messages::Lookup;
 use swarm_manager::Audit;
 use swarm_runtime::BuiltImage;
 use swarm_types::drill::Breach;
@@ -18,7 +19,7 @@ use tonic::body::Body;
 
 use super::builder::InUse;
 use super::grpc::{self, Connection, Peer, Request, Response, Scope};
-use super::messages::{Lookup, Policy, PruneRequest, SolveResponse, UsageRecord};
+use super::messages::{Policy, PruneRequest, SolveResponse, UsageRecord};
 use super::session::{self, Inputs};
 use super::solve::Solve;
 use super::{Builders, bases};
@@ -35,7 +36,7 @@ pub(super) struct Proxy {
     pub(super) builders: Builders,
     pub(super) builder: InUse,
     /// The caller of the node's API, for the audit log.
-    caller: Arc<str>,
+    pub(super) caller: Arc<str>,
     /// `None` for a client of Docker's API.
     pub(super) inputs: Option<Inputs>,
     /// Digest of the first image that the node has stored for this client.
@@ -63,7 +64,7 @@ impl Proxy {
 
     /// Serves a connection of the client. Its end cancels its builds.
     pub(super) async fn serve(self: Arc<Self>, client: Connection) -> Result<(), Status> {
-        let (scope, _tasks) = Scope::new(&self.builder.host);
+        let (scope, _tasks) = self.builder.host.scope();
         let peer = self.builder.connect(&scope).await?;
         let tasks = scope.clone();
         let handler =

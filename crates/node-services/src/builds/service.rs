@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use hyper::HeaderMap;
@@ -15,7 +16,6 @@ use swarm_proto::v1;
 use swarm_proto::v1::build_request::Part;
 use swarm_proto::v1::build_response::What;
 use swarm_runtime::{Exec, ExecConfig, ExecEvent, Permit};
-use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -24,9 +24,9 @@ use tokio_util::io::StreamReader;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::cache::{Cache, private_dir};
-use super::grpc::Tunnel;
+use super::grpc::{Scope, Tunnel};
 use super::proxy::Proxy;
-use super::session::{self, Inputs};
+use super::session::{self, Inputs, Source};
 use super::{Builders, buildctl, config, failed};
 use crate::images::{PIECE_DEADLINE, login, refused};
 
@@ -41,8 +41,9 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(1800);
 
 pub(crate) type Answers<T> = BoxStream<'static, Result<T, Status>>;
 type Lines = mpsc::Sender<Result<What, Status>>;
+type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// Receives the contexts, and starts the build. The audit log only gets this part, because the error of a step
+/// Receives a tar if there is one, and starts the build. The audit log only gets this part, because the error of a step
 /// may contain build arguments.
 pub(crate) async fn build(
     builders: &Builders,
@@ -68,8 +69,9 @@ pub(crate) async fn build(
             };
             builders.ensure_space().await?;
             let build = Build::new(builders, options, permit);
-            build.receive(StreamReader::new(parts.map(chunk).boxed())).await?;
-            Ok(build.start())
+            let mut chunks = parts.map(chunk).boxed();
+            build.receive(&mut chunks).await?;
+            Ok(build.start(chunks))
         })
         .await
 }
@@ -94,7 +96,7 @@ pub(crate) async fn connect(
     } else {
         session::serve(proxy, headers, client).boxed()
     };
-    let (scope, tasks) = super::grpc::Scope::new(builders.host());
+    let (scope, tasks) = builders.host().scope();
     scope.spawn(Box::pin(
         served.map(|result| tracing::debug!(?result, "a client left the builder")),
     ));
@@ -125,14 +127,14 @@ async fn first<T: Default>(parts: &mut Streaming<T>) -> Result<T, Status> {
         .unwrap_or_default())
 }
 
-fn chunk(request: Result<v1::BuildRequest, Status>) -> io::Result<io::Cursor<Vec<u8>>> {
+fn chunk(request: Result<v1::BuildRequest, Status>) -> io::Result<Bytes> {
     match request.map_err(io::Error::other)?.part {
-        Some(Part::Chunk(bytes)) => Ok(io::Cursor::new(bytes)),
+        Some(Part::Chunk(bytes)) => Ok(bytes.into()),
         _ => Err(io::Error::new(io::ErrorKind::InvalidData, "options came twice")),
     }
 }
 
-/// A build by `buildctl`. Dropping it removes its contexts.
+/// A build by `buildctl`. Dropping it removes its folder.
 struct Build {
     builders: Builders,
     options: v1::BuildOptions,
@@ -151,20 +153,21 @@ impl Build {
         Self { builders: builders.clone(), options, caller, id, dir, _permit: permit }
     }
 
-    /// The node makes the top folder of each context, so none of them can be a link.
-    async fn receive(&self, mut tars: impl AsyncRead + Send + Unpin) -> Result<(), Status> {
+    /// The node makes the top folder of the context, so it cannot be a link.
+    async fn receive(&self, chunks: &mut Chunks) -> Result<(), Status> {
         let runtime = &self.builders.host().runtime;
         let options = &self.options;
         let own = self.dir.join(buildctl::DOCKERFILE);
         let unwritten = failed("store the build context");
         private_dir(&own).map_err(&unwritten)?;
-        for (at, size) in options.local_contexts.values().enumerate() {
-            let mut tar = (&mut tars).take(*size);
-            let dir = self.dir.join(at.to_string());
-            runtime.unpack_context(&mut tar, dir).await.map_err(|it| refused(&it))?;
-        }
         let context = self.dir.join(buildctl::CONTEXT);
-        runtime.unpack_context(&mut tars, context.clone()).await.map_err(|it| refused(&it))?;
+        if self.has_session() {
+            // `buildctl` needs the folder, although the builder never asks for it.
+            private_dir(&context).map_err(&unwritten)?;
+        } else {
+            let mut tar = StreamReader::new(chunks);
+            runtime.unpack_context(&mut tar, context.clone()).await.map_err(|it| refused(&it))?;
+        }
         if let Some(text) = &options.dockerfile_text {
             fs::write(own.join("Dockerfile"), text).map_err(&unwritten)?;
             // It replaces the `.dockerignore` of the context, which may not be the list that the caller has used.
@@ -183,12 +186,12 @@ impl Build {
         Ok(())
     }
 
-    fn start(self) -> Answers<v1::BuildResponse> {
+    fn start(self, chunks: Chunks) -> Answers<v1::BuildResponse> {
         let (lines, answers) = mpsc::channel(BACKLOG);
         let host = self.builders.host().clone();
         let run = async move {
             let built = tokio::select! {
-                built = self.run(&lines) => built,
+                built = self.run(chunks, &lines) => built,
                 () = lines.closed() => return,
             };
             drop(self);
@@ -198,18 +201,36 @@ impl Build {
         Box::pin(ReceiverStream::new(answers).map_ok(|what| v1::BuildResponse { what: Some(what) }))
     }
 
+    fn has_session(&self) -> bool {
+        !self.options.session_key.is_empty()
+    }
+
+    /// Becomes the client of the connection that the messages of this call carry.
+    async fn open_session(
+        &self,
+        chunks: Chunks,
+        lines: &Lines,
+        scope: &Scope,
+    ) -> Result<Source, Status> {
+        let (tunnel, mut written) = Tunnel::open();
+        let lines = lines.clone();
+        scope.spawn(Box::pin(async move {
+            while let Some(bytes) = written.next().await {
+                let _ = lines.send(Ok(What::Session(bytes.into()))).await;
+            }
+        }));
+        let (caller, driver) = scope.connect(tunnel.join(chunks)).await?;
+        scope.spawn(driver);
+        Ok(Source::Session { caller, key: self.options.session_key.clone() })
+    }
+
     /// Returns the digest of the image. A step may take any time, so the build has no deadline.
-    async fn run(&self, lines: &Lines) -> Result<String, Status> {
+    async fn run(&self, chunks: Chunks, lines: &Lines) -> Result<String, Status> {
         let host = self.builders.host();
         let options = &self.options;
         let logins =
             options.logins.iter().map(|(host, auth)| Ok((host.clone(), login(Some(auth))?)));
         let logins = logins.collect::<Result<_, Status>>()?;
-        let inputs = Inputs {
-            secrets: options.secrets.clone(),
-            logins,
-            pinned_images: options.pinned_images.clone(),
-        };
         if let Ok(None) = host.runtime.image(&host.settings.image).await {
             print(lines, &format!("Pulling the builder's image {}\n", host.settings.image)).await;
         }
@@ -217,6 +238,18 @@ impl Build {
         for warning in &builder.config.registries.warnings {
             print(lines, &format!("WARNING: {warning}\n")).await;
         }
+        let (scope, _tasks) = host.scope();
+        let source = match options.attached_session.as_str() {
+            _ if self.has_session() => self.open_session(chunks, lines, &scope).await?,
+            "" => Source::Tar { attached: None },
+            id => Source::Tar { attached: Some(builder.sessions.get(id).await?) },
+        };
+        let inputs = Inputs {
+            secrets: options.secrets.clone(),
+            logins,
+            pinned_images: options.pinned_images.clone(),
+            source,
+        };
         let socket = builder.run_dir.join(&self.id);
         let listener = UnixListener::bind(&socket).map_err(failed("connect the build"))?;
         let _socket = tempfile::TempPath::try_from_path(socket)?;

@@ -1,31 +1,44 @@
 //! A session: the connection on which the builder calls its client for files, secrets and blobs.
 //!
 //! The node takes the blobs of the result. For a build by `buildctl` it also answers with the secrets and logins,
-//! so that they never reach a disk.
+//! so that they never reach a disk, and passes the calls for contexts and SSH agents on to `swarm up`.
 
 use std::collections::{BTreeMap, HashMap};
-use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+use std::{fmt, io};
 
 use futures::{FutureExt, StreamExt};
 use hyper::HeaderMap;
+use hyper::header::HeaderValue;
 use prost::Message;
+use sha2::{Digest, Sha256};
+use swarm_buildkit::Packet;
+use swarm_buildkit::messages::{
+    CHECK_AGENT, CONTEXT_HEADER, DIFF_COPY, Data, FORWARD_AGENT, Lookup,
+};
 use swarm_proto::v1;
 use swarm_runtime::{Auth, BuildLease};
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::BuildHost;
 use super::grpc::{self, Connection, Peer, Request, Response, Scope, Tunnel};
-use super::messages::{Credentials, Data, Lookup};
+use super::messages::Credentials;
 use super::proxy::Proxy;
+use super::{BuildHost, buildctl, failed};
 use crate::images::refused;
 
 const HEADER_PREFIX: &str = "x-docker-expose-session-";
 const ID: &str = "x-docker-expose-session-uuid";
 const SHARED_KEY: &str = "x-docker-expose-session-sharedkey";
 const WRITE_BLOB: &str = "/containerd.services.content.v1.Content/Write";
+const GET_SECRET: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
+const GET_LOGIN: &str = "/moby.filesync.v1.Auth/Credentials";
+const AUTH_PREFIX: &str = "/moby.filesync.v1.Auth/";
+/// How long a build waits for the session that it names.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts of a build by `buildctl` that the node adds.
 pub(super) struct Inputs {
@@ -35,7 +48,21 @@ pub(super) struct Inputs {
     pub(super) logins: BTreeMap<String, Auth>,
     /// Digests by name.
     pub(super) pinned_images: BTreeMap<String, String>,
+    pub(super) source: Source,
 }
+
+/// Where a build by `buildctl` gets its files.
+pub(super) enum Source {
+    /// From a tar that the node has unpacked. The `attached` session of a Docker client has the logins, secrets
+    /// and SSH agents.
+    Tar { attached: Option<Peer> },
+    /// From the caller's session, which also has the SSH agents.
+    Session { caller: Peer, key: String },
+}
+
+/// The open sessions of Docker's clients with one builder, by id.
+#[derive(Default)]
+pub(super) struct Clients(watch::Sender<HashMap<String, Weak<Session>>>);
 
 /// The running builds of one builder whose images go to the node, by session.
 #[derive(Debug, Default)]
@@ -64,24 +91,48 @@ pub(super) async fn serve(
     client: Connection,
 ) -> Result<(), Status> {
     let id = headers.get(ID).ok_or_else(|| Status::invalid_argument("the session has no id"))?;
-    let (scope, _tasks) = Scope::new(&proxy.builder.host);
+    let (scope, _tasks) = proxy.builder.host.scope();
     let (tunnel, outgoing) = open_tunnel();
     let mut request = grpc::request("http://localhost/moby.buildkit.v1.Control/Session", outgoing);
     for (name, value) in headers.iter().filter(|it| it.0.as_str().starts_with(HEADER_PREFIX)) {
         request.headers_mut().append(name, value.clone());
     }
-    if proxy.inputs.is_some() {
-        // Within sessions that share a key, BuildKit assumes that files with the same size and time are
-        // unchanged. That is unsafe for a tar, whose times are in whole seconds or missing.
-        request.headers_mut().insert(SHARED_KEY, id.clone());
+    if let Some(inputs) = &proxy.inputs {
+        let key = match &inputs.source {
+            // Within sessions that share a key, BuildKit assumes that files with the same size and time are
+            // unchanged. That is unsafe for a tar, whose times are in whole seconds or missing.
+            Source::Tar { .. } => id.clone(),
+            Source::Session { key, .. } => shared_key(&proxy.caller, key)?,
+        };
+        request.headers_mut().insert(SHARED_KEY, key);
     }
     let (client, client_left) = scope.connect(client).await?;
     let builder = proxy.builder.connect(&scope).await?;
     let incoming = builder.forward(request).await?.into_body();
     let session = Arc::new(Session { proxy, client, id: id.to_str().unwrap_or_default().into() });
+    if session.proxy.inputs.is_none() {
+        session.proxy.builder.sessions.add(&session);
+    }
     let handler = Arc::new(move |request| session.clone().call(request).boxed());
     futures::future::select(scope.serve(join_tunnel(tunnel, incoming), handler), client_left).await;
     Ok(())
+}
+
+/// No user's build starts from the files of another user.
+fn shared_key(user: &str, key: &str) -> Result<HeaderValue, Status> {
+    let hash = Sha256::digest(format!("{user}\0{key}"));
+    let text = hash.into_iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+    HeaderValue::from_str(&text).map_err(failed("name the session"))
+}
+
+/// Fetches a context from a caller who may be a deployer.
+async fn fetch_context(caller: &Peer, request: Request) -> Result<Response, Status> {
+    let messages = grpc::messages(caller.forward(request).await?.into_body());
+    let packets = messages.map(|message| match message {
+        Ok(message) => Packet::checked(message).encode_to_vec(),
+        Err(error) => Packet::error(error.to_string()).encode_to_vec(),
+    });
+    Ok(grpc::response(grpc::streamed_body(packets.boxed())))
 }
 
 fn open_tunnel() -> (Tunnel, Body) {
@@ -110,18 +161,50 @@ impl Session {
         {
             return Ok(builder.host.runtime.call_containerd(export.lease().await?, request).await);
         }
+        let Some(inputs) = &self.proxy.inputs else { return self.client.forward(request).await };
+        let context = request.headers().get(CONTEXT_HEADER);
+        let is_dockerfile = context.is_some_and(|it| it == buildctl::DOCKERFILE);
         let key = async |it: Request| grpc::decode::<Lookup>(&grpc::message(it.into_body()).await?);
-        match (&self.proxy.inputs, path.rsplit_once('/').unwrap_or_default()) {
-            (Some(it), ("/moby.buildkit.secrets.v1.Secrets", "GetSecret")) => {
-                it.secret(&key(request).await?.key)
+        match (&inputs.source, path.as_str()) {
+            (Source::Session { caller, .. }, DIFF_COPY) if !is_dockerfile => {
+                fetch_context(caller, request).await
             }
-            (Some(it), ("/moby.filesync.v1.Auth", "Credentials")) => {
-                it.login(&key(request).await?.key)
-            }
+            (Source::Session { caller, .. }, CHECK_AGENT | FORWARD_AGENT)
+            | (
+                Source::Tar { attached: Some(caller) },
+                CHECK_AGENT | FORWARD_AGENT | GET_SECRET | GET_LOGIN,
+            ) => caller.forward(request).await,
+            (_, GET_SECRET) => inputs.secret(&key(request).await?.key),
+            (_, GET_LOGIN) => inputs.login(&key(request).await?.key),
             // The builder then asks for the login, and fetches tokens itself.
-            (Some(_), ("/moby.filesync.v1.Auth", method)) => Err(Status::unimplemented(method)),
+            (_, other) if other.starts_with(AUTH_PREFIX) => Err(Status::unimplemented(other)),
             _ => self.client.forward(request).await,
         }
+    }
+}
+
+impl Clients {
+    fn add(&self, session: &Arc<Session>) {
+        self.0.send_modify(|all| {
+            all.retain(|_, it| it.strong_count() > 0);
+            all.insert(session.id.clone(), Arc::downgrade(session));
+        });
+    }
+
+    /// A client may start its build while the node still opens its session.
+    pub(super) async fn get(&self, id: &str) -> Result<Peer, Status> {
+        let mut all = self.0.subscribe();
+        let opened =
+            async { all.wait_for(|all| all.contains_key(id)).await.ok()?.get(id)?.upgrade() };
+        let session = timeout(ATTACH_TIMEOUT, opened).await.ok().flatten();
+        let missing = || Status::not_found("the session of the build is not open");
+        session.map(|it| it.client.clone()).ok_or_else(missing)
+    }
+}
+
+impl fmt::Debug for Clients {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Clients").finish_non_exhaustive()
     }
 }
 

@@ -6,7 +6,6 @@
 mod bake;
 mod build;
 mod compose_flags;
-mod context;
 mod definition;
 mod dockerfile;
 mod images;

@@ -1,6 +1,6 @@
 //! The key `build` of a service, as `swarm-compose` has brought it into its long form.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
 use serde::Deserialize;
@@ -31,12 +31,15 @@ pub(super) struct Definition {
     extra_hosts: Vec<String>,
     pub(super) tags: Vec<String>,
     no_cache_filter: Vec<String>,
-    cache_from: Vec<String>,
-    cache_to: Vec<String>,
+    pub(super) cache_from: Vec<String>,
+    pub(super) cache_to: Vec<String>,
     secrets: Vec<Secret>,
     shm_size: Option<String>,
     ulimits: BTreeMap<String, Ulimit>,
     entitlements: Vec<String>,
+    privileged: bool,
+    /// Each as `ID` or `ID=PATH`.
+    ssh: Vec<String>,
     #[serde(flatten)]
     others: BTreeMap<String, Value>,
 }
@@ -64,7 +67,7 @@ impl Definition {
         self.platforms.is_empty() || self.platforms.iter().any(is_own)
     }
 
-    /// The first key that the node cannot serve. Most of them need files or an ssh agent of this machine.
+    /// The first key that the node cannot serve.
     pub(super) fn unsupported(&self) -> Option<&str> {
         let needs_client =
             |it: &String| ["git@", "ssh://", "oci-layout://"].iter().any(|p| it.starts_with(p));
@@ -76,11 +79,34 @@ impl Definition {
             ("cache_from", self.cache_from.iter().any(is_other_cache)),
             ("cache_to", self.cache_to.iter().any(is_other_cache)),
             ("entitlements", !self.entitlements.iter().all(is_implied)),
+            ("privileged", self.privileged),
         ];
         let others = self.others.iter().map(|(key, value)| {
             (key.as_str(), !key.starts_with("x-") && value != false && value != "default")
         });
         known.into_iter().chain(others).find(|it| it.1).map(|it| it.0)
+    }
+
+    /// BuildKit's entitlements, including those that other keys imply.
+    pub(super) fn entitlements(&self) -> BTreeSet<&str> {
+        let mut all = BTreeSet::from_iter(self.entitlements.iter().map(String::as_str));
+        all.extend((self.network == "host").then_some("network.host"));
+        all.extend(self.privileged.then_some("security.insecure"));
+        all
+    }
+
+    /// The path of each SSH socket or key, by id. `None` means the user's agent.
+    pub(super) fn ssh(&self) -> BTreeMap<&str, Option<&str>> {
+        let entries = self.ssh.iter().map(|it| match it.split_once('=') {
+            Some((id, path)) => (id, Some(path)),
+            None => (it.as_str(), None),
+        });
+        entries.collect()
+    }
+
+    /// The keys of its secrets in the compose file.
+    pub(super) fn secret_keys(&self) -> impl Iterator<Item = &str> {
+        self.secrets.iter().map(|it| it.source.as_str())
     }
 
     /// An argument without a value is a variable of this machine, if there is one.
@@ -156,7 +182,7 @@ mod tests {
             ),
             (json!({ "network": "host", "entitlements": ["network.host"] }), None),
             (json!({ "entitlements": ["security.insecure"] }), Some("entitlements")),
-            (json!({ "ssh": ["default"] }), Some("ssh")),
+            (json!({ "ssh": ["default"] }), None),
             (json!({ "privileged": true }), Some("privileged")),
             (json!({ "cache_to": ["type=gha"] }), Some("cache_to")),
             (json!({ "context": "git@example.com:a.git" }), Some("context")),

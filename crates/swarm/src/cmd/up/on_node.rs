@@ -1,15 +1,16 @@
 //! Builds images on the node, so that this machine needs no other program.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context;
-use swarm_client::{BuildStep, Client};
+use sha2::{Digest, Sha256};
+use swarm_buildkit::{Agent, Session};
+use swarm_client::{BuildStep, Client, RunningBuild};
+use swarm_compose::ClientHost;
 use swarm_proto::v1;
 use swarm_types::image::ImageRef;
-use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::build::{Digests, Inputs};
-use super::context::{self, Ignore};
 use super::targets::Target;
 use crate::credentials;
 use crate::output::Printer;
@@ -26,16 +27,19 @@ pub(super) async fn build(
     // A missing secret of the last build stops the command before the first one.
     let mut requests = Vec::new();
     for target in targets {
-        requests.push(options(stack, target, inputs).await.with_context(|| failed(target))?);
+        let options = options(stack, target, inputs).await.with_context(|| failed(target))?;
+        let session = session(target, &options, inputs).await.with_context(|| failed(target))?;
+        requests.push((options, session));
     }
     let mut built = Vec::<(&Target, String)>::new();
     let mut digests = Digests::new();
-    for (target, mut options) in targets.iter().zip(requests) {
+    for (target, (mut options, session)) in targets.iter().zip(requests) {
         for base in target.bases.values() {
             let earlier = built.iter().find(|it| it.0.yields(base));
             options.pinned_images.extend(earlier.map(|it| (base.to_string(), it.1.clone())));
         }
-        let digest = run(target, options, client, out).await.with_context(|| failed(target))?;
+        out.note(format_args!("Building {}", target.service));
+        let digest = run(options, session, client, out).await.with_context(|| failed(target))?;
         digests.extend(target.images.iter().map(|image| (image.clone(), digest.clone())));
         built.push((target, digest));
     }
@@ -51,8 +55,16 @@ async fn options(
         stack: stack.to_owned(),
         tags: target.tags().cloned().collect(),
         dockerfile_text: target.dockerfile.clone(),
+        session_key: session_key(target),
         ..target.definition.options(inputs)?
     };
+    for (name, source) in target.contexts.clone() {
+        if Path::new(&source).is_absolute() {
+            options.local_contexts.push(name);
+        } else {
+            options.remote_contexts.insert(name, source);
+        }
+    }
     if target.folder.is_none() {
         options.context_url.clone_from(&target.definition.context);
         options.dockerfile = target.definition.dockerfile.clone().unwrap_or_default();
@@ -68,28 +80,58 @@ async fn options(
     Ok(options)
 }
 
+/// The builder removes the files that a build does not use from its copy, so each image gets its own copy.
+fn session_key(target: &Target) -> String {
+    let sources = format!("{:?}", (&target.images, &target.folder, &target.contexts));
+    Sha256::digest(sources).into_iter().fold(String::new(), |key, byte| format!("{key}{byte:02x}"))
+}
+
+/// The folders and agents that the service's `build` names.
+async fn session(
+    target: &Target,
+    options: &v1::BuildOptions,
+    inputs: &Inputs<'_>,
+) -> anyhow::Result<Session> {
+    let mut session = Session::default();
+    if let Some(folder) = &target.folder {
+        let context = swarm_buildkit::Context::new(folder, target.dockerfile_path.as_deref())?;
+        session.contexts.insert("context".to_owned(), context);
+    }
+    for (at, name) in options.local_contexts.iter().enumerate() {
+        let context = swarm_buildkit::Context::new(Path::new(&target.contexts[name]), None)?;
+        session.contexts.insert(at.to_string(), context);
+    }
+    for (id, path) in target.definition.ssh() {
+        let socket = || inputs.host.variable("SSH_AUTH_SOCK").filter(|it| !it.is_empty());
+        let path = path.map(str::to_owned).or_else(socket).with_context(|| {
+            format!(
+                "build.ssh {id} needs an SSH agent, but SSH_AUTH_SOCK is not set: \
+                 run `eval $(ssh-agent)` and `ssh-add`"
+            )
+        })?;
+        let agent = Agent::new(Path::new(&path)).await;
+        session.agents.insert(id.to_owned(), agent.with_context(|| format!("build.ssh {id}"))?);
+    }
+    Ok(session)
+}
+
 /// Returns the digest of the image.
 async fn run(
-    target: &Target,
-    mut options: v1::BuildOptions,
+    options: v1::BuildOptions,
+    session: Session,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<String> {
-    out.note(format_args!("Building {}", target.service));
-    let mut tars: Box<dyn AsyncRead + Send + Unpin> = Box::new(tokio::io::empty());
-    for (name, source) in target.contexts.clone() {
-        if Path::new(&source).is_absolute() {
-            let tar = pack(source.into(), None).await?;
-            options.local_contexts.insert(name, tar.metadata().await?.len());
-            tars = Box::new(tars.chain(tar));
-        } else {
-            options.remote_contexts.insert(name, source);
-        }
+    let (running, connection) = client.build_with_session(options).await?;
+    let mut printed = std::pin::pin!(print(running, out));
+    tokio::select! {
+        digest = &mut printed => digest,
+        // The builder reports whether it still needed the session.
+        () = session.serve(Box::new(connection)) => printed.await,
     }
-    if let Some(folder) = target.folder.clone() {
-        tars = Box::new(tars.chain(pack(folder, target.dockerfile_path.as_deref()).await?));
-    }
-    let mut running = client.build_image(options, tars).await?;
+}
+
+async fn print(mut running: RunningBuild, out: &mut Printer) -> anyhow::Result<String> {
     loop {
         match running.step().await? {
             BuildStep::Digest(digest) => return Ok(digest),
@@ -100,9 +142,4 @@ async fn run(
             }
         }
     }
-}
-
-async fn pack(folder: PathBuf, dockerfile: Option<&Path>) -> anyhow::Result<tokio::fs::File> {
-    let ignore = Ignore::of(&folder, dockerfile)?;
-    Ok(tokio::task::spawn_blocking(move || context::pack(&folder, &ignore)).await??.into())
 }

@@ -190,8 +190,17 @@ fn log_writer_depends_on_no_heavy_crate() {
 /// `scripts/release` builds the client for macOS, but is no part of the default run.
 #[test]
 fn client_depends_on_no_crate_that_needs_linux() {
-    let portable =
-        ["client", "compose", "crypto", "disk", "docker-json", "proto", "template", "types"];
+    let portable = [
+        "buildkit",
+        "client",
+        "compose",
+        "crypto",
+        "disk",
+        "docker-json",
+        "proto",
+        "template",
+        "types",
+    ];
     let used = linked_crates("swarm");
 
     let own: Vec<&str> = used.iter().filter_map(|it| it.strip_prefix("swarm-")).collect();

@@ -214,3 +214,47 @@ fn service_of_another_platform_is_refused_before_its_build() {
 
     assert_fails_with(&rig.run(BUILDS[2]), "needs the platform s390x");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn up_sends_only_the_used_files_that_have_changed() {
+    let rig = Rig::start(&[]);
+    rig.project("COPY src /src\nRUN echo $(ls /src; cat /src/code) >/out");
+    rig.write("unused", &"x".repeat(30_000_000));
+    rig.write("src/large", &"x".repeat(5_000_000));
+    rig.write("src/old", "");
+    let sent = |code: &str| {
+        rig.write("src/code", code);
+        let ran = rig.run(BUILDS[2]);
+        let _ = ran.ok();
+        let (_, rest) = ran.stderr.rsplit_once("transferring context: ").unwrap();
+        rest.split(' ').next().unwrap().to_owned()
+    };
+    assert_eq!(sent("one"), "5.00MB");
+    std::fs::remove_file(rig.dir.path().join("src/old")).unwrap();
+
+    let size = sent("two");
+
+    assert!(size.trim_end_matches('B').parse::<u32>().is_ok(), "{size} is 1 kB or more");
+    assert_eq!(rig.result("shop-app"), "code large two");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn post_build_of_version_2_names_its_image() {
+    let rig = Rig::start(&[]);
+    rig.project("RUN echo built >/out");
+    let post = |query: &str| {
+        let script = "tar -c . | curl -sS --noproxy '*' --unix-socket $0 --data-binary @- $1";
+        let socket = rig.node.dir().join("run/docker.sock");
+        let url = format!("localhost/build?version=2{query}");
+        run(Command::new("sh").args(["-c", script]).arg(socket).arg(url).current_dir(&rig.dir))
+    };
+
+    let ran = post("");
+
+    let mut lines = ran.ok().lines().map(|it| it.parse::<serde_json::Value>().unwrap());
+    let image = lines.find(|it| it["id"] == "moby.image.id").unwrap();
+    assert_eq!(rig.result(image["aux"]["ID"].as_str().unwrap()), "built");
+    assert!(post("&session=unknown").ok().contains("the session of the build is not open"));
+}

@@ -1,6 +1,7 @@
 //! gRPC over any byte stream and without a schema, so that unknown calls pass unchanged.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::io;
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
 use prost::Message;
+use swarm_types::text::with_causes;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio_util::codec::LengthDelimitedCodec;
 use tokio_util::io::{ReaderStream, StreamReader};
@@ -22,15 +24,18 @@ use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::{BuildHost, failed};
-
-pub(super) type Request = hyper::Request<Body>;
-pub(super) type Response = hyper::Response<Body>;
-pub(super) type Connection = Box<dyn Duplex>;
-pub(super) type Handler =
+/// A call.
+pub type Request = hyper::Request<Body>;
+/// The answer to a call.
+pub type Response = hyper::Response<Body>;
+/// Carries HTTP/2.
+pub type Connection = Box<dyn Duplex>;
+/// Answers the calls of a connection.
+pub type Handler =
     Arc<dyn Fn(Request) -> BoxFuture<'static, Result<Response, Status>> + Send + Sync>;
 
-pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+/// A byte stream in both directions.
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// BuildKit's limit for a message. The headers of an error contain the Dockerfile, and get the same limit.
@@ -39,29 +44,31 @@ const MAX_BYTES: u32 = 16 << 20;
 const WINDOW: u32 = 2 << 20;
 const CHUNK: u32 = 256 << 10;
 const MAX_CALLS: u32 = 1024;
+const MAX_FRAME_MESSAGES: usize = 1024;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// The tasks of one connection.
 #[derive(Clone)]
-pub(super) struct Scope {
+pub struct Scope {
     tracker: TaskTracker,
     cancelled: CancellationToken,
 }
 
 impl Scope {
-    /// The tasks end when the guard is dropped, or the daemon stops.
-    pub(super) fn new(host: &BuildHost) -> (Self, DropGuard) {
-        let cancelled = host.stopping.child_token();
+    /// The tasks end when the guard is dropped, or `stopping` is cancelled.
+    pub fn new(tracker: &TaskTracker, stopping: &CancellationToken) -> (Self, DropGuard) {
+        let cancelled = stopping.child_token();
         let guard = cancelled.clone().drop_guard();
-        (Self { tracker: host.tracker.clone(), cancelled }, guard)
+        (Self { tracker: tracker.clone(), cancelled }, guard)
     }
 
-    pub(super) fn spawn(&self, work: BoxFuture<'static, ()>) {
+    /// Runs a task until the scope ends.
+    pub fn spawn(&self, work: BoxFuture<'static, ()>) {
         self.tracker.spawn(self.cancelled.clone().run_until_cancelled_owned(work));
     }
 
     /// Answers calls until the connection ends.
-    pub(super) fn serve(&self, connection: Connection, handler: Handler) -> BoxFuture<'static, ()> {
+    pub fn serve(&self, connection: Connection, handler: Handler) -> BoxFuture<'static, ()> {
         let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
             let answer = handler(request.map(Body::new));
             answer.map(|it| Ok::<_, Infallible>(it.unwrap_or_else(Status::into_http)))
@@ -78,7 +85,11 @@ impl Scope {
     }
 
     /// Becomes the client of a connection. The future carries its calls, and ends with the connection.
-    pub(super) async fn connect(
+    ///
+    /// # Errors
+    ///
+    /// If the connection is closed.
+    pub async fn connect(
         &self,
         connection: Connection,
     ) -> Result<(Peer, BoxFuture<'static, ()>), Status> {
@@ -99,17 +110,22 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Scope {
 
 /// A gRPC server.
 #[derive(Clone)]
-pub(super) struct Peer(hyper::client::conn::http2::SendRequest<Body>);
+pub struct Peer(hyper::client::conn::http2::SendRequest<Body>);
 
 impl Peer {
-    pub(super) async fn forward(&self, request: Request) -> Result<Response, Status> {
+    /// Sends a call, and returns when its answer begins.
+    ///
+    /// # Errors
+    ///
+    /// If the connection breaks.
+    pub async fn forward(&self, request: Request) -> Result<Response, Status> {
         let response = self.0.clone().send_request(request).await;
         Ok(response.map_err(failed("pass on a call of the build"))?.map(Body::new))
     }
 }
 
 /// A call of `url` with these encoded messages.
-pub(super) fn request(url: &'static str, body: Body) -> Request {
+pub fn request(url: &'static str, body: Body) -> Request {
     let mut request = Request::new(body);
     *request.method_mut() = hyper::Method::POST;
     *request.uri_mut() = hyper::Uri::from_static(url);
@@ -120,7 +136,7 @@ pub(super) fn request(url: &'static str, body: Body) -> Request {
 }
 
 /// A successful answer.
-pub(super) fn response(body: Body) -> Response {
+pub fn response(body: Body) -> Response {
     let ok = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
     let mut response = Response::new(Body::new(body.with_trailers(async { Some(Ok(ok)) })));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
@@ -128,26 +144,30 @@ pub(super) fn response(body: Body) -> Response {
 }
 
 /// A successful answer with one message.
-pub(super) fn reply(message: &impl Message) -> Response {
+pub fn reply(message: &impl Message) -> Response {
     response(body(vec![message.encode_to_vec()]))
 }
 
-pub(super) fn body(messages: Vec<Vec<u8>>) -> Body {
+/// A body with these encoded messages.
+pub fn body(messages: Vec<Vec<u8>>) -> Body {
     streamed_body(futures::stream::iter(messages).boxed())
 }
 
-pub(super) fn streamed_body(messages: BoxStream<'static, Vec<u8>>) -> Body {
-    Body::new(StreamBody::new(messages.map(|message| {
-        let mut framed = Vec::with_capacity(message.len() + 5);
-        framed.put_u8(0);
-        framed.put_uint(message.len() as u64, 4);
-        framed.extend(message);
+/// As [`body`]. Messages that are ready together share a frame, because a peer limits unread small frames.
+pub fn streamed_body(messages: BoxStream<'static, Vec<u8>>) -> Body {
+    Body::new(StreamBody::new(messages.ready_chunks(MAX_FRAME_MESSAGES).map(|messages| {
+        let mut framed = Vec::with_capacity(messages.iter().map(|it| it.len() + 5).sum());
+        for message in messages {
+            framed.put_u8(0);
+            framed.put_uint(message.len() as u64, 4);
+            framed.extend(message);
+        }
         Ok::<_, Status>(Frame::data(Bytes::from(framed)))
     })))
 }
 
 /// The encoded messages of a body.
-pub(super) fn messages(body: Body) -> BoxStream<'static, io::Result<Bytes>> {
+pub fn messages(body: Body) -> BoxStream<'static, io::Result<Bytes>> {
     let bytes = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
     let mut codec = LengthDelimitedCodec::builder();
     codec.length_field_offset(1).max_frame_length(MAX_BYTES as usize);
@@ -155,7 +175,11 @@ pub(super) fn messages(body: Body) -> BoxStream<'static, io::Result<Bytes>> {
 }
 
 /// The only message of a request.
-pub(super) async fn message(body: Body) -> Result<Bytes, Status> {
+///
+/// # Errors
+///
+/// If the body breaks, or has another number of messages.
+pub async fn message(body: Body) -> Result<Bytes, Status> {
     let mut messages = messages(body);
     match (messages.try_next().await?, messages.try_next().await?) {
         (Some(message), None) => Ok(message),
@@ -163,8 +187,12 @@ pub(super) async fn message(body: Body) -> Result<Bytes, Status> {
     }
 }
 
-/// All messages of an answer, or its error with all details.
-pub(super) async fn answers<T: Message + Default>(response: Response) -> Result<Vec<T>, Status> {
+/// All messages of an answer.
+///
+/// # Errors
+///
+/// The error of the answer, with all details.
+pub async fn answers<T: Message + Default>(response: Response) -> Result<Vec<T>, Status> {
     let (head, body) = response.into_parts();
     let body = Body::new(Limited::new(body, MAX_BYTES as usize)).collect().await?;
     let status = Status::from_header_map(body.trailers().unwrap_or(&head.headers));
@@ -176,22 +204,33 @@ pub(super) async fn answers<T: Message + Default>(response: Response) -> Result<
     messages(Body::new(body)).map(|it| decode(&it?)).try_collect().await
 }
 
-pub(super) fn decode<T: Message + Default>(message: &[u8]) -> Result<T, Status> {
+/// Decodes a message.
+///
+/// # Errors
+///
+/// If it is malformed.
+pub fn decode<T: Message + Default>(message: &[u8]) -> Result<T, Status> {
     T::decode(message).map_err(failed("read a message of the build"))
 }
 
+/// Converts an error of this host. `doing` follows "cannot".
+pub fn failed<E: Error>(doing: &'static str) -> impl Fn(E) -> Status {
+    move |error| Status::failed_precondition(format!("cannot {doing}: {}", with_causes(&error)))
+}
+
 /// The sending half of a connection that travels in messages.
-pub(super) struct Tunnel(DuplexStream);
+pub struct Tunnel(DuplexStream);
 
 impl Tunnel {
     /// Also returns the bytes that are written to the connection. They end when it is dropped.
-    pub(super) fn open() -> (Self, BoxStream<'static, Bytes>) {
+    pub fn open() -> (Self, BoxStream<'static, Bytes>) {
         let (writer, reader) = tokio::io::duplex(CHUNK as usize);
         let written = ReaderStream::with_capacity(reader, CHUNK as usize);
         (Self(writer), written.filter_map(async |it| it.ok()).boxed())
     }
 
-    pub(super) fn join(
+    /// Adds the receiving half.
+    pub fn join(
         self,
         incoming: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Connection {
