@@ -8,6 +8,7 @@ mod build;
 mod compose_flags;
 mod definition;
 mod dockerfile;
+mod grants;
 mod images;
 mod on_node;
 mod plan;

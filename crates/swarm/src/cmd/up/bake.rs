@@ -1,5 +1,6 @@
 //! Builds images with `docker buildx bake` on this machine, and loads them on the node.
 
+use std::collections::BTreeSet;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -10,9 +11,9 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::build::{Digests, Inputs};
-use super::dockerfile;
 use super::images::BUILDER_LABEL;
 use super::targets::Target;
+use super::{dockerfile, grants};
 use crate::cmd::image::load;
 use crate::output::Printer;
 
@@ -55,6 +56,17 @@ pub(super) async fn build(
     let random = dir.path().file_name().unwrap_or_default().to_string_lossy();
     let tags = Vec::from_iter((0..targets.len()).map(|at| format!("swarm-build:{at}{random}")));
     let mut bake = command(inputs)?;
+    // bake refuses to write to a granted folder that doesn't exist.
+    for folder in targets.iter().flat_map(grants::cache_folders) {
+        std::fs::create_dir_all(inputs.host.folder.join(folder))
+            .with_context(|| format!("create the cache folder {folder}"))?;
+    }
+    // Before version 0.17, bake has no such flag, and asks for no grants.
+    if docker(&["buildx", "bake", "--help"], CALL_DEADLINE).await?.contains("--allow") {
+        let mut all = BTreeSet::from([format!("fs.write={}", dir.path().display())]);
+        all.extend(targets.iter().flat_map(|it| grants::of(it, inputs.project)));
+        bake.args(all.iter().map(|it| format!("--allow={it}")));
+    }
     for (at, target) in targets.iter().enumerate() {
         let name = name(target);
         let file =
@@ -66,6 +78,9 @@ pub(super) async fn build(
             format!("output=type=docker{file}"),
         ];
         let settings = settings.into_iter().chain(contexts(target, &targets[..at])?);
+        // bake reads neither `entitlements` nor `privileged` from a compose file.
+        let entitlements = target.definition.entitlements().into_iter();
+        let settings = settings.chain(entitlements.map(|it| format!("entitlements={it}")));
         bake.args(settings.map(|it| format!("--set={name}.{it}"))).arg(&name);
     }
     let built = async {

@@ -1,5 +1,7 @@
 //! Builds of deployers: with their own Docker, or by a grant on the node, which they attack.
 
+mod inputs;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
