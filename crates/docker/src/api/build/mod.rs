@@ -1,4 +1,4 @@
-//! `/build` and `/build/prune`: the API of Docker's classic builder.
+//! `/build` and `/build/prune`: builds whose context comes as a tar.
 
 pub(crate) mod buildkit;
 mod options;
@@ -58,10 +58,14 @@ async fn report(mut running: RunningBuild, query: Query, sender: Sender) {
             }
         }
     };
+    if query.text("version") == "2" {
+        sender.send_json(&json!({ "id": "moby.image.id", "aux": { "ID": id } })).await;
+    } else if !is_quiet {
+        sender.send_json(&json!({ "aux": { "ID": id } })).await;
+    }
     if is_quiet {
         return print(&sender, &format!("{id}\n")).await;
     }
-    sender.send_json(&json!({ "aux": { "ID": id } })).await;
     let short: String = id.trim_start_matches("sha256:").chars().take(12).collect();
     print(&sender, &format!("Successfully built {short}\n")).await;
     let tags: Vec<ImageRef> = query.all("t").filter_map(|tag| tag.parse().ok()).collect();

@@ -16,7 +16,7 @@ use crate::http::ApiError;
 use crate::http::query::Query;
 
 /// Parameters that are refused unless they are empty, and what to do instead.
-const REFUSED: [(&str, &str); 13] = [
+const REFUSED: [(&str, &str); 12] = [
     ("squash", "copy the files to a last stage instead"),
     ("cgroupparent", NO_LIMITS),
     ("memory", NO_LIMITS),
@@ -29,7 +29,6 @@ const REFUSED: [(&str, &str); 13] = [
     ("securityopt", "builds have the default profiles"),
     ("isolation", "it is for Windows"),
     ("outputs", USE_BUILDX),
-    ("session", USE_BUILDX),
 ];
 const NO_LIMITS: &str = "all steps run in the cgroup of the builder";
 const USE_BUILDX: &str = "use `docker buildx build`";
@@ -64,6 +63,7 @@ pub(super) fn read(query: &Query, headers: &HeaderMap) -> Result<v1::BuildOption
         ulimits: ulimits.iter().map(|it| format!("{}={}:{}", it.name, it.soft, it.hard)).collect(),
         cache_from: json(query, "cachefrom")?,
         logins: logins(headers),
+        attached_session: query.text("session").to_owned(),
         ..v1::BuildOptions::default()
     })
 }
@@ -76,8 +76,9 @@ fn refuse_unsupported(query: &Query) -> Result<(), ApiError> {
         _ => query.flag(name),
     };
     let refused = REFUSED.into_iter().find(|(name, _)| is_set(name));
-    let buildkit = (!matches!(query.text("version"), "" | "1")).then_some(("version", USE_BUILDX));
-    match refused.or(buildkit) {
+    let version =
+        (!matches!(query.text("version"), "" | "1" | "2")).then_some(("version", "use 1 or 2"));
+    match refused.or(version) {
         Some((name, advice)) => {
             Err(ApiError::not_supported(format!("not supported yet: {name} in a build ({advice})")))
         }
@@ -125,7 +126,7 @@ mod tests {
     #[test]
     fn unsupported_parameters_are_refused_by_name() {
         for name in REFUSED.map(|it| it.0).into_iter().chain(["version"]) {
-            let refusal = read(&Query::parse(&format!("{name}=2")), &HeaderMap::new()).unwrap_err();
+            let refusal = read(&Query::parse(&format!("{name}=3")), &HeaderMap::new()).unwrap_err();
 
             assert!(refusal.message.contains(name), "{}", refusal.message);
         }
