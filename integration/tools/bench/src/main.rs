@@ -18,6 +18,7 @@ mod create;
 mod ctr;
 mod dev_cluster;
 mod docker;
+mod edits;
 mod figure;
 mod image_guard;
 mod images;
@@ -63,7 +64,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 31] = [
+const BENCHES: [Bench; 32] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -80,6 +81,7 @@ const BENCHES: [Bench; 31] = [
     Bench { name: "image-guard", run: image_guard::run },
     Bench { name: "images", run: images::run },
     Bench { name: "builds", run: builds::run },
+    Bench { name: "edits", run: edits::run },
     Bench { name: "logs", run: logs::run },
     Bench { name: "writes", run: writes::run },
     Bench { name: "agents", run: agents::run },
