@@ -120,6 +120,8 @@ pub struct Info {
     pub data_path_address: String,
     /// Whether the node is part of a drill.
     pub is_drill: bool,
+    /// Whether the caller may not give containers access to a host, such as by a bind mount.
+    pub denies_host_access: bool,
     /// Addresses of the managers that the node knows, `HOST:PORT` each.
     pub manager_addresses: Vec<String>,
     /// Version of the daemon.
@@ -432,6 +434,7 @@ impl Client {
             address: answer.advertise_addr,
             data_path_address: answer.data_path_addr,
             is_drill: answer.is_drill,
+            denies_host_access: answer.denies_host_access,
             manager_addresses: answer.manager_addrs,
             version: answer.version,
             containerd_version: answer.containerd_version,

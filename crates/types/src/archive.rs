@@ -17,6 +17,8 @@ use crate::spec::secret::SecretSpec;
 pub const DRIVER: &str = "archive";
 /// The label by which `swarm up` leaves all bind mounts of a service as they are.
 pub const LIVE_LABEL: &str = "swarm.bind.live";
+/// The label in which `swarm up` records the bind mounts that stay live because they had only placeholders.
+pub const PLACEHOLDERS_LABEL: &str = "swarm.bind.placeholders";
 /// Maximum size of all files together.
 pub const MAX_CONTENT_BYTES: usize = 500_000;
 /// Maximum number of files and folders below the top one.

@@ -339,7 +339,8 @@ pub static CALLS: &[Call] = &[
             it.cluster.iter_mut().for_each(redact::cluster)
         })),
     Call::new("NodeLocal/Info", Viewer)
-        .answer(|_, bytes| filter(bytes, |it: &mut v1::InfoResponse| {
+        .answer(|cx, bytes| filter(bytes, |it: &mut v1::InfoResponse| {
+            it.denies_host_access = !cx.caller.is_admin();
             it.cluster.iter_mut().for_each(redact::cluster)
         })),
     Call::new("NodeLocal/Version", Viewer),

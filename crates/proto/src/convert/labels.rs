@@ -28,6 +28,7 @@ mirror!(LabelFields {
     shares_names: same,
     max_unavailable: same,
     keeps_binds: same,
+    placeholder_binds: same,
     shared_folders: same,
     keeps_unhealthy: same,
     readiness: maybe,

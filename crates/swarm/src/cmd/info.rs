@@ -215,6 +215,7 @@ mod tests {
             address: "10.0.0.1:2377".to_owned(),
             data_path_address: "10.1.0.1".to_owned(),
             is_drill: false,
+            denies_host_access: false,
             manager_addresses: vec!["10.0.0.1:2377".to_owned(), "10.0.0.2:2377".to_owned()],
             version: "0.1.0".to_owned(),
             containerd_version: "1.6.20".to_owned(),

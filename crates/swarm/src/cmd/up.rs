@@ -109,7 +109,7 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     }
     project.check(&stack)?;
     args.selection.apply(&mut stack, &mut builds, client, out).await?;
-    travel::apply(&mut stack, &writable, &environment, client, out)?;
+    travel::apply(&mut stack, &writable, &environment, client, out).await?;
     if client.info().await?.state == LocalState::Inactive {
         if args.plan.dry_run {
             return plan::dry_run_without_swarm(&stack, &builds, out);

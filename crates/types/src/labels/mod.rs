@@ -74,6 +74,8 @@ pub struct LabelFields {
     pub readiness: Option<ReadinessCheck>,
     /// No path of the service travels with the release as an [archive](crate::archive).
     pub keeps_binds: bool,
+    /// The targets of the read-only bind mounts whose sources had only placeholders when they were deployed.
+    pub placeholder_binds: Vec<String>,
     /// The container paths whose mounts hold plain files, so that they may have other writers too.
     pub shared_folders: Vec<String>,
     /// The volumes of the service have the rules of Docker Compose.

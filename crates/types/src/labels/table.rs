@@ -389,6 +389,17 @@ pub const LABELS: &[Label] = &[
         set: |it, _, text| set(&mut it.keeps_binds, text.parse().ok()),
     },
     Label {
+        key: archive::PLACEHOLDERS_LABEL,
+        kinds: &[Service],
+        value: "a list of absolute paths in the container, such as /app/uploads",
+        field: "placeholder_binds",
+        effect: "`swarm up` records the mounts that had only placeholders, so that they stay live once they have files.",
+        set: |it, _, text| {
+            let paths = text.split(',').map(spec::mount::clean_target);
+            set(&mut it.placeholder_binds, paths.collect())
+        },
+    },
+    Label {
         key: policy::SHARED_FOLDERS_LABEL,
         kinds: &[Service, Container],
         value: "a list of absolute paths in the container, such as /app/uploads",

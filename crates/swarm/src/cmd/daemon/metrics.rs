@@ -194,6 +194,7 @@ mod tests {
             address: String::new(),
             data_path_address: String::new(),
             is_drill: false,
+            denies_host_access: false,
             manager_addresses: Vec::new(),
             version: "0.1.0".into(),
             containerd_version: String::new(),

@@ -1,6 +1,7 @@
 //! Replaces read-only bind mounts of small paths of the project by secrets that hold them as archives.
 //!
-//! Such a path travels with the release: it needs no host access, and ties its service to no node.
+//! Such a path travels with the release: it needs no host access, and ties its service to no node. A path
+//! with only placeholders is meant to get its files later, so it stays a bind mount wherever one is allowed.
 
 mod pack;
 
@@ -9,18 +10,20 @@ use std::path::{Path, PathBuf};
 use std::{fmt, iter};
 
 use sha2::{Digest, Sha256};
-use swarm_client::Client;
+use swarm_client::{Client, LocalState};
 use swarm_compose::{NAMESPACE_LABEL, Object, Stack};
 use swarm_types::Sensitive;
-use swarm_types::archive::{self, ArchiveError, LIVE_LABEL};
-use swarm_types::labels::Kind;
+use swarm_types::archive::{self, ArchiveError, LIVE_LABEL, PLACEHOLDERS_LABEL};
+use swarm_types::labels::{self, Kind};
 use swarm_types::names::NameRule;
 use swarm_types::object::folder::is_system_path;
 use swarm_types::spec::mount::{Mount, MountKind, Propagation, clean_target};
 use swarm_types::spec::secret::{FileTarget, SecretSpec};
+use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::spec::{Annotations, Driver};
 
+use self::pack::Packed;
 use crate::cmd::stack::files;
 use crate::output::Printer;
 use crate::remote::binds;
@@ -37,10 +40,21 @@ enum Reason {
     Overlaps(PathBuf),
     Propagation,
     Target,
-    Empty,
+    Placeholder,
     Special(PathBuf),
     Unreadable(PathBuf, std::io::Error),
     Limit(ArchiveError),
+}
+
+impl Reason {
+    /// Whether the path is meant to get its files later. The node creates a missing one as an empty folder.
+    fn awaits_files(&self) -> bool {
+        match self {
+            Self::Placeholder => true,
+            Self::Unreadable(_, error) => error.kind() == std::io::ErrorKind::NotFound,
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for Reason {
@@ -52,7 +66,7 @@ impl fmt::Display for Reason {
             Self::Overlaps(path) => write!(f, "it overlaps the writable mount {}", path.display()),
             Self::Propagation => f.write_str("the mount asks for propagation"),
             Self::Target => f.write_str("its target is in /dev, or is a template"),
-            Self::Empty => f.write_str("it is empty"),
+            Self::Placeholder => f.write_str("it was empty, or had only placeholders"),
             Self::Special(path) => write!(f, "{} is not a regular file or folder", path.display()),
             Self::Unreadable(path, why) => write!(f, "{} cannot be read: {why}", path.display()),
             Self::Limit(limit) => write!(f, "{limit}"),
@@ -62,14 +76,14 @@ impl fmt::Display for Reason {
 
 /// Changes the stack, and names each path. `writable` are the paths of a host to which any service
 /// of the `project` writes.
-pub(super) fn apply(
+pub(super) async fn apply(
     stack: &mut Stack,
     writable: &[String],
     project: &files::Environment,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let mut packer = Packer::new(&project.folder, writable);
+    let mut packer = Packer::new(&project.folder, writable, Binds::of(&stack.name, client).await?);
     let mut notes = BTreeSet::new();
     // The check takes the folder of each file. The project folder may contain no compose file.
     let local_files =
@@ -80,33 +94,80 @@ pub(super) fn apply(
             .map_err(|refusal| anyhow::anyhow!("{refusal}. The path {cause}"))?;
         match reason {
             Reason::Writable | Reason::Label => {}
+            Reason::Placeholder => notes.extend([format!(
+                "{source} stays a live bind mount, because {reason}: files that you add appear at once."
+            )]),
             Reason::Outside if is_system_path(&source) => {}
             _ => notes.extend([format!("{source} stays a bind mount: it {cause}.")]),
         }
     }
-    notes.extend(packer.archives.keys().map(|path| {
-        format!(
-            "./{} travels with the release: an edit now takes a `swarm up`. The label \
-             {LIVE_LABEL}=true keeps it a live bind mount.",
-            path.display()
-        )
-    }));
+    notes.extend(packer.archives.iter().map(|(path, packed)| bundled_note(path, packed)));
     notes.iter().for_each(|note| out.note(note));
     Ok(())
+}
+
+fn bundled_note(path: &Path, packed: &Packed) -> String {
+    let path = path.display();
+    if packed.is_placeholder {
+        format!(
+            "./{path} has no content yet, and is bundled with the release: a bind mount needs an admin's \
+             `swarm up` on a node. Files that you add appear after the next `swarm up`."
+        )
+    } else {
+        format!(
+            "./{path} travels with the release: an edit now takes a `swarm up`. The label \
+             {LIVE_LABEL}=true keeps it a live bind mount."
+        )
+    }
+}
+
+/// Whether this command may mount the project's paths.
+enum Binds {
+    /// The project isn't on a node, or the user has no host access.
+    Refused,
+    /// With the [`PLACEHOLDERS_LABEL`] of each deployed service, by its name.
+    Allowed(BTreeMap<String, Vec<String>>),
+}
+
+impl Binds {
+    async fn of(stack: &str, client: &Client) -> anyhow::Result<Self> {
+        if client.is_remote() {
+            return Ok(Self::Refused);
+        }
+        let info = client.info().await?;
+        if info.denies_host_access {
+            return Ok(Self::Refused);
+        }
+        let rows = match info.state {
+            LocalState::Inactive => Vec::new(),
+            _ => client.stack_services(stack).await?,
+        };
+        let services = rows.iter().map(|row| &row.service.spec.annotations);
+        let recorded = services.map(|it| (it.name.clone(), it.fields.placeholder_binds.clone()));
+        Ok(Self::Allowed(recorded.collect()))
+    }
+
+    /// Whether an earlier deploy found only placeholders for this mount. Bundling the files that have
+    /// arrived since would hide all later ones.
+    fn was_placeholder(&self, service: &str, target: &str) -> bool {
+        let Self::Allowed(recorded) = self else { return false };
+        recorded.get(service).is_some_and(|targets| targets.iter().any(|it| it == target))
+    }
 }
 
 /// Packs each path of a project once. Its paths have no symbolic links.
 struct Packer {
     folder: PathBuf,
     writable: Vec<PathBuf>,
+    binds: Binds,
     /// By the path relative to `folder`.
-    archives: BTreeMap<PathBuf, Sensitive>,
+    archives: BTreeMap<PathBuf, Packed>,
 }
 
 impl Packer {
-    fn new(folder: &Path, writable: &[String]) -> Self {
+    fn new(folder: &Path, writable: &[String], binds: Binds) -> Self {
         let writable = writable.iter().map(|it| resolve(Path::new(it))).collect();
-        Self { folder: resolve(folder), writable, archives: BTreeMap::new() }
+        Self { folder: resolve(folder), writable, binds, archives: BTreeMap::new() }
     }
 
     /// Returns the sources of the bind mounts that remain.
@@ -118,6 +179,7 @@ impl Packer {
             let TaskRuntime::Container(container) = &mut service.spec.task.runtime else {
                 continue;
             };
+            let mut placeholders = Vec::new();
             for mount in std::mem::take(&mut container.mounts) {
                 let packed = (mount.kind == MountKind::Bind).then(|| {
                     if owner.fields.keeps_binds {
@@ -132,12 +194,16 @@ impl Packer {
                         secrets.insert(secret.annotations.name.clone(), secret);
                     }
                     Some(Err(reason)) => {
+                        if reason.awaits_files() {
+                            placeholders.extend(clean_target(&mount.target));
+                        }
                         remaining.push((mount.source.clone(), reason));
                         container.mounts.push(mount);
                     }
                     None => container.mounts.push(mount),
                 }
             }
+            record_placeholders(&mut service.spec, placeholders);
         }
         stack.secrets.extend(secrets.into_values().map(Object::Own));
         remaining
@@ -153,12 +219,18 @@ impl Packer {
         let target = clean_target(&mount.target)
             .filter(|it| !it.contains("{{") && !Path::new(it).starts_with("/dev"))
             .ok_or(Reason::Target)?;
-        let data = match self.archives.get(&path) {
-            Some(data) => data.clone(),
+        if self.binds.was_placeholder(&service.name, &target) {
+            return Err(Reason::Placeholder);
+        }
+        let packed = match self.archives.get(&path) {
+            Some(packed) => packed.clone(),
             None => pack::pack(&self.folder.join(&path))?,
         };
-        let secret = secret(service, &path, data.clone());
-        self.archives.insert(path, data);
+        if packed.is_placeholder && matches!(self.binds, Binds::Allowed(_)) {
+            return Err(Reason::Placeholder);
+        }
+        let secret = secret(service, &path, packed.data.clone());
+        self.archives.insert(path, packed);
         // Docker's defaults, which its clients leave as they are. Nodes take the values from the archive.
         let uid = "0".to_owned();
         let gid = "0".to_owned();
@@ -186,6 +258,15 @@ impl Packer {
             Propagation::Private | Propagation::RPrivate => Ok(path.to_owned()),
             _ => Err(Reason::Propagation),
         }
+    }
+}
+
+fn record_placeholders(spec: &mut ServiceSpec, mut targets: Vec<String>) {
+    // The label is a comma-separated list.
+    targets.retain(|it| !it.contains(','));
+    if !targets.is_empty() {
+        spec.annotations.labels.insert(PLACEHOLDERS_LABEL.to_owned(), targets.join(","));
+        labels::derive(spec);
     }
 }
 

@@ -12,7 +12,31 @@ use swarm_types::archive::{self, ArchiveError, Entry, MAX_CONTENT_BYTES, MAX_ENT
 
 use super::Reason;
 
-pub(super) fn pack(top: &Path) -> Result<Sensitive, Reason> {
+/// Files that only keep a folder in version control, or explain it. In lower case.
+const PLACEHOLDERS: [&str; 12] = [
+    ".ds_store",
+    ".empty",
+    ".gitignore",
+    ".gitkeep",
+    ".hgignore",
+    ".hgkeep",
+    ".keep",
+    ".keepme",
+    ".placeholder",
+    "readme",
+    "readme.md",
+    "readme.txt",
+];
+
+/// A file or folder as an archive.
+#[derive(Clone)]
+pub(super) struct Packed {
+    pub(super) data: Sensitive,
+    /// It has nothing but folders, empty files and [`PLACEHOLDERS`].
+    pub(super) is_placeholder: bool,
+}
+
+pub(super) fn pack(top: &Path) -> Result<Packed, Reason> {
     let mut entries = Vec::new();
     let mut bytes = 0;
     let mut pending = vec![(top.to_owned(), PathBuf::new())];
@@ -42,10 +66,15 @@ pub(super) fn pack(top: &Path) -> Result<Sensitive, Reason> {
         let gid = found.gid();
         entries.push(Entry { path: relative.into_os_string().into_vec(), mode, uid, gid, content });
     }
-    if entries.len() == 1 && bytes == 0 {
-        return Err(Reason::Empty);
-    }
-    archive::encode(entries).map_err(Reason::Limit)
+    let is_placeholder = !entries.iter().any(has_content);
+    Ok(Packed { data: archive::encode(entries).map_err(Reason::Limit)?, is_placeholder })
+}
+
+/// The top entry has no name, so a README that is mounted by itself is content.
+fn has_content(entry: &Entry) -> bool {
+    let name = entry.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    entry.content.as_ref().is_some_and(|it| !it.expose().is_empty())
+        && !PLACEHOLDERS.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
 }
 
 /// The flags matter if a link or a FIFO has replaced the file since its check.

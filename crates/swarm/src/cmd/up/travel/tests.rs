@@ -10,6 +10,10 @@ const FILE: &str = "volumes: ['./d/f:/f:ro']";
 /// Runs `script` in a new project with the file `d/f`. `web` are the keys of a service, and `other` those
 /// of a service in another profile. Returns the stack, and why binds remain.
 fn packed(script: &str, web: &str, other: &str) -> (Stack, String) {
+    packed_with(Binds::Allowed(BTreeMap::new()), script, web, other)
+}
+
+fn packed_with(binds: Binds, script: &str, web: &str, other: &str) -> (Stack, String) {
     let dir = tempfile::tempdir().unwrap();
     let script = format!("mkdir -p p/d; echo 1 >out; cd p; echo 1 >d/f; {script}");
     assert!(
@@ -24,7 +28,7 @@ fn packed(script: &str, web: &str, other: &str) -> (Stack, String) {
     let sources = vec![Source { name: "a.yaml".to_owned(), text: text.into() }];
     let host = files::Environment::default();
     let mut project = swarm_compose::load(sources, &folder, &host, Dialect::Compose, true).unwrap();
-    let mut packer = Packer::new(&folder, &project.writable_paths());
+    let mut packer = Packer::new(&folder, &project.writable_paths(), binds);
     project.choose_profiles(&[]);
     let mut stack = project.stack("s", &host).unwrap();
     let remaining = packer.replace_binds(&mut stack);
@@ -40,8 +44,8 @@ fn path_travels_or_the_failed_condition_is_named() {
         ("head -c 499998 /dev/zero >d/g", FOLDER, "volumes: ['./dd:/d']", ""),
         ("head -c 499999 /dev/zero >d/g", FOLDER, "", "more than 500 kB"),
         ("cd d; seq 5000 | xargs touch", FOLDER, "", "more than 5000 files"),
-        ("rm d/f", FOLDER, "", "is empty"),
-        (": >d/f", FILE, "", "is empty"),
+        ("touch d/.gitkeep", FOLDER, "", ""),
+        ("echo 1 >README", "volumes: ['./README:/f:ro']", "", ""),
         ("rm d/f", FILE, "", "cannot be read"),
         ("ln -s f d/link", FOLDER, "", "link is not a regular file"),
         ("mkfifo d/fifo", FOLDER, "", "fifo is not a regular file"),
@@ -79,5 +83,37 @@ fn another_checkout_gives_the_same_stack_unless_it_was_edited() {
 
         assert_eq!(first.services, second.services, "{edit}");
         assert_eq!(first.secrets == second.secrets, is_same, "{edit}");
+    }
+}
+
+#[test]
+fn placeholder_stays_live_only_where_binds_are_allowed() {
+    for (script, web) in [
+        ("rm d/f", FOLDER),
+        (": >d/f", FILE),
+        (": >d/f", FOLDER),
+        ("mv d/f d/.gitkeep", FOLDER),
+        ("mv d/f d/README.md; echo '*' >d/.gitignore", FOLDER),
+        ("mkdir d/a d/b; mv d/f d/a/.keep", FOLDER),
+    ] {
+        let (live, reason) = packed(script, web, "");
+        let (bundled, no_reason) = packed_with(Binds::Refused, script, web, "");
+
+        assert!(reason.contains("only placeholders") && live.secrets.is_empty(), "{script}");
+        assert!(no_reason.is_empty() && bundled.secrets.len() == 1, "{script}: {no_reason}");
+    }
+}
+
+#[test]
+fn placeholder_stays_live_once_it_has_files() {
+    for script in ["mv d/f d/.gitkeep", "rm -r d"] {
+        let first = packed(script, FOLDER, "").0;
+        let web = &first.services[0].spec.annotations;
+        let recorded = [(web.name.clone(), web.fields.placeholder_binds.clone())].into();
+
+        let second = packed_with(Binds::Allowed(recorded), "", FOLDER, "").0;
+
+        assert!(second.secrets.is_empty());
+        assert_eq!(second.services[0].spec.annotations, *web);
     }
 }
