@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
 
+use crate::bind_check::BindCheck;
 use crate::clock;
 use crate::dispatcher::sessions::SessionRegistry;
 use crate::image_lookup::ImageLookup;
@@ -43,6 +44,7 @@ pub(crate) struct Core {
     pub(crate) last_problems: LastProblems,
     pub(crate) requests: Requests,
     pub(crate) images: Option<ImageLookup>,
+    pub(crate) binds: Option<BindCheck>,
     /// Set when the node starts to maintain the file.
     pub(crate) key_file: OnceLock<KeyFileStatus>,
 }
@@ -60,6 +62,7 @@ impl Core {
             metrics: Metrics::new(),
             last_problems: LastProblems::default(),
             images: None,
+            binds: None,
             key_file: OnceLock::new(),
         }
     }

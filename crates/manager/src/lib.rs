@@ -10,6 +10,7 @@
 mod access;
 mod audit;
 mod backup_repository;
+mod bind_check;
 mod ca;
 mod call_limits;
 mod clock;
@@ -220,6 +221,7 @@ impl Manager {
         let address = options.listener.local_addr()?;
         let mut core = Core::new(options.node, options.raft);
         core.images = options.images.map(|it| ImageLookup::new(it, options.credentials.clone()));
+        core.binds = Some(bind_check::BindCheck(options.credentials.clone()));
         let core = Arc::new(core);
         let mut loops = JoinSet::new();
         loops.spawn(dispatcher::sessions::follow::run(core.clone()));

@@ -133,9 +133,9 @@ pub use admission::{
 };
 pub use allocate::default_mtu;
 pub use deployment::{
-    DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, RollbackTarget,
-    RunStateError, RunStatePlan, deployment_view, service_progress, start_stack, stop_stack,
-    upload_payload,
+    DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, ReplacedBinds,
+    RollbackTarget, RunStateError, RunStatePlan, binds_to_check, deployment_view, service_progress,
+    start_stack, stop_stack, upload_payload,
 };
 pub use dirty::{Dirty, Scope};
 pub use disruption::{OverBudget, check_disruption, drain_members};

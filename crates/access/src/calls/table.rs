@@ -346,6 +346,7 @@ pub static CALLS: &[Call] = &[
     Call::new("NodeLocal/Version", Viewer),
     Call::new("NodeLocal/Metrics", Viewer)
         .request(|cx, bytes| filter(bytes, |_: &mut v1::MetricsRequest| cx.authorize(Read("")))),
+    Call::new("Tasks/CheckBinds", Admin),
     Call::new("Tasks/CheckNode", Admin)
         .alternative("ask an admin to run `swarm doctor`"),
     Call::new("Control/UpdateNode", Admin),

@@ -1,14 +1,15 @@
 //! Runs the planner's admission for a request, on a state that is new enough.
 
 use swarm_planner::{
-    AdmissionContext, ConflictPolicy, DeployPlan, ImageReadings, Rejection, Submission, admit,
-    authorize_write, images_to_read, retry_warnings,
+    AdmissionContext, ConflictPolicy, DeployPlan, ImageReadings, Rejection, ReplacedBinds,
+    Submission, admit, authorize_write, binds_to_check, images_to_read, retry_warnings,
 };
 use swarm_state::Snapshot;
 use swarm_types::{Group, IdSource, Refusal, RequestId};
 use tonic::Status;
 
 use super::Control;
+use crate::bind_check::CheckedBinds;
 use crate::errors::rejected;
 
 impl Control {
@@ -52,8 +53,8 @@ impl Control {
         self.admit(view, submission, policy, images).await
     }
 
-    /// Reads the submission's new images, and then admits it. `images` keeps the results for further
-    /// attempts of the same request.
+    /// Reads the submission's new images, checks its bind mounts, and then admits it. `images` keeps the
+    /// results for further attempts of the same request.
     pub(super) async fn admit(
         &self,
         view: &Snapshot,
@@ -61,13 +62,22 @@ impl Control {
         policy: &ConflictPolicy,
         images: &mut ImageReadings,
     ) -> Result<DeployPlan, Rejection> {
+        let binds = match (&submission, &self.core.binds) {
+            (Submission::Deploy(stack, options, _), Some(check)) => {
+                check.run(&self.core, binds_to_check(view, stack, options)).await
+            }
+            _ => CheckedBinds::default(),
+        };
         if let Some(lookup) = &self.core.images {
-            let cx = self.context(view, policy, images);
+            let cx = self.context(view, policy, images, &binds.replaced);
             let mut wanted = images_to_read(cx, submission.clone(), &mut IdSource::system());
             wanted.retain(|image, _| !images.contains_key(image));
             images.extend(lookup.read_all(&self.core, &self.principal.principal, wanted).await);
         }
-        admit(self.context(view, policy, images), submission, &mut IdSource::system())
+        let cx = self.context(view, policy, images, &binds.replaced);
+        let mut plan = admit(cx, submission, &mut IdSource::system())?;
+        plan.warnings.extend(binds.warnings);
+        Ok(plan)
     }
 
     fn context<'a>(
@@ -75,12 +85,14 @@ impl Control {
         view: &'a Snapshot,
         policy: &'a ConflictPolicy,
         images: &'a ImageReadings,
+        binds: &'a ReplacedBinds,
     ) -> AdmissionContext<'a> {
         AdmissionContext {
             view,
             caller: &self.principal,
             policy,
             images,
+            binds,
             now: self.core.raft.now(),
         }
     }
@@ -93,7 +105,8 @@ impl Control {
         policy: &ConflictPolicy,
     ) -> DeployPlan {
         let images = ImageReadings::new();
-        let cx = self.context(view, policy, &images);
+        let binds = ReplacedBinds::new();
+        let cx = self.context(view, policy, &images, &binds);
         let warnings = retry_warnings(cx, submission, &mut IdSource::system());
         DeployPlan { warnings, ..DeployPlan::default() }
     }

@@ -142,6 +142,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "Signal",
             "CheckNode",
             "FindImage",
+            "CheckBinds",
             "ExportVolume",
             "ImportVolume",
             "ListSnapshots",

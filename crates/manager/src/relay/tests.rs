@@ -57,6 +57,13 @@ impl Tasks for Fake {
         Err(Status::unimplemented("nobody listens here"))
     }
 
+    async fn check_binds(
+        &self,
+        _: Request<v1::CheckBindsRequest>,
+    ) -> Result<Response<v1::CheckBindsResponse>, Status> {
+        Err(Status::unimplemented("nothing is mounted here"))
+    }
+
     async fn find_image(
         &self,
         _: Request<v1::FindImageRequest>,

@@ -426,6 +426,22 @@ impl tasks_server::Tasks for Tasks {
         found.map(Response::new).map_err(|error| refused(&error))
     }
 
+    async fn check_binds(
+        &self,
+        request: Request<v1::CheckBindsRequest>,
+    ) -> Result<Response<v1::CheckBindsResponse>, Status> {
+        let mut replaced = Vec::new();
+        for task in request.into_inner().tasks {
+            let id = task_id(&task)?;
+            let sources = self.local.runtime.replaced_binds(id.as_str()).await;
+            for source in sources.map_err(|error| refused(&error))? {
+                let source = source.display().to_string();
+                replaced.push(v1::ReplacedBind { task: task.clone(), source });
+            }
+        }
+        Ok(Response::new(v1::CheckBindsResponse { replaced }))
+    }
+
     async fn check_node(
         &self,
         request: Request<v1::CheckNodeRequest>,

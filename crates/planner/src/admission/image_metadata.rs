@@ -12,7 +12,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, IdSource, Sensitive, Service};
 
 use super::{AdmissionContext, Rejection, Submission, screen, spec};
-use crate::deployment::{DeployDraft, images};
+use crate::deployment::{BindRestarts, DeployDraft, images};
 use crate::known_image::is_paused_unread;
 
 /// For each image reference, its metadata, or why the manager could not read it.
@@ -71,7 +71,8 @@ fn draft(
             for service in &mut stack.services {
                 attach(cx, &mut service.spec);
             }
-            DeployDraft::new(cx.view, &stack, &options, ids, cx.now)?.changes()
+            DeployDraft::new(cx.view, &stack, &options, BindRestarts::default(), ids, cx.now)?
+                .changes()
         }
         Submission::CreateNetwork(..)
         | Submission::RollBackService(..)

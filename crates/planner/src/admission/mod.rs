@@ -40,8 +40,8 @@ pub use spec::{Submitted, admit_spec};
 
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
-    DeployDraft, DeployError, DeployPlan, DeploymentOrigin, RollbackTarget, draft_rollback,
-    external_volumes, images, is_revival, stays_stopped,
+    BindRestarts, DeployDraft, DeployError, DeployPlan, DeploymentOrigin, ReplacedBinds,
+    RollbackTarget, draft_rollback, external_volumes, images, is_revival, stays_stopped,
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
@@ -77,6 +77,8 @@ pub struct AdmissionContext<'a> {
     pub policy: &'a ConflictPolicy,
     /// The images of [`images_to_read`](crate::images_to_read), as the manager has read them.
     pub images: &'a ImageReadings,
+    /// What the nodes have answered about [`binds_to_check`](crate::binds_to_check).
+    pub binds: &'a ReplacedBinds,
     /// The time of the cluster's clock.
     pub now: ClusterTime,
 }
@@ -162,7 +164,8 @@ fn plan(
             for service in &mut stack.services {
                 warnings.extend(image_metadata::attach(cx, &mut service.spec));
             }
-            let draft = DeployDraft::new(cx.view, &stack, &options, ids, cx.now)?;
+            let binds = BindRestarts::of(cx.view, &stack, cx.caller, cx.binds);
+            let draft = DeployDraft::new(cx.view, &stack, &options, binds, ids, cx.now)?;
             screen(cx, &draft.changes())?;
             warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);
             let mut plan = draft.finish(origin, cx.policy)?;

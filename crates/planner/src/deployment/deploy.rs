@@ -1,6 +1,6 @@
 //! Plans a deploy: compares the services of the files with those of the cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::host_access::gains_host_access;
@@ -18,6 +18,7 @@ use super::folders::FolderPlan;
 use super::health::cut_short;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
+use super::replaced_binds::BindRestarts;
 use super::run_state::stays_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial};
 use crate::known_image::is_paused_unread;
@@ -41,6 +42,8 @@ pub(crate) struct DeployDraft<'v> {
     release: Release<'v>,
     stack: &'v StackSpec,
     options: DeployOptions,
+    /// By the name of the service.
+    replaced_binds: BTreeMap<String, Vec<String>>,
 }
 
 impl<'v> DeployDraft<'v> {
@@ -49,6 +52,7 @@ impl<'v> DeployDraft<'v> {
         view: &'v Snapshot,
         stack: &'v StackSpec,
         options: &DeployOptions,
+        binds: BindRestarts,
         ids: &mut IdSource,
         now: ClusterTime,
     ) -> Result<Self, DeployError> {
@@ -65,6 +69,10 @@ impl<'v> DeployDraft<'v> {
             .iter_mut()
             .filter(|it| folders.moved.contains(&it.spec.annotations.name))
             .for_each(Candidate::replace_tasks);
+        candidates
+            .iter_mut()
+            .filter(|it| binds.sources.contains_key(&it.spec.annotations.name) && it.keeps_tasks())
+            .for_each(Candidate::replace_tasks);
         await_migrations(view, &mut candidates);
         remove_undefined(&mut release, stack, options);
         for candidate in candidates {
@@ -72,7 +80,8 @@ impl<'v> DeployDraft<'v> {
         }
         release.changes.extend(folders.changes);
         release.objects.warnings.extend(folders.warnings);
-        Ok(Self { release, stack, options: *options })
+        release.objects.warnings.extend(binds.warnings);
+        Ok(Self { release, stack, options: *options, replaced_binds: binds.sources })
     }
 
     pub(crate) fn changes(&self) -> Vec<Change> {
@@ -85,7 +94,7 @@ impl<'v> DeployDraft<'v> {
         origin: DeploymentOrigin,
         policy: &ConflictPolicy,
     ) -> Result<DeployPlan, DeployError> {
-        let Self { release, stack, options } = self;
+        let Self { release, stack, options, mut replaced_binds } = self;
         let view = release.view;
         let progress_deadline = options.progress_deadline;
         if let Some(removal) = crate::removal::in_progress(view, &stack.name) {
@@ -95,6 +104,9 @@ impl<'v> DeployDraft<'v> {
         let header = Header { origin, provenance, target_revision: None, progress_deadline };
         let versions = release.objects.versions.clone();
         let mut plan = release.finish(header, policy)?;
+        for service in plan.objects.iter_mut().filter(|it| it.kind == "service") {
+            service.replaced_binds = replaced_binds.remove(&service.name).unwrap_or_default();
+        }
         if options.is_partial {
             partial::check_shared_payloads(view, stack, &versions, &plan.objects)?;
             plan.blocked_by = partial::other_rollout(view, stack);
@@ -261,6 +273,15 @@ impl<'a> Candidate<'a> {
             candidate.replace_tasks();
         }
         Ok(candidate)
+    }
+
+    /// Whether the deploy leaves the tasks running. A new placement may keep some of them.
+    fn keeps_tasks(&self) -> bool {
+        self.present.is_some_and(|present| {
+            let mut spec = self.spec.clone();
+            spec.task.placement.clone_from(&present.spec.task.placement);
+            present.runs_alike(&present.spec, &spec)
+        })
     }
 
     /// A job would run again, so only its next run goes to the new node.

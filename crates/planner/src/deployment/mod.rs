@@ -24,6 +24,7 @@ mod objects;
 mod partial;
 mod previous;
 mod release;
+mod replaced_binds;
 pub(crate) mod request_watch;
 mod rollback;
 mod rollback_rules;
@@ -39,6 +40,8 @@ use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, 
 pub use convergence::service_progress;
 pub(crate) use deploy::{DeployDraft, is_revival};
 pub use objects::upload_payload;
+pub(crate) use replaced_binds::BindRestarts;
+pub use replaced_binds::{ReplacedBinds, binds_to_check};
 pub(crate) use rollback::draft_rollback;
 pub use rollback::{EarlierSpec, RollbackTarget};
 pub(crate) use run_state::stays_stopped;

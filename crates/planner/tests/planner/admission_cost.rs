@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use swarm_access::Caller;
-use swarm_planner::{AdmissionContext, ConflictPolicy, Submission, admit};
+use swarm_planner::{AdmissionContext, ConflictPolicy, ReplacedBinds, Submission, admit};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Change, IdSource, Service};
@@ -36,7 +36,14 @@ fn a_new_service_is_admitted_as_fast_beside_many_as_beside_few() {
         for (view, fastest) in views.iter().zip(&mut fastest) {
             let submission = Submission::CreateService(world.id(), spec("new".to_owned()));
             let images = &Default::default();
-            let cx = AdmissionContext { view, caller, policy, images, now: world.now };
+            let cx = AdmissionContext {
+                view,
+                caller,
+                policy,
+                images,
+                binds: &ReplacedBinds::new(),
+                now: world.now,
+            };
             let start = Instant::now();
             admit(cx, submission, &mut IdSource::seeded(2)).unwrap();
             *fastest = start.elapsed().min(*fastest);

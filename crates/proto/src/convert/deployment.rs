@@ -72,6 +72,7 @@ mirror!(PlannedObject {
     starts: same,
     spec: maybe,
     replaced_tasks: ids,
+    replaced_binds: same,
 });
 mirror!(DeploymentView {
     id: id,

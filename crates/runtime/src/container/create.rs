@@ -149,6 +149,7 @@ impl Runtime {
             stop_signal: stop_signal(config, &process.stop_signal)?.number().to_string(),
             tty: config.tty,
             volumes: plan.stored_volumes(),
+            binds: plan.bind_sources(),
             mount_points: plan.mount_points.clone(),
             sockets: plan.sockets.clone(),
             pid_of: config.pid_of.clone(),

@@ -11,6 +11,7 @@
 //! - [`files`]: reads and writes the files of a container.
 //! - [`list`]: lists the containers with their states.
 //! - [`prepare_mounts`]: prepares volumes and files on the host.
+//! - [`replaced_binds`]: finds bind mounts whose sources were replaced on the host.
 //! - [`api_sockets`]: gives it sockets of its own for the node's APIs.
 //! - [`spec`]: converts a [`ContainerConfig`] into the configuration for runc.
 //! - [`top_layer`]: covers `/dev` and other files of the image.
@@ -33,6 +34,7 @@ mod mount_points;
 mod mount_targets;
 mod prepare_mounts;
 mod remove;
+mod replaced_binds;
 mod restart;
 mod run;
 mod shared_namespaces;
@@ -121,6 +123,9 @@ struct RecordExtension {
     tty: bool,
     #[serde(default)]
     volumes: Vec<StoredVolume>,
+    /// The sources of its bind mounts, without those that Swarm adds.
+    #[serde(default)]
+    binds: Vec<PathBuf>,
     /// Files and folders that runc makes on the host.
     #[serde(default)]
     mount_points: Vec<PathBuf>,

@@ -63,6 +63,10 @@ impl Plan {
         self.volumes.iter().map(extension).collect()
     }
 
+    pub(super) fn bind_sources(&self) -> Vec<PathBuf> {
+        self.binds.iter().map(|it| it.path.clone()).collect()
+    }
+
     fn volume(&mut self, container: &Volumes<'_>, target: &str, read_only: bool, used: Use) {
         let name = &used.volume.name;
         let place = if used.subpath.is_empty() {

@@ -153,6 +153,8 @@ pub struct PlannedObject {
     pub spec: Option<ServiceSpec>,
     /// The tasks of a service that the plan replaces. Clients get them only in a dry run.
     pub replaced_tasks: Vec<TaskId>,
+    /// The sources of bind mounts that were replaced on their nodes, so that the tasks have to restart.
+    pub replaced_binds: Vec<String>,
 }
 
 impl PlannedObject {
@@ -161,8 +163,16 @@ impl PlannedObject {
     pub fn new(kind: &str, name: &str, action: DeployAction) -> Self {
         let kind = kind.to_owned();
         let name = name.to_owned();
-        let replaced_tasks = Vec::new();
-        Self { kind, name, action, runs_job: false, starts: false, spec: None, replaced_tasks }
+        Self {
+            kind,
+            name,
+            action,
+            runs_job: false,
+            starts: false,
+            spec: None,
+            replaced_tasks: Vec::new(),
+            replaced_binds: Vec::new(),
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 use std::sync::LazyLock;
 
 use swarm_access::Caller;
-use swarm_planner::{AdmissionContext, ConflictPolicy, Submission, admit, admit_spec};
+use swarm_planner::{ReplacedBinds, AdmissionContext, ConflictPolicy, Submission, admit, admit_spec};
 use swarm_state::{Snapshot, State};
 use swarm_types::{Change, ClusterId, IdSource, Principal, Rights, Role, Stacks, UserId};
 
@@ -26,7 +26,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let ids = &mut IdSource::seeded(1);
     let id = ids.draw();
     let images = &Default::default();
-    let cx = AdmissionContext { view, caller, policy, images, now: view.at() };
+    let cx = AdmissionContext { view, caller, policy, images, binds: &ReplacedBinds::new(), now: view.at() };
     let Ok(plan) = admit(cx, Submission::CreateService(id, spec), ids) else { return };
 
     let after = view.after(&plan.changes).expect("the state accepts an admitted spec");

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_access::Caller;
-use swarm_planner::{AdmissionContext, ConflictPolicy, DeployPlan, Rejection, Submission, admit};
+use swarm_planner::{
+    AdmissionContext, ConflictPolicy, DeployPlan, Rejection, ReplacedBinds, Submission, admit,
+};
 use swarm_state::{Applied, Snapshot, State};
 use swarm_types::fault::NodeFault;
 use swarm_types::object::cluster::RootCa;
@@ -89,7 +91,14 @@ impl Cluster {
         let policy = &ConflictPolicy::default();
         let images = &Default::default();
         admit(
-            AdmissionContext { view, caller, policy, images, now: self.now },
+            AdmissionContext {
+                view,
+                caller,
+                policy,
+                images,
+                binds: &ReplacedBinds::new(),
+                now: self.now,
+            },
             submission,
             &mut self.ids,
         )

@@ -1,6 +1,8 @@
 //! No automatic way leads to an older image on changed files, and each order of a user does.
 
-use swarm_planner::{AdmissionContext, ConflictPolicy, RollbackTarget, Submission, admit};
+use swarm_planner::{
+    AdmissionContext, ConflictPolicy, ReplacedBinds, RollbackTarget, Submission, admit,
+};
 use swarm_types::fault::RolloutFault;
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{DeploymentState, RolloutState};
@@ -188,8 +190,14 @@ fn refused_task_fails_the_rollback_and_starts_only_when_a_user_names_its_image()
             let db = rig.service("db");
             let policy = &ConflictPolicy { allow_older_image: true, ..ConflictPolicy::default() };
             let images = &Default::default();
-            let cx =
-                AdmissionContext { view, caller: &rig.caller, policy, images, now: rig.world.now };
+            let cx = AdmissionContext {
+                view,
+                caller: &rig.caller,
+                policy,
+                images,
+                binds: &ReplacedBinds::new(),
+                now: rig.world.now,
+            };
             let update = Submission::UpdateService(db.id, db.meta.spec_version, db.spec.clone());
             let plan = admit(cx, update, &mut rig.ids).unwrap();
             rig.propose(&plan);

@@ -1,6 +1,6 @@
 //! Replicas and second stacks write to the same data only if the user has declared it shared.
 
-use swarm_planner::{check_volume_writers, scope_change, update_labels};
+use swarm_planner::{ReplacedBinds, check_volume_writers, scope_change, update_labels};
 use swarm_types::NodeId;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL, SCOPE_LABEL, VolumeScope};
 use swarm_types::problem::ProblemKind;
@@ -94,7 +94,14 @@ fn update_by_docker(rig: &mut Rig, option: &str) -> Result<DeployPlan, Rejection
     let policy = &ConflictPolicy { allow_second_writer: true, ..ConflictPolicy::default() };
     let view = &rig.world.view();
     let images = &Default::default();
-    let cx = AdmissionContext { view, caller: &rig.caller, policy, images, now: rig.world.now };
+    let cx = AdmissionContext {
+        view,
+        caller: &rig.caller,
+        policy,
+        images,
+        binds: &ReplacedBinds::new(),
+        now: rig.world.now,
+    };
     admit(cx, Submission::UpdateService(stored.id, stored.meta.spec_version, spec), &mut rig.ids)
 }
 

@@ -20,6 +20,7 @@ mod moved_tags;
 mod plans;
 mod references;
 mod refusals;
+mod replaced_binds;
 mod requests;
 mod rollback;
 mod run_state;
@@ -32,7 +33,8 @@ use std::time::Duration;
 use swarm_access::Caller;
 use swarm_planner::{
     AdmissionContext, ConflictPolicy, DeployPlan, DeploymentOrigin, ImageReadings, Rejection,
-    RollbackTarget, Submission, admit, deployment_view, image_volumes, images_to_read,
+    ReplacedBinds, RollbackTarget, Submission, admit, deployment_view, image_volumes,
+    images_to_read,
 };
 use swarm_types::labels::Kind;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState};
@@ -58,6 +60,8 @@ pub(crate) struct Rig {
     disk: Option<disk::Disk>,
     /// The images that the manager can read, or fails to read.
     registry: ImageReadings,
+    /// What the nodes say about bind mounts.
+    binds: ReplacedBinds,
 }
 
 fn annotations(name: &str) -> Annotations {
@@ -144,6 +148,7 @@ impl Rig {
             starts: Vec::new(),
             disk: None,
             registry: ImageReadings::new(),
+            binds: ReplacedBinds::new(),
         }
     }
 
@@ -163,8 +168,14 @@ impl Rig {
         let view = &self.world.view();
         let policy = &ConflictPolicy::default();
         let images = &ImageReadings::new();
-        let cx =
-            AdmissionContext { view, caller: &self.caller, policy, images, now: self.world.now };
+        let cx = AdmissionContext {
+            view,
+            caller: &self.caller,
+            policy,
+            images,
+            binds: &ReplacedBinds::new(),
+            now: self.world.now,
+        };
         images_to_read(cx, submission, &mut IdSource::seeded(8)).into_keys().collect()
     }
 
@@ -177,7 +188,14 @@ impl Rig {
         let view = &self.world.view();
         let caller = &self.caller;
         let policy = &ConflictPolicy::default();
-        let cx = AdmissionContext { view, caller, policy, images: &images, now: self.world.now };
+        let cx = AdmissionContext {
+            view,
+            caller,
+            policy,
+            images: &images,
+            binds: &self.binds,
+            now: self.world.now,
+        };
         admit(cx, submission, &mut self.ids)
     }
 

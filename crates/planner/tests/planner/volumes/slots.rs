@@ -1,7 +1,9 @@
 //! Services whose slots have gaps after a scale-down.
 
 use swarm_access::Caller;
-use swarm_planner::{AdmissionContext, ConflictPolicy, Submission, admit, review_volumes};
+use swarm_planner::{
+    AdmissionContext, ConflictPolicy, ReplacedBinds, Submission, admit, review_volumes,
+};
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::TaskRuntime;
@@ -123,6 +125,7 @@ fn folder_on_the_node_of_a_retired_member_is_refused() {
         caller: &Caller::local_admin(),
         policy,
         images,
+        binds: &ReplacedBinds::new(),
         now: rig.world.now,
     };
     let stored = view.service(&db).unwrap();

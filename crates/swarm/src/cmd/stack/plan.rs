@@ -205,11 +205,16 @@ impl Plan {
 }
 
 fn restart(object: &PlannedObject) -> Option<String> {
+    let why = match &object.replaced_binds[..] {
+        [] => String::new(),
+        [source] => format!(": {source} was replaced on the host"),
+        sources => format!(": {} were replaced on the host", list(sources.to_vec())),
+    };
     match object.replaced_tasks.len() {
         _ if object.runs_job => None,
         0 => None,
-        1 => Some(format!("{} (1 task)", object.name)),
-        tasks => Some(format!("{} ({tasks} tasks)", object.name)),
+        1 => Some(format!("{} (1 task{why})", object.name)),
+        tasks => Some(format!("{} ({tasks} tasks{why})", object.name)),
     }
 }
 
