@@ -11,7 +11,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use swarm_net::AttachRequest;
 use swarm_net::dns::TaskResolver;
 use swarm_net::port_probe::PortState;
-use swarm_runtime::{ContainerConfig, Error, ExecConfig, Network, ProbeEnd, Runtime, Signal};
+use swarm_runtime::{
+    ContainerConfig, Error, ExecConfig, HiddenFiles, Network, ProbeEnd, Runtime, Signal,
+};
 use swarm_types::fault::TaskWarning;
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::route;
@@ -19,6 +21,7 @@ use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{Task, TaskId, TaskState, Timestamp};
 use tokio::time::sleep;
+use tracing::warn;
 
 use super::config::{self, NetworkMode};
 use super::errors::{local, read};
@@ -204,7 +207,9 @@ impl Containerd {
         self.create(spec, &config).await?;
         let unkept = self.unkept_data(&config).await?;
         let no_ipv6 = self.networks.as_ref().and_then(|it| it.proxy_warning(task));
-        let warnings = Vec::from_iter(unkept.into_iter().chain(outdated).chain(no_ipv6));
+        let hidden = self.hidden_files(task).await;
+        let warnings =
+            Vec::from_iter(hidden.into_iter().chain(unkept).chain(outdated).chain(no_ipv6));
         let image_id = self.runtime.image_id_of(task.id.as_str()).await;
         let image_id = image_id.map_err(|error| read("prepare", error))?;
         let image = self.runtime.image_config_of(task.id.as_str()).await;
@@ -229,6 +234,23 @@ impl Containerd {
     ) -> Result<Option<TaskWarning>, ExecError> {
         let paths = self.runtime.image_volumes(config).await.map_err(|it| read("prepare", it))?;
         Ok(TaskWarning::of_unmounted(paths))
+    }
+
+    /// Warns of volumes that hide files which this version of the service has changed in its image.
+    async fn hidden_files(&self, task: &Task) -> Vec<TaskWarning> {
+        let service = &task.template.service_annotations.name;
+        // `swarm run --like` gives each run a service of its own, which no deploy updates.
+        if task.service().is_none() || task.spec().container().is_none_or(|it| it.attached) {
+            return Vec::new();
+        }
+        let hidden =
+            self.runtime.hidden_files(task.id.as_str(), service, task.spec_version()).await;
+        let hidden = hidden.unwrap_or_else(|error| {
+            warn!(task = %task.id, %error, "cannot compare the volumes with the image");
+            Vec::new()
+        });
+        let warning = |HiddenFiles { volume, path }| TaskWarning::ImageFilesHidden { volume, path };
+        hidden.into_iter().map(warning).collect()
     }
 
     /// Creates the container. If the image was removed since it was pulled, this pulls it again.

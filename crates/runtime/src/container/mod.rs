@@ -12,6 +12,7 @@
 //! - [`list`]: lists the containers with their states.
 //! - [`prepare_mounts`]: prepares volumes and files on the host.
 //! - [`replaced_binds`]: finds bind mounts whose sources were replaced on the host.
+//! - [`hidden_files`]: notices that a volume hides files that the image has changed.
 //! - [`api_sockets`]: gives it sockets of its own for the node's APIs.
 //! - [`spec`]: converts a [`ContainerConfig`] into the configuration for runc.
 //! - [`top_layer`]: covers `/dev` and other files of the image.
@@ -29,6 +30,7 @@ mod config;
 mod control;
 mod create;
 mod files;
+mod hidden_files;
 mod list;
 mod mount_points;
 mod mount_targets;
@@ -59,6 +61,7 @@ pub use config::{
 };
 pub(crate) use create::check_id;
 pub use files::{Change, FileArchive, FileChange, FileStat, Unpacking};
+pub use hidden_files::HiddenFiles;
 pub use shared_namespaces::SharedNetwork;
 pub use size::ContainerSize;
 pub use spec::CgroupSupport;
@@ -145,6 +148,9 @@ struct StoredVolume {
     name: String,
     /// Empty means all of it.
     subpath: String,
+    /// The path in the image that fills it while it is empty.
+    #[serde(default)]
+    filled_from: Option<String>,
 }
 
 /// Key of [`RecordExtension`] among a record's extensions.

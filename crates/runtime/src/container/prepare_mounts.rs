@@ -58,8 +58,11 @@ enum Missing {
 impl Plan {
     /// The volumes to store with the container's record.
     pub(super) fn stored_volumes(&self) -> Vec<StoredVolume> {
-        let extension =
-            |it: &Use| StoredVolume { name: it.volume.name.clone(), subpath: it.subpath.clone() };
+        let extension = |it: &Use| StoredVolume {
+            name: it.volume.name.clone(),
+            subpath: it.subpath.clone(),
+            filled_from: it.filled_from.clone(),
+        };
         self.volumes.iter().map(extension).collect()
     }
 

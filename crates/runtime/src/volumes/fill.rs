@@ -90,7 +90,7 @@ fn one(dir: &Path, reserve: u64, image: &OwnedFd, filling: &Filling) -> io::Resu
 }
 
 /// A directory of the image; links are followed within it. `None` when there is none.
-fn directory(image: &OwnedFd, target: &str) -> io::Result<Option<OwnedFd>> {
+pub(crate) fn directory(image: &OwnedFd, target: &str) -> io::Result<Option<OwnedFd>> {
     let flags = OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::RDONLY;
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     match crate::resolve::open_within(image, target, flags, resolve) {

@@ -10,6 +10,7 @@
 //! - [`staging`]: folders in which copies are made. [`activity`] counts starts and freezes for them.
 //! - [`options`]: mounts the file system that a volume's options name, while containers use it.
 //! - [`fill`]: copies an image's files into an empty volume.
+//! - [`fingerprint`]: tells whether two folders have the same files.
 //! - [`size`]: measures the disk usage of volumes.
 //! - [`subpath`]: mounts a part of a volume.
 //!
@@ -25,6 +26,7 @@ pub(crate) mod clear;
 mod copies;
 pub(crate) mod counters;
 pub(crate) mod fill;
+pub(crate) mod fingerprint;
 mod images;
 pub(crate) mod options;
 pub(crate) mod size;

@@ -6,6 +6,14 @@ use super::table::faults;
 faults! {
     /// A problem that doesn't stop a task.
     TaskWarning {
+        /// The image has changed its files at a path where a volume is mounted. Only an empty volume gets an
+        /// image's files, so the task sees the old ones. Only the update that changes them warns.
+        ImageFilesHidden "image_files_hidden" { volume: String, path: String }
+            => format!("the image's files in {path} have changed, but volume {volume} still has the old ones"),
+            format!(
+                "remove the mount at {path}, or copy the files into the volume from another path when the \
+                 container starts"
+            );
         /// The image declares a `VOLUME` at which the service mounts nothing.
         EphemeralData "ephemeral_data" { paths: Vec<String> }
             => format!(
