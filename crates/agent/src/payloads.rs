@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use swarm_types::archive::{self, Entry};
-use swarm_types::fault::TaskFault;
+use swarm_types::fault::{AccessFault, Denial, TaskFault};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::secret::FileTarget;
@@ -143,6 +143,20 @@ impl Payloads {
             Ok(content)
         };
         references.iter().zip(&payloads).map(bounded).collect()
+    }
+
+    /// The fault for a secret or config that the task's user may not read; `None` if the path has neither.
+    pub(crate) fn denied(&self, task: &Task, denial: Box<Denial>) -> Option<AccessFault> {
+        let references = references(task.spec().container()?);
+        let reference = references.iter().find(|it| target(it) == denial.path)?;
+        let all = self.received();
+        let payload = all.get(&reference.id)?;
+        Some(if payload.templating == archive::DRIVER {
+            AccessFault::Bundle { denial }
+        } else {
+            let kind = kind(reference.id).to_owned();
+            AccessFault::Payload { denial, kind, name: reference.name.to_owned() }
+        })
     }
 
     /// Unmounts the ramfs of a task. The kernel frees its memory once no process of the task runs.

@@ -71,9 +71,9 @@ pub use attach::{Attached, ContainerInput};
 pub use cdi::CdiDevices;
 pub use container::{
     BindOptions, CgroupSettings, CgroupSupport, Change, ContainerConfig, ContainerSize,
-    ContainerState, Device, DeviceValue, Exit, File, FileArchive, FileChange, FileStat,
-    HiddenFiles, Log, Mount, Network, Privileges, Propagation, Resources, SeLinuxContext, Seccomp,
-    SharedNetwork, Status, TmpfsOptions, Ulimit, Unpacking,
+    ContainerState, DeniedMount, DeniedSource, Device, DeviceValue, Exit, File, FileArchive,
+    FileChange, FileStat, HiddenFiles, Log, Mount, Network, Privileges, Propagation, Resources,
+    SeLinuxContext, Seccomp, SharedNetwork, Status, TmpfsOptions, Ulimit, Unpacking,
 };
 pub use error::{DiskFull, Error};
 pub use events::{Event, Events};

@@ -313,7 +313,8 @@ fn answers(world: &World, stack: &str) -> Vec<(&'static str, Vec<u8>)> {
     let stored = world.0.service_by_name(name).unwrap();
     let config = world.0.config_by_name(config).unwrap();
     let mut task = world.task(name).clone();
-    let sick = TaskFault::Unhealthy { exit_code: None, output: Output(PASSWORD.into()) };
+    let sick =
+        TaskFault::Unhealthy { exit_code: None, output: Output(PASSWORD.into()), access: None };
     let fault = TaskFault::LastTry { cause: Box::new(sick.to_fault()) };
     task.status.fault = Some(fault.clone());
     let output = Output(PASSWORD.into());

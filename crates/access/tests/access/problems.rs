@@ -26,7 +26,8 @@ fn problems_lack_other_stacks_and_for_viewers_the_output_of_health_checks() {
         problem("plain", ProblemKind::ContainerCrashLoop, "", "container blog".to_owned()),
         problem("backup", ProblemKind::ClusterBackup, "", "s3:blog".to_owned()),
     ];
-    let check = TaskFault::Unhealthy { exit_code: None, output: Output(PASSWORD.to_owned()) };
+    let check =
+        TaskFault::Unhealthy { exit_code: None, output: Output(PASSWORD.to_owned()), access: None };
     problems[1..3].iter_mut().for_each(|it| it.fault = Some(field::put_fault(&check)));
     "with the volume blog_data".clone_into(&mut problems[0].advice);
     problems[2].cause = Some("blog".to_owned());

@@ -14,7 +14,7 @@ use swarm_net::port_probe::PortState;
 use swarm_runtime::{
     ContainerConfig, Error, ExecConfig, HiddenFiles, Network, ProbeEnd, Runtime, Signal,
 };
-use swarm_types::fault::TaskWarning;
+use swarm_types::fault::{AccessFault, TaskWarning};
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::route;
 use swarm_types::spec::container::ContainerSpec;
@@ -338,6 +338,10 @@ impl Executor for Containerd {
         let ended = ended.map_err(|error| read("wait for", error))?;
         let out_of_memory = self.runtime.ran_out_of_memory(task.id.as_str()).await;
         Ok(exit(ended, out_of_memory))
+    }
+
+    async fn denied_mount(&self, task: &Task) -> Option<AccessFault> {
+        self.access_fault(task).await
     }
 
     async fn release(&self, task: &Task, exit: Exit) -> Result<(), ExecError> {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swarm_net::port_probe::PortState;
+use swarm_types::fault::AccessFault;
 use swarm_types::spec::container::HealthConfig;
 use swarm_types::{Task, TaskId, Timestamp};
 use tokio::sync::watch;
@@ -154,6 +155,10 @@ impl Executor for Fake {
             self.set(task, Container::Running);
         }
         Ok(PID)
+    }
+
+    async fn denied_mount(&self, _: &Task) -> Option<AccessFault> {
+        None
     }
 
     async fn release(&self, _: &Task, _: Exit) -> Result<(), ExecError> {

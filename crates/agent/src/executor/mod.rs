@@ -1,5 +1,6 @@
 //! The interface between agent and container runtime.
 
+mod access;
 mod attachment;
 pub(crate) mod config;
 pub(crate) mod containerd;
@@ -27,7 +28,7 @@ pub(crate) use config::grace;
 pub use resolv::{bridge_resolv_conf, host_servers};
 use swarm_net::port_probe::PortState;
 use swarm_types::drill::Breach;
-use swarm_types::fault::{Output, TaskFault, TaskWarning};
+use swarm_types::fault::{AccessFault, Output, TaskFault, TaskWarning};
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::spec::service::PortConfig;
@@ -62,6 +63,8 @@ pub trait Executor: Send + Sync + 'static {
     fn clients_left(&self, task: TaskId) -> impl Future<Output = ()> + Send;
     /// Resolves when the process has ended. The future may be dropped and the call repeated.
     fn wait(&self, task: &Task) -> impl Future<Output = Result<Exit, ExecError>> + Send;
+    /// A mount that the task's user may not use. The task must still have its secrets.
+    fn denied_mount(&self, task: &Task) -> impl Future<Output = Option<AccessFault>> + Send;
     /// Releases the network and the secrets of a task whose process has ended with `exit`.
     fn release(
         &self,

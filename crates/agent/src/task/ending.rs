@@ -17,7 +17,7 @@ pub(super) const fn exited(exit: Exit, limit_bytes: u64) -> Option<TaskFault> {
         _ if exit_code == 0 => None,
         Some(OomCause::Host) => Some(TaskFault::HostOutOfMemory { exit_code }),
         Some(OomCause::Limit) => Some(TaskFault::OutOfMemory { exit_code, limit_bytes }),
-        None => Some(TaskFault::NonZeroExit { exit_code }),
+        None => Some(TaskFault::NonZeroExit { exit_code, access: None }),
     }
 }
 
@@ -26,6 +26,7 @@ pub(super) fn unhealthy(exit: Option<Exit>, output: &str) -> TaskFault {
     TaskFault::Unhealthy {
         exit_code: exit.map(|it| it.code).filter(|code| *code != 0),
         output: Output(ellipsis(output.trim_end(), MAX_OUTPUT_CHARS)),
+        access: None,
     }
 }
 
@@ -43,7 +44,7 @@ mod tests {
         for (exit, expected) in [
             (exit(0, None), None),
             (exit(0, Some(OomCause::Limit)), None),
-            (exit(3, None), Some(TaskFault::NonZeroExit { exit_code: 3 })),
+            (exit(3, None), Some(TaskFault::NonZeroExit { exit_code: 3, access: None })),
             (
                 exit(137, Some(OomCause::Limit)),
                 Some(TaskFault::OutOfMemory { exit_code: 137, limit_bytes }),

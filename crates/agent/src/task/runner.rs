@@ -16,6 +16,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swarm_types::fault::AccessFault;
 use swarm_types::object::task::{ContainerStatus, Interruption};
 use swarm_types::{ClusterTime, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::watch;
@@ -293,7 +294,7 @@ impl<E: Executor> Runner<E> {
                 Done::Deregistered
             }
             Work::Pursue(task, TaskAction::SetLease) => self.set_lease(task),
-            Work::Pursue(_, TaskAction::Fail(failure)) => self.fail(failure).await,
+            Work::Pursue(task, TaskAction::Fail(failure)) => self.fail(task, failure).await,
             Work::Retire(until) => self.retire(*until).await,
             Work::Remove => self.remove().await,
         }
@@ -346,9 +347,10 @@ impl<E: Executor> Runner<E> {
                 }
                 Ok(Seen::Healthy) => self.apply_outcome(CallOutcome::Started, |_| {}),
                 Ok(Seen::Unhealthy { why }) if task.template.keeps_unhealthy() => {
+                    let access = self.executor.denied_mount(task).await;
                     self.revised(|status| {
                         status.unhealthy = true;
-                        status.fault = Some(ending::unhealthy(None, &why));
+                        status.fault = Some(ending::unhealthy(None, &why).with_access(access));
                     })
                 }
                 Ok(Seen::Unhealthy { why }) => {
@@ -418,21 +420,28 @@ impl<E: Executor> Runner<E> {
     }
 
     async fn release(&self, task: &Task, exit: Exit) -> Done {
+        let access = if exit.code == 0 { None } else { self.executor.denied_mount(task).await };
         match self.executor.release(task, exit).await {
-            Ok(()) => self.ended(task, exit),
+            Ok(()) => self.ended(task, exit, access),
             Err(error) => Done::Again("release", error),
         }
     }
 
-    fn ended(&self, task: &Task, exit: Exit) -> Done {
+    fn ended(&self, task: &Task, exit: Exit, access: Option<AccessFault>) -> Done {
         self.apply_outcome(CallOutcome::Exited { code: exit.code }, |status| {
             self.exited(status, Some(exit));
-            status.fault = ending::exited(exit, memory_limit(task));
+            status.fault =
+                ending::exited(exit, memory_limit(task)).map(|it| it.with_access(access));
         })
     }
 
     /// Stops a failed or interrupted task, with retries, and then reports why it ended.
-    async fn fail(&self, failure: &FailureReason) -> Done {
+    async fn fail(&self, task: &Task, failure: &FailureReason) -> Done {
+        // Before the stop releases the secrets. The end of a lease must not wait for the check.
+        let access = match failure {
+            FailureReason::Unhealthy { .. } => self.executor.denied_mount(task).await,
+            FailureReason::Refused(_) | FailureReason::Interrupted(_) => None,
+        };
         let exit = match self.executor.stop(self.task, self.grace_left()).await {
             Ok(exit) => exit,
             Err(error) => return Done::Again("end", error),
@@ -446,7 +455,7 @@ impl<E: Executor> Runner<E> {
                     status.fault = Some((*interruption).into());
                 });
             }
-            FailureReason::Unhealthy { why } => ending::unhealthy(exit, why),
+            FailureReason::Unhealthy { why } => ending::unhealthy(exit, why).with_access(access),
         };
         self.apply_outcome(CallOutcome::Impossible, |status| {
             self.exited(status, exit);

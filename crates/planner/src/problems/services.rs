@@ -155,6 +155,10 @@ impl<'v> Review<'v> {
             0 => {}
             more => text += &format!(" (also {more} more)"),
         }
+        let access = task.status.fault.as_ref().and_then(TaskFault::access);
+        if let Some(access) = access {
+            text += &format!(": {access}");
+        }
         if let Some(TaskFault::Unhealthy { output: Output(output), .. }) = &task.status.fault
             && !output.is_empty()
         {
@@ -162,9 +166,12 @@ impl<'v> Review<'v> {
         }
         Some(Problem {
             since: Some(self.observed.wall(task.status.applied_at)),
-            advice: format!(
-                "see `swarm service logs {name}`; `swarm task restart {reference}` replaces the task"
-            ),
+            advice: match access {
+                Some(access) => access.to_fault().advice,
+                None => format!(
+                    "see `swarm service logs {name}`; `swarm task restart {reference}` replaces the task"
+                ),
+            },
             fault: task.status.fault.as_ref().map(Fault::from),
             ..service_fault(service, ProblemKind::Unhealthy, &text)
         })

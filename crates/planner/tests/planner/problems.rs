@@ -51,7 +51,7 @@ fn end(world: &mut World, service: ServiceId, state: TaskState, fault: Option<Ta
 }
 
 const fn exit(exit_code: i32) -> Option<TaskFault> {
-    Some(TaskFault::NonZeroExit { exit_code })
+    Some(TaskFault::NonZeroExit { exit_code, access: None })
 }
 
 fn no_image(image: &str) -> Option<TaskFault> {
@@ -172,8 +172,11 @@ fn tasks_of_a_service_make_one_problem() {
             |_| {},
             |world, web| {
                 let task = world.wanted(web)[0].id;
-                let fault =
-                    Some(TaskFault::Unhealthy { exit_code: None, output: Output("exit 1".into()) });
+                let fault = Some(TaskFault::Unhealthy {
+                    exit_code: None,
+                    output: Output("exit 1".into()),
+                    access: None,
+                });
                 let status = TaskStatus { state: Running, fault, ..TaskStatus::default() };
                 let status = TaskStatus { unhealthy: true, revision: 1, ..status };
                 world.observe(task, status).expect("the report is taken");
@@ -263,7 +266,11 @@ fn dependency_without_a_task_is_the_cause_of_an_unhealthy_service() {
     };
 
     let task = world.wanted(api)[0].id;
-    let fault = Some(TaskFault::Unhealthy { exit_code: None, output: Output("exit 1".into()) });
+    let fault = Some(TaskFault::Unhealthy {
+        exit_code: None,
+        output: Output("exit 1".into()),
+        access: None,
+    });
     let status = TaskStatus { state: TaskState::Running, fault, ..TaskStatus::default() };
     let status = TaskStatus { unhealthy: true, revision: 1, ..status };
     world.observe(task, status).expect("the report is taken");
@@ -286,7 +293,11 @@ fn problem_that_quotes_a_health_check_carries_its_output() {
             world.run();
         }
         for round in 1..=crashes {
-            let sick = TaskFault::Unhealthy { exit_code: Some(143), output: Output(SECRET.into()) };
+            let sick = TaskFault::Unhealthy {
+                exit_code: Some(143),
+                output: Output(SECRET.into()),
+                access: None,
+            };
             end(&mut world, web, TaskState::Failed, Some(sick));
             if round < crashes {
                 world.run();

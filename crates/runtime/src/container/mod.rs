@@ -13,6 +13,7 @@
 //! - [`prepare_mounts`]: prepares volumes and files on the host.
 //! - [`replaced_binds`]: finds bind mounts whose sources were replaced on the host.
 //! - [`hidden_files`]: notices that a volume hides files that the image has changed.
+//! - [`denied_mounts`]: finds mounts that the container's user may not use.
 //! - [`api_sockets`]: gives it sockets of its own for the node's APIs.
 //! - [`spec`]: converts a [`ContainerConfig`] into the configuration for runc.
 //! - [`top_layer`]: covers `/dev` and other files of the image.
@@ -29,6 +30,7 @@ mod api_sockets;
 mod config;
 mod control;
 mod create;
+mod denied_mounts;
 mod files;
 mod hidden_files;
 mod list;
@@ -60,6 +62,7 @@ pub use config::{
     Privileges, Propagation, Resources, SeLinuxContext, Seccomp, TmpfsOptions, Ulimit,
 };
 pub(crate) use create::check_id;
+pub use denied_mounts::{DeniedMount, DeniedSource};
 pub use files::{Change, FileArchive, FileChange, FileStat, Unpacking};
 pub use hidden_files::HiddenFiles;
 pub use shared_namespaces::SharedNetwork;

@@ -61,7 +61,7 @@ pub(crate) fn mount_spec(options: &BTreeMap<String, String>) -> Result<Option<Mo
 }
 
 /// Whether the volume is a directory that its user prepared.
-pub(super) fn is_bind(options: &BTreeMap<String, String>) -> bool {
+pub(crate) fn is_bind(options: &BTreeMap<String, String>) -> bool {
     let mount_spec = mount_spec(options).ok().flatten();
     mount_spec.is_some_and(|mount_spec| mount_spec.flags.contains(MsFlags::MS_BIND))
 }

@@ -161,7 +161,7 @@ mod tests {
         let mut task = fixture::task(&fixture::service("web", 1), 1, 1);
         task.status.state = TaskState::Failed;
         task.status.message = "started".into();
-        task.status.fault = Some(TaskFault::NonZeroExit { exit_code: 1 });
+        task.status.fault = Some(TaskFault::NonZeroExit { exit_code: 1, access: None });
 
         let short = fixture::short_id::<swarm_types::TaskId>(1);
         assert_eq!(named(&task), format!("web.1 ({short})"));

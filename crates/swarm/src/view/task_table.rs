@@ -165,6 +165,10 @@ fn format_error(text: &str, fault: Option<&TaskFault>, width: Width) -> String {
 
 /// A fault about a volume or a drain keeps its first sentence, which names the obstacle.
 fn error_width(fault: Option<&TaskFault>) -> usize {
+    // Nothing else tells the user about the owner and the fix.
+    if fault.and_then(TaskFault::access).is_some() {
+        return usize::MAX;
+    }
     let Some(
         fault @ (TaskFault::VolumeUnusable { .. }
         | TaskFault::VolumeCopyMissing { .. }
@@ -222,7 +226,7 @@ mod tests {
         old.node = Some(node.id);
         old.desired = TaskState::Shutdown;
         old.status.state = TaskState::Failed;
-        old.status.fault = Some(TaskFault::NonZeroExit { exit_code: 1 });
+        old.status.fault = Some(TaskFault::NonZeroExit { exit_code: 1, access: None });
         let mut new = fixture::task(&service, 1, 2);
         new.node = Some(node.id);
         new.meta.created_at = fixture::cluster_time(60);

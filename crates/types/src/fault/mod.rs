@@ -6,6 +6,7 @@
 //!
 //! Text from another program is either classified once, by that program's adapter, or passed on as [`Output`].
 
+mod access;
 mod backup;
 mod copy;
 mod detail;
@@ -26,6 +27,7 @@ mod words;
 use std::collections::BTreeMap;
 use std::{fmt, iter};
 
+pub use access::{AccessFault, Denial};
 pub use backup::{ClusterBackupFault, ProtectionFault};
 pub use copy::CopyFault;
 pub use detail::{Detail, Output, Remedy};
@@ -43,6 +45,7 @@ pub use volume::VolumeFault;
 /// All tables of faults, each with its heading in `docs/reference/faults.md`.
 pub const TABLES: &[(&str, &[Entry])] = &[
     ("Tasks", TaskFault::ENTRIES),
+    ("Permissions of mounts", AccessFault::ENTRIES),
     ("Warnings of tasks", TaskWarning::ENTRIES),
     ("Updates and deployments", RolloutFault::ENTRIES),
     ("Nodes", NodeFault::ENTRIES),

@@ -5,7 +5,7 @@
 mod wording;
 
 use super::table::faults;
-use super::{Fault, Output, Refusals, Remedy, Tie};
+use super::{AccessFault, Fault, Output, Refusals, Remedy, Tie};
 use crate::defaults::PEER_PORT;
 use crate::image::familiar;
 use crate::object::task::Interruption;
@@ -17,8 +17,9 @@ faults! {
     /// Why a task has failed, or what it waits for.
     TaskFault {
         /// The process exited with a code other than 0. A code above 128 usually means that a signal killed it.
-        /// `swarm service logs` shows its output.
-        NonZeroExit "non_zero_exit" { exit_code: i32 } => wording::exit(*exit_code);
+        /// `swarm service logs` shows its output. `access` is a mount that the task's user may not use.
+        NonZeroExit "non_zero_exit" { exit_code: i32, access: Option<Box<AccessFault>> }
+            => wording::exit(*exit_code);
         /// The kernel killed a process because the container reached its memory limit. Raise the limit, or
         /// reduce the program's memory use.
         OutOfMemory "out_of_memory" { exit_code: i32, limit_bytes: u64 }
@@ -29,7 +30,8 @@ faults! {
             => format!("non-zero exit ({exit_code}): out of memory: the host had none left");
         /// The health check fails. The output is that of the last check. The exit code is set if the node
         /// stopped the task and its process exited with a code other than 0.
-        Unhealthy "unhealthy" { exit_code: Option<i32>, output: Output } => wording::unhealthy(*exit_code);
+        Unhealthy "unhealthy" { exit_code: Option<i32>, output: Output, access: Option<Box<AccessFault>> }
+            => wording::unhealthy(*exit_code);
         /// A routed task without a health check is still starting, because its port accepts no connections.
         /// `on_other_address` means that it listens on that port, but for example only on 127.0.0.1.
         PortClosed "port_closed" { port: u16, listeners: Vec<String>, on_other_address: bool }
@@ -219,7 +221,7 @@ faults! {
 }
 
 impl TaskFault {
-    /// The whole message with the advice, as in Docker's `Status.Err`.
+    /// The whole message with the advice.
     #[must_use]
     pub fn message(&self) -> String {
         let has_exited = matches!(
@@ -231,6 +233,30 @@ impl TaskFault {
         );
         let message = self.to_fault().with_advice();
         if has_exited { format!("task: {message}") } else { message }
+    }
+
+    /// As [`Self::message`], for Docker's `Status.Err`. Scripts compare the text of an exit with Docker's.
+    #[must_use]
+    pub fn docker_message(&self) -> String {
+        self.clone().with_access(None).message()
+    }
+
+    /// The mount that the user of a failed or unhealthy task may not use.
+    #[must_use]
+    pub fn access(&self) -> Option<&AccessFault> {
+        match self {
+            Self::NonZeroExit { access, .. } | Self::Unhealthy { access, .. } => access.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// Sets [`Self::access`]. Faults that a mount cannot explain stay as they are.
+    #[must_use]
+    pub fn with_access(mut self, found: Option<AccessFault>) -> Self {
+        if let Self::NonZeroExit { access, .. } | Self::Unhealthy { access, .. } = &mut self {
+            *access = found.map(Box::new);
+        }
+        self
     }
 
     /// Why the container's command did not start; `None` for all other faults.
@@ -267,13 +293,22 @@ mod tests {
 
     #[test]
     fn message_has_dockers_wording() {
-        let unhealthy =
-            |exit_code| TaskFault::Unhealthy { exit_code, output: Output("exit 1: no".into()) };
+        let unhealthy = |exit_code| TaskFault::Unhealthy {
+            exit_code,
+            output: Output("exit 1: no".into()),
+            access: None,
+        };
         for (fault, expected) in [
-            (TaskFault::NonZeroExit { exit_code: 3 }, "task: non-zero exit (3)"),
-            (TaskFault::NonZeroExit { exit_code: 139 }, "task: non-zero exit (139): SIGSEGV"),
-            (TaskFault::NonZeroExit { exit_code: 255 }, "task: non-zero exit (255)"),
-            (TaskFault::NonZeroExit { exit_code: i32::MIN }, "task: non-zero exit (-2147483648)"),
+            (TaskFault::NonZeroExit { exit_code: 3, access: None }, "task: non-zero exit (3)"),
+            (
+                TaskFault::NonZeroExit { exit_code: 139, access: None },
+                "task: non-zero exit (139): SIGSEGV",
+            ),
+            (TaskFault::NonZeroExit { exit_code: 255, access: None }, "task: non-zero exit (255)"),
+            (
+                TaskFault::NonZeroExit { exit_code: i32::MIN, access: None },
+                "task: non-zero exit (-2147483648)",
+            ),
             (
                 TaskFault::OutOfMemory { exit_code: 137, limit_bytes: 20 << 20 },
                 "task: non-zero exit (137): out of memory: limit 20MiB",

@@ -407,6 +407,12 @@ impl TaskStatus {
         self.fault.as_ref().map(TaskFault::message).unwrap_or_default()
     }
 
+    /// As [`Self::error`], for the Docker API.
+    #[must_use]
+    pub fn docker_error(&self) -> String {
+        self.fault.as_ref().map(TaskFault::docker_message).unwrap_or_default()
+    }
+
     /// The messages of its warnings, for display; empty without any.
     #[must_use]
     pub fn warning(&self) -> String {

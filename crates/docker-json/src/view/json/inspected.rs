@@ -114,7 +114,7 @@ fn state(local: &LocalTask) -> State {
         dead: false,
         pid: process.pid,
         exit_code: exit_code(task),
-        error: task.status.error(),
+        error: task.status.docker_error(),
         started_at: or_never(started_at),
         finished_at: or_never(finished_at),
         health: health(local).map(|status| Health { status, failing_streak, log }),

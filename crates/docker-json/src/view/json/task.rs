@@ -38,7 +38,7 @@ fn without_spec(task: &Task, networks: &[Network]) -> docker::Task {
         timestamp: task.status.at.into(),
         state: task.status.state.as_str().to_owned(),
         message: task.status.message.clone(),
-        err: task.status.error(),
+        err: task.status.docker_error(),
         container_status: task.status.container.as_ref().map(|it| docker::ContainerStatus {
             container_id: task.id.to_hex(),
             pid: it.pid,

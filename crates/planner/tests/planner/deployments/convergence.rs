@@ -113,7 +113,7 @@ fn failure_in_the_monitor_period_is_reported_with_the_next_task() {
     command.rig.pass(1);
     assert_eq!(command.look().running, 2);
     let task = command.rig.world.wanted_in(command.id, 1).id;
-    let fault = Some(TaskFault::NonZeroExit { exit_code: 3 });
+    let fault = Some(TaskFault::NonZeroExit { exit_code: 3, access: None });
     let status = TaskStatus { state: TaskState::Failed, fault, ..TaskStatus::default() };
     command.rig.world.observe(task, status).unwrap();
     command.rig.pass(1);

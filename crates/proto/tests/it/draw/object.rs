@@ -202,8 +202,8 @@ cases! {
         |_| Reason::RunEnded, |_| Reason::RunTimedOut,
     ]
     TaskFault [
-        |from| TaskFault::NonZeroExit { exit_code: from.draw() },
-        |from| TaskFault::Unhealthy { exit_code: from.draw(), output: Output(from.draw()) },
+        |from| TaskFault::NonZeroExit { exit_code: from.draw(), access: None },
+        |from| TaskFault::Unhealthy { exit_code: from.draw(), output: Output(from.draw()), access: None },
         |from| TaskFault::PortNotProbed { port: from.draw(), cause: from.draw() },
         |from| TaskFault::NoAddress { network: from.draw(), subnets: from.draw() },
     ]

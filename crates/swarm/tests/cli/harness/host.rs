@@ -12,7 +12,7 @@ use swarm_agent::simulation::{
 };
 use swarm_net::port_probe::PortState;
 use swarm_proto::{field, v1};
-use swarm_types::fault::{Output, TaskFault, TaskWarning};
+use swarm_types::fault::{AccessFault, Output, TaskFault, TaskWarning};
 use swarm_types::object::volume::{CurrentCopy, has_compose_rules};
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::{Task, TaskId};
@@ -200,6 +200,10 @@ impl Executor for Host {
                 State::Exited(code) => return Ok(exit(code)),
             }
         }
+    }
+
+    async fn denied_mount(&self, _: &Task) -> Option<AccessFault> {
+        None
     }
 
     async fn release(&self, task: &Task, exit: Exit) -> Result<(), ExecError> {
