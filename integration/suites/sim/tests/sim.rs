@@ -169,6 +169,7 @@ fn each_command_of_the_operator_is_accepted() {
          edit secret; edit web variable 1; up; wait 15; stack rollback; wait 15; \
          service web image good; wait 15; service web rollback; service web force; \
          service web scale 2; service web restart-task; node 2 drain; node 2 activate; rebalance 1; \
+         stack stop; wait 15; stack start; wait 15; \
          service web rm; service db rm; wait 10; stack rm",
     );
 

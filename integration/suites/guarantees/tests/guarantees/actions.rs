@@ -75,6 +75,10 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "{by-swarm}set {service} value={n} source={n}; {deploy}; swarm stack rollback --progress-deadline 20s STACK",
     "swarm stack rollback --progress-deadline 20s STACK",
     "{by-swarm}set migrate restart=none mode=complete; {deploy}; set {service} value={n}; {deploy}; {deploy}; swarm stack rollback --progress-deadline 20s STACK",
+    "{by-swarm}swarm stack stop STACK; {deploy}; swarm stack start --timeout 30s STACK",
+    "{by-up}set client{n} needs={service} drain=3; {deploy}; swarm stack stop STACK; swarm stack start --timeout 30s STACK; remove client{n}; {deploy} --prune",
+    "swarm stack stop {|--detach} STACK; swarm service {update --env-add VALUE=stopped|update --force|rollback} STACK_{service}; swarm stack rollback STACK; swarm stack start --timeout 30s STACK",
+    "swarm stack stop STACK; interrupt=40000ms swarm volume {move|backup} {volume}; swarm stack start --timeout 30s STACK",
     "swarm stack forget STACK",
     "{swarm down|swarm stack rm STACK|docker stack rm STACK}; {deploy}",
     // Services.
@@ -137,6 +141,7 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; kill-all {each-node}; heal",
     "swarm update --rebalance-on-return={true|false}; WORK; shutdown {spare-node}; WORK ONCE; heal",
     "WORK; swarm {image|network|volume} prune --force",
+    "WORK; ALL: swarm stack stop STACK; swarm {image|network|volume} prune --force; {kill-all|shutdown|drain} {node}; heal",
     "WORK; swarm node lead {node}",
     "WORK; ALL: swarm volume backup --detach {volume}; swarm update --take-over",
     "WORK; heal; swarm backup",

@@ -75,7 +75,7 @@ impl Checkout {
         self.stacks.iter().try_for_each(|it| it.check(hosts))
     }
 
-    fn stack(&mut self, name: &str) -> &mut Stack {
+    pub(crate) fn stack(&mut self, name: &str) -> &mut Stack {
         if self.stacks.iter().all(|it| it.project.name != name) {
             let mut stack = Stack::new(name);
             stack.project = Project { name: name.into(), ..self.stacks[0].project.clone() };

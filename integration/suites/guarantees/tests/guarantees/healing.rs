@@ -8,6 +8,7 @@ use crate::checkout::Checkout;
 use crate::hosts::Hosts;
 use crate::project::{MIGRATION, is_folder};
 use crate::script::{StackAction, Step};
+use crate::stops::RunState;
 use crate::violation::{Verdict, Violation};
 use crate::within;
 
@@ -28,6 +29,11 @@ pub(crate) fn check(hosts: &Hosts, checkout: &mut Checkout) -> Verdict {
 }
 
 fn check_stack(hosts: &Hosts, checkout: &mut Checkout, name: &str) -> Verdict {
+    // A stopped stack is down on purpose.
+    if checkout.stack(name).run_state != RunState::Started {
+        let step = Step::parse(&format!("interrupt=60000ms swarm stack start {name}"));
+        checkout.act(hosts, name, &StackAction::Run(step.command().unwrap().clone()))?;
+    }
     let start = Instant::now();
     let mut followed = Vec::new();
     while let Err((violation, subjects)) =

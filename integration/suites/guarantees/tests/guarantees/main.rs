@@ -29,6 +29,7 @@ mod script;
 mod service;
 mod shrink;
 mod stack;
+mod stops;
 mod violation;
 mod witnesses;
 mod writers;

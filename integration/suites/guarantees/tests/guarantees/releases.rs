@@ -169,7 +169,10 @@ impl Claim<'_> {
     fn check_ways_back(&self, calm: &[Event]) -> Verdict {
         let event = self.event;
         let secret = format!("{}_external", self.stack);
-        let goes_back = event.name.ends_with("rollback") || event.output.contains("rollback");
+        // A deploy of an unchanged stack fails with the faults that `doctor` lists, and their advice.
+        let is_unchanged = event.output.contains(" is up to date");
+        let goes_back =
+            event.name.ends_with("rollback") || event.output.contains("rollback") && !is_unchanged;
         let is_missing = |line: &str| {
             ["not found", "no such"].iter().any(|it| line.contains(it))
                 && ["network", "secret", "image"].iter().any(|it| line.contains(it))

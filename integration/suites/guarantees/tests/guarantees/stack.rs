@@ -12,6 +12,7 @@ use crate::plans::{self, Plan};
 use crate::project::Project;
 use crate::scene::Scene;
 use crate::script::{Command, StackAction};
+use crate::stops::{self, RunState};
 use crate::violation::{Verdict, Violation};
 use crate::witnesses::Witness;
 use crate::{alerts, isolation, members, releases, within};
@@ -138,6 +139,7 @@ impl Event {
 pub(crate) struct Stack {
     pub(crate) project: Project,
     pub(crate) events: Vec<Event>,
+    pub(crate) run_state: RunState,
     /// The index of the first event after the last fault or crash.
     calm_since: usize,
     /// The witnesses that a completed deploy left. Only this stack or a fault may stop them.
@@ -152,6 +154,7 @@ impl Stack {
         Self {
             project: Project::new(name),
             events: Vec::new(),
+            run_state: RunState::Started,
             calm_since: 0,
             undisturbed: Vec::new(),
             outcome: None,
@@ -246,6 +249,13 @@ impl Stack {
             isolation::check(hosts, event, &self.events[..first])?;
             members::check(&hosts.history(&name), event, &self.events[..first])?;
             check_expected(event)?;
+            self.run_state = self.run_state.after(hosts, event);
+            stops::check(hosts, event, self.run_state).map_err(|it| it.tag(&event.tag()))?;
+            if !self.run_state.expects_tasks(event) {
+                self.outcome = None;
+                self.undisturbed.clear();
+                continue;
+            }
             let calm = &self.events[self.calm_since..first];
             releases::check(hosts, event, &self.events[..first], calm)
                 .map_err(|it| it.tag(&event.tag()))?;

@@ -45,10 +45,14 @@ impl Fleet {
         if let Some(it) = view.volumes().find_map(|it| it.operation()) {
             return Some(("endless-operation", format!("{it:?}")));
         }
+        let runs = |it: &Service| view.tasks_of_service(&it.id).any(|it| it.may_run());
+        if let Some(service) = view.services().find(|it| it.is_stopped() && runs(it)) {
+            return Some(("runs-while-stopped", format!("{:?}", describe(&view, service))));
+        }
         let now = self.cluster.now.max(view.at());
         let voters = self.managers.len();
         let problems = problems(&view, &Observations { now, voters, ..Observations::default() });
-        view.services().filter(|it| served_slots(&view, it) < replicas(it)).find_map(|service| {
+        view.services().filter(|it| is_short(&view, it)).find_map(|service| {
             let has_reason = |task: &Task| {
                 if task.wanted() {
                     !image(task.spec()).ends_with("good") || end::waits_rightly(&view, task)
@@ -71,7 +75,7 @@ impl Fleet {
     /// Only the failures of a service itself may use up its `max_attempts`.
     fn check_attempts(&mut self) {
         let view = self.cluster.view();
-        for service in view.services().filter(|it| served_slots(&view, it) < replicas(it)) {
+        for service in view.services().filter(|it| is_short(&view, it)) {
             let policy = &service.spec.task.restart;
             let failures = self.guarantees.ended.get(&service.id).map_or(0, Vec::len) as u64;
             if policy.condition != RestartCondition::None
@@ -84,8 +88,13 @@ impl Fleet {
     }
 }
 
+/// Whether the service lacks tasks, although no user has stopped it.
+pub(super) fn is_short(view: &Snapshot, service: &Service) -> bool {
+    !service.is_stopped() && served_slots(view, service) < replicas(service)
+}
+
 /// Number of slots with a task that runs, or that has exited with 0 under a policy that accepts it.
-pub(super) fn served_slots(view: &Snapshot, service: &Service) -> usize {
+fn served_slots(view: &Snapshot, service: &Service) -> usize {
     let tasks = view.tasks_of_service(&service.id).filter(|it| match it.status.state {
         TaskState::Running => it.wanted() && !view.is_lost(it),
         TaskState::Complete => it.spec().restart.condition != RestartCondition::Any,

@@ -8,11 +8,12 @@ use swarm_planner::service_progress;
 use swarm_state::Snapshot;
 use swarm_types::convergence::ConvergenceState;
 use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
+use swarm_types::object::service::RunState;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::task::TaskSpec;
 use swarm_types::{ClusterTime, Deployment, Service, ServiceId, TaskState};
 
-use super::healing::served_slots;
+use super::healing::is_short;
 use super::{Command, Guarantees, Intent, describe, image, mounted, replicas};
 
 /// Number of crashes of an updated service that must fail a deployment.
@@ -95,7 +96,8 @@ impl Guarantees {
         }
         for (name, requested) in &release {
             let Some(service) = self.check_spec(after, name, requested) else { continue };
-            let has_given_up = served_slots(after, service) < replicas(service)
+            let has_given_up = is_short(after, service)
+                && service.run_state == RunState::Started
                 && after.tasks_of_service(&service.id).all(|it| !it.wanted());
             if has_given_up && matches!(command.intent, Intent::Deploy { is_up: true, .. }) {
                 self.fail("up-to-date-without-tasks", &describe(after, service));
@@ -192,7 +194,7 @@ impl Guarantees {
         let mut running = tasks.filter(|it| it.wanted() && it.status.state == TaskState::Running);
         if running.any(|it| Requested::of(view, it.spec(), requested.replicas) != *requested) {
             self.fail("success-with-other-tasks", &(requested, describe(view, service)));
-        } else if served_slots(view, service) < replicas(service) {
+        } else if is_short(view, service) {
             self.fail("success-without-tasks", &describe(view, service));
         }
     }

@@ -8,7 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use swarm_compose::{Dialect, Source};
-use swarm_planner::{DeployPlan, DeploymentOrigin, RollbackTarget, Submission};
+use swarm_planner::{
+    DeployPlan, DeploymentOrigin, RollbackTarget, RunStatePlan, Submission, start_stack, stop_stack,
+};
 use swarm_state::Removal;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::object::volume_operation::OperationKind;
@@ -37,6 +39,10 @@ impl Fleet {
             ["up", ref flags @ ..] => return self.deploy(Dialect::Compose, flags),
             ["deploy", ref flags @ ..] => return self.deploy(Dialect::Stack, flags),
             ["stack", "rollback"] => return self.roll_back_stack(),
+            ["stack", "stop"] => return self.set_run_state(stop_stack(&view, STACK)?),
+            ["stack", "start"] => {
+                return self.set_run_state(start_stack(&view, STACK, self.cluster.now)?);
+            }
             ["service", _, ref verb @ ..] => {
                 return self.change_service(view.service_by_name(&name).ok_or("not found")?, verb);
             }
@@ -107,6 +113,14 @@ impl Fleet {
             origin,
         ))?;
         self.submit(Intent::RollBackStack(plan.target_revision), plan)
+    }
+
+    fn set_run_state(&mut self, plan: RunStatePlan) -> Outcome {
+        let RunStatePlan { expect, changes, warnings } = plan;
+        self.submit(
+            Intent::Other,
+            DeployPlan { expect, changes, warnings, ..DeployPlan::default() },
+        )
     }
 
     fn origin(&mut self) -> DeploymentOrigin {

@@ -37,6 +37,7 @@ const ACTIONS: &[&str] = &[
     "edit secret",
     "stack rollback",
     "stack rm",
+    "stack stop|start",
     "service SERVICE image good|crash|late",
     "service SERVICE force",
     "service SERVICE scale 0|1|2|3",
