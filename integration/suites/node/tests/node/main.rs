@@ -30,6 +30,7 @@ mod locked;
 mod lost_hosts;
 mod managers;
 mod memory;
+mod mounts;
 mod moved_tags;
 mod mtu;
 mod options;

@@ -4,6 +4,7 @@ mod backups;
 mod external;
 mod isolation;
 mod logs;
+mod mounts;
 mod oidc;
 mod previews;
 mod roles;
