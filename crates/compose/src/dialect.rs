@@ -54,7 +54,7 @@ pub(crate) fn stack(
     drop_unused_files(&mut config, host);
     let mut stack = convert::stack(&config, disabled, name, host)?;
     addresses::check(&config)?;
-    stack.warnings.extend(warnings);
+    stack.warnings.extend(warnings.lines());
     identity::allow_names(&mut stack);
     for (converted, service) in stack.services.iter_mut().zip(config.services.values()) {
         let spec = &mut converted.spec;

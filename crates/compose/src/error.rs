@@ -3,6 +3,8 @@
 use std::fmt;
 use std::rc::Rc;
 
+use swarm_types::notice::Notice;
+
 /// Error in a compose file, or in a file that it names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ComposeError {
@@ -57,6 +59,18 @@ impl Path {
         }
         keys.reverse();
         keys
+    }
+
+    /// A notice about this place, which `sentence` gets as a dotted path. Its subject is the service, network
+    /// or volume that the path belongs to.
+    pub(crate) fn notice(&self, sentence: impl Fn(&str) -> String) -> Notice {
+        let keys = self.keys();
+        let [section, object, rest @ ..] = keys.as_slice() else {
+            return sentence(&self.to_string()).into();
+        };
+        Notice::about(object, |object| {
+            sentence(&[&[*section, object][..], rest].concat().join("."))
+        })
     }
 
     /// An error at this place.

@@ -8,6 +8,8 @@
 use serde_json::Value;
 
 use self::Support::{Honoured, Ignored, Unsupported};
+use swarm_types::notice::Notices;
+
 use crate::error::{Fault, Path};
 
 /// What `swarm up` does with a key.
@@ -221,7 +223,7 @@ fn all() -> impl Iterator<Item = (String, Support)> {
 #[derive(Default, Debug)]
 pub(crate) struct Screened {
     /// A sentence for each ignored key.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Notices,
     /// Keys that are refused, if their service is deployed.
     pub(crate) refused: Vec<Fault>,
 }
@@ -233,7 +235,9 @@ pub(crate) fn screen(file: &mut Value) -> Screened {
         for path in take(file, &key) {
             match support {
                 Honoured => {}
-                Ignored(reason) => screened.warnings.push(format!("{path} is ignored: {reason}")),
+                Ignored(reason) => screened
+                    .warnings
+                    .push(path.notice(|path| format!("{path} is ignored: {reason}"))),
                 Unsupported(advice) => {
                     screened.refused.push(path.fault(format!("not supported yet: {advice}")));
                 }

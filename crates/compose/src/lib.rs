@@ -41,6 +41,7 @@ pub use swarm_types::spec::stack::IMAGE_LABEL;
 pub use write::{CONFIGS, Objects, file_name};
 
 use swarm_types::Sensitive;
+use swarm_types::notice::Notices;
 
 use decode::Context;
 use error::Fault;
@@ -131,7 +132,7 @@ pub fn load(
     let dir = dir.to_owned();
     let including = Vec::new();
     let included = Vec::new();
-    let warnings = Vec::new();
+    let warnings = Notices::default();
     let refused = Vec::new();
     let cleared = Vec::new();
     let mut context = Context {
@@ -164,6 +165,7 @@ pub fn load(
     }
     let config = merged.unwrap_or_default();
     let Context { warnings, refused, included, .. } = context;
+    let warnings = warnings.lines();
     let sources = included.into_iter().chain(sources).collect();
     let disabled = BTreeSet::new();
     let leaves_out = false;
@@ -306,8 +308,9 @@ impl Project {
     pub fn ignore_unsupported(&mut self) {
         self.leaves_out = true;
         let left_out = self.refused.drain(..);
-        self.warnings
-            .extend(left_out.map(|it| format!("{}: {}; it is left out", it.path, it.reason)));
+        let notice =
+            |it: Fault| it.path.notice(|path| format!("{path}: {}; it is left out", it.reason));
+        self.warnings.extend(Notices::from_iter(left_out.map(notice)).lines());
     }
 
     /// The merged files in their long form, as `docker stack config` writes them.
@@ -354,7 +357,7 @@ impl Project {
             Dialect::Compose => dialect::stack(config, &self.disabled, name, host),
         };
         let mut stack = stack.map_err(|fault| self.fault(fault))?;
-        stack.warnings.extend(warnings);
+        stack.warnings.extend(warnings.lines());
         if self.leaves_out {
             stack.leave_out_unsupported();
         }

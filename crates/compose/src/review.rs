@@ -1,5 +1,6 @@
 //! What users check before they deploy a file: the settings of each service.
 
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::spec::service::ServiceSpec;
 
 use crate::model::Service;
@@ -26,12 +27,14 @@ impl Project {
     pub fn applied_unlike_docker(&self) -> Vec<String> {
         let services = self.config.services.iter();
         let services = services.filter(|(key, _)| !self.disabled.contains(*key));
-        let lines = |(key, service)| {
-            convert::applied_unlike_docker(service).map(move |setting| {
-                format!("{key}: {setting} takes effect; `docker stack deploy` ignores it")
-            })
+        let lines = |(key, service): (&String, &Service)| {
+            Vec::from_iter(convert::applied_unlike_docker(service).map(|setting| {
+                Notice::about(key, |key| {
+                    format!("{key}: {setting} takes effect; `docker stack deploy` ignores it")
+                })
+            }))
         };
-        services.flat_map(lines).collect()
+        Notices::from_iter(services.flat_map(lines)).lines()
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::mem::take;
 
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::spec::sidecar::{SERVICE_MODE, SHAREABLE, service_of};
 use swarm_types::volume_names::anonymous_name;
 
@@ -17,9 +18,9 @@ use crate::model::{Config, Service, ServiceVolume, Volume};
 const CONTAINER_MODE: &str = "container:";
 
 /// Rewrites the services, and returns warnings.
-pub(crate) fn resolve(config: &mut Config, stack: &str, dialect: Dialect) -> Read<Vec<String>> {
+pub(crate) fn resolve(config: &mut Config, stack: &str, dialect: Dialect) -> Read<Notices> {
     let keys: Vec<String> = config.services.keys().cloned().collect();
-    let mut warnings = Vec::new();
+    let mut warnings = Notices::default();
     for key in &keys {
         resolve_modes(config, key)?;
         warnings.extend(drop_resolver_options(config, key));
@@ -84,14 +85,16 @@ fn resolve_modes(config: &mut Config, key: &str) -> Read<()> {
 }
 
 /// Docker starts a container with these keys in another one's network, and they have no effect there.
-fn drop_resolver_options(config: &mut Config, key: &str) -> Vec<String> {
+fn drop_resolver_options(config: &mut Config, key: &str) -> Notices {
     let service = config.services.get_mut(key).filter(|it| names_other(&it.network_mode));
-    let Some(it) = service else { return Vec::new() };
+    let Some(it) = service else { return Notices::default() };
     let options = [("dns_search", take(&mut it.dns_search)), ("dns_opt", take(&mut it.dns_opt))];
     let set = options.into_iter().filter(|(_, values)| !values.is_empty());
     let mode = &it.network_mode;
     set.map(|(field, _)| {
-        format!("services.{key}.{field} is ignored: the service uses the resolv.conf of {mode}")
+        Notice::about(key, |key| {
+            format!("services.{key}.{field} is ignored: the service uses the resolv.conf of {mode}")
+        })
     })
     .collect()
 }
@@ -115,7 +118,7 @@ fn check_cycle(config: &Config, key: &str) -> Read<()> {
 fn inherit_volumes(
     config: &mut Config,
     chain: &mut Vec<String>,
-    warnings: &mut Vec<String>,
+    warnings: &mut Notices,
 ) -> Read<()> {
     let key = chain.last().cloned().unwrap_or_default();
     let entries = config.services.get_mut(&key).map(|it| take(&mut it.volumes_from));
@@ -143,10 +146,10 @@ fn inherit_volumes(
                 "service {source} has no volumes in this file; list the VOLUME paths of its image there"
             )));
         }
-        warnings.push(format!(
+        warnings.push(Notice::about(&key, |key| format!(
             "services.{key}.volumes_from: only the volumes that the file lists for {source} are shared; \
              list each VOLUME of its image there"
-        ));
+        )));
         let Some(service) = config.services.get_mut(&key) else { continue };
         service.deploy.placement.constraints.extend(constraints);
         for mount in mounts {

@@ -244,3 +244,33 @@ fn images_that_are_built_get_names() {
     let stack = project.stack("shop", &client()).unwrap();
     assert_eq!((stack.services.len(), stack.warnings.len()), (3, 0));
 }
+
+#[test]
+fn notice_that_applies_to_many_services_takes_one_line() {
+    let text = "
+x-common: &common
+  image: a${IMAGE}${TAG}
+  pull_policy: never
+  mac_address: 02:42:ac:11:00:02
+services:
+  a: *common
+  b: *common
+  c: *common
+  d: {image: a, pull_policy: build}
+";
+
+    let project = read_as(text, Dialect::Compose).unwrap();
+    let stack = project.stack("s", &client()).unwrap();
+
+    let of_files = [
+        "variable IMAGE is not set, and becomes an empty string (same for TAG)",
+        "services.a.mac_address is ignored: addresses are chosen (same for b, c)",
+    ];
+    assert_eq!(project.warnings, of_files);
+    let of_stack = [
+        "services.a.pull_policy: `never` works like `missing`; a node pulls an image that no node \
+         has loaded or built (same for b, c)",
+        "services.d.pull_policy: `build` works like `missing`; `swarm up --build` builds the image again",
+    ];
+    assert_eq!(stack.warnings, of_stack);
+}

@@ -2,6 +2,7 @@
 
 use swarm_state::Snapshot;
 use swarm_types::drill::Breach;
+use swarm_types::notice::Notice;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::{NetworkTarget, TaskSpec};
@@ -35,7 +36,7 @@ fn may_name(source: &str, volume: &str) -> bool {
 }
 
 /// The message for a service that does not start. A sidecar cannot start without its primary.
-pub(crate) fn skipped(view: &Snapshot, spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn skipped(view: &Snapshot, spec: &ServiceSpec) -> Option<Notice> {
     if !view.is_drill() {
         return None;
     }
@@ -44,5 +45,7 @@ pub(crate) fn skipped(view: &Snapshot, spec: &ServiceSpec) -> Option<String> {
         let primary = primaries.find(|it| breach(view, &it.spec.task).is_some())?;
         Some(format!("a drill does not start its primary {}", primary.spec.annotations.name))
     })?;
-    Some(format!("service {} is not started: {why}", spec.annotations.name))
+    Some(Notice::about(&spec.annotations.name, |name| {
+        format!("service {name} is not started: {why}")
+    }))
 }

@@ -1,6 +1,7 @@
 //! Members: the slots of a service that have volumes of their own, as the servers of a replicated database do.
 //! `docs/reference/members.md` has the rules of their disruption budget.
 
+use crate::notice::Notice;
 use crate::signal;
 use crate::spec::mount::MountKind;
 use crate::spec::service::{ServiceMode, ServiceSpec};
@@ -78,15 +79,14 @@ impl ServiceSpec {
     }
 
     /// The warning for a budget that no number of replicas would put into effect.
-    pub(crate) fn unused_budget(&self) -> Option<String> {
+    pub(crate) fn unused_budget(&self) -> Option<Notice> {
         let applies =
             matches!(self.mode, ServiceMode::Replicated { .. }) && self.has_slot_volumes();
         (self.annotations.fields.max_unavailable.is_some() && !applies).then(|| {
-            format!(
-                "label {MAX_UNAVAILABLE_LABEL} has no effect on service {}: it needs replicas with \
-                 {{{{.Task.Slot}}}} in the name of a volume",
-                self.annotations.name
-            )
+            Notice::about(&self.annotations.name, |name| format!(
+                "label {MAX_UNAVAILABLE_LABEL} has no effect on service {name}: it needs replicas with \
+                 {{{{.Task.Slot}}}} in the name of a volume"
+            ))
         })
     }
 }

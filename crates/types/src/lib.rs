@@ -70,6 +70,7 @@ pub mod labels;
 pub mod log;
 pub mod lookup;
 pub mod names;
+pub mod notice;
 pub mod object;
 pub mod oom_score;
 mod principal;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::container_api::{DOCKER_SOCKETS, SWARM_SOCKETS};
+use crate::notice::{Notice, Notices};
 use crate::object::volume::has_compose_rules;
 use crate::spec::container::ContainerSpec;
 use crate::spec::mount::{Mount, MountKind};
@@ -17,8 +18,9 @@ pub const ENGINE_VOLUMES: &str = "/var/lib/docker/volumes";
 
 /// A sentence for each such setting, with the remedy.
 #[must_use]
-pub fn spec_warnings(spec: &ServiceSpec) -> Vec<String> {
-    let mut spec_warnings = Vec::new();
+pub fn spec_warnings(spec: &ServiceSpec) -> Notices {
+    let name = &spec.annotations.name;
+    let mut spec_warnings = Notices::default();
     if let Some(driver) = &spec.task.log_driver {
         let idle: Vec<&str> = log::idle_options(driver).collect();
         if !idle.is_empty() {
@@ -31,30 +33,27 @@ pub fn spec_warnings(spec: &ServiceSpec) -> Vec<String> {
     let could_start_first =
         spec.default_update_order() == UpdateOrder::StartFirst && !keeps_image_volumes(spec);
     if is_alone && stops_first && could_start_first {
-        spec_warnings.push(format!(
-            "the requests for service {} wait during each update, because its only task stops \
-             first: set the update order start-first",
-            spec.annotations.name
-        ));
+        spec_warnings.push(Notice::about(name, |name| format!(
+            "the requests for service {name} wait during each update, because its only task stops \
+             first: set the update order start-first"
+        )));
     }
     if spec.annotations.fields.readiness.is_some() && spec.endpoint.mode == EndpointMode::DnsRr {
-        spec_warnings.push(format!(
-            "connections to a task of service {} stay open when it fails its readiness check, because \
-             the endpoint mode dnsrr changes only DNS answers: use the mode vip",
-            spec.annotations.name
-        ));
+        spec_warnings.push(Notice::about(name, |name| format!(
+            "connections to a task of service {name} stay open when it fails its readiness check, because \
+             the endpoint mode dnsrr changes only DNS answers: use the mode vip"
+        )));
     }
     let starts_first = spec.update.as_ref().is_some_and(|it| it.order == UpdateOrder::StartFirst);
     if starts_first && spec.has_task_address() {
-        spec_warnings.push(format!(
-            "service {} stops its task first, despite the order start-first: the new task needs its \
-             fixed address",
-            spec.annotations.name
-        ));
+        spec_warnings.push(Notice::about(name, |name| format!(
+            "service {name} stops its task first, despite the order start-first: the new task needs its \
+             fixed address"
+        )));
     }
     let Some(container) = spec.task.container() else { return spec_warnings };
     spec_warnings.extend(traefik_middlewares(spec, container));
-    spec_warnings.extend(socket_rights(&spec.annotations.name, container));
+    spec_warnings.extend(socket_rights(name, container));
     for mount in container.mounts.iter().filter(|mount| is_of_engine(mount)) {
         spec_warnings.push(format!(
             "{}: a node without a Docker Engine shows an empty folder there; tools find containers, \
@@ -82,7 +81,7 @@ fn keeps_image_volumes(spec: &ServiceSpec) -> bool {
 }
 
 /// A user may believe that a login or an allow list in these labels protects the routes.
-fn traefik_middlewares(spec: &ServiceSpec, container: &ContainerSpec) -> Option<String> {
+fn traefik_middlewares(spec: &ServiceSpec, container: &ContainerSpec) -> Option<Notice> {
     let keys = spec.annotations.labels.keys().chain(container.labels.keys());
     let keys = Vec::from_iter(keys.filter(|_| spec.is_routed()).filter(|key| {
         let key = key.to_ascii_lowercase();
@@ -91,17 +90,18 @@ fn traefik_middlewares(spec: &ServiceSpec, container: &ContainerSpec) -> Option<
     let (first, others) = keys.split_first()?;
     let more =
         if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    Some(format!(
-        "middlewares of Traefik have no effect on the routes of service {} (label {first:?}{more}): \
-         use labels such as swarm.https.allow and swarm.https.basic-auth",
-        spec.annotations.name
-    ))
+    Some(Notice::about(&spec.annotations.name, |name| {
+        format!(
+            "middlewares of Traefik have no effect on the routes of service {name} (label {first:?}{more}): \
+         use labels such as swarm.https.allow and swarm.https.basic-auth"
+        )
+    }))
 }
 
 /// Volumes whose driver or options differ between two specs of a service. A node that has the volume
 /// keeps it as it is.
 #[must_use]
-pub fn changed_volumes(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+pub fn changed_volumes(old: &ServiceSpec, new: &ServiceSpec) -> Notices {
     let mounts = |spec: &'_ ServiceSpec| -> Vec<Mount> {
         let mounts = spec.task.container().map(|it| it.mounts.clone()).unwrap_or_default();
         mounts
@@ -120,14 +120,14 @@ pub fn changed_volumes(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
         })
         .map(|mount| mount.source)
         .collect();
-    let warning = |name: String| {
+    let warning = |name: &str| {
         format!(
             "volume {name} keeps its former options on nodes that have it: give it another name; or save \
              its files, remove the services that mount it, run `swarm volume rm {name}` on those nodes, \
              and deploy again"
         )
     };
-    changed.into_iter().map(warning).collect()
+    changed.iter().map(|name| Notice::about(name, warning)).collect()
 }
 
 fn is_of_engine(mount: &Mount) -> bool {
@@ -148,7 +148,7 @@ fn mount_of<'a>(container: &'a ContainerSpec, path: &str) -> Option<&'a Mount> {
 }
 
 /// A sentence on the rights of a container; `None` if it mounts no socket from a usual path.
-fn socket_rights(service: &str, container: &ContainerSpec) -> Option<String> {
+fn socket_rights(service: &str, container: &ContainerSpec) -> Option<Notice> {
     let is_socket = |source: &str| {
         DOCKER_SOCKETS.iter().chain(&SWARM_SOCKETS).any(|it| Path::new(it) == Path::new(source))
     };
@@ -162,7 +162,9 @@ fn socket_rights(service: &str, container: &ContainerSpec) -> Option<String> {
              swarm.api=deploy gives less)"
         }
     };
-    Some(format!("{source} makes service {service} {rights}; `:ro` does not restrict this access"))
+    Some(Notice::about(service, |service| {
+        format!("{source} makes service {service} {rights}; `:ro` does not restrict this access")
+    }))
 }
 
 #[cfg(test)]
@@ -200,7 +202,8 @@ mod tests {
                 mount(MountKind::Volume, "v", "/data/inner"),
             ];
             it.configs = ["/data/a", "/data/inner/b", "data", "/database"].map(config).to_vec();
-        }));
+        }))
+        .lines();
 
         assert_eq!(spec_warnings.len(), 1, "{spec_warnings:?}");
         assert!(
@@ -216,7 +219,8 @@ mod tests {
                 ["/var/lib/docker/containers", "/var/lib/docker/volumes", "/var/lib/dockers"]
                     .map(|source| mount(MountKind::Bind, source, source))
                     .to_vec();
-        }));
+        }))
+        .lines();
 
         assert_eq!(spec_warnings.len(), 1, "{spec_warnings:?}");
         assert!(spec_warnings[0].starts_with("/var/lib/docker/containers: "), "{spec_warnings:?}");
@@ -233,8 +237,8 @@ mod tests {
             spec(|it| it.mounts = vec![named, mount(MountKind::Volume, device, "/c"), second])
         };
 
-        assert_eq!(changed_volumes(&with("a"), &with("a")), [""; 0]);
-        let changed = changed_volumes(&with("a"), &with("b"));
+        assert_eq!(changed_volumes(&with("a"), &with("a")).lines(), [""; 0]);
+        let changed = changed_volumes(&with("a"), &with("b")).lines();
         assert_eq!(changed.len(), 1, "{changed:?}");
         assert!(changed[0].starts_with("volume data keeps"), "{changed:?}");
     }

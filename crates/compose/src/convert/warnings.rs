@@ -1,5 +1,7 @@
 //! Warnings about keys without an effect, in Docker's words.
 
+use swarm_types::notice::{Notice, Notices};
+
 use super::host;
 use crate::model::{Config, Service};
 use crate::sharing::names_other;
@@ -69,12 +71,13 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     if !deprecated.is_empty() {
         warnings.push(format!("Ignoring deprecated options:\n\n{}", deprecated.join("\n")));
     }
-    warnings.extend(config.services.iter().filter_map(|(key, it)| pull_policy(key, it)));
+    let policies = config.services.iter().filter_map(|(key, it)| pull_policy(key, it));
+    warnings.extend(Notices::from_iter(policies).lines());
     warnings
 }
 
 /// The warning for a `pull_policy` that works like `missing`.
-fn pull_policy(key: &str, service: &Service) -> Option<String> {
+fn pull_policy(key: &str, service: &Service) -> Option<Notice> {
     let policy = service.pull_policy.as_str();
     let advice = match policy {
         "" | "always" | "missing" | "if_not_present" => return None,
@@ -82,5 +85,7 @@ fn pull_policy(key: &str, service: &Service) -> Option<String> {
         "build" => "`swarm up --build` builds the image again",
         _ => "`swarm up --pull` takes a newer image",
     };
-    Some(format!("services.{key}.pull_policy: `{policy}` works like `missing`; {advice}"))
+    Some(Notice::about(key, |key| {
+        format!("services.{key}.pull_policy: `{policy}` works like `missing`; {advice}")
+    }))
 }

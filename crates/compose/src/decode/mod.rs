@@ -12,6 +12,8 @@ mod service;
 
 use std::path::{Component, Path, PathBuf};
 
+use swarm_types::notice::{Notice, Notices};
+
 use crate::error::{self, ComposeError, Fault};
 use crate::fields::{Fields, Item, Read};
 use crate::interpolate::{Variables, interpolate};
@@ -33,8 +35,8 @@ pub(crate) struct Context<'a> {
     pub(crate) included: Vec<Source>,
     /// Whether to substitute variables.
     pub(crate) interpolate: bool,
-    /// Warnings for the user, without duplicates.
-    pub(crate) warnings: Vec<String>,
+    /// Warnings for the user.
+    pub(crate) warnings: Notices,
     /// Keys that are not supported. They matter once their service is deployed.
     pub(crate) refused: Vec<Fault>,
     /// Paths at which the current file clears the values of earlier files.
@@ -42,12 +44,6 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    pub(crate) fn warn(&mut self, warning: String) {
-        if !self.warnings.contains(&warning) {
-            self.warnings.push(warning);
-        }
-    }
-
     /// Reads another file and substitutes its variables.
     /// With `base`, the rest of the file is dropped: only that service and those that it extends stay.
     pub(crate) fn tree(&mut self, path: &Path, base: Option<&str>) -> Result<Fields, ComposeError> {
@@ -82,14 +78,16 @@ impl Context<'_> {
             filled.map_err(|fault| crate::locate(source, fault))?;
             if self.dialect == Dialect::Compose {
                 for name in variables.unset {
-                    self.warn(format!("variable {name} is not set, and becomes an empty string"));
+                    self.warnings.push(Notice::about(&name, |name| {
+                        format!("variable {name} is not set, and becomes an empty string")
+                    }));
                 }
             }
         }
         self.cleared.extend(tags::take(&mut top.value));
         if self.dialect == Dialect::Compose {
             let screened = keys::screen(&mut top.value);
-            screened.warnings.into_iter().for_each(|warning| self.warn(warning));
+            self.warnings.extend(screened.warnings);
             self.refused.extend(screened.refused);
         }
         top.fields().map_err(|fault| crate::locate(source, fault))

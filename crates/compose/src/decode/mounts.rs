@@ -139,25 +139,26 @@ pub(super) fn ports(item: Item, context: &mut Context<'_>) -> Read<Vec<Port>> {
         one_of_range(&path, &mut ports, context);
     }
     let bare = address.trim_start_matches('[').trim_end_matches(']');
-    let ip = match bare.parse::<IpAddr>() {
-        _ if address.is_empty() => return Ok(ports),
-        Ok(ip) if ip.is_unspecified() => {
-            let is_in_mesh = ports.iter().any(|port| port.mode != "host");
-            if ip.is_ipv6() && is_in_mesh {
-                context.warn(format!(
+    let ip =
+        match bare.parse::<IpAddr>() {
+            _ if address.is_empty() => return Ok(ports),
+            Ok(ip) if ip.is_unspecified() => {
+                let is_in_mesh = ports.iter().any(|port| port.mode != "host");
+                if ip.is_ipv6() && is_in_mesh {
+                    context.warnings.push(path.notice(|path| format!(
                     "{path}: the routing mesh ignores the address ::, and accepts IPv6 only if \
                      the ingress network has IPv6 enabled; `mode: host` keeps the address"
-                ));
+                )));
+                }
+                if context.dialect == Dialect::Compose || ip.is_ipv6() && !is_in_mesh {
+                    // The address wins over `host_binding_ipv4` of a network.
+                    ports.iter_mut().for_each(|port| port.host_ip = ip.to_string());
+                }
+                return Ok(ports);
             }
-            if context.dialect == Dialect::Compose || ip.is_ipv6() && !is_in_mesh {
-                // The address wins over `host_binding_ipv4` of a network.
-                ports.iter_mut().for_each(|port| port.host_ip = ip.to_string());
-            }
-            return Ok(ports);
-        }
-        Ok(ip) => ip,
-        Err(_) => return Err(path.fault(format!("{address:?} is not an IP address"))),
-    };
+            Ok(ip) => ip,
+            Err(_) => return Err(path.fault(format!("{address:?} is not an IP address"))),
+        };
     if ip.is_ipv6() && ip.is_loopback() {
         return Err(path.fault(format!("{ip} is not supported yet: use 127.0.0.1")));
     }
@@ -175,11 +176,13 @@ fn one_of_range(path: &Path, ports: &mut Vec<Port>, context: &mut Context<'_>) {
     let all = ports.len();
     ports.dedup_by_key(|port| port.target);
     if let Some(first) = ports.first().filter(|_| ports.len() < all) {
-        context.warn(format!(
-            "{path}: only port {} of the range is published: it balances requests over all \
+        context.warnings.push(path.notice(|path| {
+            format!(
+                "{path}: only port {} of the range is published: it balances requests over all \
              containers",
-            first.published
-        ));
+                first.published
+            )
+        }));
     }
 }
 

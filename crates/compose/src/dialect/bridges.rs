@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::spec::network::{FIXED_BRIDGE_OPTIONS, HOST_BINDING};
 
 use crate::convert::DEFAULT_NETWORK;
@@ -34,8 +35,8 @@ pub(super) fn use_default_bridge(config: &mut Config) {
 }
 
 /// Publishes ports only where Compose would, and takes the bridge's options out. Returns warnings.
-pub(super) fn translate(config: &mut Config) -> Read<Vec<String>> {
-    let mut warnings = Vec::new();
+pub(super) fn translate(config: &mut Config) -> Read<Notices> {
+    let mut warnings = Notices::default();
     for (key, service) in &mut config.services {
         let networks = joined(service).into_iter().map(|name| {
             let network = config.networks.get(&name);
@@ -43,8 +44,9 @@ pub(super) fn translate(config: &mut Config) -> Read<Vec<String>> {
         });
         let open: Vec<_> = networks.filter(|(_, it)| it.is_none_or(|it| !it.internal)).collect();
         if open.is_empty() && !service.ports.is_empty() {
-            warnings
-                .push(format!("services.{key}.ports is ignored: all its networks are internal"));
+            warnings.push(Notice::about(key, |key| {
+                format!("services.{key}.ports is ignored: all its networks are internal")
+            }));
             service.ports.clear();
         }
         for (name, network) in open {
@@ -66,8 +68,9 @@ pub(super) fn translate(config: &mut Config) -> Read<Vec<String>> {
         network.driver_opts.retain(|name, _| {
             let is_dropped = is_bridge || name.starts_with("com.docker.network.bridge.");
             if is_dropped && !is_covered(name) {
-                warnings
-                    .push(format!("{} is ignored: it is an overlay network", option(key, name)));
+                warnings.push(Notice::about(key, |key| {
+                    format!("{} is ignored: it is an overlay network", option(key, name))
+                }));
             }
             !is_dropped
         });

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use swarm_state::Snapshot;
 use swarm_types::image::familiar;
 use swarm_types::image_metadata::ImageMetadata;
+use swarm_types::notice::Notice;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, IdSource, Sensitive, Service};
 
@@ -81,17 +82,18 @@ fn draft(
 }
 
 /// Records the metadata in a spec whose image is final. Returns a warning if the image was unreadable.
-pub(super) fn attach(cx: AdmissionContext<'_>, spec: &mut ServiceSpec) -> Option<String> {
+pub(super) fn attach(cx: AdmissionContext<'_>, spec: &mut ServiceSpec) -> Option<Notice> {
     let reading = cx.images.get(spec.image());
     let read = reading.and_then(|it| it.as_ref().ok());
     let metadata = read.or(spec.image_metadata()).or_else(|| stored(cx.view, spec)).cloned();
     spec.set_image_metadata(metadata);
     let cause = reading?.as_ref().err().filter(|_| spec.image_metadata().is_none())?;
-    Some(format!(
-        "the managers cannot read image {} of service {}, so its VOLUME and EXPOSE were not checked: {cause}",
-        familiar(spec.image()),
-        spec.annotations.name
-    ))
+    let image = familiar(spec.image());
+    Some(Notice::about(&spec.annotations.name, |name| {
+        format!(
+            "the managers cannot read image {image} of service {name}, so its VOLUME and EXPOSE were not checked: {cause}"
+        )
+    }))
 }
 
 /// The record of the stored service, if it has the same image.

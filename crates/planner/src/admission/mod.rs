@@ -124,7 +124,7 @@ pub fn admit(
     if let Submission::CreateService(_, spec) | Submission::UpdateService(_, _, spec) =
         &mut submission
     {
-        warnings.extend(image_metadata::attach(cx, spec));
+        warnings.extend(image_metadata::attach(cx, spec).map(|it| it.text().to_owned()));
     }
     let mut plan = plan(cx, submission, ids)?;
     warnings.append(&mut plan.warnings);
@@ -141,7 +141,7 @@ pub fn retry_warnings(
 ) -> Vec<String> {
     let Ok(mut warnings) = spec::complete(cx, &mut submission, ids) else { return Vec::new() };
     if let Submission::CreateService(_, spec) = &submission {
-        warnings.extend(conflicts::warnings(cx.view, None, spec));
+        warnings.extend(conflicts::warnings(cx.view, None, spec).lines());
         warnings.extend(unwatched_warning(None, spec));
     }
     warnings
@@ -169,7 +169,7 @@ fn plan(
             screen(cx, &draft.changes())?;
             warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);
             let mut plan = draft.finish(origin, cx.policy)?;
-            plan.warnings.extend(warnings);
+            plan.warnings.extend(warnings.lines());
             return check_deployment(cx, plan);
         }
         Submission::RollBackStack(stack, target, deadline, origin) => {
@@ -225,7 +225,7 @@ fn plan(
     Ok(DeployPlan {
         expect: vec![Expect { object, what }],
         changes: changes.into_iter().chain(review.changes).collect(),
-        warnings: review.warnings,
+        warnings: review.warnings.lines(),
         ..DeployPlan::default()
     })
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_proto::v1;
 use swarm_types::labels::{self, Labeled};
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::provenance::MAX_TEXT_CHARS;
 use swarm_types::spec::network::{ENCRYPTED, MTU, NetworkSpec};
 use swarm_types::spec::secret::{ConfigSpec, SecretSpec};
@@ -143,31 +144,31 @@ fn stack(
             .map_err(|fault| invalid(format!("stack is too large: a section{fault}")))?;
     }
     let mut names = BTreeSet::new();
-    let mut warnings = Vec::new();
-    let mut declare = |kind: &str, it: &Annotations| {
+    let mut warnings = Notices::default();
+    let mut declare = |kind: &'static str, it: &Annotations| {
         let object = format!("{kind} {:.255}", it.name);
         if names.insert(object.to_ascii_lowercase()) {
-            Ok(object)
+            Ok((kind, format!("{:.255}", it.name)))
         } else {
             Err(invalid(format!("{object} is defined twice")))
         }
     };
     for it in networks.iter_mut().filter(|it| !it.is_external) {
-        let object = declare("network", &it.spec.annotations)?;
-        warnings.extend(within(&object, admit_spec(&mut it.spec, ids))?);
+        let (kind, object) = declare("network", &it.spec.annotations)?;
+        warnings.extend(within(kind, &object, admit_spec(&mut it.spec, ids))?);
     }
     for spec in secrets {
-        let object = declare("secret", &spec.annotations)?;
-        warnings.extend(within(&object, admit_spec(spec, ids))?);
+        let (kind, object) = declare("secret", &spec.annotations)?;
+        warnings.extend(within(kind, &object, admit_spec(spec, ids))?);
     }
     for spec in configs {
-        let object = declare("config", &spec.annotations)?;
-        warnings.extend(within(&object, admit_spec(spec, ids))?);
+        let (kind, object) = declare("config", &spec.annotations)?;
+        warnings.extend(within(kind, &object, admit_spec(spec, ids))?);
     }
     for spec in services.iter_mut().map(|it| &mut it.spec) {
-        let object = declare("service", &spec.annotations)?;
+        let (kind, object) = declare("service", &spec.annotations)?;
         let stored = cx.view.service_by_name(&spec.annotations.name).map(AsRef::as_ref);
-        warnings.extend(within(&object, service(cx, stored, spec, ids))?);
+        warnings.extend(within(kind, &object, service(cx, stored, spec, ids))?);
         if spec.annotations.stack() != name {
             return Err(invalid(format!(
                 "service {} lacks the label of stack {name}",
@@ -175,13 +176,19 @@ fn stack(
             )));
         }
     }
-    Ok(warnings)
+    Ok(warnings.lines())
 }
 
 /// Puts the name of an object before its messages.
-fn within(object: &str, checked: Result<Vec<String>, Rejection>) -> Result<Vec<String>, Rejection> {
+fn within(
+    kind: &str,
+    name: &str,
+    checked: Result<Vec<String>, Rejection>,
+) -> Result<Notices, Rejection> {
+    let object = format!("{kind} {name}");
+    let notice = |text: &String| Notice::about(name, |name| format!("{kind} {name}: {text}"));
     match checked {
-        Ok(warnings) => Ok(warnings.iter().map(|it| format!("{object}: {it}")).collect()),
+        Ok(warnings) => Ok(warnings.iter().map(notice).collect()),
         Err(Rejection::Unsupported(text)) => {
             Err(Rejection::Unsupported(format!("{object}: {text}")))
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::host_access::gains_host_access;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::deployment::{DeployAction, DeployedService, PlannedObject};
 use swarm_types::object::job::RunOutcome;
 use swarm_types::object::service::{RunState, UpdateState, UpdateStatus};
@@ -120,7 +121,8 @@ impl<'v> DeployDraft<'v> {
         }
         let unchanged = plan.objects.iter().filter(|it| it.action == DeployAction::Keep);
         let unchanged = unchanged.filter_map(|it| view.service_by_name(&it.name));
-        plan.warnings.extend(unchanged.filter_map(|it| shortage(view, it)));
+        plan.warnings
+            .extend(Notices::from_iter(unchanged.filter_map(|it| shortage(view, it))).lines());
         plan.warnings.extend(left_off(view, stack, &plan));
         Ok(plan)
     }
@@ -197,16 +199,16 @@ fn is_broken(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
 }
 
 /// The warning for a server that is short of tasks, and for which the deploy does not wait.
-fn shortage(view: &Snapshot, service: &Service) -> Option<String> {
+fn shortage(view: &Snapshot, service: &Service) -> Option<Notice> {
     let slots = ServiceSlots::of(view, service);
     let name = &service.spec.annotations.name;
     let ready = slots.ready();
     let desired = slots.desired;
     let is_server = !service.spec.mode.is_job() && !service.is_awaited;
     (is_server && !service.is_stopped() && ready < desired).then(|| {
-        format!(
+        Notice::about(name, |name| format!(
             "service {name} has {ready} of {desired} healthy tasks; see `swarm service ps {name}`"
-        )
+        ))
     })
 }
 

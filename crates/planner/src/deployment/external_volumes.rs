@@ -7,6 +7,7 @@ use swarm_access::Caller;
 use swarm_state::Snapshot;
 use swarm_types::ServiceId;
 use swarm_types::names::has_stack_prefix;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
 use swarm_types::text::nearest_name;
@@ -21,8 +22,8 @@ pub(crate) fn check(
     view: &Snapshot,
     stack: &StackSpec,
     caller: &Caller,
-) -> Result<Vec<String>, DeployError> {
-    let mut warnings = BTreeSet::new();
+) -> Result<Notices, DeployError> {
+    let mut warnings = Notices::default();
     for spec in stack.services.iter().map(|it| &it.spec) {
         let Some(name) = first_missing(view, spec, &stack.external_volumes) else { continue };
         let hint = suggestion(view, &name, &stack.name, caller)
@@ -41,11 +42,11 @@ pub(crate) fn check(
                 ),
             });
         }
-        warnings.insert(format!(
-            "external volume {name} doesn't exist on any node, so it starts empty{hint}"
-        ));
+        warnings.push(Notice::about(&name, |name| {
+            format!("external volume {name} doesn't exist on any node, so it starts empty{hint}")
+        }));
     }
-    Ok(warnings.into_iter().collect())
+    Ok(warnings)
 }
 
 fn first_missing(view: &Snapshot, spec: &ServiceSpec, external: &[String]) -> Option<String> {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use swarm_state::Snapshot;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::folder::{FolderTie, FolderUse, HostFolder};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, Node, NodeId};
@@ -22,7 +23,7 @@ const ANY_NODE: &str = "any";
 pub(super) struct FolderPlan {
     /// Changes of ties, to apply after the changes of the services.
     pub(super) changes: Vec<Change>,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Notices,
     /// The services whose tasks must go to another node.
     pub(super) moved: BTreeSet<String>,
     /// The services that a move applies to, including those already on the target node.
@@ -159,7 +160,9 @@ impl FolderPlan {
                 "" => "it uses the devices of that node".to_owned(),
                 paths => format!("its data in {paths} stays behind on {}", home.host),
             };
-            self.warnings.push(format!("service {name} moves to {target}: {effect}"));
+            self.warnings.push(Notice::about(name, |name| {
+                format!("service {name} moves to {target}: {effect}")
+            }));
             self.moved.insert(name.to_owned());
         }
         Ok(())

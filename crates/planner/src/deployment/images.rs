@@ -6,6 +6,7 @@
 use swarm_state::Snapshot;
 use swarm_types::Service;
 use swarm_types::host_access::service_host_access;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
@@ -20,12 +21,12 @@ use crate::stack::{newest, services_of};
 /// # Errors
 ///
 /// A service has no image to take, or must not take it.
-pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<String>, DeployError> {
+pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Notices, DeployError> {
     if !stack.images_from.is_empty() {
         check_tested(view, &stack.images_from)?;
     }
     let mut sources = Vec::new();
-    let mut warnings = Vec::new();
+    let mut warnings = Notices::default();
     for file in &stack.services {
         let object = format!("service {}", file.spec.annotations.name);
         sources.push(match source(view, stack, file) {
@@ -34,7 +35,9 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Vec<Stri
                 return Err(DeployError::Conflict { object, message });
             }
             Err(message) => {
-                warnings.push(format!("{object} gets the image that its file names: {message}"));
+                warnings.push(Notice::about(&file.spec.annotations.name, |name| {
+                    format!("service {name} gets the image that its file names: {message}")
+                }));
                 None
             }
         });

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::{Removal, Snapshot};
+use swarm_types::notice::Notices;
 use swarm_types::object::deployment::{DeployAction, PlannedObject, VersionChange};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::StackSpec;
@@ -19,7 +20,7 @@ pub(super) struct ObjectChanges {
     pub(super) changes: Vec<Change>,
     pub(super) objects: Vec<PlannedObject>,
     pub(super) versions: Vec<VersionChange>,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Notices,
     /// The id of each network, by its id in the request.
     networks: BTreeMap<NetworkId, NetworkId>,
 }

@@ -161,11 +161,11 @@ impl<'v> Release<'v> {
             changes: self.all_changes(),
             objects: std::mem::take(&mut self.objects.objects),
             data_effects: review.left_behind,
-            warnings: std::mem::take(&mut self.objects.warnings),
+            warnings: self.objects.warnings.lines(),
             ..DeployPlan::default()
         };
         plan.changes.extend(review.changes);
-        plan.warnings.extend(review.warnings);
+        plan.warnings.extend(review.warnings.lines());
         for service in services_of(self.view, self.stack).into_values() {
             let what = Expected::SpecVersion(service.meta.spec_version);
             plan.expect.push(Expect { object: ObjectId::Service(service.id), what });

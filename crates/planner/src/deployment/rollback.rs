@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
+use swarm_types::notice::Notice;
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentFailure, DeploymentState, DeploymentStatus,
     RolloutState, VersionChange,
@@ -337,7 +338,9 @@ fn leave(release: &mut Release<'_>, job: Option<&Service>, earlier: Option<&Serv
     let Some(job) = job else { return };
     let name = &job.spec.annotations.name;
     if earlier.is_none_or(|spec| !is_same_release(job, spec)) {
-        let warning = format!("job {name} keeps its newer spec, because a rollback starts no job");
+        let warning = Notice::about(name, |name| {
+            format!("job {name} keeps its newer spec, because a rollback starts no job")
+        });
         release.objects.warnings.push(warning);
     }
     let slots = ServiceSlots::of(release.view, job);

@@ -16,7 +16,7 @@ pub(super) fn revise(view: &Snapshot, all: &mut Vec<Problem>) {
         return;
     }
     let services = view.services().filter_map(|service| {
-        Some(service_fault(service, SkippedInDrill, &skipped(view, &service.spec)?))
+        Some(service_fault(service, SkippedInDrill, skipped(view, &service.spec)?.text()))
     });
     let mut warnings: Vec<Problem> = services.collect();
     let names: BTreeSet<String> = warnings.iter().map(|it| it.object.clone()).collect();

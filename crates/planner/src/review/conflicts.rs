@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::deployment::DataEffect;
 use swarm_types::route::{CERTIFICATE_LABEL, HostName, Route};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec, UpdateOrder};
@@ -50,7 +51,7 @@ pub(crate) struct Review {
     /// An undeclared writer that the changes add, or a route that they open. It stops an automatic
     /// rollback, whose warnings no user reads in time.
     pub(crate) hazard: Option<Conflict>,
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Notices,
     /// The warnings about data that a service no longer mounts. The volume of a failed image is left
     /// out, because an automatic rollback is expected to drop it.
     left_data: Vec<String>,
@@ -88,7 +89,7 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
             crate::removal::in_progress(effect.before, new.spec.annotations.stack())
         {
             let refusal = format!("{removal}; try again when it is gone");
-            review.record("service", &new.spec.annotations.name, Err(refusal));
+            review.record("service", &new.spec.annotations.name, Err::<Notices, _>(refusal));
         }
         review.service(old, new, policy)?;
         if effect
@@ -96,11 +97,10 @@ pub(crate) fn review(effect: &Effect<'_>, policy: &ConflictPolicy) -> Result<Rev
             .service(&new.id)
             .is_some_and(|it| route_auth::opens_routes(&it.spec, &new.spec))
         {
-            review.warnings.push(format!(
-                "the routes of service {} admit more clients: they require fewer logins, or \
-                 allow more addresses",
-                new.spec.annotations.name
-            ));
+            review.warnings.push(Notice::about(&new.spec.annotations.name, |name| format!(
+                "the routes of service {name} admit more clients: they require fewer logins, or \
+                 allow more addresses"
+            )));
             review.hazard = Some(Conflict {
                 object: format!("service {}", new.spec.annotations.name),
                 message: "a rollback would remove the protection of its routes".to_owned(),
@@ -149,7 +149,7 @@ impl Review {
             fixed_addresses::check(view, old, new),
             old.map_or(Ok(()), |old| check_scheduled_job(view, old, spec)),
         ] {
-            self.record("service", name, checked.map(|()| Vec::new()));
+            self.record("service", name, checked.map(|()| Notices::default()));
         }
         self.warnings.extend(warnings(view, old, spec));
         self.record("service", name, review_sidecars(view, old, spec));
@@ -165,7 +165,12 @@ impl Review {
         Ok(())
     }
 
-    fn record(&mut self, kind: &str, name: &str, checked: Result<Vec<String>, String>) {
+    fn record(
+        &mut self,
+        kind: &str,
+        name: &str,
+        checked: Result<impl IntoIterator<Item: Into<Notice>>, String>,
+    ) {
         match checked {
             Ok(warnings) => self.warnings.extend(warnings),
             Err(message) => {
@@ -251,17 +256,16 @@ fn check_issuer(
     ))
 }
 
-pub(crate) fn warnings(
-    view: &Snapshot,
-    old: Option<&ServiceSpec>,
-    spec: &ServiceSpec,
-) -> Vec<String> {
+pub(crate) fn warnings(view: &Snapshot, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Notices {
     let known = old.map(spec_warnings).unwrap_or_default();
-    let mut warnings = old.map_or_else(|| hosts::firewalls(view, spec), |_| Vec::new());
+    let mut warnings = Notices::default();
+    if old.is_none() {
+        warnings.extend(hosts::firewalls(view, spec));
+    }
     warnings.extend(shared_ports(spec));
     warnings.extend(crate::drill::skipped(view, spec));
     warnings.extend(hosts::proxy_ports(view, spec));
-    warnings.extend(spec_warnings(spec).into_iter().filter(|it| !known.contains(it)));
+    warnings.extend(spec_warnings(spec).without(&known));
     warnings.extend(old.into_iter().flat_map(|old| changed_volumes(old, spec)));
     warnings
 }

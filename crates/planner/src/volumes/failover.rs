@@ -9,6 +9,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::defaults::HEARTBEAT_PERIOD;
 use swarm_types::fault::{FailoverFault, OperationFault, ProtectionFault};
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::volume_operation::OperationKind::Failover;
 use swarm_types::object::volume_operation::{Operation, StandbyCopy};
@@ -230,18 +231,19 @@ pub(crate) fn warnings(
     policy: &VolumePolicy,
     users: &[&ServiceSpec],
     group: &[(&str, &VolumePolicy)],
-) -> Vec<String> {
+) -> Notices {
     let Some((max_loss, interval)) = policy.auto_failover.zip(policy.standby) else {
-        return Vec::new();
+        return Notices::default();
     };
     let implied = VolumeLease::duration_for(heartbeat_period(view));
     let lease = users.iter().filter_map(|it| it.task.lease(Some(implied))).max().unwrap_or(implied);
-    let mut all = vec![format!(
+    let mut all = Notices::default();
+    all.push(Notice::about(name, |name| format!(
         "volume {name} fails over by itself, and may then lose {} of writes: its tasks stop within {} \
          whenever the managers have no quorum or their node's daemon does not run",
         format_duration(max_loss),
         format_duration(lease)
-    )];
+    )));
     let unlabeled = group.iter().filter(|it| it.0 != name && it.1.auto_failover.is_none());
     let blockers = unlabeled
         .map(|it| FailoverFault::MemberUnlabeled { volume: it.0.to_owned() })
@@ -253,24 +255,24 @@ pub(crate) fn warnings(
         .saturating_add(detection_time(view))
         .saturating_add(FENCE_MARGIN);
     if age > max_loss {
-        all.push(format!(
+        all.push(Notice::about(name, |name| format!(
             "volume {name} may not fail over: its standby copy can be {} old at the end of the lease; \
              raise {AUTO_FAILOVER_LABEL}, or lower {STANDBY_LABEL}",
             format_duration(age)
-        ));
+        )));
     }
     if lease < implied {
-        all.push(format!(
+        all.push(Notice::about(name, |name| format!(
             "the tasks on volume {name} may stop during an election or a restart of the daemon: raise their \
              stop-after-disconnect to {}, or remove it",
             format_duration(implied)
-        ));
+        )));
     }
     if users.iter().any(|it| it.has_members()) {
-        all.push(format!(
+        all.push(Notice::about(name, |name| format!(
             "a failover of volume {name} takes one member back in time, which can break a database that \
              replicates itself: remove the label {AUTO_FAILOVER_LABEL} for such a database"
-        ));
+        )));
     }
     all
 }

@@ -63,7 +63,7 @@ pub fn update_labels(
         let users =
             Vec::from_iter(group.services.iter().map(|(it, _)| -> &ServiceSpec { &it.spec }));
         let volumes = Vec::from_iter(group.volumes.iter().map(|it| (it.name(), it.policy())));
-        warnings.extend(failover::warnings(view, name, new, &users, &volumes));
+        warnings.extend(failover::warnings(view, name, new, &users, &volumes).lines());
     }
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     decision.expect_unchanged(volume);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskWarning;
 use swarm_types::names::has_better_claim;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::{ServiceSpec, UpdateOrder};
@@ -33,7 +34,7 @@ pub struct VolumeReview {
     /// Changes to write together with the spec.
     pub changes: Vec<Change>,
     /// For the user, one sentence each. The old spec does not have them.
-    pub warnings: Vec<String>,
+    pub warnings: Notices,
 }
 
 /// Reviews the spec of a service. `old` is its present spec; `None` for a new service.
@@ -68,7 +69,7 @@ pub fn review_volumes(
     let scopes = scopes.iter().map(|(volume, scope)| scope_change(view, volume, *scope));
     Ok(VolumeReview {
         changes: scopes.chain(labels).collect(),
-        warnings: found.warnings.into_iter().filter(|it| !known.warnings.contains(it)).collect(),
+        warnings: found.warnings.without(&known.warnings),
     })
 }
 
@@ -145,7 +146,7 @@ fn options_on_tracked(view: &Snapshot, name: &str) -> Option<String> {
 #[derive(Default)]
 struct Findings {
     errors: Vec<String>,
-    warnings: Vec<String>,
+    warnings: Notices,
     /// At least the first slot. The volumes of further slots would repeat its warnings.
     last_warned_slot: u64,
 }
@@ -203,7 +204,9 @@ impl Findings {
                     continue;
                 }
                 if warns && !mount.read_only && starts_first(spec) {
-                    findings.warnings.push(stops_first(&Data::Volume(mount.name.clone())));
+                    findings.warnings.push(Notice::about(&mount.name, |name| {
+                        stops_first(&Data::Volume(name.to_owned()))
+                    }));
                 }
                 findings.errors.extend(name_clash(view, spec, &mount.name));
                 findings.errors.extend(check_scope(&mount.name, scope, &mount.labels).err());
@@ -236,7 +239,9 @@ impl Findings {
         let kept = mounter.planned_in(view, u64::from(!mounter.is_global));
         paths.retain(|path| kept.iter().all(|it| it.target != *path));
         let warning = TaskWarning::of_unmounted(paths.into_iter().map(str::to_owned).collect());
-        self.warnings.extend(warning.map(|it| format!("service {}: {it}", spec.annotations.name)));
+        let name = &spec.annotations.name;
+        self.warnings
+            .extend(warning.map(|it| Notice::about(name, |name| format!("service {name}: {it}"))));
     }
 
     /// Warns of anonymous volumes whose data the tasks of a slot will not see again.
@@ -245,11 +250,13 @@ impl Findings {
         let tracked = mounter.in_slot(view, slot);
         let is_tracked = |it: &&Mount| tracked.iter().any(|tracked| tracked.target == it.target);
         for mount in mounter.volume_mounts().filter(|it| is_anonymous(it) && !is_tracked(it)) {
-            self.warnings.push(format!(
-                "the data in {} is lost whenever a task of {service} is replaced, because its \
+            self.warnings.push(Notice::about(service, |service| {
+                format!(
+                    "the data in {} is lost whenever a task of {service} is replaced, because its \
                  volume has no name: name the volume to keep the data",
-                mount.target
-            ));
+                    mount.target
+                )
+            }));
         }
         for path in mounter.anonymous_paths(view, slot) {
             let name = mounter.anonymous(path, slot).name;
@@ -264,11 +271,10 @@ impl Findings {
 
     fn per_node(&mut self, mounter: &Mounter<'_>, mount: &TrackedMount) {
         if !mounter.is_global && mount.fields.scope.is_none() {
-            self.warnings.push(format!(
-                "volume {} has a separate copy on each node, and a task on a new node starts with \
-                 an empty one; tasks on one node share a copy, which can corrupt a database: for one copy, give the volume the label {SCOPE_LABEL}=single",
-                mount.name
-            ));
+            self.warnings.push(Notice::about(&mount.name, |name| format!(
+                "volume {name} has a separate copy on each node, and a task on a new node starts with \
+                 an empty one; tasks on one node share a copy, which can corrupt a database: for one copy, give the volume the label {SCOPE_LABEL}=single"
+            )));
         }
     }
 
@@ -303,12 +309,13 @@ impl Findings {
             ));
         }
         if tasks > 1 && is_shared_by_slots(mounter, name) {
-            let shared =
-                format!("all {tasks} replicas run on one node, because they share volume {name}");
+            let shared = Notice::about(name, |name| {
+                format!("all {tasks} replicas run on one node, because they share volume {name}")
+            });
             match node_limit(spec, tasks) {
-                Some(limit) => {
-                    self.errors.push(format!("{shared}, but {limit}: scale down, or {per_node}"))
-                }
+                Some(limit) => self
+                    .errors
+                    .push(format!("{}, but {limit}: scale down, or {per_node}", shared.text())),
                 None => self.warnings.push(shared),
             }
         }
@@ -324,9 +331,9 @@ impl Findings {
         } else {
             format!("; for a cache, {per_node}")
         };
-        self.warnings.push(format!(
+        self.warnings.push(Notice::about(name, |name| format!(
             "volume {name} {place}: tasks run only there, and wait while that node is down{advice}"
-        ));
+        )));
     }
 }
 

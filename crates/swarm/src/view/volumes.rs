@@ -2,6 +2,7 @@
 
 pub(crate) use swarm_client::volume_state as state;
 use swarm_client::{Client, ClientError, ClusterVolume, Consistency, LocalState};
+use swarm_types::notice::Notice;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::{Node, NodeId};
@@ -58,18 +59,19 @@ impl ClusterVolumes {
     }
 
     /// A sentence that says where a volume is, tracked or not.
-    pub(crate) fn location(&self, name: &str) -> String {
+    pub(crate) fn location(&self, name: &str) -> Notice {
         let holders = self.nodes.iter().filter(|node| node.volume(name).is_some());
         let hosts = self.hosts(&holders.map(|node| node.id).collect::<Vec<_>>());
-        match self.volume(name) {
-            Some(ClusterVolume { problem: Some(fault), .. }) => fault.with_advice(),
-            Some(it) if it.node.is_some() => format!("volume {name} is on {}", it.hostname),
+        let place = match self.volume(name) {
+            Some(ClusterVolume { problem: Some(fault), .. }) => return fault.with_advice().into(),
+            Some(it) if it.node.is_some() => format!("is on {}", it.hostname),
             Some(it) if it.volume.scope == VolumeScope::PerNode && !hosts.is_empty() => {
-                format!("volume {name} has a separate copy on each node: {hosts}")
+                format!("has a separate copy on each node: {hosts}")
             }
-            None if !hosts.is_empty() => format!("volume {name} exists on {hosts}"),
-            _ => format!("volume {name} is on no node yet, and starts empty"),
-        }
+            None if !hosts.is_empty() => format!("exists on {hosts}"),
+            _ => "is on no node yet, and starts empty".to_owned(),
+        };
+        Notice::about(name, |name| format!("volume {name} {place}"))
     }
 }
 
@@ -151,12 +153,18 @@ pub(crate) mod tests {
     #[test]
     fn location_names_the_nodes_with_data() {
         let mut cluster = cluster();
-        assert_eq!(cluster.location("pg"), "volume pg is on w1");
-        assert_eq!(cluster.location("new"), "volume new is on no node yet, and starts empty");
+        assert_eq!(cluster.location("pg").text(), "volume pg is on w1");
+        assert_eq!(
+            cluster.location("new").text(),
+            "volume new is on no node yet, and starts empty"
+        );
         cluster.volumes[0].volume.scope = VolumeScope::PerNode;
         cluster.volumes[0].node = None;
-        assert_eq!(cluster.location("pg"), "volume pg has a separate copy on each node: w1, w2");
+        assert_eq!(
+            cluster.location("pg").text(),
+            "volume pg has a separate copy on each node: w1, w2"
+        );
         cluster.volumes.clear();
-        assert_eq!(cluster.location("pg"), "volume pg exists on w1, w2");
+        assert_eq!(cluster.location("pg").text(), "volume pg exists on w1, w2");
     }
 }

@@ -471,7 +471,7 @@ fn scale_down_to_one_member_warns_of_no_volume() {
 
     let review = swarm_planner::review_volumes(&view, db.id, Some(old), &new).unwrap();
 
-    assert!(review.warnings.is_empty(), "{review:?}");
+    assert!(review.warnings.lines().is_empty(), "{review:?}");
 }
 
 #[test]

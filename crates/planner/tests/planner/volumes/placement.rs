@@ -366,7 +366,7 @@ fn anonymous_volume_stays_with_a_service_that_loses_the_rules_of_compose() {
         let mut new = old.clone();
         *mounts_of(&mut new) = vec![mount("data")];
         let review = swarm_planner::review_volumes(&view, db, Some(old), &new);
-        let warnings = review.expect("it is accepted").warnings;
+        let warnings = review.expect("it is accepted").warnings.lines();
         assert!(warnings.iter().any(|it| it.contains("stays in volume db.1.data")), "{warnings:?}");
     }
 }

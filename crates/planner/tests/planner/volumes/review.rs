@@ -114,7 +114,7 @@ fn warnings_name_differences_from_docker() {
     ];
     for (expected, edit) in cases {
         for review in reviews(edit) {
-            let warnings = review.expect("it is accepted").warnings;
+            let warnings = review.expect("it is accepted").warnings.lines();
             assert!(warnings.iter().any(|it| it.contains(expected)), "{expected}: {warnings:?}");
         }
     }
@@ -124,7 +124,7 @@ fn warnings_name_differences_from_docker() {
 fn update_repeats_no_warning_and_no_refusal_of_the_old_spec() {
     let [updated, created] = reviews(|spec| spec.task.force_update += 1);
     assert_eq!(updated, Ok(VolumeReview::default()));
-    let warnings = created.expect("it is accepted").warnings;
+    let warnings = created.expect("it is accepted").warnings.lines();
     assert!(matches!(&warnings[..], [it] if it.starts_with("volume pg is on n0:")), "{warnings:?}");
     let [retained, _] = reviews(|spec| {
         compose_rules(spec);
@@ -134,6 +134,7 @@ fn update_repeats_no_warning_and_no_refusal_of_the_old_spec() {
         retained
             .expect("it is accepted")
             .warnings
+            .lines()
             .iter()
             .all(|it| !it.contains("is lost whenever"))
     );
@@ -170,7 +171,7 @@ fn only_a_changed_label_changes_the_scope() {
 fn scope_per_node_is_not_advised_for_the_volume_of_a_slot() {
     let [_, created] = reviews(|spec| mounts_of(spec).push(mount("m{{.Task.Slot}}")));
 
-    let warnings = created.expect("it is accepted").warnings;
+    let warnings = created.expect("it is accepted").warnings.lines();
     for (start, is_advised) in [("volume pg ", true), ("volume m1 ", false)] {
         let warning = warnings.iter().find(|it| it.starts_with(start));
         assert_eq!(warning.map(|it| it.contains("=per-node")), Some(is_advised), "{warnings:?}");

@@ -56,7 +56,8 @@ fn review(
     let view = rig.world.view();
     let mut new = ServiceSpec { mode: ServiceMode::Replicated { replicas: 2 }, ..spec.clone() };
     new.task.placement.constraints = vec![format!("node.hostname!=n{excluded}")];
-    review_volumes(&view, id, view.service(&id).map(|it| &it.spec), &new).map(|it| it.warnings)
+    review_volumes(&view, id, view.service(&id).map(|it| &it.spec), &new)
+        .map(|it| it.warnings.lines())
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use swarm_client::Client;
 use swarm_client::deployment_report::{result, table};
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::certificate::CertificateSource;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView};
 use swarm_types::spec::service::ServiceSpec;
@@ -94,9 +95,10 @@ pub(super) async fn conclusion(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    for service in deployment.services.iter().filter(|it| !it.warning.is_empty()) {
-        out.warn(format_args!("service {}: {}", service.name, service.warning));
-    }
+    let warned = deployment.services.iter().filter(|it| !it.warning.is_empty());
+    let warnings =
+        warned.map(|it| Notice::about(&it.name, |name| format!("service {name}: {}", it.warning)));
+    Notices::from_iter(warnings).lines().iter().for_each(|line| out.warn(line));
     let mut lines = result(deployment);
     if matches!(deployment.state, DeploymentState::Running | DeploymentState::Completed) {
         lines.iter().for_each(|line| out.note(line));

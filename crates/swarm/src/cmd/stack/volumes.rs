@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use swarm_client::{Client, ClientError};
+use swarm_types::notice::Notices;
 use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceSpec;
 
 use crate::view::volumes::ClusterVolumes;
 
-/// A sentence for each volume of the services that says where it is.
+/// Says where the volumes of the services are. Volumes in the same place share a line.
 pub(super) async fn locations(
     specs: &[&ServiceSpec],
     client: &Client,
@@ -19,7 +20,7 @@ pub(super) async fn locations(
     let mounts = specs.iter().filter_map(|spec| spec.task.container()).flat_map(|it| &it.mounts);
     let named = mounts.filter(|mount| has_fixed_name(mount)).map(|mount| mount.source.as_str());
     let names: BTreeSet<&str> = tracked.map(|it| it.volume.name()).chain(named).collect();
-    Ok(names.into_iter().map(|name| cluster.location(name)).collect())
+    Ok(Notices::from_iter(names.into_iter().map(|name| cluster.location(name))).lines())
 }
 
 /// True for a volume with data on nodes, and with a name that has no placeholders.

@@ -213,7 +213,7 @@ fn check_import(cluster: &ClusterVolumes, name: &str) -> anyhow::Result<()> {
             "invalid volume name {name:?}: use 2 to 255 letters, digits, _ . and -"
         );
         let exists = cluster.nodes.iter().any(|node| node.volume(name).is_some());
-        ensure!(!exists, "{}: remove it, or use another name", cluster.location(name));
+        ensure!(!exists, "{}: remove it, or use another name", cluster.location(name).text());
         return Ok(());
     };
     ensure!(
