@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use swarm_types::health::RESTART_LABEL;
+use swarm_types::spec::macvlan::{PARENT, PARENTS_LABEL};
 use swarm_types::spec::task::{RestartCondition, RestartPolicy};
 
 use crate::ClientHost;
-use crate::convert::{self, DEFAULT_NETWORK, Stack, host};
+use crate::convert::{self, DEFAULT_NETWORK, Object, Stack, host};
 use crate::error::Path;
 use crate::fields::Read;
 use crate::model::{Config, FileObject, Service};
@@ -56,6 +57,7 @@ pub(crate) fn stack(
     addresses::check(&config)?;
     stack.warnings.extend(warnings.lines());
     identity::allow_names(&mut stack);
+    label_parents(&mut stack);
     for (converted, service) in stack.services.iter_mut().zip(config.services.values()) {
         let spec = &mut converted.spec;
         if !service.labels.contains_key(RESTART_LABEL)
@@ -73,6 +75,26 @@ pub(crate) fn stack(
         }
     }
     Ok(stack)
+}
+
+/// Lists the parents of each service's macvlan networks in a label. The file names interfaces of one host, so
+/// the managers keep the service there.
+fn label_parents(stack: &mut Stack) {
+    let parent = |name: &str| {
+        stack.networks.iter().find_map(|network| match network {
+            Object::Own(it) if it.is_macvlan() && it.annotations.name == name => {
+                it.driver.options.get(PARENT).map(String::as_str)
+            }
+            _ => None,
+        })
+    };
+    for service in &mut stack.services {
+        let parents = Vec::from_iter(service.networks.iter().filter_map(|it| parent(&it.network)));
+        if !parents.is_empty() {
+            service.spec.annotations.labels.insert(PARENTS_LABEL.to_owned(), parents.join(","));
+            swarm_types::labels::derive(&mut service.spec);
+        }
+    }
 }
 
 /// Compose reads a secret or config only for a service that it starts.

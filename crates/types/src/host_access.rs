@@ -53,23 +53,20 @@ fn escape(setting: impl Into<String>, effect: &'static str) -> HostAccess {
     HostAccess { is_escape: true, ..access(setting, effect) }
 }
 
-/// Returns the [`host_access`] of the task spec, and the ports that the service publishes in host mode.
+/// Returns the [`host_access`] of the task spec, the ports that the service publishes in host mode, and the
+/// interfaces that tie it to a node.
 #[must_use]
 pub fn service_host_access(spec: &ServiceSpec) -> Vec<HostAccess> {
-    let ServiceSpec {
-        task,
-        endpoint,
-        annotations: _,
-        mode: _,
-        update: _,
-        rollback: _,
-        depends_on: _,
-    } = spec;
+    let ServiceSpec { task, endpoint, annotations, mode: _, update: _, rollback: _, depends_on: _ } =
+        spec;
     let ports = endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     let ports = ports.map(|port| {
         access(format!("ports {} in mode host", port.target), "takes a port of its node")
     });
-    host_access(task).into_iter().chain(ports).collect()
+    let parents = annotations.fields.macvlan_parents.iter();
+    let parents =
+        parents.map(|it| access(format!("macvlan parent {it}"), "uses an interface of its node"));
+    host_access(task).into_iter().chain(ports).chain(parents).collect()
 }
 
 /// Whether `new` has host access and `old` has none, or joins a service that may have some. Such a

@@ -211,3 +211,15 @@ fn unhealthy_tasks_are_kept_unless_a_label_says_otherwise() {
         assert_eq!(stack.services[0].spec.keeps_unhealthy(), expected, "{dialect:?} {text}");
     }
 }
+
+#[test]
+fn only_compose_records_the_parents_of_macvlan_networks() {
+    let text = "services: {a: {image: a, networks: [lan, default]}, b: {image: a}}
+networks: {lan: {driver: macvlan, driver_opts: {parent: eth0}}}";
+    for (dialect, expected) in [(Dialect::Compose, ["eth0", ""]), (Dialect::Stack, ["", ""])] {
+        let stack = read_as(text, dialect).unwrap().stack("s", &client()).unwrap();
+
+        let fields = stack.services.iter().map(|it| &it.spec.annotations.fields);
+        assert_eq!(Vec::from_iter(fields.map(|it| it.macvlan_parents.concat())), expected);
+    }
+}

@@ -38,7 +38,7 @@ pub(crate) fn may_have_volumes(view: &Snapshot, template: &Template) -> bool {
 
 /// True if the tasks of the template mount a host folder or device, and do not run on every node.
 pub(crate) fn has_folders(template: &Template) -> bool {
-    !template.global && HostFolder::is_in(&template.spec)
+    !template.global && HostFolder::is_in(template)
 }
 
 impl TaskVolumes {

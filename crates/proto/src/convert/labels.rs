@@ -30,6 +30,7 @@ mirror!(LabelFields {
     keeps_binds: same,
     placeholder_binds: same,
     shared_folders: same,
+    macvlan_parents: same,
     keeps_unhealthy: same,
     readiness: maybe,
     compose_volumes: same,

@@ -14,7 +14,7 @@ impl Txn {
     /// Records the node of a task's folders. Returns [`Task::needs_folders`].
     pub(super) fn tie_folders(&mut self, task: &Task, node: NodeId) -> Result<bool, Refusal> {
         let tables = &self.tables;
-        let service = task.service().filter(|_| HostFolder::is_in(task.spec()));
+        let service = task.service().filter(|_| HostFolder::is_in(&task.template));
         let Some(service) = service.and_then(|id| tables.services.get(&id)) else {
             return Ok(false);
         };

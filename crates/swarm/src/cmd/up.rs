@@ -22,10 +22,9 @@ use anyhow::Context;
 use swarm_client::Consistency::Linearizable;
 use swarm_client::{Client, LocalState, TaskFilter};
 use swarm_compose::Stack;
-use swarm_types::NodeId;
 use swarm_types::object::folder::FolderUse;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
-use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceMode};
+use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
 use self::compose_flags::Pull;
@@ -118,7 +117,6 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
         out.note(format_args!("Created a swarm: this node ({}) is its manager.", created.node));
     }
     let here = client.info().await?.node.filter(|_| !client.is_remote());
-    keep_at_parents(&mut stack, here);
     if client.is_remote() {
         require_constraints(&stack)?;
     }
@@ -165,7 +163,7 @@ fn require_constraints(stack: &Stack) -> anyhow::Result<()> {
     let mut users = stack.services.iter().filter_map(|it| FolderUse::of_spec(&it.spec));
     let Some(user) = users.find(|it| !it.is_placed) else { return Ok(()) };
     anyhow::bail!(
-        "service {} has no node: it needs paths of a host ({}), and this machine is not a node; add \
+        "service {} has no node: it needs paths or devices of a host ({}), and this machine is not a node; add \
          `node.hostname==NODE` to its deploy.placement.constraints",
         user.service,
         Vec::from_iter(user.folders.iter().map(ToString::to_string)).join(", ")
@@ -193,26 +191,6 @@ fn parse_move(text: &str) -> Result<(String, String), &'static str> {
     let parts = text.split_once('=').filter(|(_, node)| !node.is_empty());
     let (service, node) = parts.ok_or("expected SERVICE=NODE")?;
     Ok((service.to_owned(), node.to_owned()))
-}
-
-/// Places services on macvlan networks on this node, unless the file places them: the file names a link of
-/// this host.
-fn keep_at_parents(stack: &mut Stack, here: Option<NodeId>) {
-    let is_macvlan = |name: &str| {
-        stack.networks.iter().any(|network| {
-            matches!(network, swarm_compose::Object::Own(it) if it.is_macvlan() && it.annotations.name == name)
-        })
-    };
-    for service in &mut stack.services {
-        let is_placed = !service.spec.task.placement.constraints.is_empty()
-            || matches!(service.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);
-        let is_on_parent = service.networks.iter().any(|it| is_macvlan(&it.network));
-        // The managers keep a tied service on its node, also if `swarm up` runs on another one.
-        let is_tied = FolderUse::of_spec(&service.spec).is_some();
-        if let Some(here) = here.filter(|_| is_on_parent && !is_placed && !is_tied) {
-            service.spec.task.placement.constraints.push(format!("node.id=={here}"));
-        }
-    }
 }
 
 /// Returns a line for each published port of the stack.

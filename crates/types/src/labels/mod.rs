@@ -78,6 +78,8 @@ pub struct LabelFields {
     pub placeholder_binds: Vec<String>,
     /// The container paths whose mounts hold plain files, so that they may have other writers too.
     pub shared_folders: Vec<String>,
+    /// The host interfaces that tie the service to a node, as its devices do.
+    pub macvlan_parents: Vec<String>,
     /// The volumes of the service have the rules of Docker Compose.
     pub compose_volumes: bool,
     /// Constraints that count as satisfied on a node, without blanks.

@@ -381,6 +381,17 @@ pub const LABELS: &[Label] = &[
         },
     },
     Label {
+        key: spec::macvlan::PARENTS_LABEL,
+        kinds: &[Service],
+        value: "a list of host interfaces, such as eth0",
+        field: "macvlan_parents",
+        effect: "Without a constraint, the service stays on the node that has these interfaces. `swarm up` sets it.",
+        set: |it, _, text| {
+            let names = text.split(',').map(|name| (!name.is_empty()).then(|| name.to_owned()));
+            set(&mut it.macvlan_parents, names.collect())
+        },
+    },
+    Label {
         key: archive::LIVE_LABEL,
         kinds: &[Service, Container],
         value: "true or false",

@@ -87,7 +87,8 @@ pub struct HostFolder {
     pub target: String,
     /// The service can store data there.
     pub is_writable: bool,
-    /// It is one of the container's `devices`. A device holds no data, so services never share one.
+    /// It is one of the container's `devices`, or the parent of a macvlan network. A device holds no data, so
+    /// services never share one.
     pub is_device: bool,
 }
 
@@ -114,11 +115,14 @@ impl HostFolder {
         task.container().into_iter().flat_map(|it| &it.mounts).filter_map(Self::of)
     }
 
-    /// The devices of a task.
-    fn devices(task: &TaskSpec) -> impl Iterator<Item = Self> {
-        task.container().into_iter().flat_map(|it| &it.devices).map(|it| Self {
-            path: it.source.clone(),
-            target: it.target.clone(),
+    /// The devices of a task, and the parent interfaces of its macvlan networks.
+    fn devices<'s>(service: &'s Annotations, task: &'s TaskSpec) -> impl Iterator<Item = Self> {
+        let files = task.container().into_iter().flat_map(|it| &it.devices);
+        let files = files.map(|it| (&it.source, &it.target));
+        let parents = service.fields.macvlan_parents.iter().map(|it| (it, it));
+        files.chain(parents).map(|(path, target)| Self {
+            path: path.clone(),
+            target: target.clone(),
             is_writable: false,
             is_device: true,
         })
@@ -126,8 +130,9 @@ impl HostFolder {
 
     /// Whether a task has a folder or device that can tie it to a node.
     #[must_use]
-    pub fn is_in(task: &TaskSpec) -> bool {
-        Self::all(task).chain(Self::devices(task)).next().is_some()
+    pub fn is_in(template: &Template) -> bool {
+        let task = &template.spec;
+        Self::all(task).chain(Self::devices(&template.service_annotations, task)).next().is_some()
     }
 
     /// True if both are folders, and one contains the other.
@@ -191,7 +196,7 @@ impl<'s> FolderUse<'s> {
         let constraints = task.placement.constraints.as_slice();
         let is_placed = constraints.iter().any(|it| !it.starts_with("node.platform."));
         // A user who chooses nodes has checked that they have the devices.
-        folders.extend(HostFolder::devices(task).filter(|_| !is_placed));
+        folders.extend(HostFolder::devices(service, task).filter(|_| !is_placed));
         let is_only_writer = folders.first()?.is_writable && tasks <= 1;
         let is_disk = |it: &Mount| it.kind == MountKind::Volume && HostFolder::of(it).is_some();
         let needs_tie = !container.attached

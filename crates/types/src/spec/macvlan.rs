@@ -6,6 +6,8 @@ use super::network::NetworkSpec;
 pub const DRIVER: &str = "macvlan";
 /// Option that names the link of the host. `eth0.10` means VLAN 10 on `eth0`.
 pub const PARENT: &str = "parent";
+/// The label in which `swarm up` lists the parents of a service's networks.
+pub const PARENTS_LABEL: &str = "swarm.macvlan-parents";
 /// Option that says how containers on one host reach each other.
 pub const MODE: &str = "macvlan_mode";
 /// `passthru` is missing: it gives the host's link, with its hardware address, to one container.

@@ -6,6 +6,7 @@ use swarm_types::object::cluster::RestorePoint;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::Device;
+use swarm_types::spec::macvlan::PARENTS_LABEL;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::stack::StackServiceSpec;
 use swarm_types::{Change, Cluster};
@@ -35,6 +36,24 @@ fn service_stays_with_its_device_after_a_deploy_elsewhere_and_an_update() {
     rig.pass(20);
 
     assert!(warnings.contains(TIE), "{warnings}");
+    assert_eq!(task(&rig, "hub").node, Some(nodes[1]));
+    assert!(rig.service("hub").spec.task.placement.constraints.is_empty());
+}
+
+#[test]
+fn service_stays_with_the_parent_of_its_macvlan_network() {
+    let on_lan = |image| {
+        let mut it = with_stick("hub", image);
+        container(&mut it.spec).devices.clear();
+        it.spec.annotations.labels.insert(PARENTS_LABEL.to_owned(), "eth0".to_owned());
+        it
+    };
+    let (mut rig, nodes) = cluster();
+    up(&mut rig, &stack([on_lan("hub:1")]), nodes[1]);
+
+    let warnings = up(&mut rig, &stack([on_lan("hub:2")]), nodes[0]);
+
+    assert!(warnings.contains("the device eth0 ties service hub to n1"), "{warnings}");
     assert_eq!(task(&rig, "hub").node, Some(nodes[1]));
     assert!(rig.service("hub").spec.task.placement.constraints.is_empty());
 }

@@ -39,7 +39,7 @@ fields! {
         stack, outlives_stack, compose_names, version_of, predefined, file_image, commit, routes, schedule,
         job_timeout, shares_names, keeps_unhealthy, keeps_binds, compose_volumes, scope, policy,
         waived_constraints, error_limit, has_access_log, route_options, shared_folders,
-        placeholder_binds
+        placeholder_binds, macvlan_parents
     }
     Route { host, path, port, certificate, redirect_to }
     RouteOptions { allow, basic_auth, forward_auth, headers, compress, sticky, response_timeout }
