@@ -219,6 +219,12 @@ impl Project {
         self.config.services.keys()
     }
 
+    /// The name that the volume with this key has in the stack `stack`; `None` if the files lack it.
+    #[must_use]
+    pub fn volume_name(&self, stack: &str, key: &str) -> Option<String> {
+        Some(convert::Namespace(stack).name(&self.config.volumes.get(key)?.name, key))
+    }
+
     /// The paths of a host to which a service can write, by a bind mount or by the `device` of a volume.
     #[must_use]
     pub fn writable_paths(&self) -> Vec<String> {

@@ -229,11 +229,11 @@ pub(crate) fn is_predefined(network: &str) -> bool {
 }
 
 /// Names and labels of a stack's objects.
-pub(crate) struct Namespace<'a>(&'a str);
+pub(crate) struct Namespace<'a>(pub(crate) &'a str);
 
 impl Namespace<'_> {
     /// The given name, or the key with the stack's name in front.
-    fn name(&self, given: &str, key: &str) -> String {
+    pub(crate) fn name(&self, given: &str, key: &str) -> String {
         if given.is_empty() { format!("{}_{key}", self.0) } else { given.to_owned() }
     }
 

@@ -1,15 +1,16 @@
-//! Short names: in the folder of a project, `web` means the service `web` of that project's stack.
+//! Short names: in the folder of a project, `web` means the service or volume `web` of that project's stack.
 //!
 //! A name that the project defines never means anything else, also if the stack lacks that service. All
 //! other names keep their meaning, so full names and ids work in every folder.
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, bail};
-use swarm_client::{Client, Consistency};
+use anyhow::{Context, bail, ensure};
+use swarm_client::{Client, Consistency, ServiceRow};
 
 use super::stack::files::ProjectArgs;
 use super::task::SHORT_ID;
+use crate::view::volumes::ClusterVolumes;
 
 /// Returns the full name for `SERVICE`, `SERVICE.SLOT` or `SERVICE.NODE` of this folder's project, and any
 /// other text unchanged.
@@ -45,6 +46,60 @@ pub(super) async fn full_names(typed: &[String], client: &Client) -> anyhow::Res
         names.push(full_name(name, client).await?);
     }
     Ok(names)
+}
+
+/// [`full_name`] for a command that changes or removes the service. Refuses a name that a service outside of
+/// the stack has too, because the user may mean that one.
+pub(super) async fn name_to_change(typed: &str, client: &Client) -> anyhow::Result<String> {
+    let name = full_name(typed, client).await?;
+    if name != typed {
+        let rows = client.services(Consistency::Stale).await?.value;
+        let is_namesake =
+            |it: &ServiceRow| it.service.spec.annotations.name.eq_ignore_ascii_case(typed);
+        ensure!(!rows.iter().any(is_namesake), ambiguous("service", typed, &name));
+    }
+    Ok(name)
+}
+
+/// [`full_name`] for a service that may have been removed.
+pub(super) fn past_name(typed: &str) -> String {
+    stack_that_defines(typed).map_or_else(|| typed.to_owned(), |stack| format!("{stack}_{typed}"))
+}
+
+/// Returns the full name for a volume of this folder's project, and any other text unchanged. Refuses a name
+/// that another volume has too.
+pub(super) async fn volume_name(typed: &str, client: &Client) -> anyhow::Result<String> {
+    let Some(name) = volume_of_project(typed).filter(|it| it != typed) else {
+        return Ok(typed.to_owned());
+    };
+    let has_namesake = match ClusterVolumes::read(client).await? {
+        Some(cluster) => {
+            cluster.volume(typed).is_some()
+                || cluster.nodes.iter().any(|it| it.volume(typed).is_some())
+        }
+        None => client.volumes().await?.iter().any(|it| it.name == typed),
+    };
+    ensure!(!has_namesake, ambiguous("volume", typed, &name));
+    Ok(name)
+}
+
+/// The name of the volume with this key. A broken compose file gives none, so that it blocks no command.
+fn volume_of_project(key: &str) -> Option<String> {
+    if !ProjectArgs::has_default_files() {
+        return None;
+    }
+    let located = ProjectArgs::default().locate().ok().filter(|it| !it.name.is_empty())?;
+    // The user's shell may lack variables that only a deploy needs.
+    let project = located.load().or_else(|_| located.load_without_variables()).ok()?;
+    // A fixed or external name may depend on variables of the deploy, or belong to another stack.
+    project.volume_name(&located.name, key).filter(|it| *it == format!("{}_{key}", located.name))
+}
+
+fn ambiguous(kind: &str, typed: &str, full: &str) -> String {
+    format!(
+        "{typed} is ambiguous: it means {full} in this folder, but a {kind} named {typed} exists too; \
+         write {full}, or run the command in another folder"
+    )
 }
 
 /// This folder's stack, if its files define the service that the text names.

@@ -36,9 +36,10 @@ pub(crate) struct History {
 
 pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let since = args.since.map_or(Timestamp::default(), |since| since.at(Timestamp::now()));
-    let changes = client.changes(args.name.as_deref(), since, args.read.consistency()).await?;
+    let name = args.name.as_deref().map(super::folder::past_name);
+    let changes = client.changes(name.as_deref(), since, args.read.consistency()).await?;
     let changes = args.read.unwrap(changes, out);
-    if let Some(name) = args.name.filter(|_| changes.is_empty()) {
+    if let Some(name) = name.filter(|_| changes.is_empty()) {
         let of_stack = client.history(&name, args.read.consistency()).await?;
         if of_stack.value.is_empty() {
             out.warn(format_args!("No change of {name} is in the history"));

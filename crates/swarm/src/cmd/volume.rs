@@ -11,9 +11,12 @@ mod snapshots;
 mod switch;
 mod target;
 
+use std::slice::from_mut;
+
 use swarm_client::{Client, LocalVolume};
 use swarm_types::labels::{self, Kind};
 
+use super::folder;
 use super::prune::confirmed;
 use crate::flags::grammar;
 use crate::output::{ListFlags, ObjectFormat, Printer, Quiet, With};
@@ -92,11 +95,36 @@ pub(crate) struct Prune {
     filters: Vec<(String, String)>,
 }
 
+impl Command {
+    /// The arguments that name existing volumes.
+    fn volumes_mut(&mut self) -> &mut [String] {
+        match self {
+            Self::Create(_) | Self::Import(_) | Self::Ls(_) | Self::Prune(_) => &mut [],
+            Self::Inspect(it) => &mut it.args_mut().volumes,
+            Self::Rm(it) => &mut it.volumes,
+            Self::Move(it) => from_mut(&mut it.args_mut().volume),
+            Self::Backup(it) => from_mut(&mut it.args_mut().volume),
+            Self::Snapshots(it) => from_mut(&mut it.args_mut().volume),
+            Self::Restore(it) => from_mut(&mut it.args_mut().volume),
+            Self::Expire(it) => from_mut(&mut it.args_mut().volume),
+            Self::Failover(it) => from_mut(&mut it.args_mut().volume),
+            Self::Export(it) => from_mut(&mut it.args_mut().volume),
+            Self::Update(it) => from_mut(&mut it.volume),
+            Self::Cancel(it) => from_mut(&mut it.volume),
+            Self::Adopt(it) => from_mut(&mut it.volume),
+            Self::Reset(it) => from_mut(&mut it.volume),
+        }
+    }
+}
+
 pub(crate) async fn run(
-    command: Command,
+    mut command: Command,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    for name in command.volumes_mut() {
+        *name = folder::volume_name(name, client).await?;
+    }
     match command {
         Command::Create(args) => {
             let wanted = LocalVolume {

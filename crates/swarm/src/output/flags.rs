@@ -29,6 +29,11 @@ impl<A: Args, F: OutputFlags> With<A, F> {
         self.flags.apply(out);
         self.args
     }
+
+    /// The command's own arguments, to complete them before it runs.
+    pub(crate) const fn args_mut(&mut self) -> &mut A {
+        &mut self.args
+    }
 }
 
 /// Flags that configure the printer.

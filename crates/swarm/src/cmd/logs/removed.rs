@@ -10,7 +10,7 @@ use crate::view::moment;
 /// The possible meanings of a name, the best one first.
 pub(super) fn meanings(typed: &str) -> Vec<LogFilter> {
     let stack = folder::stack_that_defines(typed);
-    let name = stack.as_ref().map_or_else(|| typed.to_owned(), |it| format!("{it}_{typed}"));
+    let name = folder::past_name(typed);
     let of = |service: &str, slot| {
         let filter = LogFilter { stack: stack.clone(), slot, ..LogFilter::default() };
         // An empty name would select all services.

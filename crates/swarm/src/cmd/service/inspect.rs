@@ -17,7 +17,7 @@ pub(crate) struct Inspect {
     read: ReadArgs,
     /// Services by id, name or unique start of the id
     #[arg(required = true, value_name = "SERVICE")]
-    services: Vec<String>,
+    pub(super) services: Vec<String>,
 }
 
 pub(crate) async fn run(args: Inspect, client: &Client, out: &mut Printer) -> anyhow::Result<()> {

@@ -16,7 +16,7 @@ use swarm_client::Client;
 
 pub(crate) use ls::list;
 
-use crate::cmd::logs;
+use crate::cmd::{folder, logs};
 use crate::output::{ListFlags, ObjectFormat, Printer, Quiet, With};
 
 #[derive(clap::Subcommand, Debug)]
@@ -48,11 +48,38 @@ pub(crate) enum Command {
     Rm(rm::Rm),
 }
 
+impl Command {
+    /// Replaces the short names of this folder's project with full ones.
+    async fn expand_names(&mut self, client: &Client) -> anyhow::Result<()> {
+        let is_change = !matches!(self, Self::Ps(_) | Self::Inspect(_));
+        let names: Vec<&mut String> = match self {
+            // `logs` also finds removed services, so it expands its name itself.
+            Self::Create(_) | Self::Ls(_) | Self::Logs(_) => Vec::new(),
+            Self::Ps(it) => it.args_mut().services.iter_mut().collect(),
+            Self::Inspect(it) => it.args_mut().services.iter_mut().collect(),
+            Self::Scale(it) => it.args_mut().targets.iter_mut().map(|(name, _)| name).collect(),
+            Self::Update(it) => vec![&mut it.args_mut().service],
+            Self::Rollback(it) => vec![&mut it.args_mut().service],
+            Self::Run(it) => vec![&mut it.args_mut().service],
+            Self::Rm(it) => it.services.iter_mut().collect(),
+        };
+        for name in names {
+            *name = if is_change {
+                folder::name_to_change(name, client).await?
+            } else {
+                folder::full_name(name, client).await?
+            };
+        }
+        Ok(())
+    }
+}
+
 pub(crate) async fn run(
-    command: Command,
+    mut command: Command,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    command.expand_names(client).await?;
     match command {
         Command::Create(args) => create::run(*args.apply(out), client, out).await,
         Command::Ls(args) => ls::run(args.apply(out), client, out).await,

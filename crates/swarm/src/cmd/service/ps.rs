@@ -12,7 +12,7 @@ pub(crate) struct Ps {
     display: DisplayArgs,
     /// Services by id, name or unique start of the id
     #[arg(required = true, value_name = "SERVICE")]
-    services: Vec<String>,
+    pub(super) services: Vec<String>,
 }
 
 pub(crate) async fn run(args: Ps, client: &Client, out: &mut Printer) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! `swarm service rm SERVICE...`
 //!
-//! Prints each service as it was typed. The tasks end in the background.
+//! Prints the name of each service. The tasks end in the background.
 
 use swarm_client::{Client, ClientError, Consistency};
 
@@ -10,7 +10,7 @@ use crate::output::Printer;
 pub(crate) struct Rm {
     /// Services by id, name or unique start of the id
     #[arg(required = true, value_name = "SERVICE")]
-    services: Vec<String>,
+    pub(super) services: Vec<String>,
 }
 
 pub(crate) async fn run(args: Rm, client: &Client, out: &mut Printer) -> anyhow::Result<()> {

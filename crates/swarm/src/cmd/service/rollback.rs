@@ -16,7 +16,7 @@ pub(crate) struct Rollback {
     #[command(flatten)]
     port_conflict: PortConflict,
     /// Service by id, name or unique start of the id
-    service: String,
+    pub(super) service: String,
 }
 
 pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> anyhow::Result<()> {

@@ -15,7 +15,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     wait: Wait,
     /// Job by id, name or unique start of the id
-    service: String,
+    pub(super) service: String,
 }
 
 pub(crate) async fn run(args: Run, client: &Client, out: &mut Printer) -> anyhow::Result<()> {

@@ -17,7 +17,7 @@ pub(crate) struct Scale {
     wait: Wait,
     /// Services and their new number of tasks
     #[arg(required = true, value_name = "SERVICE=REPLICAS", value_parser = parse_target)]
-    targets: Vec<(String, String)>,
+    pub(super) targets: Vec<(String, String)>,
 }
 
 pub(crate) async fn run(args: Scale, client: &Client, out: &mut Printer) -> anyhow::Result<()> {

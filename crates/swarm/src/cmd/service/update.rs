@@ -63,7 +63,7 @@ pub(crate) struct Update {
     #[command(flatten)]
     port_conflict: PortConflict,
     /// Service by id, name or unique start of the id
-    service: String,
+    pub(super) service: String,
 }
 
 pub(crate) async fn run(

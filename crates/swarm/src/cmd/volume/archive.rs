@@ -43,7 +43,7 @@ pub(crate) struct Export {
     #[arg(long, short)]
     force: bool,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
 }
 
 #[derive(clap::Args, Debug)]
@@ -65,7 +65,7 @@ pub(crate) struct Import {
     #[command(flatten)]
     wait: Wait,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
 }
 
 pub(super) async fn export(

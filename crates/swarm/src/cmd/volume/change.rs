@@ -30,7 +30,7 @@ pub(crate) struct Adopt {
     #[command(flatten)]
     wait: Wait,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
     /// Node that has the copy; `self` is this one
     #[arg(value_name = "NODE")]
     node: String,
@@ -52,7 +52,7 @@ pub(crate) struct Reset {
     #[command(flatten)]
     wait: Wait,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
 }
 
 #[derive(clap::Args, Debug)]
@@ -93,7 +93,7 @@ pub(crate) struct Update {
     #[arg(long, value_name = "KEY", group = "change")]
     label_rm: Vec<String>,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
 }
 
 pub(super) async fn adopt(args: &Adopt, client: &Client, out: &mut Printer) -> anyhow::Result<()> {

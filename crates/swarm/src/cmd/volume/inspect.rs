@@ -22,7 +22,7 @@ use crate::view::volumes::{ClusterVolumes, state};
   swarm volume inspect --format '{{.Cluster.Node}}' pg")]
 pub(crate) struct Inspect {
     #[arg(required = true, value_name = "VOLUME")]
-    volumes: Vec<String>,
+    pub(super) volumes: Vec<String>,
 }
 
 pub(super) async fn run(args: &Inspect, client: &Client, out: &mut Printer) -> anyhow::Result<()> {

@@ -38,7 +38,7 @@ pub(crate) struct Move {
     #[command(flatten)]
     wait: Wait,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
     /// Node that gets the volume; `self` is this one [default: the managers choose]
     #[arg(value_name = "NODE")]
     node: Option<String>,
@@ -59,7 +59,7 @@ pub(crate) struct Backup {
     #[command(flatten)]
     wait: Wait,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
 }
 
 #[derive(clap::Args, Debug)]
@@ -78,7 +78,7 @@ pub(crate) struct Failover {
     #[command(flatten)]
     wait: Wait,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
 }
 
 #[derive(clap::Args, Debug)]
@@ -88,7 +88,7 @@ Examples:
   swarm volume cancel pg")]
 pub(crate) struct Cancel {
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
 }
 
 pub(super) async fn move_to(args: &Move, client: &Client, out: &mut Printer) -> anyhow::Result<()> {

@@ -23,7 +23,7 @@ pub(crate) struct Rm {
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     #[arg(required = true, value_name = "VOLUME")]
-    volumes: Vec<String>,
+    pub(super) volumes: Vec<String>,
 }
 
 /// How a volume is removed.

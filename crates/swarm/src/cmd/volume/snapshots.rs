@@ -46,7 +46,7 @@ pub(crate) struct Snapshots {
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
 }
 
 #[derive(clap::Args, Debug)]
@@ -76,7 +76,7 @@ pub(crate) struct Restore {
     #[command(flatten)]
     wait: Wait,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
 }
 
 #[derive(clap::Args, Debug)]
@@ -94,7 +94,7 @@ pub(crate) struct Expire {
     #[command(flatten)]
     wait: Wait,
     #[arg(value_name = "VOLUME")]
-    volume: String,
+    pub(super) volume: String,
     /// One snapshot, or all snapshots of an origin, as `swarm volume snapshots` shows them
     #[arg(value_name = "ID|ORIGIN")]
     snapshots: String,

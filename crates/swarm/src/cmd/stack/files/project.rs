@@ -214,6 +214,13 @@ impl Located {
         let host = &self.environment;
         Ok(swarm_compose::load(sources, &host.folder, host, Dialect::Compose, true)?)
     }
+
+    /// Interprets the compose files, and leaves their variables in place.
+    pub(crate) fn load_without_variables(&self) -> anyhow::Result<Project> {
+        let sources = self.sources.clone();
+        let host = &self.environment;
+        Ok(swarm_compose::load(sources, &host.folder, host, Dialect::Compose, false)?)
+    }
 }
 
 impl Environment {
