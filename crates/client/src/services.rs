@@ -244,6 +244,26 @@ impl Client {
         })
     }
 
+    /// As [`Self::service`], with all its revisions.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::service`].
+    pub fn service_with_revisions<'a>(
+        &'a self,
+        wanted: &'a str,
+        consistency: Consistency,
+    ) -> BoxFuture<'a, Result<Answer<Service>, ClientError>> {
+        Box::pin(async move {
+            let id = field::put_id(self.service(wanted, consistency).await?.value.id);
+            let stale = consistency == Consistency::Stale;
+            let request = v1::GetServiceRequest { id, stale, revision: None };
+            let found = call!(self.control().get_service(request))?;
+            let row = self.row(found.service.unwrap_or_default())?;
+            Ok(answer(row.service, found.applied_index, found.age_ms))
+        })
+    }
+
     /// Tasks with their history, ordered by service and slot, the newest of a slot first.
     ///
     /// # Errors

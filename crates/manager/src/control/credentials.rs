@@ -4,11 +4,16 @@
 use swarm_proto::v1;
 use swarm_types::Service;
 
-/// A service without its credentials, and without the revisions that no client reads.
+/// A service without its credentials, and with only the revisions that Docker's views need.
 pub(super) fn without(service: &Service) -> v1::Service {
     let mut service = service.clone();
     service.trim_revisions(0);
-    let mut service = v1::Service::from(&service);
+    without_in_revisions(&service)
+}
+
+/// A service with all its revisions, without their credentials.
+pub(super) fn without_in_revisions(service: &Service) -> v1::Service {
+    let mut service = v1::Service::from(service);
     let earlier = service.revisions.iter_mut().filter_map(|it| it.spec.as_mut());
     for spec in service.spec.iter_mut().chain(earlier) {
         blank(spec.task.as_mut());

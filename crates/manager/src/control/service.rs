@@ -99,9 +99,13 @@ impl Control {
                 self.core.raft.now(),
             )
         });
+        let mut listed = self.listed(&view.snapshot, service);
+        if progress.is_none() {
+            listed.service = Some(credentials::without_in_revisions(service));
+        }
         Ok(v1::GetServiceResponse {
             progress: progress.as_ref().map(Into::into),
-            service: Some(self.listed(&view.snapshot, service)),
+            service: Some(listed),
             applied_index: view.index(),
             age_ms: view.age_ms,
         })

@@ -8,6 +8,7 @@ pub(crate) mod incidents;
 pub(crate) mod node_list;
 pub(crate) mod ports;
 pub(crate) mod pretty;
+pub(crate) mod revisions;
 pub(crate) mod schedule;
 pub(crate) mod service_list;
 pub(crate) mod task_filter;

@@ -6,7 +6,7 @@ use swarm_types::fault::TaskFault;
 use swarm_types::text::{ellipsis, natural_cmp, short_id};
 use swarm_types::{Node, NodeId, Reason, Task, TaskState, Timestamp};
 
-use super::{ago, capitalized, familiar, ports};
+use super::{ago, capitalized, familiar, ports, revisions};
 use crate::output::{List, ListKind, Row};
 
 /// Maximum width of the error column.
@@ -26,6 +26,7 @@ static KIND: ListKind = ListKind {
         ("Error", "ERROR"),
         ("Ports", "PORTS"),
         ("Run", "RUN"),
+        ("Verdict", "VERDICT"),
     ],
     raw: &[
         ("id", "{{.ID}}"),
@@ -93,6 +94,7 @@ pub(crate) fn list(mut tasks: Vec<Task>, nodes: &[Node], width: Width, now: Time
             ("Error", format_error(&error(task), task.status.fault.as_ref(), width)),
             ("Ports", ports::of_task(&task.status.ports)),
             ("Run", task.job_iteration.map(|run| run.to_string()).unwrap_or_default()),
+            ("Verdict", revisions::verdict(&task.verdict).to_owned()),
         ]);
         let is_older = name == above;
         rows.push(if is_older { row.in_tables("Name", format!(r" \_ {name}")) } else { row });

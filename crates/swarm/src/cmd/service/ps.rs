@@ -7,6 +7,9 @@ use crate::output::Printer;
 use crate::view::task_filter::TaskFilters;
 
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  swarm service ps web
+  swarm service ps --format 'table {{.Name}}\\t{{.Image}}\\t{{.Verdict}}' web")]
 pub(crate) struct Ps {
     #[command(flatten)]
     display: DisplayArgs,
