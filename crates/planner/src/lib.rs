@@ -134,8 +134,8 @@ pub use admission::{
 pub use allocate::default_mtu;
 pub use deployment::{
     DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, ReplacedBinds,
-    RollbackTarget, RunStateError, RunStatePlan, binds_to_check, deployment_view, service_progress,
-    start_stack, stop_stack, upload_payload,
+    RollbackTarget, RunStateError, RunStatePlan, binds_to_check, deployment_view, is_serving,
+    service_progress, start_stack, stop_stack, upload_payload,
 };
 pub use dirty::{Dirty, Scope};
 pub use disruption::{OverBudget, check_disruption, drain_members};

@@ -67,12 +67,16 @@ const WORDS: [(RefusalCode, &str); 16] = [
 ];
 
 impl RefusalCode {
+    /// The stable name, such as `disk-full`.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        WORDS.iter().find(|(code, _)| *code == self).map_or("", |(_, word)| word)
+    }
+
     /// Adds the code to a refusal.
     #[must_use]
     pub fn on(self, mut status: Status) -> Status {
-        if let Some((_, word)) = WORDS.iter().find(|(code, _)| *code == self) {
-            status.metadata_mut().insert(TRAILER, MetadataValue::from_static(word));
-        }
+        status.metadata_mut().insert(TRAILER, MetadataValue::from_static(self.as_str()));
         status
     }
 

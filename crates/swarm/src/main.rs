@@ -45,10 +45,8 @@ fn main() -> ExitCode {
         Err(usage) => return refuse(&usage, &args),
     };
     let mut out = Printer::new();
-    match run(cli, &mut out) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => out.end(&error).into(),
-    }
+    let result = run(cli, &mut out);
+    out.finish(&result).into()
 }
 
 /// Prints help, or a usage error. A usage error exits with 1, as in Docker.

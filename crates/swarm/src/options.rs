@@ -74,6 +74,7 @@ impl Cli {
 
     /// Connects to the daemon if the command needs it, and runs the command.
     pub(crate) async fn run(self, out: &mut Printer) -> anyhow::Result<()> {
+        self.command.start_events(out)?;
         let client = match self.calls {
             Calls::AnyNode | Calls::OneNode | Calls::ThisHost => {
                 Target::of(&self.global)?.connect(&self.path, self.calls).await?

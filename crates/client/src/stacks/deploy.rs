@@ -33,7 +33,7 @@ pub struct ImageLookup {
 }
 
 /// The managers' answer to a deploy or a rollback.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DeployOutcome {
     /// The new deployment. `None` for a dry run, and for an unchanged stack.
     pub deployment: Option<DeploymentView>,

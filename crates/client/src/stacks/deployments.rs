@@ -15,6 +15,14 @@ use crate::{Answer, Client, ClientError, Consistency};
 /// How long to wait, after a deployment has ended, until all nodes route to its tasks.
 const NETWORKS_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// A deployment at one moment.
+struct Look {
+    view: DeploymentView,
+    /// Whether all nodes have applied its networks.
+    networks_applied: bool,
+    is_serving: bool,
+}
+
 impl Client {
     /// The deployments of a stack, newest first. With an empty name, the newest one of each stack.
     ///
@@ -38,7 +46,8 @@ impl Client {
         })
     }
 
-    /// Waits until a deployment has ended, and calls `progress` after each poll. Returns `None` if the
+    /// Waits until a deployment has ended, and calls `progress` after each poll, with the
+    /// answer of [`Self::is_serving`]. Returns `None` if the
     /// deployment was removed, with its stack. Waits through elections and restarts of the manager.
     ///
     /// # Errors
@@ -47,16 +56,16 @@ impl Client {
     pub async fn follow_deployment(
         &self,
         deployment: &DeploymentView,
-        mut progress: impl FnMut(&DeploymentView),
+        mut progress: impl FnMut(&DeploymentView, bool),
     ) -> Result<Option<DeploymentView>, ClientError> {
         let mut answered = Instant::now();
         let mut ended = None;
         loop {
             match self.look_at(deployment).await {
-                Ok((None, _)) => return Ok(None),
-                Ok((Some(view), networks_applied)) => {
+                Ok(None) => return Ok(None),
+                Ok(Some(Look { view, networks_applied, is_serving })) => {
                     answered = Instant::now();
-                    progress(&view);
+                    progress(&view, is_serving);
                     let is_over = match view.state {
                         DeploymentState::Running | DeploymentState::RollingBack => false,
                         DeploymentState::Failed | DeploymentState::Superseded => true,
@@ -78,6 +87,18 @@ impl Client {
         }
     }
 
+    /// Whether the new tasks of a deployment are ready, and the load balancers and routes lead to them.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::services`].
+    pub fn is_serving<'a>(
+        &'a self,
+        deployment: &'a DeploymentView,
+    ) -> BoxFuture<'a, Result<bool, ClientError>> {
+        Box::pin(async move { Ok(self.look_at(deployment).await?.is_some_and(|it| it.is_serving)) })
+    }
+
     /// Removes the deployments of a stack that have ended. Returns their revisions.
     ///
     /// # Errors
@@ -94,11 +115,11 @@ impl Client {
         })
     }
 
-    /// The present view of a deployment, and whether all nodes have applied its networks.
+    /// `None` if the deployment was removed.
     fn look_at<'a>(
         &'a self,
         deployment: &'a DeploymentView,
-    ) -> BoxFuture<'a, Result<(Option<DeploymentView>, bool), ClientError>> {
+    ) -> BoxFuture<'a, Result<Option<Look>, ClientError>> {
         Box::pin(async move {
             let stack = deployment.stack.clone();
             let revision = deployment.revision;
@@ -106,7 +127,9 @@ impl Client {
             let mut listed = call!(self.control().list_deployments(request))?;
             let view = listed.deployments.pop().map(DeploymentView::try_from).transpose();
             let view = view.map_err(|error| self.unreadable(error))?;
-            Ok((view.filter(|it| it.id == deployment.id), listed.networks_applied))
+            let v1::ListDeploymentsResponse { networks_applied, is_serving, .. } = listed;
+            let view = view.filter(|it| it.id == deployment.id);
+            Ok(view.map(|view| Look { view, networks_applied, is_serving }))
         })
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarm_planner::{
     ConflictPolicy, DeployPlan, DeploymentOrigin, ImageReadings, RollbackTarget, Submission,
-    deployment_view, upload_payload,
+    deployment_view, is_serving, upload_payload,
 };
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
@@ -15,7 +15,7 @@ use swarm_state::Snapshot;
 use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
-use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId};
+use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId, Timestamp};
 use tonic::Status;
 
 use super::outcome::was_applied;
@@ -195,9 +195,12 @@ impl Control {
         let mut services = listed.iter().flat_map(|it| &it.services).filter_map(|entry| {
             snapshot.service_by_name(&entry.name).filter(|_| entry.action != DeployAction::Keep)
         });
+        let networks_applied = request.revision != 0
+            && services.all(|service| self.networks_applied(snapshot, service));
         Ok(v1::ListDeploymentsResponse {
-            networks_applied: request.revision != 0
-                && services.all(|service| self.networks_applied(snapshot, service)),
+            networks_applied,
+            is_serving: networks_applied
+                && listed.iter().any(|it| is_serving(snapshot, it, Timestamp::now())),
             deployments: listed.iter().map(|it| (&deployment_view(snapshot, it)).into()).collect(),
             applied_index: view.index(),
             age_ms: view.age_ms,

@@ -29,6 +29,7 @@ pub(crate) mod request_watch;
 mod rollback;
 mod rollback_rules;
 mod run_state;
+mod serving;
 mod view;
 
 use swarm_state::Snapshot;
@@ -46,6 +47,7 @@ pub(crate) use rollback::draft_rollback;
 pub use rollback::{EarlierSpec, RollbackTarget};
 pub(crate) use run_state::stays_stopped;
 pub use run_state::{RunStateError, RunStatePlan, start_stack, stop_stack};
+pub use serving::is_serving;
 pub use view::deployment_view;
 
 /// Number of deployments of a stack that managers store. The newest completed one is always retained.

@@ -12,12 +12,11 @@ use serde_json::{Value, json};
 use swarm_client::Consistency::Stale;
 use swarm_client::{Client, ClientError, LocalState};
 use swarm_template::{UNSET, structure};
-use swarm_types::fault::Fault;
 use swarm_types::object::host_facts::CrashingContainer;
 use swarm_types::problem::{Incident, Problem, Severity};
 
 use crate::output::{Exit, Printer};
-use crate::view::incidents;
+use crate::view::{fault, incidents};
 use findings::{Facts, NodeFacts, findings};
 
 /// Number of nodes that are checked at the same time.
@@ -96,13 +95,6 @@ fn object(it: &Problem, severity: Severity, effects: &[Value]) -> Value {
         "Fault": it.fault.as_ref().map(fault),
         "Effects": effects,
     }))
-}
-
-/// The stable parts of a fault. The problem has its text and its advice.
-fn fault(it: &Fault) -> Value {
-    structure(
-        json!({ "Code": it.code, "Details": it.details, "Cause": it.cause.as_deref().map(fault) }),
-    )
 }
 
 /// Returns the first names, and how many more there are.

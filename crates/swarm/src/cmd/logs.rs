@@ -1,6 +1,7 @@
 //! `swarm logs [OPTIONS] SERVICE|TASK`, which is also `swarm service logs`, and `swarm stack logs`.
 //!
-//! Prints what the containers wrote to stdout and stderr to the same streams of this program.
+//! Prints what the containers wrote to stdout and stderr to the same streams of this program. With
+//! `--format`, all lines go to stdout.
 //! `SERVICE.SLOT` covers all tasks of the slot, so a task that fails at each start shows why.
 //! `--follow` also covers tasks that start later. A task whose logs cannot be read is reported at
 //! once. Following ends when the service is removed and all its tasks have ended.
@@ -10,25 +11,27 @@ mod format;
 mod reader;
 pub(super) mod removed;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_client::{
     Client, ClientError, Consistency, LogFilter, LogPart, LogQuery, Prefer, ServiceOrTask,
     StoredLogs, TaskFilter, WholeLines,
 };
+use swarm_template::Template;
 use swarm_types::lookup::Match;
 use swarm_types::{Service, ServiceId, Task, Timestamp};
 
 use crate::cmd::{folder, task};
 use crate::output::{Exit, Printer};
 use crate::view::moment::{self, Moment};
-use format::Lines;
+use format::{Line, Lines};
 use reader::Reader;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   swarm logs --follow --tail 20 web
-  swarm logs --since 24h --grep Traceback web")]
+  swarm logs --since 24h --grep Traceback web
+  swarm logs --format json web")]
 pub(crate) struct Logs {
     #[command(flatten)]
     options: Options,
@@ -301,13 +304,23 @@ pub(crate) async fn show(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    let template = out.row_template()?;
+    let Look { raw, no_task_ids, no_resolve, .. } = options.look;
+    anyhow::ensure!(
+        template.is_none() || !(raw || no_task_ids || no_resolve),
+        "--format cannot be combined with --raw, --no-task-ids or --no-resolve"
+    );
+    let template = template.as_ref();
     let (mut lines, mut reader) = open(options, &source, client, out).await?;
     let mut failures = Vec::new();
     let mut whole = WholeLines::default();
+    // When each stream wrote the last part of its incomplete line.
+    let mut begun_at = BTreeMap::new();
     loop {
         if options.follow {
             for (task, stderr, text) in whole.take_due() {
-                print(out, stderr, &lines.line(task, Timestamp::now(), &text))?;
+                let at = begun_at.remove(&(task, stderr)).unwrap_or_default();
+                print(&Line { task, at, stderr, text, partial: true }, &lines, template, out)?;
             }
         }
         let event = tokio::select! {
@@ -335,13 +348,17 @@ pub(crate) async fn show(
             }
             reader::Event::Part(LogPart::Line { task, at, stderr, data, partial }) => {
                 if let Some(text) = whole.push(task, stderr, &data, partial) {
-                    print(out, stderr, &lines.line(task, at, &text))?;
+                    begun_at.remove(&(task, stderr));
+                    print(&Line { task, at, stderr, text, partial }, &lines, template, out)?;
+                } else {
+                    begun_at.insert((task, stderr), at);
                 }
             }
         }
     }
     for (task, stderr, text) in whole.take_begun() {
-        print(out, stderr, &lines.line(task, Timestamp::now(), &text))?;
+        let at = begun_at.remove(&(task, stderr)).unwrap_or_default();
+        print(&Line { task, at, stderr, text, partial: true }, &lines, template, out)?;
     }
     if options.follow && !failures.is_empty() {
         return Err(Exit { code: 1, why: String::new() }.into());
@@ -349,11 +366,18 @@ pub(crate) async fn show(
     crate::cmd::all_done(&failures)
 }
 
-fn print(out: &mut Printer, stderr: bool, line: &[u8]) -> anyhow::Result<()> {
-    if stderr {
-        out.error_bytes(line)?
-    } else {
-        out.bytes(line)?
+fn print(
+    line: &Line,
+    lines: &Lines,
+    template: Option<&Template>,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    match template {
+        // A line may be longer than the output of a template.
+        Some(_) if out.is_json() => out.json(&lines.row(line).into())?,
+        Some(template) => out.row(&lines.row(line), template)?,
+        None if line.stderr => out.error_bytes(&lines.line(line.task, line.at, &line.text))?,
+        None => out.bytes(&lines.line(line.task, line.at, &line.text))?,
     }
     Ok(())
 }

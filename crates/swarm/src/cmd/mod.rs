@@ -61,7 +61,7 @@ use clap::Subcommand;
 use swarm_client::Client;
 
 use crate::global_options::Global;
-use crate::output::{EntryFormat, ListFlags, ObjectFormat, Printer, Quiet, With};
+use crate::output::{DeployFlags, EntryFormat, ListFlags, ObjectFormat, Printer, Quiet, With};
 use crate::remote::Calls;
 
 /// Commands that work on a node's host. The client alone does not have them.
@@ -142,7 +142,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Volume(volume::Command),
     /// Deploy the compose file of this folder and wait until its services run
-    Up(With<up::Up, Quiet>),
+    Up(With<up::Up, DeployFlags>),
     /// Remove the stack that `swarm up` deployed; its volumes stay
     Down(With<down::Down, Quiet>),
     /// Manage stacks
@@ -158,7 +158,7 @@ pub(crate) enum Command {
     /// List the running tasks of all services
     Ps(With<ps::Ps, ListFlags>),
     /// Show the logs of a service or task
-    Logs(logs::Logs),
+    Logs(With<logs::Logs, EntryFormat>),
     /// Run a command in a running task
     Exec(exec::Exec),
     /// Open a shell from another image beside a running task
@@ -199,6 +199,18 @@ pub(crate) enum Command {
     /// Show the help of a command
     #[command(add = Calls::Nothing)]
     Help(help::Help),
+}
+
+impl Command {
+    /// Applies `--format` for the commands that declare [`DeployFlags`].
+    pub(crate) fn start_events(&self, out: &mut Printer) -> anyhow::Result<()> {
+        match self {
+            Self::Up(it) => it.start_events(out),
+            Self::Stack(stack::Command::Deploy(it)) => it.start_events(out),
+            Self::Stack(stack::Command::Rollback(it)) => it.start_events(out),
+            _ => Ok(()),
+        }
+    }
 }
 
 pub(crate) async fn run(
@@ -250,7 +262,7 @@ pub(crate) async fn run(
         Command::Import(command) => import::run(command.apply(out), global, &client, out).await,
         Command::Task(command) => task::run(command, &client, out).await,
         Command::Ps(command) => ps::run(command.apply(out), &client, out).await,
-        Command::Logs(command) => logs::run(command, &client, out).await,
+        Command::Logs(command) => logs::run(command.apply(out), &client, out).await,
         Command::Exec(command) => exec::run(command, &client, out).await,
         Command::Debug(command) => debug::run(command.apply(out), &client, out).await,
         Command::Cp(command) => cp::run(command.apply(out), &client, out).await,

@@ -33,7 +33,7 @@ use super::stack::files::{self, ProjectArgs};
 use super::stack::provenance::Message;
 use super::stack::{self, Images, OnFailure, PlanArgs};
 use crate::flags::port_conflict::PortConflict;
-use crate::output::Printer;
+use crate::output::{Event, Printer};
 
 /// Ports on which containers usually serve web pages.
 const HTTP: [u16; 9] = [80, 3000, 4200, 5000, 8000, 8080, 8081, 8888, 9090];
@@ -50,6 +50,7 @@ const RESOLVE_IMAGE_HELP: &str = "Look up the digests of images as `swarm stack 
   swarm up --build
   swarm up --project-name staging --env-file staging.env
   swarm up --dry-run web
+  swarm up --format json > deploy.jsonl
   swarm up --project-name shop --prune")]
 pub(crate) struct Up {
     #[command(flatten)]
@@ -152,10 +153,7 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     if args.wait.detach {
         return Ok(());
     }
-    for line in addresses(&name, client).await? {
-        out.line(line)?;
-    }
-    Ok(())
+    print_addresses(&name, client, out).await
 }
 
 /// Refuses services that mount a node's files or devices without specifying the node.
@@ -193,8 +191,8 @@ fn parse_move(text: &str) -> Result<(String, String), &'static str> {
     Ok((service.to_owned(), node.to_owned()))
 }
 
-/// Returns a line for each published port of the stack.
-async fn addresses(stack: &str, client: &Client) -> anyhow::Result<Vec<String>> {
+/// Prints a line for each published port of the stack.
+async fn print_addresses(stack: &str, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let host: Option<IpAddr> = client.info().await?.host().parse().ok();
     let nodes = client.nodes(Linearizable).await?.value;
     let mut rows = client.stack_services(stack).await?;
@@ -202,25 +200,26 @@ async fn addresses(stack: &str, client: &Client) -> anyhow::Result<Vec<String>> 
     let services = rows.iter().map(|row| row.service.id).collect();
     let filter = TaskFilter { services, ..TaskFilter::default() };
     let tasks = client.tasks(&filter, Linearizable).await?.value;
-    let mut lines = Vec::new();
     let width = rows.iter().map(|row| row.service.spec.annotations.name.len()).max().unwrap_or(0);
     for row in rows {
-        let name = format!("{:<width$}", row.service.spec.annotations.name);
+        let mut addresses = Vec::new();
         for port in row.service.endpoint.ports.iter() {
-            lines.extend(host.map(|host| format!("{name}   {}", address(host, port))));
+            addresses.extend(host.map(|host| address(host, port)));
         }
         let own = tasks.iter().filter(|task| task.service() == Some(row.service.id));
         for task in own.filter(|task| task.may_run()) {
             let node = nodes.iter().find(|node| Some(node.id) == task.node);
             let host: Option<IpAddr> = node.and_then(|node| node.status.addr.parse().ok());
             let ports = task.status.ports.iter().filter(|port| port.mode == PublishMode::Host);
-            lines.extend(ports.filter_map(|port| {
-                let host = port.host_ip.or(host)?;
-                Some(format!("{name}   {}", address(host, port)))
-            }));
+            addresses.extend(ports.filter_map(|port| Some(address(port.host_ip.or(host)?, port))));
+        }
+        let service = &row.service.spec.annotations.name;
+        for address in &addresses {
+            out.event(Event::Address { service, address });
+            out.line(format_args!("{service:<width$}   {address}"))?;
         }
     }
-    Ok(lines)
+    Ok(())
 }
 
 /// Returns a URL for a port that usually serves web pages, because terminals open it by a click.

@@ -10,7 +10,7 @@ use std::convert::Infallible;
 
 use clap::{Arg, Args};
 
-use super::{Format, Printer};
+use super::{Events, Format, Printer};
 
 /// A command's own arguments `A`, and its output flags `F`.
 #[derive(Args, Debug)]
@@ -68,6 +68,35 @@ impl OutputFlags for ListFlags {
     fn apply(self, out: &mut Printer) {
         self.format.apply(out);
         self.quiet.apply(out);
+    }
+}
+
+/// `--format json` and `--quiet`, for a command that deploys a stack.
+#[derive(Args, Debug)]
+#[command(mut_arg("format", |format| format.help("Format of the output: json prints one event per line")))]
+pub(crate) struct DeployFlags {
+    #[command(flatten)]
+    format: ListFormat,
+    #[command(flatten)]
+    quiet: Quiet,
+}
+
+impl OutputFlags for DeployFlags {
+    fn apply(self, out: &mut Printer) {
+        self.quiet.apply(out);
+    }
+}
+
+impl<A: Args> With<A, DeployFlags> {
+    /// Applies `--format`. This happens before the command connects, so that a failed connection has a
+    /// result too.
+    pub(crate) fn start_events(&self, out: &mut Printer) -> anyhow::Result<()> {
+        match self.flags.format.format {
+            None | Some(Format::Empty) => {}
+            Some(Format::Json) => out.events = Some(Events::default()),
+            Some(_) => anyhow::bail!("a deploy prints no table and no template: use --format json"),
+        }
+        Ok(())
     }
 }
 

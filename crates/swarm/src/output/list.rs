@@ -95,6 +95,12 @@ impl Row {
     }
 }
 
+impl From<Row> for Value {
+    fn from(row: Row) -> Self {
+        Self::Object(row.fields)
+    }
+}
+
 impl List {
     pub(crate) fn new(kind: &'static ListKind, rows: Vec<Row>) -> Self {
         Self { kind, rows }

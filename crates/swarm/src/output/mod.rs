@@ -3,11 +3,14 @@
 //! [`format`] chooses the output format, [`list`] applies it to rows, [`columns`] aligns tables.
 //! [`progress`] redraws lines on a terminal. [`flags`] has the flags that a command can declare.
 //!
+//! A deploy with `--format json` prints only [`events`] to stdout. All its text then goes to stderr.
+//!
 //! Texts come from the specs and images of other users, so their control characters are escaped. Only
 //! [`Printer::bytes`], [`Printer::error_bytes`] and [`Printer::keep_content`] pass them on.
 
 mod columns;
 mod escape;
+mod events;
 mod flags;
 mod format;
 mod list;
@@ -17,18 +20,23 @@ mod stdout;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use swarm_client::TerminalSize;
 use swarm_template::{Functions, Template, VisibleJson};
 use swarm_types::text::printable;
 
-pub(crate) use flags::{EntryFormat, ListFlags, ListFormat, ObjectFormat, Quiet, With};
+pub(crate) use events::Event;
+pub(crate) use flags::{
+    DeployFlags, EntryFormat, ListFlags, ListFormat, ObjectFormat, Quiet, With,
+};
 pub(crate) use format::{Defaults, Format, config_path};
 pub(crate) use list::{List, ListKind, Row};
 pub(crate) use progress::bar;
 
 use crate::terminal;
+use events::Events;
 use progress::Progress;
 
 /// Exit code of `inspect` for an invalid template.
@@ -46,6 +54,9 @@ pub(crate) struct Printer {
     is_terminal: bool,
     /// See [`Self::keep_content`].
     is_verbatim: bool,
+    /// `Some` while stdout is reserved for events.
+    events: Option<Events>,
+    started: Instant,
     out: Box<dyn Write + Send>,
     err: Box<dyn Write + Send>,
 }
@@ -81,6 +92,8 @@ impl Printer {
             progress: Progress::default(),
             is_terminal: io::stderr().is_terminal(),
             is_verbatim: false,
+            events: None,
+            started: Instant::now(),
             out: Box::new(stdout::Stdout(io::stdout())),
             err: Box::new(io::stderr()),
         }
@@ -96,13 +109,52 @@ impl Printer {
     ) -> Self {
         let defaults = Defaults::default();
         let progress = Progress::default();
-        Self { format, defaults, quiet, progress, is_terminal: false, is_verbatim: false, out, err }
+        Self {
+            format,
+            defaults,
+            quiet,
+            progress,
+            is_terminal: false,
+            is_verbatim: false,
+            events: None,
+            started: Instant::now(),
+            out,
+            err,
+        }
     }
 
     /// Returns the output for results, below the progress.
     fn out(&mut self) -> &mut dyn Write {
         self.progress.keep();
-        &mut self.out
+        if self.events.is_some() { &mut self.err } else { &mut self.out }
+    }
+
+    /// The time since the start of the command.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Prints an event if the command prints events.
+    pub(crate) fn event(&mut self, event: Event<'_>) {
+        let elapsed = self.elapsed();
+        if let Some(object) = self.events.as_mut().and_then(|it| it.record(event, elapsed)) {
+            // A closed stdout must not end the wait for a deployment.
+            let _ = self.json(&object);
+        }
+    }
+
+    /// Whether `--format json` was given.
+    pub(crate) fn is_json(&self) -> bool {
+        self.format == Some(Format::Json)
+    }
+
+    /// Prints an object as one line of JSON, in one write.
+    pub(crate) fn json(&mut self, object: &Value) -> io::Result<()> {
+        if io::stdout().is_terminal() {
+            self.progress.keep();
+        }
+        let line = printable(&serde_json::to_string(&VisibleJson(object))?) + "\n";
+        self.out.write_all(line.as_bytes())
     }
 
     /// Returns the output for everything else, below the progress.
@@ -154,6 +206,13 @@ impl Printer {
 
     /// Prints a warning, also with `--quiet`.
     pub(crate) fn warn(&mut self, line: impl Display) {
+        let line = line.to_string();
+        self.event(Event::Warning(&line));
+        self.stderr_line(line);
+    }
+
+    /// Prints a line to stderr, also with `--quiet`. It is no event, so use it for the text of one.
+    pub(crate) fn stderr_line(&mut self, line: impl Display) {
         // Stderr has no buffer. Between two writes, a reader of both streams, such as `ssh`,
         // could put a result inside the line.
         let line = printable(&format!("{line}\n"));
@@ -176,9 +235,21 @@ impl Printer {
 
     /// Prints progress or a hint.
     pub(crate) fn note(&mut self, line: impl Display) {
+        let line = line.to_string();
+        self.event(Event::Note(&line));
         if !self.quiet {
-            self.warn(line);
+            self.stderr_line(line);
         }
+    }
+
+    /// Prints the error of a command, if any, and its last event. Returns the exit code.
+    pub(crate) fn finish(&mut self, result: &anyhow::Result<()>) -> u8 {
+        let error = result.as_ref().err();
+        let code = error.map_or(0, |error| self.end(error));
+        if let Some(events) = self.events.take() {
+            let _ = self.json(&events.result(code, error, self.elapsed()));
+        }
+        code
     }
 
     /// Prints an error with all its causes. Returns the exit code.
@@ -188,7 +259,7 @@ impl Printer {
         }
         let text = format!("{error:#}");
         if !text.is_empty() {
-            self.warn(text);
+            self.stderr_line(text);
         }
         error.downcast_ref::<Exit>().map_or(1, |exit| exit.code)
     }
@@ -213,7 +284,7 @@ impl Printer {
     /// Prints objects as Docker's `inspect` does: a JSON array, or each object through a template.
     pub(crate) fn inspect(&mut self, found: &[Value]) -> anyhow::Result<()> {
         let array = || found.iter().map(VisibleJson).collect::<Vec<_>>();
-        if self.format == Some(Format::Json) {
+        if self.is_json() {
             return Ok(self.line(serde_json::to_string(&array())?)?);
         }
         match self.template()? {

@@ -1,5 +1,6 @@
 //! How objects are shown as text and as JSON.
 
+pub(crate) mod deployment;
 pub(crate) mod drain;
 pub(crate) mod filter;
 #[cfg(test)]
@@ -16,11 +17,14 @@ pub(crate) mod task_table;
 pub(crate) mod user;
 pub(crate) mod volumes;
 
+use serde_json::Value;
 use swarm_client::{Answer, Consistency};
 pub(crate) use swarm_docker_json::view::{
     differences, json, moment, short_name, spec, with_defaults,
 };
+use swarm_template::structure;
 use swarm_types::Timestamp;
+use swarm_types::fault::Fault;
 pub(crate) use swarm_types::image::familiar;
 use swarm_types::text::human_duration;
 
@@ -51,6 +55,12 @@ impl ReadArgs {
         }
         answer.value
     }
+}
+
+/// The stable parts of a fault, without its text, its advice and the output of other programs.
+pub(crate) fn fault(it: &Fault) -> Value {
+    let cause = it.cause.as_deref().map(fault);
+    structure(serde_json::json!({ "Code": it.code, "Details": it.details, "Cause": cause }))
 }
 
 /// Returns how long ago that was, in the words of Docker's tables.

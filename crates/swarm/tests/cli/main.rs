@@ -41,6 +41,7 @@
 mod harness;
 mod images;
 mod nodes;
+mod output;
 mod releases;
 mod stops;
 mod volumes;

@@ -1,19 +1,41 @@
-//! Prefixes each line with its task, as `docker service logs` does.
+//! Prefixes each line with its task, as `docker service logs` does, or makes it a row for `--format`.
 
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use swarm_client::StoredLog;
 use swarm_types::text::short_id;
 use swarm_types::{Node, NodeId, Task, TaskId, Timestamp};
 
 use super::Look;
+use crate::output::Row;
 use crate::view::{moment, task_table};
+
+/// A line of a task's log, without its newline.
+pub(super) struct Line {
+    pub(super) task: TaskId,
+    pub(super) at: Timestamp,
+    pub(super) stderr: bool,
+    pub(super) text: Vec<u8>,
+    /// No newline has followed yet.
+    pub(super) partial: bool,
+}
+
+/// What is known about the task that wrote a line.
+struct Writer {
+    label: String,
+    /// `None` for a plain container.
+    service: Option<String>,
+    slot: u64,
+    node: Option<NodeId>,
+}
 
 /// Collects the pieces of a line and adds its prefix.
 pub(super) struct Lines {
     look: Look,
     hosts: BTreeMap<NodeId, String>,
-    labels: BTreeMap<TaskId, (String, u64)>,
+    writers: BTreeMap<TaskId, Writer>,
     /// Number of digits of the highest slot.
     width: usize,
 }
@@ -21,7 +43,7 @@ pub(super) struct Lines {
 impl Lines {
     pub(super) fn new(look: Look, nodes: &[Node]) -> Self {
         let hosts = BTreeMap::new();
-        let mut this = Self { look, hosts, labels: BTreeMap::new(), width: 1 };
+        let mut this = Self { look, hosts, writers: BTreeMap::new(), width: 1 };
         this.learn_nodes(nodes);
         this
     }
@@ -43,7 +65,8 @@ impl Lines {
                 || task.name(),
                 |service| self.label(task.id, [name, service.as_str()], task.slot, task.node),
             );
-            self.add(task.id, label, task.slot);
+            let service = task.service().map(|_| name.clone());
+            self.add(task.id, Writer { label, service, slot: task.slot, node: task.node });
         }
     }
 
@@ -52,18 +75,19 @@ impl Lines {
         for log in logs {
             let label =
                 self.label(log.task, [&log.service, &log.service_id], log.slot, Some(log.node));
-            self.add(log.task, label, log.slot);
+            let service = Some(log.service.clone());
+            self.add(log.task, Writer { label, service, slot: log.slot, node: Some(log.node) });
         }
     }
 
-    fn add(&mut self, task: TaskId, label: String, slot: u64) {
-        self.width = self.width.max(slot.to_string().len());
-        self.labels.insert(task, (label, slot));
+    fn add(&mut self, task: TaskId, writer: Writer) {
+        self.width = self.width.max(writer.slot.to_string().len());
+        self.writers.insert(task, writer);
     }
 
     /// Returns the prefix of a task's lines.
     pub(super) fn label_of(&self, task: TaskId) -> String {
-        self.labels.get(&task).map_or_else(|| task.to_string(), |(label, _)| label.clone())
+        self.writers.get(&task).map_or_else(|| task.to_string(), |it| it.label.clone())
     }
 
     /// `web.1.3kq9x8d5mzb1@m1`
@@ -86,6 +110,25 @@ impl Lines {
         format!("{service}.{place}{id}@{host}")
     }
 
+    /// The fields of a line. JSON has no form for bytes that aren't UTF-8, so such a line also comes as Base64.
+    pub(super) fn row(&self, line: &Line) -> Row {
+        let writer = self.writers.get(&line.task);
+        let node = writer.and_then(|it| it.node);
+        let host = node.map(|id| self.hosts.get(&id).cloned().unwrap_or_else(|| id.to_string()));
+        let is_binary = std::str::from_utf8(&line.text).is_err();
+        Row::new([
+            ("Time", moment::nine_digits(line.at)),
+            ("Task", line.task.to_string()),
+            ("Stream", if line.stderr { "stderr" } else { "stdout" }.to_owned()),
+            ("Message", String::from_utf8_lossy(&line.text).into_owned()),
+        ])
+        .with("Service", writer.and_then(|it| it.service.clone()))
+        .with("Slot", writer.map(|it| it.slot).filter(|slot| *slot > 0))
+        .with("Node", host)
+        .with("Partial", line.partial)
+        .with("Base64", is_binary.then(|| BASE64_STANDARD.encode(&line.text)))
+    }
+
     /// A line with its label and a newline.
     pub(super) fn line(&self, task: TaskId, at: Timestamp, text: &[u8]) -> Vec<u8> {
         let mut line = Vec::with_capacity(text.len() + 80);
@@ -93,8 +136,8 @@ impl Lines {
             line.extend(format!("{} ", moment::nine_digits(at)).bytes());
         }
         if !self.look.raw {
-            let unknown = (task.to_string(), 0);
-            let (label, slot) = self.labels.get(&task).unwrap_or(&unknown);
+            let label = self.label_of(task);
+            let slot = self.writers.get(&task).map_or(0, |it| it.slot);
             let pad = self.width.saturating_sub(slot.to_string().len());
             line.extend(format!("{label}{:pad$}    | ", "").bytes());
         }
@@ -124,6 +167,24 @@ mod tests {
         let (lines, id, short) = lines(look);
         let line = lines.line(id, Timestamp(0), b"hello");
         (String::from_utf8(line).unwrap(), short)
+    }
+
+    #[test]
+    fn row_keeps_bytes_that_are_not_utf8() {
+        let (lines, task, _) = lines(Look::default());
+        let row = |text: &[u8]| {
+            let line =
+                Line { task, at: Timestamp(0), stderr: true, text: text.to_vec(), partial: true };
+            serde_json::Value::from(lines.row(&line))
+        };
+
+        let expected = serde_json::json!({
+            "Time": "1970-01-01T00:00:00.000000000Z", "Service": "web", "Slot": 1, "Node": "m1",
+            "Task": task.to_string(), "Stream": "stderr", "Message": "a\u{fffd}", "Base64": "Yf8=",
+            "Partial": true,
+        });
+        assert_eq!(row(b"a\xff"), expected);
+        assert!(row("é".as_bytes())["Base64"].is_null());
     }
 
     #[test]

@@ -17,7 +17,7 @@ use swarm_client::Client;
 pub(crate) use ls::list;
 
 use crate::cmd::{folder, logs};
-use crate::output::{ListFlags, ObjectFormat, Printer, Quiet, With};
+use crate::output::{EntryFormat, ListFlags, ObjectFormat, Printer, Quiet, With};
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
@@ -42,7 +42,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:
   swarm service logs --follow --tail 20 web
   swarm service logs --since 24h --grep Traceback web")]
-    Logs(logs::Logs),
+    Logs(With<logs::Logs, EntryFormat>),
     /// Remove services
     #[command(visible_alias = "remove")]
     Rm(rm::Rm),
@@ -89,7 +89,7 @@ pub(crate) async fn run(
         Command::Update(args) => update::run(*args.apply(out), client, out).await,
         Command::Rollback(args) => rollback::run(args.apply(out), client, out).await,
         Command::Run(args) => run::run(args.apply(out), client, out).await,
-        Command::Logs(args) => logs::run(args, client, out).await,
+        Command::Logs(args) => logs::run(args.apply(out), client, out).await,
         Command::Rm(args) => rm::run(args, client, out).await,
     }
 }

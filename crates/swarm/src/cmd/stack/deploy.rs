@@ -23,7 +23,7 @@ use crate::cmd::waiting::Timeout;
 use crate::flags::choices::one_of;
 use crate::flags::grammar;
 use crate::flags::port_conflict::PortConflict;
-use crate::output::Printer;
+use crate::output::{Event, Printer};
 use crate::remote::binds;
 use crate::view::incidents;
 
@@ -222,7 +222,8 @@ async fn report_unchanged(
         out.note(format_args!("Stack {stack} is up to date."));
     } else {
         out.warn(format_args!("Stack {stack} is up to date, but something is wrong:"));
-        faults.iter().flat_map(incidents::lines).for_each(|line| out.warn(line));
+        faults.iter().flat_map(Incident::problems).for_each(|it| out.event(Event::Problem(it)));
+        faults.iter().flat_map(incidents::lines).for_each(|line| out.stderr_line(line));
     }
     let servers = request.services.iter().filter(|it| !it.spec.mode.is_job());
     let names = Vec::from_iter(servers.map(|it| &it.spec.annotations.name));

@@ -56,6 +56,7 @@ pub(crate) async fn preview(
     out: &mut Printer,
 ) -> anyhow::Result<bool> {
     let plan = Plan::of(stack, options, client).await?;
+    out.event(plan.event(&stack.name, builds, values));
     let Plan { outcome, present } = &plan;
     out.warn_once(&outcome.warnings);
     let filter =

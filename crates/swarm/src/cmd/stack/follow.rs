@@ -9,12 +9,13 @@ use swarm_types::object::certificate::CertificateSource;
 use swarm_types::object::deployment::{DeploymentState, DeploymentView};
 use swarm_types::spec::service::ServiceSpec;
 
+use super::serving::Serving;
 use super::volumes;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::{route, waiting};
-use crate::output::Printer;
+use crate::output::{Event, Printer};
 
-/// Waits until the deployment has ended, unless `--detach` is given.
+/// Waits until the deployment that this command has started has ended, unless `--detach` is given.
 ///
 /// # Errors
 ///
@@ -25,6 +26,18 @@ pub(super) async fn follow(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    watch(deployment, Serving::NotYet, wait, client, out).await
+}
+
+/// [`follow`] for any deployment.
+pub(super) async fn watch(
+    deployment: &DeploymentView,
+    mut serving: Serving,
+    wait: Wait,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    out.event(Event::Deployment(deployment));
     let stack = &deployment.stack;
     let revision = deployment.revision;
     let goes_on = format!(
@@ -38,8 +51,19 @@ pub(super) async fn follow(
         out.note(format_args!("Accepted; {goes_on}"));
         return Ok(());
     }
+    let show = |view: &DeploymentView, is_serving| {
+        out.event(Event::Deployment(view));
+        let mut lines = table(view);
+        if is_serving {
+            lines.extend(serving.observe(view, out));
+        } else if serving != Serving::NotYet {
+            // Each start of a crashing task would repeat the line.
+            serving = Serving::Untimed;
+        }
+        out.progress(lines);
+    };
     let ended = tokio::select! {
-        ended = client.follow_deployment(deployment, |view| out.progress(table(view))) => {
+        ended = client.follow_deployment(deployment, show) => {
             ended.map_err(|error| anyhow::Error::from(error).context(goes_on.clone()))?
         }
         after = wait.timeout.over() => anyhow::bail!("not complete after {after}; {goes_on}"),
@@ -52,7 +76,13 @@ pub(super) async fn follow(
         locate_volumes(&specs(&ended, client).await, client, out).await;
     }
     conclusion(&ended, client, out).await?;
-    await_routes(stack, wait, client, out).await
+    await_routes(stack, wait, client, out).await?;
+    // A new route may get its certificate only after the deployment has completed.
+    if serving == Serving::NotYet && client.is_serving(&ended).await.unwrap_or(false) {
+        let lines = serving.observe(&ended, out);
+        out.progress(lines);
+    }
+    Ok(())
 }
 
 /// Waits until the routes of a stack are served, and prints their addresses.
@@ -68,8 +98,11 @@ pub(super) async fn await_routes(
     let width = specs.iter().map(|it| it.annotations.name.len()).max().unwrap_or(0);
     let routes = route::served(&specs, wait.timeout, client, out).await?;
     for route in &routes {
+        let service = &route.service_name;
+        let address = &format!("https://{}", route.address);
+        out.event(Event::Address { service, address });
         if !out.quiet() {
-            out.line(format_args!("{:<width$}   https://{}", route.service_name, route.address))?;
+            out.line(format_args!("{service:<width$}   {address}"))?;
         }
     }
     if routes.iter().any(|it| it.issuer == Some(CertificateSource::Internal)) {

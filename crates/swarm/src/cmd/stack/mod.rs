@@ -11,11 +11,13 @@ mod input;
 mod logs;
 mod ls;
 mod plan;
+mod plan_json;
 pub(crate) mod provenance;
 mod ps;
 mod rm;
 mod rollback;
 mod services;
+mod serving;
 mod start;
 mod status;
 mod stop;
@@ -23,13 +25,13 @@ mod volumes;
 
 use swarm_client::Client;
 
-use crate::output::{EntryFormat, ListFlags, Printer, Quiet, With};
+use crate::output::{DeployFlags, EntryFormat, ListFlags, Printer, Quiet, With};
 use crate::remote::Calls;
 
 pub(super) use deploy::{OnFailure, conclude, submit};
 pub(super) use diff::{dry_run_result, preview};
 pub(super) use input::{Images, prepare};
-pub(super) use plan::{PlanArgs, summary};
+pub(super) use plan::{PlanArgs, first_plan, summary};
 pub(super) use rm::remove;
 #[cfg(feature = "daemon")]
 pub(super) use {deploy::dry_run, input::load};
@@ -38,13 +40,13 @@ pub(super) use {deploy::dry_run, input::load};
 pub(crate) enum Command {
     /// Create or update a stack from compose files
     #[command(visible_alias = "up")]
-    Deploy(With<deploy::Deploy, Quiet>),
+    Deploy(With<deploy::Deploy, DeployFlags>),
     /// Show what a deploy would do with each task, and why
     Diff(diff::Diff),
     /// Show or follow the newest deployment of a stack, or list its revisions
     Status(With<status::Status, ListFlags>),
     /// Return to an earlier revision. No job runs, and secrets rotated by hand stay
-    Rollback(With<rollback::Rollback, Quiet>),
+    Rollback(With<rollback::Rollback, DeployFlags>),
     /// Stop the services of a stack, dependents first; routes, secrets and data stay
     Stop(With<stop::Stop, Quiet>),
     /// Start a stopped stack, dependencies first
@@ -54,7 +56,7 @@ pub(crate) enum Command {
     /// List who deployed what, with the old and new values
     History(With<history::History, EntryFormat>),
     /// Show the logs of all services of a stack, merged by time
-    Logs(logs::Logs),
+    Logs(With<logs::Logs, EntryFormat>),
     /// List the stacks
     #[command(visible_alias = "list")]
     Ls(With<ls::Ls, ListFlags>),
@@ -84,7 +86,7 @@ pub(crate) async fn run(
         Command::Start(args) => start::run(args.apply(out), client, out).await,
         Command::Forget(args) => forget::run(args, client, out).await,
         Command::History(args) => history::run(args.apply(out), client, out).await,
-        Command::Logs(args) => logs::run(args, client, out).await,
+        Command::Logs(args) => logs::run(args.apply(out), client, out).await,
         Command::Ls(args) => {
             let ls::Ls {} = args.apply(out);
             ls::run(client, out).await

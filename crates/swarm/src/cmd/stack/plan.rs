@@ -9,7 +9,7 @@ use swarm_types::object::deployment::{DataEffectKind, DeployAction, PlannedObjec
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 
 use crate::flags::show_values::ShowValues;
-use crate::output::Printer;
+use crate::output::{Event, Printer};
 use crate::prompt;
 use crate::view::differences::service_differences;
 
@@ -95,9 +95,10 @@ impl Plan {
         let may_ask = !args.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
         let question = self.question().filter(|_| may_ask);
         let refusal = self.refusal().filter(|_| !args.yes && !may_ask);
+        out.event(self.event(stack, &[], args.values));
         if self.is_change() && (question.is_some() || refusal.is_some() || !out.quiet()) {
             let lines = self.summary(stack, &[], args.values, client).await?;
-            lines.iter().for_each(|line| out.warn(line));
+            lines.iter().for_each(|line| out.stderr_line(line));
         }
         out.warn_once(&self.outcome.warnings);
         if let Some(refusal) = refusal {
@@ -183,10 +184,19 @@ impl Plan {
     /// An object that changes, and for a service its changed settings.
     fn change(&self, object: &PlannedObject, values: ShowValues) -> Option<String> {
         let title = format!("{} {}", object.kind, object.name);
-        let is_updated = object.action == DeployAction::Update;
+        let settings = self.settings(object, values);
+        if settings.is_empty() {
+            (object.action == DeployAction::Update).then_some(title)
+        } else {
+            Some(format!("{title}: {}", list(settings)))
+        }
+    }
+
+    /// The settings of a service that change.
+    pub(super) fn settings(&self, object: &PlannedObject, values: ShowValues) -> Vec<String> {
         let present = self.present.iter().find(|it| it.spec.annotations.name == object.name);
         let Some((present, spec)) = present.zip(object.spec.as_ref()) else {
-            return is_updated.then_some(title);
+            return Vec::new();
         };
         let mut settings = Vec::new();
         for setting in
@@ -196,12 +206,16 @@ impl Plan {
                 settings.push(setting);
             }
         }
-        if settings.is_empty() {
-            is_updated.then_some(title)
-        } else {
-            Some(format!("{title}: {}", list(settings)))
-        }
+        settings
     }
+}
+
+/// The event for a plan that creates these services in a new swarm.
+pub(crate) fn first_plan(stack: &str, services: &[&str], builds: &[&str]) -> Event<'static> {
+    let objects =
+        services.iter().map(|name| PlannedObject::new("service", name, DeployAction::Create));
+    let outcome = DeployOutcome { objects: objects.collect(), ..DeployOutcome::default() };
+    Plan { outcome, present: Vec::new() }.event(stack, builds, ShowValues::default())
 }
 
 fn restart(object: &PlannedObject) -> Option<String> {

@@ -8,8 +8,9 @@ use swarm_client::deployment_report::{outage, release_name, stopped, summary, ta
 use swarm_types::Timestamp;
 use swarm_types::object::deployment::DeploymentView;
 
-use super::follow::{conclusion, follow};
+use super::follow::{conclusion, watch};
 use super::name;
+use super::serving::Serving;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
 use crate::output::{List, ListKind, Printer, Row};
@@ -84,8 +85,8 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
     let template = out.row_template()?;
     if args.wait {
         anyhow::ensure!(template.is_none(), "--format cannot be combined with --wait");
-        return follow(deployment, Wait { detach: false, timeout: args.timeout }, client, out)
-            .await;
+        let wait = Wait { detach: false, timeout: args.timeout };
+        return watch(deployment, Serving::Untimed, wait, client, out).await;
     }
     match template {
         Some(template) => out.row(&row(deployment), &template)?,

@@ -85,7 +85,10 @@ pub(super) fn dry_run_without_swarm(
     builds: &[Build],
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let services = stack.services.iter().map(|it| format!("service {}", it.spec.annotations.name));
+    let names = Vec::from_iter(stack.services.iter().map(|it| it.spec.annotations.name.as_str()));
+    let built = Vec::from_iter(builds.iter().map(|it| it.service.as_str()));
+    out.event(stack::first_plan(&stack.name, &names, &built));
+    let services = names.iter().map(|name| format!("service {name}"));
     let effects = vec![
         ("builds", builds.iter().map(|it| it.service.clone()).collect()),
         ("creates", services.collect()),

@@ -81,6 +81,23 @@ impl Scenario {
         self.transcript.push(format!("{paragraph}--- exit code {code}\n"));
     }
 
+    /// Runs a deploy with `--format json`, and records its events and its exit code. Which states of the
+    /// deployment a command sees depends on timing, so only the last one is recorded.
+    pub(crate) fn events(&mut self, line: &str) {
+        let Output { stdout, code, .. } = self.execute(line);
+        let mut lines = Vec::new();
+        for text in stdout.lines() {
+            let event: serde_json::Value = serde_json::from_str(text).expect(text);
+            lines.push((event["Type"].as_str().expect(text).to_owned(), text));
+        }
+        let last = lines.iter().rfind(|(kind, _)| kind == "deployment").map(|(_, text)| *text);
+        let others = lines.iter().filter(|(kind, _)| kind != "deployment").map(|(_, text)| *text);
+        let mut text = Vec::from_iter(others).join("\n");
+        text.extend(last.map(|it| format!("\n--- last deployment\n{it}")));
+        let text = redact::redact(&text, &self.cluster.random_ids());
+        self.transcript.push(format!("$ {line}\n--- events\n{text}\n--- exit code {code}\n"));
+    }
+
     /// Runs a command that only sets the scene. It must succeed, and its output isn't recorded.
     pub(crate) fn given(&mut self, line: &str) {
         let Output { stderr, code, .. } = self.execute(line);

@@ -1,4 +1,4 @@
-//! Replaces the parts of an output that differ between runs: random ids and ages.
+//! Replaces the parts of an output that differ between runs: random ids, ages and times.
 
 use std::sync::LazyLock;
 
@@ -9,12 +9,25 @@ use swarm_types::text::short_id;
 static AGE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new("(less than a second|[0-9]+ seconds?|about a minute|[0-9] minutes) ago").unwrap()
 });
+/// Times and durations that a command has measured, each with its replacement.
+static MEASURED: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
+    [
+        (Regex::new("(Serving .* after) [0-9.]+s").unwrap(), "$1 [time]"),
+        (
+            Regex::new(r#""(Time|Elapsed|ServingAfter)":("[^"]+"|[0-9.]+)"#).unwrap(),
+            r#""$1":"[time]""#,
+        ),
+    ]
+});
 /// Blanks between two columns of a table.
 const GAP: &str = "   ";
 
 pub(super) fn redact(text: &str, ids: &[String]) -> String {
     let redact = |text: &str| {
         let mut text = AGE.replace_all(text, "[age] ago").into_owned();
+        for (pattern, replacement) in &*MEASURED {
+            text = pattern.replace_all(&text, *replacement).into_owned();
+        }
         for id in ids {
             text = text.replace(id, "[id]").replace(short_id(id), "[id]");
         }

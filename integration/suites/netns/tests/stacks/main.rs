@@ -7,6 +7,7 @@ mod files;
 mod folder;
 mod health;
 mod interrupted;
+mod json;
 mod names;
 mod secrets;
 mod shop;

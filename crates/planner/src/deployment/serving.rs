@@ -1,0 +1,47 @@
+//! Whether the release of a deployment serves its clients. It does so before the deployment completes, which
+//! also waits for the monitor period and for the old tasks to stop.
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::{DeployAction, DeploymentState};
+use swarm_types::{Deployment, Service, Timestamp};
+
+use super::service_of;
+use crate::route_statuses;
+use crate::slots::ServiceSlots;
+
+/// True if each slot of the changed servers has a new task that accepts connections, and their routes lack
+/// nothing. False for a deployment that changes no server with tasks. `now` decides whether certificates are
+/// valid.
+#[must_use]
+pub fn is_serving(view: &Snapshot, deployment: &Deployment, now: Timestamp) -> bool {
+    if !matches!(deployment.status.state, DeploymentState::Running | DeploymentState::Completed) {
+        return false;
+    }
+    let changed = deployment.services.iter().filter(|it| {
+        matches!(it.action, DeployAction::Create | DeployAction::Update | DeployAction::Await)
+    });
+    let mut servers: Vec<&Service> = Vec::new();
+    for entry in changed {
+        let Some(service) = service_of(view, deployment.stack(), &entry.name) else { return false };
+        if service.spec.mode.is_job() || entry.is_one_shot(Some(service)) {
+            continue;
+        }
+        let slots = ServiceSlots::of(view, service);
+        let tasks = Vec::from_iter(slots.all.iter().filter_map(|slot| slots.ready_task(slot)));
+        // With a readiness check, some tasks may never be ready, such as the standbys of a database.
+        let refuses = !tasks.is_empty() && tasks.iter().all(|task| task.fails_readiness());
+        if slots.is_unplaced || slots.ready() < slots.desired || refuses {
+            return false;
+        }
+        servers.extend((!tasks.is_empty()).then_some(service));
+    }
+    !servers.is_empty() && are_routed(view, &servers, now)
+}
+
+fn are_routed(view: &Snapshot, services: &[&Service], now: Timestamp) -> bool {
+    let is_own = |name: &str| services.iter().any(|it| it.spec.annotations.name == name);
+    !services.iter().any(|it| it.spec.is_routed())
+        || route_statuses(view, now)
+            .iter()
+            .all(|it| it.waits_for.is_none() || !is_own(&it.service_name))
+}
