@@ -220,15 +220,17 @@ fn left_off(view: &Snapshot, stack: &StackSpec, plan: &DeployPlan) -> Vec<String
         let Some(file) = stack.services.iter().find(|it| it.spec.annotations.name == *name) else {
             return stays_stopped(view.service_by_name(name)?);
         };
-        let why = if file.keeps_scale {
-            format!("stays at 0 replicas; run `swarm service scale {name}=1`")
-        } else {
-            "has 0 replicas, as the files say".to_owned()
+        let sentence = |name: &str| {
+            if file.keeps_scale {
+                format!("service {name} stays at 0 replicas; run `swarm service scale {name}=1`")
+            } else {
+                format!("service {name} has 0 replicas, as the files say")
+            }
         };
         (spec.mode == ServiceMode::Replicated { replicas: 0 })
-            .then(|| format!("service {name} {why}"))
+            .then(|| Notice::about(name, sentence))
     };
-    plan.objects.iter().filter_map(warning).collect()
+    Notices::from_iter(plan.objects.iter().filter_map(warning)).lines()
 }
 
 impl<'a> Candidate<'a> {

@@ -3,6 +3,7 @@
 //! Neither is a deployment: a stack that stops every night would lose its rollback targets.
 
 use swarm_state::Snapshot;
+use swarm_types::notice::Notice;
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::revision::RevisionKind;
 use swarm_types::object::service::RunState;
@@ -90,12 +91,14 @@ pub(super) fn is_stack_stopped(view: &Snapshot, stack: &str) -> bool {
 }
 
 /// The warning for a change of a stopped service.
-pub(crate) fn stays_stopped(service: &Service) -> Option<String> {
+pub(crate) fn stays_stopped(service: &Service) -> Option<Notice> {
     let name = &service.spec.annotations.name;
     let stack = service.spec.annotations.stack();
-    service
-        .is_stopped()
-        .then(|| format!("service {name} stays stopped; `swarm stack start {stack}` starts it"))
+    service.is_stopped().then(|| {
+        Notice::about(name, |name| {
+            format!("service {name} stays stopped; `swarm stack start {stack}` starts it")
+        })
+    })
 }
 
 /// The services that stop and start with the stack. As in Compose, a user's one-off command continues.

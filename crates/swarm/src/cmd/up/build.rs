@@ -10,6 +10,7 @@ use swarm_client::Client;
 use swarm_compose::{Build, Project, Stack};
 use swarm_types::host::go_architecture;
 use swarm_types::image::ImageRef;
+use swarm_types::notice::{Notice, Notices};
 
 use super::images::pin_build;
 use super::targets::{self, Target};
@@ -107,16 +108,17 @@ async fn warn_of_missing_tags(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    let mut warnings = Notices::default();
     for target in targets.iter().filter(|it| !it.definition.tags.is_empty()) {
         let mut images = client.images().await?;
         images.retain(|it| target.images.iter().any(|name| digests.get(name) == Some(&it.digest)));
         let mut tags = target.definition.tags.iter().flat_map(|it| it.parse::<ImageRef>());
         if tags.any(|tag| images.iter().all(|it| it.name != tag.canonical())) {
-            let service = &target.service;
-            out.warn(format_args!(
-                "build.tags of {service} are not set: only the images of admins get tags"
-            ));
+            warnings.push(Notice::about(&target.service, |service| {
+                format!("build.tags of {service} are not set: only the images of admins get tags")
+            }));
         }
     }
+    warnings.lines().iter().for_each(|line| out.warn(line));
     Ok(())
 }

@@ -5,7 +5,7 @@
 
 mod pack;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fmt, iter};
 
@@ -16,6 +16,7 @@ use swarm_types::Sensitive;
 use swarm_types::archive::{self, ArchiveError, LIVE_LABEL, PLACEHOLDERS_LABEL};
 use swarm_types::labels::{self, Kind};
 use swarm_types::names::NameRule;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::folder::is_system_path;
 use swarm_types::spec::mount::{Mount, MountKind, Propagation, clean_target};
 use swarm_types::spec::secret::{FileTarget, SecretSpec};
@@ -84,7 +85,7 @@ pub(super) async fn apply(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     let mut packer = Packer::new(&project.folder, writable, Binds::of(&stack.name, client).await?);
-    let mut notes = BTreeSet::new();
+    let mut notes = Notices::default();
     // The check takes the folder of each file. The project folder may contain no compose file.
     let local_files =
         [&project.files[..], &[project.folder.join(".env").display().to_string()]].concat();
@@ -94,28 +95,29 @@ pub(super) async fn apply(
             .map_err(|refusal| anyhow::anyhow!("{refusal}. The path {cause}"))?;
         match reason {
             Reason::Writable | Reason::Label => {}
-            Reason::Placeholder => notes.extend([format!(
+            Reason::Placeholder => notes.push(Notice::about(&source, |source| format!(
                 "{source} stays a live bind mount, because {reason}: files that you add appear at once."
-            )]),
+            ))),
             Reason::Outside if is_system_path(&source) => {}
-            _ => notes.extend([format!("{source} stays a bind mount: it {cause}.")]),
+            _ => notes.push(Notice::about(&source, |source| format!("{source} stays a bind mount: it {cause}."))),
         }
     }
-    notes.extend(packer.archives.iter().map(|(path, packed)| bundled_note(path, packed)));
-    notes.iter().for_each(|note| out.note(note));
+    notes.extend(packer.archives.iter().map(|(path, packed)| {
+        Notice::about(&format!("./{}", path.display()), |path| bundled_note(path, packed))
+    }));
+    notes.lines().iter().for_each(|note| out.note(note));
     Ok(())
 }
 
-fn bundled_note(path: &Path, packed: &Packed) -> String {
-    let path = path.display();
+fn bundled_note(path: &str, packed: &Packed) -> String {
     if packed.is_placeholder {
         format!(
-            "./{path} has no content yet, and is bundled with the release: a bind mount needs an admin's \
+            "{path} has no content yet, and is bundled with the release: a bind mount needs an admin's \
              `swarm up` on a node. Files that you add appear after the next `swarm up`."
         )
     } else {
         format!(
-            "./{path} travels with the release: an edit now takes a `swarm up`. The label \
+            "{path} travels with the release: an edit now takes a `swarm up`. The label \
              {LIVE_LABEL}=true keeps it a live bind mount."
         )
     }
