@@ -295,6 +295,7 @@ impl Agent {
             NodeVolumes::new(runtime.clone(), present.subscribe(), store.tasks.clone(), jobs);
         let lease = Lease::load(runtime.lease_watchdog(&run_dir));
         let executor = Arc::new(Containerd {
+            stops: Default::default(),
             runtime,
             networks: Some(networks),
             others: containers,

@@ -8,15 +8,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::iter;
 use swarm_runtime::{ContainerState, Error, Runtime, Status};
 use swarm_types::TaskId;
 use swarm_types::spec::node::Availability;
+use swarm_types::spec::sidecar::MAX_CHAIN;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::executor::grace;
+use crate::executor::{grace, stop_position};
 use crate::{AgentState, LocalTask};
 
 /// How long the managers may take to confirm that the host shuts down.
@@ -72,7 +74,7 @@ async fn abandoned(mut state: watch::Receiver<AgentState>) {
 }
 
 /// Stops all running and paused containers with their stop signals and grace periods, and returns
-/// their number.
+/// their number. A primary and its sidecars stop in turn.
 ///
 /// No agent may run. The next agent reports the tasks as interrupted.
 ///
@@ -105,9 +107,36 @@ pub async fn stop_containers(runtime: &Runtime) -> Result<usize, Error> {
         // shutdown.
         runtime.reap(&id).await
     };
-    let stops = containers.into_iter().map(stop);
-    let stopped: Vec<Result<(), Error>> = iter(stops).buffer_unordered(AT_ONCE).collect().await;
-    stopped.into_iter().collect::<Result<(), Error>>().map(|()| count)
+    let labels =
+        BTreeMap::from_iter(containers.iter().map(|(it, _)| (it.id.clone(), it.labels.clone())));
+    let mut families = BTreeMap::<String, BTreeMap<i32, Vec<_>>>::new();
+    for (container, marked) in containers {
+        let (root, turn) = turn_in_family(&labels, &container.id);
+        families.entry(root).or_default().entry(turn).or_default().push((container, marked));
+    }
+    let stop = &stop;
+    let stops = families.into_values().map(|turns| async move {
+        let mut stopped = Vec::new();
+        for turn in turns.into_values() {
+            stopped.extend(join_all(turn.into_iter().map(stop)).await);
+        }
+        stopped
+    });
+    let stopped: Vec<Vec<Result<(), Error>>> =
+        iter(stops).buffer_unordered(AT_ONCE).collect().await;
+    stopped.into_iter().flatten().collect::<Result<(), Error>>().map(|()| count)
+}
+
+/// The first primary of a container, or else its own id, and its turn to stop. That primary has turn 0.
+fn turn_in_family(labels: &BTreeMap<String, BTreeMap<String, String>>, id: &str) -> (String, i32) {
+    let mut root = id;
+    let mut turn = 0;
+    for _ in 0..MAX_CHAIN {
+        let Some((primary, step)) = labels.get(root).and_then(stop_position) else { break };
+        root = primary;
+        turn += step;
+    }
+    (root.to_owned(), turn)
 }
 
 #[cfg(test)]
@@ -124,6 +153,21 @@ mod tests {
         let (_tasks, tasks) = watch::channel(BTreeMap::new());
         drained(state, tasks).await;
         began.elapsed()
+    }
+
+    #[test]
+    fn sidecars_stop_before_or_after_their_primaries() {
+        let sidecars =
+            [("app", "before", "vpn"), ("logs", "after", "app"), ("sql", "after", "web")];
+        let labels = BTreeMap::from(sidecars.map(|(id, order, primary)| {
+            (id.to_owned(), [(format!("io.swarm.stops-{order}"), primary.to_owned())].into())
+        }));
+
+        for (id, root, turn) in
+            [("vpn", "vpn", 0), ("app", "vpn", -1), ("logs", "vpn", 0), ("sql", "web", 1)]
+        {
+            assert_eq!(turn_in_family(&labels, id), (root.to_owned(), turn));
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -43,6 +43,7 @@ pub(crate) fn task(service: &Service, slot: u64, state: TaskState) -> Task {
         verdict: Default::default(),
         earlier_failures: Vec::new(),
         primary: None,
+        outlives_primary: false,
         earlier_starts: Vec::new(),
         ran_at: ClusterTime::default(),
         volumes: Vec::new(),

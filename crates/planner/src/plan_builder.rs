@@ -401,10 +401,14 @@ impl<'a> PlanBuilder<'a> {
         volumes: &[TrackedMount],
         message: &str,
     ) -> bool {
+        let service = waiting.template.service.and_then(|id| self.view.service(&id));
         let change = Change::AssignTask(Box::new(AssignTask {
             task: waiting.task,
             node: node.id,
             primary: waiting.primary,
+            outlives_primary: service.is_some_and(|it| {
+                sidecars::outlives_primary(self.view, it, &waiting.template.spec)
+            }),
             generic,
             volumes: volumes.iter().map(TrackedMount::mount).collect(),
             message: message.to_owned(),

@@ -4,14 +4,17 @@
 //! write records that for the whole stack, so the order needs no client and outlasts a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::service::PendingRemoval;
+use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::{Change, ClusterTime, ObjectId, Origin, Reason, Service, ServiceId, Task};
 
 use crate::plan_builder::{PlanBuilder, decided_service};
-use crate::slots::granted::STOP_MARGIN;
+use crate::sidecars::outlives_primary;
+use crate::slots::granted::{self, STOP_MARGIN};
 
 /// Interval at which a waiting service looks at its dependents.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -26,7 +29,8 @@ pub fn remove_stack(
 ) -> Vec<Change> {
     let own = view.services().filter(|it| it.spec.annotations.stack() == stack);
     let mut own: Vec<&Service> = own.map(AsRef::as_ref).collect();
-    let dependents: BTreeMap<_, _> = own.iter().map(|it| (it.id, dependents(view, it))).collect();
+    let dependents: BTreeMap<_, _> =
+        own.iter().map(|it| (it.id, stopped_first(view, it))).collect();
     let stop_times: BTreeMap<_, _> =
         own.iter().filter_map(|it| Some((it.id, stop_time(view, it.id)?))).collect();
     // Cycles aside, a service has more dependents than any of its dependents, so this sorts topologically.
@@ -76,8 +80,20 @@ pub(crate) fn dependents(view: &Snapshot, service: &Service) -> BTreeSet<Service
 /// How long the tasks of a service may take to end; `None` if none runs on a node that is up.
 fn stop_time(view: &Snapshot, service: ServiceId) -> Option<Duration> {
     let running = view.tasks_of_service(&service).filter(|task| is_running(view, task));
-    let longest = running.map(|task| task.spec().stop_time()).max();
+    let longest = running.map(|task| granted::stop_time(view, task)).max();
     longest.map(|it| it.saturating_add(STOP_MARGIN))
+}
+
+/// The services that get their order to stop before the service, or together with it: its [`dependents`], and
+/// those of a primary that it outlives. Their node stops such a pair in turn.
+pub(crate) fn stopped_first(view: &Snapshot, service: &Service) -> BTreeSet<ServiceId> {
+    let outlived = |sidecar: &Service| {
+        let primary = view.service_by_name(sidecar.spec.task.primary()?)?;
+        let is_own = primary.spec.annotations.stack() == sidecar.spec.annotations.stack();
+        (is_own && outlives_primary(view, sidecar, &sidecar.spec.task)).then_some(primary)
+    };
+    let first = successors(outlived(service), |it| outlived(it)).take(MAX_CHAIN).last();
+    dependents(view, first.map_or(service, AsRef::as_ref))
 }
 
 fn is_running(view: &Snapshot, task: &Task) -> bool {

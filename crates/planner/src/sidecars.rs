@@ -3,15 +3,18 @@
 //! The scheduler binds each task of a sidecar to one task of the primary: the one in the same slot, or on
 //! the same node. The binding never changes. When that task ends, the orchestrator replaces the sidecar's
 //! task. So a sidecar follows each update, drain and failure of its primary without a rule for each.
+//! Both then have an order to stop, and their node signals one after the other, see [`outlives_primary`].
 
 mod review;
 
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
+use swarm_types::object::task::SpecDiff;
 use swarm_types::spec::Annotations;
-use swarm_types::spec::service::{ServiceMode, ServiceSpec};
-use swarm_types::spec::sidecar::MAX_CHAIN;
+use swarm_types::spec::service::{DependencyCondition, ServiceMode, ServiceSpec};
+use swarm_types::spec::sidecar::{MAX_CHAIN, service_of};
+use swarm_types::spec::task::TaskSpec;
 use swarm_types::{Service, Task, TaskState};
 
 pub use review::review_sidecars;
@@ -112,4 +115,61 @@ pub(crate) fn has_yet_to_follow(view: &Snapshot, service: &Service) -> bool {
 /// sidecar may be what listens on that port.
 pub(crate) fn is_healthy_for_sidecars(task: &Task) -> bool {
     task.status.is_healthy() || task.awaits_port()
+}
+
+/// Whether the sidecar's `depends_on` asks for a healthy `primary`. That applies to each start: the firewall
+/// of a new VPN task is not up before.
+pub(crate) fn needs_health(sidecar: &Service, primary: &str) -> bool {
+    sidecar.spec.depends_on.iter().any(|it| {
+        it.condition == DependencyCondition::Healthy && it.service.eq_ignore_ascii_case(primary)
+    })
+}
+
+/// Whether a task of `sidecar` with this `spec` keeps running while its primary stops, as a database proxy or
+/// a log shipper must. It stops first if it is the one that needs the other:
+///
+/// - A primary can change the shared network. A VPN removes its tunnel when it stops, and the sidecar's
+///   packets would then take the primary's link.
+/// - It shares the primary's processes, so the kernel would kill it without a grace period.
+/// - It waits for the primary's health.
+pub(crate) fn outlives_primary(view: &Snapshot, sidecar: &Service, spec: &TaskSpec) -> bool {
+    let Some(primary) = spec.primary().and_then(|name| view.service_by_name(name)) else {
+        return false;
+    };
+    let mut primaries = chain(view, &primary.spec);
+    primaries.push(primary);
+    let is_tunneled =
+        spec.shares_network() && primaries.iter().any(|it| controls_network(&it.spec.task));
+    let shares_processes = spec.container().is_some_and(|it| service_of(&it.pid).is_some());
+    !is_tunneled && !shares_processes && !needs_health(sidecar, &primary.spec.annotations.name)
+}
+
+fn controls_network(spec: &TaskSpec) -> bool {
+    spec.container().is_some_and(|container| {
+        container.privileged
+            || container.capability_add.iter().any(|it| it == "CAP_NET_ADMIN" || it == "ALL")
+    })
+}
+
+/// The tasks that have joined a task, also those that have ended.
+pub(crate) fn joined_tasks<'v>(view: &'v Snapshot, primary: &Task) -> Vec<&'v Task> {
+    let Some(node) = primary.node else { return Vec::new() };
+    let mut joined = Vec::new();
+    for sidecar in all_sidecars(view, &primary.template.service_annotations.name) {
+        let tasks = view.tasks_of_service_on_node(&sidecar.id, &node).map(AsRef::as_ref);
+        joined.extend(tasks.filter(|it: &&Task| it.primary == Some(primary.id)));
+    }
+    joined
+}
+
+/// Whether an update is about to replace a primary of the task, and so the task too.
+pub(crate) fn is_replaced_with_primary(view: &Snapshot, task: &Task) -> bool {
+    let primary_of = |task: &Task| view.task(&task.primary?);
+    let mut primaries =
+        std::iter::successors(primary_of(task), |it| primary_of(it)).take(MAX_CHAIN);
+    primaries.any(|primary| {
+        let service = primary.service().and_then(|id| view.service(&id));
+        service
+            .is_some_and(|it| !it.is_paused() && primary.template.difference(it) == SpecDiff::More)
+    })
 }

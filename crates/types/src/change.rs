@@ -462,6 +462,8 @@ pub struct AssignTask {
     pub node: NodeId,
     /// As in [`Task::primary`](crate::Task::primary).
     pub primary: Option<TaskId>,
+    /// As in [`Task::outlives_primary`](crate::Task::outlives_primary).
+    pub outlives_primary: bool,
     /// User-defined resources taken from the node.
     pub generic: Vec<GenericResource>,
     /// Its volumes. Those with the scope `single` are bound to the node, or must be there already.

@@ -67,6 +67,7 @@ pub(super) fn task(record: &ContainerRecord) -> Result<Task, DecodeError> {
         verdict: Default::default(),
         earlier_failures: Vec::new(),
         primary: None,
+        outlives_primary: false,
         earlier_starts: Vec::new(),
         networks: Vec::new(),
         generic: Vec::new(),

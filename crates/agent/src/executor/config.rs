@@ -22,6 +22,10 @@ use super::{ExecError, mounts};
 /// Label with the grace period in milliseconds. It is needed to stop a container whose task is
 /// unknown.
 const GRACE: &str = "io.swarm.grace-ms";
+/// Label of a sidecar that stops before its primary, with the id of that task.
+const STOPS_BEFORE: &str = "io.swarm.stops-before";
+/// The same for a sidecar that outlives its primary.
+const STOPS_AFTER: &str = "io.swarm.stops-after";
 /// Mode of a namespace that is shared with the node. Containers never get a user namespace, so this
 /// mode has no effect there.
 pub(crate) const HOST: &str = "host";
@@ -261,6 +265,12 @@ pub(crate) fn grace(labels: &BTreeMap<String, String>) -> Duration {
     millis.map_or(swarm_types::defaults::STOP_GRACE_PERIOD, Duration::from_millis)
 }
 
+/// For a sidecar's container: the id of its primary, and -1 if it stops before that one or 1 if after it.
+pub(crate) fn stop_position(labels: &BTreeMap<String, String>) -> Option<(&str, i32)> {
+    let before = labels.get(STOPS_BEFORE).map(|primary| (primary.as_str(), -1));
+    before.or_else(|| Some((labels.get(STOPS_AFTER)?.as_str(), 1)))
+}
+
 pub(super) fn wrong(field: &'static str, why: &dyn ToString) -> ExecError {
     ExecError::Spec { field, why: why.to_string() }
 }
@@ -293,6 +303,9 @@ fn hostname(
 fn labels(task: &Task, spec: &ContainerSpec) -> BTreeMap<String, String> {
     let mut labels = spec.labels.clone();
     labels.insert(GRACE.to_owned(), spec.stop_grace_period.as_millis().to_string());
+    labels.retain(|key, _| key != STOPS_BEFORE && key != STOPS_AFTER);
+    let order = if task.outlives_primary { STOPS_AFTER } else { STOPS_BEFORE };
+    labels.extend(task.primary.map(|primary| (order.to_owned(), primary.to_string())));
     let Some(service) = task.service() else { return labels };
     let node = task.node.map(|node| node.to_string()).unwrap_or_default();
     let system = [

@@ -26,6 +26,7 @@ use tracing::warn;
 use super::config::{self, NetworkMode};
 use super::errors::{local, read};
 use super::image::{fetch_image, refresh_image};
+use super::stop_order::Stops;
 use super::template::NodeFacts;
 use super::{ExecError, Executor, Exit, Found, Pid, Prepared, START};
 use super::{files, resolv};
@@ -56,6 +57,8 @@ pub(crate) struct Containerd {
     pub(crate) files: PathBuf,
     /// The secrets and configs of this node's tasks.
     pub(crate) payloads: Payloads,
+    /// The stops that are under way.
+    pub(crate) stops: Stops,
 }
 
 impl Containerd {
@@ -93,7 +96,7 @@ impl Containerd {
     ///
     /// This happens as soon as the task has no process. Its container stays for the history, but
     /// the next task needs the same ports.
-    async fn detach(&self, task: TaskId) -> Result<(), ExecError> {
+    pub(super) async fn detach(&self, task: TaskId) -> Result<(), ExecError> {
         match &self.networks {
             Some(networks) => networks.detach(task).await,
             None => Ok(()),
@@ -370,6 +373,7 @@ impl Executor for Containerd {
     }
 
     async fn deregistered(&self, task: &Task) {
+        self.stops.announce(task.id, task.spec().stop_time());
         // A sidecar serves at the addresses of its primary.
         let is_reached = !task.networks.is_empty() || task.spec().shares_network();
         if let Some(networks) = self.networks.as_ref().filter(|_| is_reached) {
@@ -378,7 +382,7 @@ impl Executor for Containerd {
         let delay = task.spec().container().map(|spec| spec.shutdown_delay);
         let drain = if task.template.is_routed() { proxy::DRAIN } else { Duration::ZERO };
         sleep(delay.unwrap_or_default().max(drain)).await;
-        self.sidecars_ended(task.id).await;
+        self.await_turn(task).await;
     }
 
     async fn check(&self, task: &Task) -> Result<Option<Check>, ExecError> {
@@ -424,10 +428,7 @@ impl Executor for Containerd {
     }
 
     async fn stop(&self, task: TaskId, grace: Duration) -> Result<Option<Exit>, ExecError> {
-        if self.has_running_sidecar(task).await? {
-            self.detach(task).await?;
-        }
-        let ended = self.stop_process(task, None, grace).await?;
+        let ended = self.stop_in_turn(task, grace).await?;
         self.free(task).await?;
         Ok(ended)
     }

@@ -17,6 +17,7 @@ pub(crate) mod plain;
 pub(crate) mod resolv;
 mod shared_storage;
 mod sidecar;
+mod stop_order;
 pub(crate) mod template;
 
 use std::error::Error;
@@ -24,7 +25,7 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-pub(crate) use config::grace;
+pub(crate) use config::{grace, stop_position};
 pub use resolv::{bridge_resolv_conf, host_servers};
 use swarm_net::port_probe::PortState;
 use swarm_types::drill::Breach;

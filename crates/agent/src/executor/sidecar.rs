@@ -4,8 +4,7 @@
 //! whose name has the id of that task. The primary's links and that file go when it ends, so the sidecar
 //! then has no way out, and cannot start. [`swarm_net::kill_switch`] closes the way while the daemon is stopped.
 //!
-//! A VPN removes its tunnel when it stops, and the sidecar's packets would then take the primary's link. So
-//! a primary gets its stop signal only after its sidecars have ended, or after it has lost its links.
+//! [`super::stop_order`] stops the two in turn.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,12 +20,12 @@ use super::ExecError;
 use super::containerd::Containerd;
 use super::errors::{local, read};
 
-/// How long a primary waits for the end of its sidecars. Managers wait at least 60 s for the primary.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// When a PID namespace ends, its first process exits last, by at most this time.
 const EXIT_LAG: Duration = Duration::from_millis(500);
 /// Time in which the managers learn of the end of a primary, and stop its sidecars.
 const REPORT_DELAY: Duration = Duration::from_secs(5);
+/// The content of a sidecar's entry in its primary's list, if it outlives that task.
+const OUTLIVES: &str = "outlives";
 /// The files that belong to a network.
 const NETWORK_FILES: [&str; 3] = ["/etc/hosts", "/etc/resolv.conf", "/etc/hostname"];
 
@@ -66,12 +65,14 @@ impl Containerd {
             config.hostname = shared.hostname;
         }
         let list = self.sidecar_list(primary);
-        let listed =
-            fs::create_dir_all(&list).and_then(|()| fs::write(list.join(task.id.as_str()), ""));
+        let entry = list.join(task.id.as_str());
+        let content = if task.outlives_primary { OUTLIVES } else { "" };
+        let listed = fs::create_dir_all(&list).and_then(|()| fs::write(entry, content));
         listed.map_err(local("prepare"))
     }
 
-    /// Checks that a sidecar can start, and arms the kill switch of the network that it shares.
+    /// Checks that a sidecar can start, and arms the kill switch of the network that it shares. One that
+    /// outlives its primary still needs that network, and has no tunnel to lose.
     ///
     /// # Errors
     ///
@@ -79,7 +80,11 @@ impl Containerd {
     pub(super) async fn watch_primary(&self, task: &Task) -> Result<(), ExecError> {
         let Some(primary) = primary_of(task)? else { return Ok(()) };
         let pid = self.pid(primary).await?.ok_or_else(|| waits_for(primary))?;
-        match self.networks.as_ref().filter(|_| task.spec().shares_network()) {
+        match self
+            .networks
+            .as_ref()
+            .filter(|_| task.spec().shares_network() && !task.outlives_primary)
+        {
             Some(networks) => {
                 networks.arm_kill_switch(primary, pid).map_err(local("watch the primary of"))
             }
@@ -96,30 +101,7 @@ impl Containerd {
         }
     }
 
-    /// Resolves when the sidecars of a task have ended, or after [`STOP_TIMEOUT`].
-    pub(super) async fn sidecars_ended(&self, task: TaskId) {
-        let ended = async {
-            for sidecar in self.sidecars(task) {
-                if self.has_process(sidecar).await.unwrap_or(false) {
-                    // `has_running_sidecar` finds a sidecar for which the wait has failed.
-                    let _ = self.runtime.wait(sidecar.as_str()).await;
-                }
-            }
-        };
-        let _ = timeout(STOP_TIMEOUT, ended).await;
-    }
-
-    /// Whether a sidecar runs in the namespaces of the task.
-    pub(super) async fn has_running_sidecar(&self, task: TaskId) -> Result<bool, ExecError> {
-        for sidecar in self.sidecars(task) {
-            if self.has_process(sidecar).await? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    async fn has_process(&self, task: TaskId) -> Result<bool, ExecError> {
+    pub(super) async fn has_process(&self, task: TaskId) -> Result<bool, ExecError> {
         Ok(self.pid(task).await?.is_some())
     }
 
@@ -137,7 +119,13 @@ impl Containerd {
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
     }
 
-    /// A directory with an empty file for each sidecar. It is removed with the files of the primary.
+    /// Whether one of the [`Self::sidecars`] of a task gets its stop signal after that task has exited.
+    pub(super) fn outlives(&self, sidecar: TaskId, primary: TaskId) -> bool {
+        let entry = self.sidecar_list(primary).join(sidecar.as_str());
+        fs::read_to_string(entry).is_ok_and(|it| it == OUTLIVES)
+    }
+
+    /// A directory with a file for each sidecar. It is removed with the files of the primary.
     fn sidecar_list(&self, primary: TaskId) -> PathBuf {
         self.files.join(primary.as_str()).join(".sidecars")
     }

@@ -49,6 +49,7 @@ pub(crate) fn task(slot: u64, change: impl FnOnce(&mut TaskSpec)) -> Task {
         verdict: Default::default(),
         earlier_failures: Vec::new(),
         primary: None,
+        outlives_primary: false,
         earlier_starts: Vec::new(),
         volumes: Vec::new(),
     }

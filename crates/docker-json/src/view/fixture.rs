@@ -57,6 +57,7 @@ pub fn task(state: TaskState) -> Task {
         verdict: Default::default(),
         earlier_failures: Vec::new(),
         primary: None,
+        outlives_primary: false,
         earlier_starts: Vec::new(),
         volumes: Vec::new(),
     }

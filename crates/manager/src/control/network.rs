@@ -147,6 +147,7 @@ mod tests {
             task: id,
             node: world.node,
             primary: None,
+            outlives_primary: false,
             generic: Vec::new(),
             message: String::new(),
             volumes: Vec::new(),

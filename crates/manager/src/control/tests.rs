@@ -314,6 +314,7 @@ pub(super) async fn report(
             task,
             node,
             primary: None,
+            outlives_primary: false,
             generic,
             message,
             volumes: Vec::new(),

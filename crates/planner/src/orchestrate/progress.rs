@@ -17,7 +17,7 @@ use super::outage;
 use super::succession::deadline;
 use crate::disruption::max_parallelism;
 use crate::plan_builder::PlanBuilder;
-use crate::sidecars::sidecars_of;
+use crate::sidecars::{is_replaced_with_primary, sidecars_of};
 use crate::slots::{Slot, restart};
 use crate::timing::{is_over, report_due};
 
@@ -239,6 +239,10 @@ fn due(
     match old.tenure {
         Tenure::Stays if waits && old.task.status.state > TaskState::New => Due::No,
         Tenure::Away if !may_move => Due::No,
+        // Its own replacement would leave the old primary without a sidecar just when that one stops.
+        Tenure::Stays if old.serves() && is_replaced_with_primary(builder.view, old.task) => {
+            Due::No
+        }
         _ if !may_try => Due::No,
         Tenure::Away => Due::AtOnce,
         _ if old.is_idle() || is_urgent => Due::AtOnce,

@@ -8,11 +8,12 @@
 
 use std::time::Duration;
 
+use swarm_state::Snapshot;
 use swarm_types::{ClusterTime, Expect, Task};
 
 use crate::fencing::fenced_at;
 use crate::plan_builder::PlanBuilder;
-use crate::slots::granted::STOP_MARGIN;
+use crate::slots::granted::{STOP_MARGIN, stop_time};
 use crate::timing::MAX_CLOCK_SKEW;
 
 /// Shortest limit for the wait for a predecessor.
@@ -43,7 +44,7 @@ pub(super) fn start_time<'t>(
     let is_reachable = |task: &Task| task.node.is_some_and(|node| !builder.is_down(node));
     let given_up_at = |task: &Task| {
         (task.may_run() && is_reachable(task))
-            .then(|| stop_requested_at(task).after(stop_timeout(task)))
+            .then(|| stop_requested_at(task).after(stop_timeout(builder.view, task)))
     };
     predecessors
         .into_iter()
@@ -58,6 +59,6 @@ pub(super) fn not_waited_for(builder: &PlanBuilder<'_>, predecessors: &[&Task]) 
 }
 
 /// Maximum time for a task to end.
-fn stop_timeout(task: &Task) -> Duration {
-    MIN_STOP_TIMEOUT.max(task.spec().stop_time().saturating_add(STOP_MARGIN))
+fn stop_timeout(view: &Snapshot, task: &Task) -> Duration {
+    MIN_STOP_TIMEOUT.max(stop_time(view, task).saturating_add(STOP_MARGIN))
 }

@@ -129,17 +129,10 @@ fn primary_task<'v>(view: &'v Snapshot, waiting: &PendingTask) -> Result<&'v Tas
     let awaits =
         |condition| TaskFault::AwaitsPrimary { service: name.to_owned(), condition, slot, on_node };
     let task = best.ok_or_else(|| awaits(DependencyCondition::Started))?;
-    if !is_healthy_for_sidecars(task) && needs_health(view, &waiting.template, name) {
+    let sidecar = waiting.template.service.and_then(|id| view.service(&id));
+    if !is_healthy_for_sidecars(task) && sidecar.is_some_and(|it| sidecars::needs_health(it, name))
+    {
         return Err(awaits(DependencyCondition::Healthy));
     }
     Ok(task.as_ref())
-}
-
-/// A sidecar that depends on the health of its primary does so at each start: the firewall of a new VPN task
-/// is not up before.
-fn needs_health(view: &Snapshot, sidecar: &Template, primary: &str) -> bool {
-    let Some(service) = sidecar.service.and_then(|id| view.service(&id)) else { return false };
-    service.spec.depends_on.iter().any(|it| {
-        it.condition == DependencyCondition::Healthy && it.service.eq_ignore_ascii_case(primary)
-    })
 }

@@ -1,6 +1,7 @@
 //! Time that the user has granted in a spec. No deadline counts it, and no problem is reported during it.
 
 use std::fmt;
+use std::iter::successors;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -10,6 +11,7 @@ use swarm_types::{ClusterTime, Task};
 
 use super::ServiceSlots;
 use crate::node_names::node_name;
+use crate::sidecars::joined_tasks;
 
 /// How long a node may take to report the end of a task after its grace period.
 pub(crate) const STOP_MARGIN: Duration = Duration::from_secs(10);
@@ -18,6 +20,23 @@ pub(crate) const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// its health check, and the time limit of a job.
 pub(crate) fn start_time(spec: &ServiceSpec) -> Duration {
     spec.task.start_period().saturating_add(spec.job_timeout().unwrap_or_default())
+}
+
+/// How long a task may take from its order to stop until its end. A primary ends after its sidecars,
+/// whichever of them gets its signal first.
+pub(crate) fn stop_time(view: &Snapshot, task: &Task) -> Duration {
+    let outlived = |task: &Task| {
+        let primary = view.task(&task.primary?)?;
+        (task.outlives_primary && !primary.wanted()).then_some(primary)
+    };
+    let earlier = successors(outlived(task), |it| outlived(it)).map(|it| it.spec().stop_time());
+    earlier.fold(with_sidecars(view, task), Duration::saturating_add)
+}
+
+/// A task can only join an older one, so the recursion ends.
+fn with_sidecars(view: &Snapshot, task: &Task) -> Duration {
+    let sidecars = joined_tasks(view, task).into_iter().map(|it| with_sidecars(view, it));
+    task.spec().stop_time().saturating_add(sidecars.max().unwrap_or_default())
 }
 
 impl ServiceSlots<'_> {
@@ -43,10 +62,10 @@ pub(crate) struct Drain<'v> {
 impl<'v> Drain<'v> {
     /// `None` unless the task was ordered to stop, and has a grace period or a shutdown delay.
     pub(crate) fn of(view: &'v Snapshot, task: &'v Task) -> Option<Self> {
-        let time = task.spec().stop_time();
-        if task.wanted() || !task.may_have_started() || time.is_zero() || view.is_lost(task) {
+        if task.wanted() || !task.may_have_started() || view.is_lost(task) {
             return None;
         }
+        let time = Some(stop_time(view, task)).filter(|it| !it.is_zero())?;
         let limit = task.desired_since.after(time.saturating_add(STOP_MARGIN));
         let ends = if task.may_run() { limit } else { limit.min(task.status.applied_at) };
         Some(Self { view, task, ends })
@@ -80,7 +99,7 @@ impl<'v> Drain<'v> {
     }
 
     fn limit(&self) -> String {
-        format_duration(self.task.spec().stop_time())
+        format_duration(stop_time(self.view, self.task))
     }
 }
 

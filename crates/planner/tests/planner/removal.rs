@@ -90,3 +90,26 @@ fn each_level_of_a_chain_gets_its_whole_grace_period() {
     pass(&mut world, 10);
     assert_eq!(present(&world, ids), [false; 3]);
 }
+
+#[test]
+fn sidecar_that_outlives_its_primary_is_removed_together_with_it() {
+    for (capability, expected) in [("CAP_CHOWN", [false, false]), ("CAP_NET_ADMIN", [true, false])]
+    {
+        let mut world = World::new(1);
+        let ids = ["primary", "sidecar"].map(|name| {
+            world.service_of(1, |spec| {
+                name.clone_into(&mut spec.annotations.name);
+                spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), "s".to_owned());
+                container(spec).capability_add = vec![capability.to_owned()];
+                if name == "sidecar" {
+                    crate::sidecars::join(spec, "primary");
+                }
+            })
+        });
+        world.run();
+
+        world.change_all(remove_stack(&world.view(), "s", &Origin::default(), world.now));
+
+        assert_eq!(present(&world, ids), expected, "{capability}");
+    }
+}

@@ -10,6 +10,7 @@ use swarm_types::spec::service::{
 use swarm_types::spec::task::{RestartCondition, TaskRuntime};
 use swarm_types::{Change, NodeId, ServiceId, TaskState};
 
+use crate::deployments::container;
 use crate::world::World;
 
 type Event = fn(&mut Pair);
@@ -18,7 +19,7 @@ type Edit = fn(&mut ServiceSpec);
 
 const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
 
-fn join(spec: &mut ServiceSpec, primary: &str) {
+pub(crate) fn join(spec: &mut ServiceSpec, primary: &str) {
     spec.task.networks.clear();
     if let TaskRuntime::Container(it) = &mut spec.task.runtime {
         it.network_mode = format!("service:{primary}");
@@ -116,6 +117,69 @@ fn sidecar_without_restarts_follows_each_replacement_of_its_primary() {
 
         assert_eq!(pair.joined(), 2, "{name}: {:#?}", pair.world.tasks(pair.app));
         assert!(!pair.world.task(old).wanted(), "{name}");
+    }
+}
+
+#[test]
+fn sidecar_outlives_its_primary_unless_it_needs_it() {
+    let needs_health: Edit = |spec| {
+        let condition = DependencyCondition::Healthy;
+        spec.depends_on = vec![Dependency { service: "vpn".to_owned(), condition, restart: false }];
+    };
+    let cases: [(&str, Edit, Edit, bool); 5] = [
+        ("proxy", |_| {}, |_| {}, true),
+        ("VPN", |it| container(it).capability_add = vec!["CAP_NET_ADMIN".into()], |_| {}, false),
+        ("privileged", |it| container(it).privileged = true, |_| {}, false),
+        ("processes", |_| {}, |it| container(it).pid = "service:vpn".into(), false),
+        ("service_healthy", |_| {}, needs_health, false),
+    ];
+    for (name, primary, sidecar, outlives) in cases {
+        let mut pair = Pair::new(World::new(1), 1, primary, sidecar);
+
+        pair.run();
+
+        assert_eq!(pair.joined(), 1, "{name}");
+        assert_eq!(pair.world.wanted_in(pair.app, 1).outlives_primary, outlives, "{name}");
+    }
+}
+
+#[test]
+fn sidecar_that_changes_with_its_primary_stays_until_that_task_stops() {
+    let mut pair = Pair::new(World::new(1), 2, |_| {}, |_| {});
+    pair.run();
+    let old = pair.world.wanted(pair.app);
+
+    for service in [pair.app, pair.vpn] {
+        pair.world.update(service, |spec| spec.task.force_update += 1);
+    }
+    for _ in 0..60 {
+        pair.world.settle();
+        for task in old.iter().filter_map(|it| pair.world.view().task(&it.id).cloned()) {
+            assert_eq!(task.wanted(), pair.world.task(task.primary.unwrap()).wanted());
+        }
+        pair.world.run_agents();
+        pair.world.pass(Duration::from_secs(1));
+    }
+
+    assert_eq!(pair.joined(), 2);
+    assert_eq!(pair.world.tasks(pair.app).len(), 4);
+}
+
+#[test]
+fn successor_waits_while_the_primary_waits_for_the_grace_period_of_its_sidecar() {
+    let slow: Edit = |it| container(it).stop_grace_period = Duration::from_secs(300);
+    let mut pair = Pair::new(World::new(1), 1, |it| container(it).privileged = true, slow);
+    pair.run();
+    pair.world.update(pair.vpn, |spec| spec.task.force_update += 1);
+    pair.world.settle();
+    let new = pair.world.wanted(pair.vpn).into_iter().find(|it| it.replaces.is_some()).unwrap().id;
+    pair.world.report(new, TaskState::Ready);
+
+    for (seconds, desired) in [(300, TaskState::Ready), (30, TaskState::Running)] {
+        pair.world.settle();
+        pair.world.pass(Duration::from_secs(seconds));
+        pair.world.settle();
+        assert_eq!(pair.world.task(new).desired, desired);
     }
 }
 

@@ -185,6 +185,7 @@ mirror!(AssignTask {
     task: id,
     node: id,
     primary: maybe_id,
+    outlives_primary: same,
     generic: list,
     volumes: list,
     message: same,

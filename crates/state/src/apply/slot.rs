@@ -141,5 +141,6 @@ fn task(new: &CreateTask, template: Arc<Template>, at: Timestamp, applied_at: Cl
         is_move: new.is_move,
         needs_folders: false,
         primary: None,
+        outlives_primary: false,
     }
 }

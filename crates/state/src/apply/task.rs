@@ -58,6 +58,7 @@ impl Txn {
         self.need::<Node>(assign.node)?;
         task.node = Some(assign.node);
         task.primary = assign.primary;
+        task.outlives_primary = assign.outlives_primary;
         task.generic.clone_from(&assign.generic);
         task.needs_folders = self.tie_folders(&task, assign.node)?;
         task.volumes = self.bind_volumes(assign.node, &assign.volumes)?;

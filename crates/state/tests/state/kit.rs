@@ -187,6 +187,7 @@ pub(crate) fn assign(task: TaskId, node: NodeId) -> Change {
         task,
         node,
         primary: None,
+        outlives_primary: false,
         generic,
         message,
         volumes: Vec::new(),

@@ -75,6 +75,9 @@ pub struct Task {
     pub needs_folders: bool,
     /// The task in whose namespaces a sidecar runs; `None` before its assignment.
     pub primary: Option<TaskId>,
+    /// When both stop, this sidecar gets its stop signal after its primary has exited. Otherwise the primary
+    /// waits for the sidecar.
+    pub outlives_primary: bool,
     /// The task's addresses, one entry per network. The allocator writes them when the task becomes
     /// [`TaskState::Pending`]; empty before.
     pub networks: Vec<NetworkAttachment>,

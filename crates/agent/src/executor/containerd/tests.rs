@@ -80,6 +80,7 @@ impl World {
             node,
             files,
             payloads,
+            stops: Default::default(),
         }
     }
 

@@ -39,6 +39,7 @@ async fn assign(world: &mut World, task: TaskId) {
         task,
         node: world.node,
         primary: None,
+        outlives_primary: false,
         generic: Vec::new(),
         message: String::new(),
         volumes: Vec::new(),

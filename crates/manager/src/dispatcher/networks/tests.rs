@@ -96,6 +96,7 @@ impl Cluster {
             task: id,
             node: world.node,
             primary: None,
+            outlives_primary: false,
             generic: Vec::new(),
             message: String::new(),
             volumes: Vec::new(),

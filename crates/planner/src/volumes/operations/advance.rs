@@ -14,6 +14,7 @@ use crate::disruption::{RETRY, check_disruption};
 use crate::fencing::fenced_at;
 use crate::node_names::node_name;
 use crate::plan_builder::{PlanBuilder, decided_task};
+use crate::slots::granted::stop_time;
 use crate::volumes::group::{is_unreachable, tasks_of};
 use crate::volumes::locate::locate;
 use crate::volumes::orphan::orphan_fenced_at;
@@ -117,7 +118,7 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
 fn stop_timeout(view: &Snapshot, tasks: &[&Task]) -> Duration {
     let needed = tasks.iter().map(|task| {
         let lease = task.lease().filter(|_| is_unreachable(view, task));
-        task.spec().stop_time().saturating_add(lease.unwrap_or_default())
+        stop_time(view, task).saturating_add(lease.unwrap_or_default())
     });
     STOP_TIMEOUT.saturating_add(needed.max().unwrap_or_default())
 }

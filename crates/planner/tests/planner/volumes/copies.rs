@@ -66,6 +66,7 @@ fn state_refuses_another_node_and_another_copy_while_a_task_should_run() {
             task,
             node: other,
             primary: None,
+            outlives_primary: false,
             generic,
             volumes,
             message,

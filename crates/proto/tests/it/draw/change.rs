@@ -32,7 +32,7 @@ fields! {
         id, template, slot, node, desired, replaces, start_after, job_iteration, earlier_attempts,
         earlier_starts, is_move
     }
-    AssignTask { task, node, primary, generic, volumes, message }
+    AssignTask { task, node, primary, outlives_primary, generic, volumes, message }
     ObserveTask { task, node, session, status }
     SnapshotHeader { applied, at, hash }
     AbortReason { status_code, refusal_code, message }

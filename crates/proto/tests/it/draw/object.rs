@@ -116,7 +116,7 @@ fields! {
     Task {
         id, meta, template, slot, node, desired, desired_reason, status, replaces, start_after, ran_at,
         networks, generic, volumes, job_iteration, earlier_attempts, earlier_starts, is_move,
-        primary, needs_folders, desired_since, verdict, earlier_failures
+        primary, outlives_primary, needs_folders, desired_since, verdict, earlier_failures
     }
     PastFailure { created_at, ended_at, run, is_crash }
     Template { service, spec_version, service_annotations, endpoint, global, spec }

@@ -72,6 +72,53 @@ fn sidecar_runs_only_in_the_namespaces_of_its_primary() {
 mod long {
     use super::*;
 
+    /// Each `client` makes a request to its `server` 3 s after its stop signal. The one behind the VPN takes
+    /// longer than any fixed wait. A server logs the requests, and exits at once at its own signal.
+    const LAST_WRITES: &str = r#"x-client: &client
+  image: busybox:test
+  environment: {VERSION: "1", DELAY: "3"}
+  stop_grace_period: 60s
+  command: [sh, -c, "trap 'sleep $$DELAY; echo $$VERSION | nc 127.0.0.1 9000; exit' TERM; sleep 1000000 & wait"]
+x-server: &server
+  image: busybox:test
+  environment: {VERSION: "1"}
+  command: [sh, -c, "trap exit TERM; nc -ll -p 9000 -e sh -c 'head -1 >> /data/log' & wait"]
+services:
+  app: *client
+  proxy: {<<: *server, network_mode: "service:app", volumes: ["proxy:/data"]}
+  vpn: {<<: *server, cap_add: [NET_ADMIN], volumes: ["vpn:/data"]}
+  tunneled: {<<: *client, network_mode: "service:vpn"}
+volumes: {proxy: {}, vpn: {}}
+"#;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn last_writes_pass_between_a_primary_and_its_sidecar() {
+        let cluster = Cluster::up(1);
+        cluster.load_image();
+        let folder = Folder::new(&cluster, "m1");
+        let run = |line: &str| _ = folder.swarm(&Vec::from_iter(line.split(' '))).ok();
+        let up = |version: u32, delay: u32| {
+            let file = LAST_WRITES.replace(r#""1""#, &format!(r#""{version}""#));
+            folder.write("compose.yaml", &file.replace(r#""3""#, &format!(r#""{delay}""#)));
+            run("up -p s");
+        };
+
+        up(1, 40);
+        up(2, 3);
+        run("stack stop s");
+        up(3, 3);
+        run("service scale s_app=0 s_proxy=0 s_vpn=0 s_tunneled=0");
+        run("service scale s_app=1 s_proxy=1 s_vpn=1 s_tunneled=1");
+        run("down -p s");
+        up(4, 0);
+
+        for server in ["s_proxy.1", "s_vpn.1"] {
+            let log = folder.swarm(&["exec", server, "cat", "/data/log"]);
+            assert_eq!(log.ok(), "1\n2\n3\n3", "{server}");
+        }
+    }
+
     const STACK: &str = r#"services:
   vpn:
     image: busybox:test

@@ -9,7 +9,7 @@ mod long {
     #[ignore = "needs root"]
     fn sidecar_has_no_way_out_after_its_primary_died_without_the_daemon() {
         let node = Node::ready();
-        for options in ["--name vpn", "--name app --network-mode service:vpn"] {
+        for options in ["--name vpn --cap-add NET_ADMIN", "--name app --network-mode service:vpn"] {
             let line = format!("service create {options} busybox:test sleep 1000000");
             let _ = node.swarm(&Vec::from_iter(line.split(' '))).ok();
         }
