@@ -79,13 +79,7 @@ const KEYS: &[(&str, &[(Support, &str)])] = &[
         ],
     ),
     ("services.*.configs.*", &[(Honoured, "gid mode source target uid")]),
-    (
-        "services.*.depends_on.*",
-        &[
-            (Honoured, "condition required"),
-            (Ignored("a service is not restarted when its dependencies are"), "restart"),
-        ],
-    ),
+    ("services.*.depends_on.*", &[(Honoured, "condition required restart")]),
     (
         "services.*.deploy",
         &[(

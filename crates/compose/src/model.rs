@@ -152,6 +152,7 @@ model! {
         condition: String,
         /// Only false has an effect: the profiles may leave that service out.
         required: Option<bool>,
+        restart: Option<bool>,
     }
     Deploy {
         mode: String,

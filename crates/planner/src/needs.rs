@@ -7,27 +7,36 @@ use swarm_types::Service;
 use swarm_types::spec::service::DependencyCondition;
 
 /// The services in `depends_on` and the primary of a sidecar, then theirs, and so on; the nearest first.
-/// A migration only has to complete, so it is left out. The services that it needs are included.
-pub(crate) fn needed_by<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Service> {
-    let mut needed = Vec::new();
+/// A service is listed for each link that leads to it, with the condition of that link.
+pub(crate) fn links<'v>(
+    view: &'v Snapshot,
+    service: &'v Service,
+) -> Vec<(&'v Service, DependencyCondition)> {
+    let mut links = Vec::new();
     let mut seen = BTreeSet::from([service.id]);
     let mut queue = VecDeque::from([service]);
     while let Some(next) = queue.pop_front() {
         let dependencies = next.spec.depends_on.iter();
-        let dependencies = dependencies
-            .map(|it| (it.service.as_str(), it.condition != DependencyCondition::Completed));
-        let primary = next.spec.task.primary().map(|name| (name, true));
-        for (name, must_run) in primary.into_iter().chain(dependencies) {
-            let Some(other) = view.service_by_name(name).filter(|it| seen.insert(it.id)) else {
-                continue;
-            };
-            queue.push_back(other);
-            if must_run {
-                needed.push(other.as_ref());
+        let dependencies = dependencies.map(|it| (it.service.as_str(), it.condition));
+        let primary = next.spec.task.primary().map(|name| (name, DependencyCondition::Started));
+        for (name, condition) in primary.into_iter().chain(dependencies) {
+            let Some(other) = view.service_by_name(name) else { continue };
+            links.push((other.as_ref(), condition));
+            if seen.insert(other.id) {
+                queue.push_back(other);
             }
         }
     }
-    needed
+    links
+}
+
+/// The other services that its [`links`] lead to. A migration only has to complete, so it is left out. The
+/// services that it needs are included.
+pub(crate) fn needed_by<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Service> {
+    let mut seen = BTreeSet::from([service.id]);
+    let nearest = links(view, service).into_iter().filter(|(it, _)| seen.insert(it.id));
+    let servers = nearest.filter(|(_, condition)| *condition != DependencyCondition::Completed);
+    servers.map(|(it, _)| it).collect()
 }
 
 /// The other services that a request to the service's routes passes: the proxy, and the auth service with

@@ -95,7 +95,13 @@ pub(crate) struct UnmetDependency {
     pub(crate) service: String,
     /// The fault for the tasks that wait.
     pub(crate) fault: TaskFault,
+    /// It only restarts together with the waiting service, so a task that crashes or moves doesn't wait.
+    pub(crate) is_of_release: bool,
 }
+
+/// Interval at which a service looks at the release that it waits in. A change of the deployment doesn't
+/// mark it.
+const RELEASE_POLL: Duration = Duration::from_secs(1);
 
 /// A plan that is being built.
 pub(crate) struct PlanBuilder<'a> {
@@ -229,7 +235,15 @@ impl<'a> PlanBuilder<'a> {
     /// Keeps new tasks of the service in state NEW. The service is planned again when its
     /// dependency makes progress.
     pub(crate) fn hold_back(&mut self, service: ServiceId, unmet: UnmetDependency) {
+        if unmet.is_of_release {
+            self.wake(service, self.now.after(RELEASE_POLL));
+        }
         self.held_back.insert(service, unmet);
+    }
+
+    /// Whether the service is held back only by the order of a release.
+    pub(crate) fn waits_in_release(&self, service: ServiceId) -> bool {
+        self.held_back.get(&service).is_some_and(|unmet| unmet.is_of_release)
     }
 
     /// The reason why the tasks of the service must wait for another service; `None` if they may start.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::DeploymentState;
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::object::deployment::{DeployAction, DeployedService, DeploymentState};
+use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::{Deployment, Service};
 
 pub(crate) fn newest<'v>(view: &'v Snapshot, stack: &str) -> Option<&'v Deployment> {
@@ -36,4 +36,13 @@ pub(crate) fn in_force<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Deploymen
     let completed = all.iter().rfind(|it| it.status.state == DeploymentState::Completed);
     let unfinished = all.last().filter(|it| is_unfinished(it));
     completed.into_iter().chain(unfinished).copied().collect()
+}
+
+/// Whether the deployment has only waited for a service that was broken before. Neither a dependent service
+/// nor the rollback waits for it.
+pub(crate) fn was_only_awaited(entry: &DeployedService, present: &Service) -> bool {
+    entry.action == DeployAction::Await
+        && entry.failure_action == FailureAction::Continue
+        && entry.before.as_ref() == Some(&present.spec)
+        && present.spec.task.primary().is_none()
 }

@@ -284,7 +284,8 @@ fn depends_on(
         if waits_for_itself(name, config) {
             return Err(path.fault("circular dependency: the services wait for each other"));
         }
-        dependencies.push(Dependency { service: namespace.name("", name), condition });
+        let restart = dependency.restart == Some(true);
+        dependencies.push(Dependency { service: namespace.name("", name), condition, restart });
     }
     Ok(dependencies)
 }

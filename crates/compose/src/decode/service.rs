@@ -170,8 +170,8 @@ fn depends_on(item: Item) -> Read<std::collections::BTreeMap<String, Dependency>
         let dependency = Dependency {
             condition: fields.text("condition")?,
             required: fields.maybe("required", Item::truth)?,
+            restart: fields.maybe("restart", Item::truth)?,
         };
-        fields.take("restart");
         fields.finish()?;
         Ok(dependency)
     };

@@ -64,7 +64,10 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
             ("cpu_period: 50000, cpu_quota: 25000", "limits: Limits { nano_cpus: 500000000"),
             ("cpu_quota: 50000", "limits: Limits { nano_cpus: 500000000"),
             ("cpus: 0.5", "limits: Limits { nano_cpus: 500000000"),
-            ("depends_on: [b]", r#"Dependency { service: "s_b", condition: Started }"#),
+            (
+                "depends_on: [b]",
+                r#"Dependency { service: "s_b", condition: Started, restart: false }"#,
+            ),
             ("deploy: {replicas: 2}", "replicas: 2"),
             (
                 "devices: ['/dev/a:/dev/b:r']",
@@ -88,7 +91,10 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
             ("ipc: host", r#"ipc: "host""#),
             ("isolation: process", "isolation: Process"),
             ("labels: {x: y}", r#""com.docker.stack.namespace": "s", "x": "y"}, command"#),
-            ("links: ['b:x']", r#"Dependency { service: "s_b", condition: Started }"#),
+            (
+                "links: ['b:x']",
+                r#"Dependency { service: "s_b", condition: Started, restart: false }"#,
+            ),
             ("logging: {driver: local}", r#"log_driver: Some(Driver { name: "local""#),
             ("mem_limit: 1g", "limits: Limits { nano_cpus: 0, memory_bytes: 1073741824"),
             (
@@ -141,7 +147,7 @@ const EXAMPLES: &[(&str, &str, &[Example])] = &[
     (
         "services.*.depends_on.*",
         "depends_on: {b: {@}}",
-        &[("condition: service_healthy", "condition: Healthy")],
+        &[("condition: service_healthy", "condition: Healthy"), ("restart: true", "restart: true")],
     ),
     (
         "services.*.deploy",

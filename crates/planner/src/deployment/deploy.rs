@@ -20,6 +20,7 @@ use super::health::cut_short;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
 use super::replaced_binds::BindRestarts;
+use super::restarts::restarts_with;
 use super::run_state::stays_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial};
 use crate::known_image::is_paused_unread;
@@ -74,6 +75,7 @@ impl<'v> DeployDraft<'v> {
             .iter_mut()
             .filter(|it| binds.sources.contains_key(&it.spec.annotations.name) && it.keeps_tasks())
             .for_each(Candidate::replace_tasks);
+        restart_dependents(view, &mut candidates);
         await_migrations(view, &mut candidates);
         remove_undefined(&mut release, stack, options);
         for candidate in candidates {
@@ -436,6 +438,19 @@ fn differs(spec: &ServiceSpec, present: &ServiceSpec) -> bool {
         new.pull.clone_from(&old.pull);
     }
     spec != *present
+}
+
+/// Applies `restart: true`. As in Compose, such a restart causes no further one.
+fn restart_dependents(view: &Snapshot, candidates: &mut [Candidate<'_>]) {
+    let replaced = candidates.iter().filter(|it| {
+        it.present.is_some_and(|present| !present.runs_alike(&present.spec, &it.spec))
+    });
+    let replaced = BTreeSet::from_iter(replaced.map(|it| it.spec.annotations.name.clone()));
+    for candidate in candidates {
+        if candidate.present.is_some_and(|it| restarts_with(view, it, &candidate.spec, &replaced)) {
+            candidate.replace_tasks();
+        }
+    }
 }
 
 /// Makes the deployment wait for each unchanged migration that a changing service needs, and that has not

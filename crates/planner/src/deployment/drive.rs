@@ -7,6 +7,8 @@
 //! | fails with `continue` | fails after the other services have ended their updates |
 //! | gets another spec, or is stopped or removed by hand | is superseded |
 //!
+//! A service that waits for a failed one keeps its old tasks, and is not blamed.
+//!
 //! A missed progress deadline is a failure of the service that blocks the deployment.
 //! Too many failed requests are a failure of the service that has the limit. If that one is unchanged,
 //! the actions of the changed services apply.
@@ -31,6 +33,7 @@ use super::health::{Health, Verdict};
 use super::request_watch::{self, Look, Phase};
 use super::{rollback, service_of};
 use crate::RequestHistory;
+use crate::orchestrate::dependencies::awaited_services;
 use crate::plan_builder::{PlanBuilder, decided_service};
 use crate::sidecars::has_yet_to_follow;
 use crate::slots::restart::{stays_interrupted, was_cut_off};
@@ -123,8 +126,11 @@ impl<'v> Step<'v> {
             }
         }
         let is_watching = self.watch_requests(requests);
-        self.check_deadline();
-        let is_going_on = is_watching || !self.pending.is_empty();
+        if !self.is_blocked() {
+            self.check_deadline();
+        }
+        let is_blocked = self.is_blocked();
+        let is_going_on = !is_blocked && (is_watching || !self.pending.is_empty());
         let has_failed = self.status.services.iter().any(|it| it.state == RolloutState::Failed)
             || (!self.rolls_back()
                 && self
@@ -142,11 +148,27 @@ impl<'v> Step<'v> {
                 (false, false) if self.rolls_back() => DeploymentState::RolledBack,
                 (false, false) => DeploymentState::Completed,
             };
+            if is_blocked {
+                self.stop();
+            }
         } else if is_first || self.actions.contains(&FailureAction::Pause) {
             self.stop();
         } else {
             self.roll_back(ids);
         }
+    }
+
+    /// Whether each pending service waits for one that has failed, so that nothing can make progress.
+    fn is_blocked(&self) -> bool {
+        let entries = self.deployment.services.iter().zip(&self.status.services);
+        let failed = entries.filter(|(_, status)| status.state == RolloutState::Failed);
+        let failed = Vec::from_iter(failed.map(|(entry, _)| &entry.name));
+        let is_failed = |it: &Service| failed.contains(&&it.spec.annotations.name);
+        !self.rolls_back()
+            && !self.deployment.is_rollback
+            && !failed.is_empty()
+            && !self.pending.is_empty()
+            && self.pending.iter().all(|(_, it)| awaited_services(self.view, it).any(is_failed))
     }
 
     /// Updates the status of one service. Returns the change by hand that has superseded the deployment.
@@ -307,6 +329,10 @@ impl<'v> Step<'v> {
         let entry = &self.deployment.services[position];
         self.status.services[position].state = RolloutState::Failed;
         self.actions.push(entry.failure_action);
+        if self.rolls_back() || self.deployment.is_rollback {
+            // The services that have waited for this one begin now.
+            self.status.progressed_at = self.now;
+        }
         self.report(&entry.name, fault);
     }
 

@@ -19,6 +19,7 @@ pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDe
     is_cancelled(view, service).then(|| UnmetDependency {
         service: name.clone(),
         fault: TaskFault::RunCancelled { stack: stack.to_owned(), service: name.clone() },
+        is_of_release: false,
     })
 }
 

@@ -26,6 +26,7 @@ mod previous;
 mod release;
 mod replaced_binds;
 pub(crate) mod request_watch;
+mod restarts;
 mod rollback;
 mod rollback_rules;
 mod run_state;

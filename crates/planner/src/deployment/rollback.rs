@@ -3,7 +3,7 @@
 //! Both remove no volume, start no job, and keep what users changed by hand since: numbers of replicas,
 //! and the data of secrets and configs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
@@ -25,6 +25,7 @@ use swarm_types::{
 use super::folders::rollback_warning;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
+use super::restarts::{has_died_waiting, restarts_with};
 use super::rollback_rules::{displaced, keeps_image};
 use super::{
     DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, declarations, previous,
@@ -34,7 +35,7 @@ use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::review::rollback_rights::check_rollback;
 use crate::slots::ServiceSlots;
-use crate::stack::{is_same_release, services_of};
+use crate::stack::{is_same_release, services_of, was_only_awaited};
 use crate::volumes::images::{order_again, return_warning, successor};
 
 /// The state to which a user returns a stack.
@@ -77,6 +78,11 @@ pub(crate) fn draft_rollback<'v>(
     let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()), now);
     release.declared = declarations::of_revision(view, stack, revision);
     let bound = view.after(&release.objects.changes)?;
+    let replaced = specs.iter().filter(|(name, earlier)| {
+        let both = service_of(view, stack, name).zip(earlier.spec.as_ref());
+        both.is_some_and(|(it, spec)| it.kind != ServiceKind::OneShot && !is_same_release(it, spec))
+    });
+    let replaced = BTreeSet::from_iter(replaced.map(|(name, _)| name.clone()));
     for (name, earlier) in specs {
         let present = service_of(view, stack, &name);
         if is_one_shot(&release, &name, present, earlier.spec.as_ref()) {
@@ -86,6 +92,9 @@ pub(crate) fn draft_rollback<'v>(
         let mut spec = restored(&bound, &earlier, present)?;
         if let (Some(spec), Some(present)) = (&mut spec, present) {
             keep_tasks(spec, present);
+            if restarts_with(view, present, spec, &replaced) || has_died_waiting(view, present) {
+                spec.task.force_update = present.spec.task.force_update.saturating_add(1);
+            }
         }
         let order = present.zip(spec.as_ref()).and_then(|(it, spec)| order_again(view, it, spec));
         let action = match (&spec, present) {
@@ -166,7 +175,12 @@ pub(super) fn after_failure(
         } else {
             let keeps_scale = is_scaled_by_hand(entry, entry.spec.as_ref(), present);
             let earlier = EarlierSpec { spec: entry.before.clone(), keeps_scale };
-            let spec = restored(&bound, &earlier, present)?;
+            let mut spec = restored(&bound, &earlier, present)?;
+            if let (Some(spec), Some(present)) = (&mut spec, present)
+                && has_died_waiting(view, present)
+            {
+                spec.task.force_update = present.spec.task.force_update.saturating_add(1);
+            }
             if let Some(spec) = &spec
                 && let Some(successor) = successor(view, present, spec)
             {
@@ -205,15 +219,6 @@ fn volume_taken_over(earlier: &ServiceSpec, successor: &str) -> DeployError {
     let message =
         format!("its volume may have changed since service {successor} started with another image");
     DeployError::Conflict { object: format!("service {}", earlier.annotations.name), message }
-}
-
-/// Whether the deployment has only waited for a service that was broken before. The rollback has nothing to
-/// undo there, and must not wait for it again.
-fn was_only_awaited(entry: &DeployedService, present: &Service) -> bool {
-    entry.action == DeployAction::Await
-        && entry.failure_action == FailureAction::Continue
-        && entry.before.as_ref() == Some(&present.spec)
-        && present.spec.task.primary().is_none()
 }
 
 /// The cause of the pauses and rollbacks that follow the failure of a deployment.

@@ -1,6 +1,7 @@
 //! Delays the tasks of a service until the services that it depends on are ready.
 //!
-//! The conditions "started" and "healthy" only apply to the first start. Later, tasks are replaced
+//! The conditions "started" and "healthy" apply to the first start, and when both services restart
+//! together, see [`super::release_order`]. Otherwise tasks are replaced
 //! regardless of the dependencies, because a restart of the database must not stop the API. The
 //! condition "completed" applies to each new spec, because it stands for the migration of a
 //! release. The old tasks keep serving during the migration, and also if it fails.
@@ -14,6 +15,7 @@ use swarm_types::object::service::UpdateState;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode};
 use swarm_types::{Service, Task, TaskState};
 
+use super::release_order::restarting_dependency;
 use super::run_state::awaited_at_start;
 use crate::plan_builder::UnmetDependency;
 use crate::sidecars::{chain, is_healthy_for_sidecars, is_live};
@@ -27,6 +29,7 @@ pub(crate) fn unmet_dependency(view: &Snapshot, service: &Service) -> Option<Unm
     awaited_at_start(view, service)
         .or_else(|| unmet_in_spec(view, service))
         .or_else(|| former_writer(view, service))
+        .or_else(|| restarting_dependency(view, service))
 }
 
 fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
@@ -54,7 +57,7 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
     })?;
     let service = missing.service.clone();
     let fault = TaskFault::AwaitsDependency { service, condition: missing.condition };
-    Some(UnmetDependency { service: missing.service.clone(), fault })
+    Some(UnmetDependency { service: missing.service.clone(), fault, is_of_release: false })
 }
 
 pub(super) fn is_met(view: &Snapshot, dependent: &Service, dependency: &Dependency) -> bool {
@@ -114,11 +117,21 @@ pub(crate) fn missing_primary(view: &Snapshot, service: &Service) -> Option<Unme
         Some(_) => TaskFault::AwaitsDependency { service, condition: DependencyCondition::Started },
         None => TaskFault::PrimaryMissing { service },
     };
-    Some(UnmetDependency { service: name.to_owned(), fault })
+    Some(UnmetDependency { service: name.to_owned(), fault, is_of_release: false })
+}
+
+/// The service that this one waits for, then the one that that service waits for, and so on.
+pub(crate) fn awaited_services<'v>(
+    view: &'v Snapshot,
+    service: &Service,
+) -> impl Iterator<Item = &'v Service> + use<'v> {
+    let awaited = move |it: &Service| -> Option<&'v Service> {
+        view.service_by_name(&unmet_dependency(view, it)?.service).map(AsRef::as_ref)
+    };
+    successors(awaited(service), move |it| awaited(it)).take(MAX_CYCLE)
 }
 
 /// Whether the service is in a cycle of waits, as when two services exchange their volumes.
 pub(crate) fn waits_for_itself(view: &Snapshot, service: &Service) -> bool {
-    let awaited = |it: &Service| view.service_by_name(&unmet_dependency(view, it)?.service);
-    successors(awaited(service), |it| awaited(it)).take(MAX_CYCLE).any(|it| it.id == service.id)
+    awaited_services(view, service).any(|it| it.id == service.id)
 }

@@ -142,6 +142,8 @@ impl<'a> DesiredService<'a> {
             self.service.rollback_target().is_some_and(|previous| {
                 previous.spec_version == task.spec_version()
                     || task.template.is_rotated_in(&previous.spec)
+                    || *previous.spec.task_spec() == task.template.spec
+                        && previous.spec.endpoint == task.template.endpoint
             })
         };
         let has_begun = task.status.state > TaskState::New;

@@ -18,6 +18,7 @@ mod occupants;
 mod outage;
 mod progress;
 mod reconcile_slot;
+mod release_order;
 mod relocate;
 mod replicated;
 mod restart_delay;

@@ -72,8 +72,7 @@ impl NewTask<'_> {
             earlier_starts: earlier.starts,
             is_move: self.moves_to.is_some(),
         })));
-        // A task with the present spec of the slot does not wait for other services.
-        let waits = builder.held_back(service.id).filter(|_| self.again.is_none()).cloned();
+        let waits = builder.held_back(service.id).filter(|_| self.may_wait(builder)).cloned();
         let pending =
             waits.map_or_else(|| allocate::pending(builder, id, template), |it| Err(Some(it)));
         let is_pending = pending.is_ok();
@@ -87,6 +86,16 @@ impl NewTask<'_> {
         if is_pending {
             builder.wait(self.waiting(id, desired, now, group));
         }
+    }
+
+    /// A task with the present spec of the slot does not wait for other services. The order of a release
+    /// doesn't delay any replacement of a task that has crashed or must move.
+    fn may_wait(&self, builder: &PlanBuilder<'_>) -> bool {
+        let is_replacement = self.slot.wanted().any(|it| {
+            it.status.state > TaskState::New && it.job_iteration == self.desired.iteration()
+        });
+        let is_spared = is_replacement && builder.waits_in_release(self.desired.service.id);
+        self.again.is_none() && !is_spared
     }
 
     /// The node, if it is fixed.

@@ -14,12 +14,14 @@ use swarm_types::spec::service::{Dependency, DependencyCondition};
 use swarm_types::{Change, ClusterTime, ObjectId, Reason, Service, Task, TaskState};
 
 use super::dependencies::is_met;
+use super::release_order::restarting_dependency;
 use super::stopping::stop;
 use crate::one_shot::is_cancelled;
 use crate::plan_builder::{PlanBuilder, UnmetDependency, decided_service};
-use crate::removal::dependents;
-use crate::slots::granted::STOP_MARGIN;
+use crate::removal::{dependents, stopped_first};
+use crate::slots::granted::{STOP_MARGIN, stop_time};
 use crate::slots::is_finished;
+use crate::stack::newest;
 
 /// Interval at which a stopped service looks at the tasks that must end before its own.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -52,13 +54,13 @@ fn stop_in_turn(builder: &mut PlanBuilder<'_>, service: &Service, tasks: &[Arc<T
 /// neither is a task that has overrun its grace period.
 fn is_needed(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
     let runs = |task: &Task| {
-        let overdue_at = task.desired_since.after(task.spec().stop_time()).after(STOP_MARGIN);
+        let overdue_at = task.desired_since.after(stop_time(view, task)).after(STOP_MARGIN);
         task.may_run() && !view.is_lost(task) && (task.wanted() || now < overdue_at)
     };
-    let others = dependents(view, service).into_iter().filter_map(|id| view.service(&id));
+    let others = stopped_first(view, service).into_iter().filter_map(|id| view.service(&id));
     others
         .filter(|it| it.is_stopped() && view.tasks_of_service(&it.id).any(|it| runs(it)))
-        .any(|it| !dependents(view, it).contains(&service.id))
+        .any(|it| !stopped_first(view, it).contains(&service.id))
 }
 
 fn start_in_turn(builder: &mut PlanBuilder<'_>, service: &Service) {
@@ -82,6 +84,7 @@ pub(super) fn awaited_at_start(view: &Snapshot, service: &Service) -> Option<Unm
     let primary = service.spec.task.primary().map(|name| Dependency {
         service: name.to_owned(),
         condition: DependencyCondition::Started,
+        restart: false,
     });
     let waiting = dependents(view, service);
     let unmet = service.spec.depends_on.iter().chain(&primary).find(|dependency| {
@@ -90,10 +93,16 @@ pub(super) fn awaited_at_start(view: &Snapshot, service: &Service) -> Option<Unm
                 && !waiting.contains(&other.id)
                 && !is_back(view, service, dependency, other)
         })
-    })?;
+    });
+    let Some(unmet) = unmet else {
+        // A started service would bridge the release's wait with tasks of its old spec.
+        let release = newest(view, service.spec.annotations.stack());
+        let is_released = release.is_some_and(|it| it.status.state.is_active());
+        return is_released.then(|| restarting_dependency(view, service)).flatten();
+    };
     let name = unmet.service.clone();
     let fault = TaskFault::AwaitsDependency { service: name.clone(), condition: unmet.condition };
-    Some(UnmetDependency { service: name, fault })
+    Some(UnmetDependency { service: name, fault, is_of_release: false })
 }
 
 /// Whether `other` has met the `dependency` since its own start. A migration that is done still passes on

@@ -333,7 +333,7 @@ fn waits_for(builder: &PlanBuilder<'_>, desired: &DesiredService<'_>) -> Option<
 /// Records what the update waits for, or that it continues. Returns true if that has changed.
 fn explain(builder: &mut PlanBuilder<'_>, desired: &DesiredService<'_>) -> bool {
     let status = desired.service.update_status();
-    let Some(status) = status.filter(|it| it.state == UpdateState::Updating) else { return false };
+    let Some(status) = status.filter(|_| desired.service.is_updating()) else { return false };
     if max_parallelism(builder.view, desired.service).is_some() {
         // The budget changes with health and with time, and neither marks the service.
         builder.wake(desired.service.id, builder.now.after(disruption::RETRY));

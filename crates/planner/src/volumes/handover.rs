@@ -35,7 +35,7 @@ pub(crate) fn former_writer(view: &Snapshot, service: &Service) -> Option<UnmetD
             Some(task.template.service_annotations.name.clone())
         })?;
         let fault = TaskFault::AwaitsHandover { service: other.clone(), volume: name };
-        Some(UnmetDependency { service: other, fault })
+        Some(UnmetDependency { service: other, fault, is_of_release: false })
     })
 }
 

@@ -10,7 +10,7 @@ use swarm_types::{ClusterTime, ServiceId, TaskState};
 use crate::world::World;
 
 fn after(condition: DependencyCondition) -> impl FnOnce(&mut ServiceSpec) {
-    let dependency = Dependency { service: "db".to_owned(), condition };
+    let dependency = Dependency { service: "db".to_owned(), condition, restart: false };
     move |spec| spec.depends_on = vec![dependency]
 }
 

@@ -102,7 +102,8 @@ fn closed_port_holds_back_a_dependent_service_but_no_sidecar() {
         let (mut world, web) = routed();
         let dependent = world.service_of(1, |spec| {
             let condition = DependencyCondition::Healthy;
-            spec.depends_on = vec![Dependency { service: "web".to_owned(), condition }];
+            spec.depends_on =
+                vec![Dependency { service: "web".to_owned(), condition, restart: false }];
             if is_sidecar {
                 "service:web".clone_into(&mut container(spec).network_mode);
             }

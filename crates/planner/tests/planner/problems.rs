@@ -239,7 +239,7 @@ fn dead_node_is_the_cause_of_its_services_and_of_those_that_wait_for_them() {
     world.down(ssd);
     service(&mut world, "shop", |spec| {
         let condition = DependencyCondition::Healthy;
-        spec.depends_on = vec![Dependency { service: "db".to_owned(), condition }];
+        spec.depends_on = vec![Dependency { service: "db".to_owned(), condition, restart: false }];
     });
     world.run();
 
@@ -258,7 +258,7 @@ fn dependency_without_a_task_is_the_cause_of_an_unhealthy_service() {
     world.run();
     let api = service(&mut world, "api", |spec| {
         let condition = DependencyCondition::Started;
-        spec.depends_on = vec![Dependency { service: "db".to_owned(), condition }];
+        spec.depends_on = vec![Dependency { service: "db".to_owned(), condition, restart: false }];
     });
     world.run();
     let cause = |world: &World| {

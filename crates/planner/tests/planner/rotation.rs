@@ -174,7 +174,8 @@ fn rotation_does_not_run_completed_work_again_and_applies_to_the_next_run() {
 fn rotation_leaves_a_running_migration_alone_and_reaches_the_service_that_waits_for_it() {
     for (mut shop, work, case) in work_that_ends() {
         let service = format!("s{work}");
-        let dependency = Dependency { service, condition: DependencyCondition::Completed };
+        let dependency =
+            Dependency { service, condition: DependencyCondition::Completed, restart: false };
         let app = shop.service(TWO, |spec| spec.depends_on = vec![dependency]);
 
         shop.rotate();

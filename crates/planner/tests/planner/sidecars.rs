@@ -296,7 +296,8 @@ fn sidecar_that_depends_on_health_waits_for_each_new_primary() {
         |_| {},
         |spec| {
             let condition = DependencyCondition::Healthy;
-            spec.depends_on = vec![Dependency { service: "vpn".to_owned(), condition }];
+            spec.depends_on =
+                vec![Dependency { service: "vpn".to_owned(), condition, restart: false }];
         },
     );
     pair.run();

@@ -128,7 +128,7 @@ fn failures_use_no_attempts_while_a_dependency_is_away() {
     });
     let web = world.service_of(1, |it| {
         let condition = DependencyCondition::Started;
-        it.depends_on = vec![Dependency { service: "db".to_owned(), condition }];
+        it.depends_on = vec![Dependency { service: "db".to_owned(), condition, restart: false }];
         it.task.placement.constraints = vec![format!("node.id!={host}")];
         [_, it.task.restart] = policies();
     });

@@ -42,7 +42,7 @@ mirror!(ServiceSpec {
     endpoint: need,
     depends_on: list,
 });
-mirror!(Dependency { service: same, condition: word });
+mirror!(Dependency { service: same, condition: word, restart: same });
 mirror!(UpdateConfig {
     parallelism: same,
     failure_action: word,

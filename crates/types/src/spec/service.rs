@@ -169,6 +169,8 @@ pub struct Dependency {
     pub service: String,
     /// The condition that it must reach.
     pub condition: DependencyCondition,
+    /// A release that replaces its tasks also replaces those of the dependent service.
+    pub restart: bool,
 }
 
 /// The condition that a service must reach before its dependents start.

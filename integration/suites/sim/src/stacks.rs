@@ -63,7 +63,8 @@ impl Releases {
         };
         let mut app = service("app", ServiceMode::Replicated { replicas: 3 });
         let condition = DependencyCondition::Completed;
-        app.spec.depends_on = vec![Dependency { service: MIGRATION.to_owned(), condition }];
+        app.spec.depends_on =
+            vec![Dependency { service: MIGRATION.to_owned(), condition, restart: false }];
         let order =
             [UpdateOrder::StopFirst, UpdateOrder::StartFirst][usize::from(self.variant & 1 == 1)];
         app.spec.update = Some(UpdateConfig { order, ..UpdateConfig::default() });

@@ -79,12 +79,13 @@ fn port(port: &PortConfig) -> String {
 }
 
 fn dependency(dependency: &Dependency) -> String {
-    let Dependency { service, condition } = dependency;
-    match condition {
+    let Dependency { service, condition, restart } = dependency;
+    let text = match condition {
         DependencyCondition::Started => service.clone(),
         DependencyCondition::Healthy => format!("{service} (healthy)"),
         DependencyCondition::Completed => format!("{service} (completed)"),
-    }
+    };
+    if *restart { format!("{text} (restart)") } else { text }
 }
 
 fn add_task(all: &mut Settings, task: &TaskSpec) {

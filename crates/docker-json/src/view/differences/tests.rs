@@ -91,7 +91,8 @@ fn differences_have_the_users_terms() {
         (
             |it| {
                 let condition = DependencyCondition::Healthy;
-                it.depends_on = vec![Dependency { service: "db".into(), condition }];
+                it.depends_on =
+                    vec![Dependency { service: "db".into(), condition, restart: false }];
             },
             &["depends_on: + db (healthy)"],
         ),

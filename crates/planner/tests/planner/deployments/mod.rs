@@ -17,6 +17,7 @@ mod instances;
 mod kinds;
 mod migrations;
 mod moved_tags;
+mod order;
 mod plans;
 mod references;
 mod refusals;
@@ -98,7 +99,8 @@ fn with_migration(mode: ServiceMode, migration: &str, app: &str) -> StackSpec {
         migrate.spec.rollback = None;
     }
     let condition = DependencyCondition::Completed;
-    app.spec.depends_on = vec![Dependency { service: "migrate".to_owned(), condition }];
+    app.spec.depends_on =
+        vec![Dependency { service: "migrate".to_owned(), condition, restart: false }];
     stack([app, migrate])
 }
 
@@ -372,9 +374,10 @@ impl Rig {
             spec,
             ..(**old).clone()
         })));
-        for service in self.world.view().services() {
-            self.world.change(Change::UseVersion(service.id, swarm_types::ObjectId::Secret(id)));
-        }
+        let view = self.world.view();
+        let version = swarm_types::ObjectId::Secret(id);
+        self.world
+            .change_all(view.services().map(|it| Change::UseVersion(it.id, version)).collect());
     }
 }
 

@@ -21,7 +21,7 @@ use super::{Rig, constrain};
 
 pub(super) fn depend(spec: &mut ServiceSpec, service: &str) {
     let condition = DependencyCondition::Started;
-    spec.depends_on.push(Dependency { service: service.to_owned(), condition });
+    spec.depends_on.push(Dependency { service: service.to_owned(), condition, restart: false });
 }
 
 pub(super) fn route(spec: &mut ServiceSpec) {

@@ -50,7 +50,7 @@ fields! {
     Retention { within, last, hourly, daily, weekly, monthly, yearly }
     Driver { name, options }
     ServiceSpec { annotations, task, mode, update, rollback, endpoint, depends_on }
-    Dependency { service, condition }
+    Dependency { service, condition, restart }
     UpdateConfig {
         parallelism, delay, failure_action, monitor, names_default_monitor, max_failure_millionths, order
     }

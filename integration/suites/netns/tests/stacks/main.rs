@@ -9,6 +9,7 @@ mod health;
 mod interrupted;
 mod json;
 mod names;
+mod order;
 mod secrets;
 mod shop;
 mod sidecars;

@@ -1,0 +1,43 @@
+//! Services that a release or a rollback restarts because of their dependencies.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Service, ServiceKind};
+
+use crate::sidecars::chain;
+use crate::slots::ServiceSlots;
+use crate::stack::newest;
+
+/// Whether `restart: true` restarts a service that would keep its tasks with `spec`. `replaced` has the names
+/// of the services that get new tasks. A sidecar follows its primaries anyway.
+pub(super) fn restarts_with(
+    view: &Snapshot,
+    present: &Service,
+    spec: &ServiceSpec,
+    replaced: &BTreeSet<String>,
+) -> bool {
+    let follows =
+        || chain(view, spec).iter().any(|it| replaced.contains(&it.spec.annotations.name));
+    spec.depends_on.iter().any(|it| it.restart && replaced.contains(&it.service))
+        && present.kind != ServiceKind::OneShot
+        && !spec.mode.is_job()
+        && present.runs_alike(&present.spec, spec)
+        && !follows()
+}
+
+/// Whether an old task has exited permanently while the update waited for a dependency, as when it lost its
+/// database. The earlier spec alone would not start that slot again.
+pub(super) fn has_died_waiting(view: &Snapshot, service: &Service) -> bool {
+    let Some(deployment) = newest(view, service.spec.annotations.stack()) else { return false };
+    let slots = ServiceSlots::of(view, service);
+    let idle = slots.all.iter().filter(|slot| slot.wanted().next().is_none());
+    let mut last = idle.filter_map(|slot| slot.newest());
+    !service.spec.depends_on.is_empty()
+        && last.any(|task| {
+            !slots.is_current(task)
+                && task.ended_by_itself()
+                && task.status.applied_at >= deployment.meta.created_at
+        })
+}

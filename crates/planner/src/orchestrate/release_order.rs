@@ -1,0 +1,141 @@
+//! Orders the services that restart together: in a release, in its rollback, or for a rotated secret.
+//!
+//! A service keeps its old tasks until each dependency that restarts with it meets its condition with new
+//! tasks. Dependencies of unchanged services count too. Everything is read from the replicated state, so a
+//! new leader continues the wait. A task that crashes meanwhile is replaced at once.
+
+use swarm_state::Snapshot;
+use swarm_types::fault::TaskFault;
+use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
+use swarm_types::spec::service::{DependencyCondition, PublishMode};
+use swarm_types::spec::task::Reservations;
+use swarm_types::{Deployment, Service, Task, TaskState};
+
+use crate::constraint::has_node;
+use crate::needs::links;
+use crate::plan_builder::UnmetDependency;
+use crate::sidecars::{chain, has_yet_to_follow};
+use crate::slots::{ServiceSlots, Slot};
+use crate::stack::{newest, was_only_awaited};
+
+/// The nearest dependency that restarts together with the service, and is not back yet.
+pub(super) fn restarting_dependency(view: &Snapshot, service: &Service) -> Option<UnmetDependency> {
+    let mut links = links(view, service);
+    // The rule for migrations is stricter, and a sidecar waits for its primary in each slot.
+    let primaries = chain(view, &service.spec);
+    links.retain(|(other, condition)| {
+        *condition != DependencyCondition::Completed
+            && !other.is_stopped()
+            && primaries.iter().all(|it| it.id != other.id)
+            && restarts_with(view, service, other)
+    });
+    if links.is_empty() || !has_tasks_to_start(view, service) {
+        return None;
+    }
+    let (other, condition) = links.into_iter().find(|(other, condition)| {
+        !is_back(view, other, *condition) && !would_deadlock(view, service, other)
+    })?;
+    let name = other.spec.annotations.name.clone();
+    let fault = TaskFault::AwaitsDependency { service: name.clone(), condition };
+    Some(UnmetDependency { service: name, fault, is_of_release: true })
+}
+
+/// Whether `other` has an unfinished rollout that belongs to the same change as the service's.
+fn restarts_with(view: &Snapshot, service: &Service, other: &Service) -> bool {
+    let name = &service.spec.annotations.name;
+    let deployment = newest(view, service.spec.annotations.stack()).filter(|it| {
+        let entry = it.service(name);
+        it.status.state.is_active() && entry.is_some_and(|(it, _)| it.action != DeployAction::Keep)
+    });
+    if let Some(deployment) = deployment {
+        return is_rolled_out_by(deployment, other);
+    }
+    let written_at = |it: &Service| it.current_revision().map(|it| it.index);
+    let has_yet_to_begin = || {
+        let slots = ServiceSlots::of(view, other);
+        slots.all.iter().any(|slot| !slots.outdated(slot).is_empty())
+    };
+    written_at(service) == written_at(other)
+        && if other.is_paused() {
+            !service.is_rolling_back()
+        } else {
+            other.is_updating() || other.update_state().is_none() && has_yet_to_begin()
+        }
+}
+
+/// A release doesn't continue past a failed dependency. A rollback does, so that it restores all it can.
+/// The first deployment restarts nothing.
+fn is_rolled_out_by(deployment: &Deployment, service: &Service) -> bool {
+    let Some((entry, status)) = deployment.service(&service.spec.annotations.name) else {
+        return false;
+    };
+    let is_release = deployment.status.state == DeploymentState::Running && !deployment.is_rollback;
+    let is_open = match status.state {
+        RolloutState::InProgress | RolloutState::RollingBack => true,
+        RolloutState::Failed => is_release,
+        _ => false,
+    };
+    let is_first_start = deployment.is_first && entry.action == DeployAction::Create;
+    is_open && !is_first_start && (service.is_updating() || !was_only_awaited(entry, service))
+}
+
+/// Whether a slot has yet to get its first task of the current spec. A schedule starts its runs by itself.
+fn has_tasks_to_start(view: &Snapshot, service: &Service) -> bool {
+    let slots = ServiceSlots::of(view, service);
+    let has_task = |slot: &&Slot<'_>| {
+        let mut tasks = slot.tasks.iter().rev().take_while(|it| slots.is_current(it));
+        tasks.any(|it| it.status.state >= TaskState::Assigned)
+    };
+    !service.waits_for_schedule()
+        && (slots.all.iter().filter(has_task).count() as u64) < slots.desired
+}
+
+/// Whether each slot meets the condition with the current spec. One task of a job is enough, because its
+/// tasks may run one after another.
+fn is_back(view: &Snapshot, service: &Service, condition: DependencyCondition) -> bool {
+    let slots = ServiceSlots::of(view, service);
+    let meets = |task: &Task| match condition {
+        _ if task.status.state == TaskState::Complete => slots.rule.may_complete,
+        DependencyCondition::Started => task.wanted() && task.status.has_process(),
+        _ => task.wanted() && task.status.is_healthy(),
+    };
+    if service.spec.mode.is_job() {
+        return service.waits_for_schedule() || slots.desired == 0 || slots.any_fresh(meets);
+    }
+    let back = slots
+        .all
+        .iter()
+        .filter(|slot| slots.outdated(slot).is_empty() && slots.fresh(slot).into_iter().any(meets));
+    back.count() as u64 >= slots.desired && !has_yet_to_follow(view, service)
+}
+
+/// Whether `other` in turn waits for the service: by `depends_on`, or for something that an old task holds.
+fn would_deadlock(view: &Snapshot, service: &Service, other: &Service) -> bool {
+    let slots = ServiceSlots::of(view, service);
+    let mut old = slots.all.iter().flat_map(|slot| slots.outdated(slot));
+    links(view, other).iter().any(|(it, _)| it.id == service.id)
+        || old.any(|task| is_in_the_way(view, task, other))
+}
+
+/// Whether a task of `waiting` finds no node or address, possibly because of what `old` holds: a port of its
+/// host, a fixed address or a reservation.
+pub(super) fn is_in_the_way(view: &Snapshot, old: &Task, waiting: &Service) -> bool {
+    let competes = |new: &Task| {
+        let has_port = old.template.endpoint.ports.iter().any(|held| {
+            let mut wanted = new.template.endpoint.ports.iter();
+            held.mode == PublishMode::Host
+                && held.published != 0
+                && wanted.any(|it| (it.protocol, it.published) == (held.protocol, held.published))
+        });
+        let mut addresses = old.spec().fixed_addresses();
+        let has_address = addresses.any(|held| new.spec().fixed_addresses().any(|it| it == held));
+        let reserves = |it: &Task| it.spec().resources.reservations != Reservations::default();
+        has_address
+            || new.status.state == TaskState::Pending
+                && (has_port || reserves(old) && reserves(new))
+    };
+    let mut unplaced = view.tasks_of_service(&waiting.id).filter(|it| {
+        it.wanted() && it.status.state < TaskState::Assigned && it.status.fault.is_some()
+    });
+    old.may_run() && unplaced.any(|new| competes(new) && has_node(view, new.spec()))
+}

@@ -1,0 +1,232 @@
+//! Services that restart together do so in the order of `depends_on`.
+
+use swarm_planner::Scope;
+use swarm_types::object::deployment::DeploymentState::{Completed, Failed, RolledBack};
+use swarm_types::spec::service::DependencyCondition::{Healthy, Started};
+use swarm_types::spec::service::FailureAction;
+
+use super::*;
+
+fn after(name: &str, image: &str, needs: &[&str]) -> StackServiceSpec {
+    let mut it = service(name, image);
+    let on = |name: &&str| Dependency {
+        service: (*name).to_owned(),
+        condition: Healthy,
+        restart: false,
+    };
+    it.spec.depends_on = needs.iter().map(on).collect();
+    it
+}
+
+fn pair(db: &str, app: &str) -> StackSpec {
+    stack([service("db", db), after("app", app, &["db"])])
+}
+
+impl Rig {
+    fn after_deploy(files: &StackSpec) -> Self {
+        let mut rig = Self::new(2);
+        assert_eq!(rig.deploy(files), Completed);
+        rig.starts.clear();
+        rig
+    }
+
+    /// The images of the tasks that have started since the last call, without repetitions.
+    fn take_order(&mut self) -> Vec<String> {
+        let mut order = Vec::from_iter(self.starts.drain(..).map(|(_, image)| image));
+        order.dedup();
+        order
+    }
+
+    fn blamed(&self) -> Vec<String> {
+        self.newest().failures.into_iter().map(|it| it.service).collect()
+    }
+}
+
+#[test]
+fn release_and_rollback_start_dependencies_first() {
+    for condition in [Started, Healthy] {
+        for mode in [ServiceMode::Replicated { replicas: 2 }, ServiceMode::Global] {
+            let files = |db, app| {
+                let mut files = pair(db, app);
+                files.services.iter_mut().for_each(|it| it.spec.mode = mode);
+                files.services[1].spec.depends_on[0].condition = condition;
+                files
+            };
+            let mut rig = Rig::after_deploy(&files("db:1", "app:1"));
+
+            assert_eq!(rig.deploy(&files("db:2", "app:2")), Completed);
+            assert_eq!(rig.take_order(), ["db:2", "app:2"], "{condition:?} {mode:?}");
+            assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed);
+            assert_eq!(rig.take_order(), ["db:1", "app:1"], "{condition:?} {mode:?}");
+        }
+    }
+}
+
+#[test]
+fn automatic_rollback_restores_the_dependency_first() {
+    let mut rig = Rig::after_deploy(&pair("db:1", "app:1"));
+
+    assert_eq!(rig.deploy(&pair("db:2", "app:crash")), RolledBack);
+
+    let mut order = rig.take_order();
+    order.retain(|it| it != "app:crash");
+    order.dedup();
+    assert_eq!(order, ["db:2", "db:1", "app:1"]);
+}
+
+#[test]
+fn order_passes_through_diamonds_and_unchanged_services() {
+    let files = |tag: u32| {
+        stack([
+            service("db", &format!("db:{tag}")),
+            after("same", "same:1", &["db"]),
+            after("api", &format!("api:{tag}"), &["same"]),
+            after("web", &format!("web:{tag}"), &["db", "api"]),
+        ])
+    };
+    let mut rig = Rig::after_deploy(&files(1));
+
+    assert_eq!(rig.deploy(&files(2)), Completed);
+
+    assert_eq!(rig.take_order(), ["db:2", "api:2", "web:2"]);
+}
+
+#[test]
+fn migration_waits_for_its_database() {
+    for mode in MIGRATION_MODES {
+        let files = |tag: u32| {
+            let mut files = with_migration(mode, &format!("m:{tag}-ends"), &format!("app:{tag}"));
+            files.services[1].spec.depends_on = after("", "", &["db"]).spec.depends_on;
+            files.services.push(service("db", &format!("db:{tag}")));
+            files
+        };
+        let mut rig = Rig::after_deploy(&files(1));
+
+        assert_eq!(rig.deploy(&files(2)), Completed);
+
+        assert_eq!(rig.take_order(), ["db:2", "m:2-ends", "app:2"], "{mode:?}");
+    }
+}
+
+#[test]
+fn new_secret_restarts_in_order_by_a_deploy_and_by_a_rotation() {
+    let files = |data| with_secret(pair("db:1", "app:1"), data);
+    let mut rig = Rig::after_deploy(&files("one"));
+
+    assert_eq!(rig.deploy(&files("two")), Completed);
+    assert_eq!(rig.take_order(), ["db:1", "app:1"]);
+    rig.rotate("three");
+    rig.pass(60);
+    assert_eq!(rig.take_order(), ["db:1", "app:1"]);
+}
+
+#[test]
+fn failed_dependency_is_blamed_and_its_dependent_keeps_its_tasks() {
+    for (failure_action, outcome) in [
+        (FailureAction::Rollback, RolledBack),
+        (FailureAction::Pause, Failed),
+        (FailureAction::Continue, Failed),
+    ] {
+        for db in ["db:crash", "db:missing"] {
+            let mut rig = Rig::after_deploy(&pair("db:1", "app:1"));
+
+            rig.submit(&pair(db, "app:2"), DeployOptions { failure_action, ..Default::default() });
+
+            assert_eq!(rig.finish(), outcome, "{db} {failure_action:?}");
+            rig.pass(30);
+            assert_eq!(rig.blamed(), ["db"], "{db} {failure_action:?}");
+            assert!(rig.started("app").is_empty(), "{db} {failure_action:?}");
+            assert_eq!(rig.deploy(&pair("db:3", "app:2")), Completed);
+            assert!(rig.take_order().ends_with(&["db:3".to_owned(), "app:2".to_owned()]));
+        }
+    }
+}
+
+#[test]
+fn wait_is_shown_and_survives_a_new_leader_and_delays_no_crashed_task() {
+    // After a change of the labels, the previous spec has another version than the tasks.
+    for has_new_label in [false, true] {
+        let mut rig = Rig::after_deploy(&pair("db:1", "app:1"));
+        let app = rig.service("app").id;
+        if has_new_label {
+            rig.update("app", |it| _ = it.annotations.labels.insert("a".into(), "b".into()));
+        }
+
+        rig.submit(&pair("db:missing", "app:2"), DeployOptions::default());
+        rig.pass(10);
+        let shown = rig.newest().services.remove(0).waits_for.unwrap();
+        assert_eq!(shown.to_string(), "waiting for service db to be healthy");
+        assert!(rig.world.plan(Scope::All).groups.is_empty());
+
+        rig.world.report(rig.world.wanted_in(app, 1).id, TaskState::Failed);
+        rig.pass(10);
+        assert_eq!(rig.started("app"), ["app:1"], "{has_new_label}");
+    }
+}
+
+#[test]
+fn dependency_that_does_not_restart_delays_nothing() {
+    let mut rig = Rig::after_deploy(&pair("db:1", "app:1"));
+    rig.update("db", |it| "db:missing".clone_into(&mut container(it).image));
+    rig.pass(5);
+
+    rig.update("app", |it| "app:2".clone_into(&mut container(it).image));
+    rig.pass(30);
+
+    assert_eq!(rig.take_order(), ["app:2"]);
+}
+
+#[test]
+fn rollback_revives_a_task_that_exited_while_its_update_waited() {
+    let files = |db, app| {
+        let mut files = pair(db, app);
+        files.services[1].spec.task.restart.condition = RestartCondition::None;
+        files
+    };
+    for failure_action in [FailureAction::Rollback, FailureAction::Pause] {
+        let mut rig = Rig::after_deploy(&files("db:1", "app:1"));
+        let options = DeployOptions { failure_action, ..DeployOptions::default() };
+        rig.submit(&files("db:missing", "app:2"), options);
+        rig.pass(5);
+
+        rig.world.report(rig.world.wanted_in(rig.service("app").id, 1).id, TaskState::Failed);
+        if rig.finish() == Failed {
+            assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed);
+        }
+
+        assert_eq!(rig.running(), ["app:1", "app:1", "db:1", "db:1"], "{failure_action:?}");
+    }
+}
+
+#[test]
+fn dependency_gets_the_host_port_that_its_dependent_gives_up() {
+    let files = |holder: usize| {
+        let mut files = pair("db:1", "app:1");
+        files.services[holder].spec.endpoint = crate::world::host_port(9000);
+        files
+    };
+    let mut rig = Rig::after_deploy(&files(1));
+
+    assert_eq!(rig.deploy(&files(0)), Completed);
+}
+
+#[test]
+fn restart_true_restarts_the_direct_dependents() {
+    let files = |db| {
+        let mut files = stack([
+            service("db", db),
+            after("api", "api:1", &["db"]),
+            after("web", "web:1", &["api"]),
+        ]);
+        let dependencies = files.services.iter_mut().flat_map(|it| &mut it.spec.depends_on);
+        dependencies.for_each(|it| it.restart = true);
+        files
+    };
+    let mut rig = Rig::after_deploy(&files("db:1"));
+
+    assert_eq!(rig.deploy(&files("db:2")), Completed);
+    assert_eq!(rig.take_order(), ["db:2", "api:1"]);
+    assert_eq!(rig.plan(&files("db:2"), DeployOptions::default()).unwrap().changes, []);
+    assert_eq!(rig.roll_back(RollbackTarget::Previous), Completed);
+    assert_eq!(rig.take_order(), ["db:1", "api:1"]);
+}
