@@ -67,6 +67,7 @@ pub(crate) fn service(service: &mut v1::Service) {
         endpoint: _,
         job: _,
         deployer: _,
+        predecessors: _,
         removal: _,
         run_state: _,
         started_at_ns: _,

@@ -19,6 +19,7 @@ use super::folders::FolderPlan;
 use super::health::cut_short;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
+use super::renames::link_successors;
 use super::replaced_binds::BindRestarts;
 use super::restarts::restarts_with;
 use super::run_state::stays_stopped;
@@ -81,6 +82,7 @@ impl<'v> DeployDraft<'v> {
         for candidate in candidates {
             candidate.write(&mut release, options, ids, now);
         }
+        link_successors(view, &mut release.changes);
         release.changes.extend(folders.changes);
         release.objects.warnings.extend(folders.warnings);
         release.objects.warnings.extend(binds.warnings);

@@ -318,7 +318,10 @@ impl<'v> Health<'v> {
             reporting_node(task).is_some_and(|node| node.spec.availability != Availability::Pause)
         };
         let mut elsewhere = self.slots.elsewhere.iter().flat_map(Slot::wanted);
+        let predecessors = self.service.predecessors.iter();
+        let mut renamed = predecessors.flat_map(|id| self.view.tasks_of_service(id));
         self.tasks().any(|task| !task.wanted() && reporting_node(task).is_some())
+            || renamed.any(|task| task.wanted()) && !self.slots.awaits_verdict()
             || !self.service.is_paused() && elsewhere.any(is_excluded)
     }
 

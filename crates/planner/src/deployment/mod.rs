@@ -24,6 +24,7 @@ mod objects;
 mod partial;
 mod previous;
 mod release;
+mod renames;
 mod replaced_binds;
 pub(crate) mod request_watch;
 mod restarts;

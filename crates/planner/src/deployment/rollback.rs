@@ -25,6 +25,7 @@ use swarm_types::{
 use super::folders::rollback_warning;
 use super::objects::{ObjectChanges, bind_payloads};
 use super::release::{Header, Release};
+use super::renames::link_successors;
 use super::restarts::{has_died_waiting, restarts_with};
 use super::rollback_rules::{displaced, keeps_image};
 use super::{
@@ -133,6 +134,7 @@ pub(crate) fn draft_rollback<'v>(
         };
         release.record(entry, present);
     }
+    link_successors(view, &mut release.changes);
     let recorded = view.deployments_of(stack).find(|it| it.revision == revision);
     let provenance = recorded.map(|it| it.provenance.clone()).unwrap_or_default();
     Ok((release, Header { origin, provenance, target_revision: Some(revision), progress_deadline }))
@@ -202,6 +204,7 @@ pub(super) fn after_failure(
             }
         }
     }
+    link_successors(view, &mut release.changes);
     let effect = Effect::of(view, &release.all_changes())?;
     check_rollback(&effect, deployment)?;
     let review = conflicts::review(&effect, &ConflictPolicy::default())?;

@@ -16,6 +16,7 @@ mod newer_image;
 mod no_node;
 mod occupants;
 mod outage;
+mod predecessors;
 mod progress;
 mod reconcile_slot;
 mod release_order;
@@ -78,6 +79,9 @@ pub(crate) fn service(
 /// Plans one task of a removed service. It does not plan the remaining tasks, so removing a service
 /// with many tasks takes linear time.
 pub(crate) fn left_over(builder: &mut PlanBuilder<'_>, service: ServiceId, task: &Task) {
+    if predecessors::stands_in(builder.view, service, task) {
+        return builder.wake(service, builder.now.after(predecessors::POLL_INTERVAL));
+    }
     let gone = Expect { object: ObjectId::Service(service), what: Expected::Absent };
     remove(builder, task, Reason::ServiceRemoved, vec![gone]);
 }

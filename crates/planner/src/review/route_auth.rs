@@ -31,7 +31,7 @@ pub fn closed_routes<'s>(
 }
 
 /// Whether `new` requires fewer logins than `old`, or admits an address that `old` refuses.
-pub(super) fn opens_routes(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+pub(crate) fn opens_routes(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let [before, after] = [old, new].map(|it| &it.annotations.fields.route_options);
     let loses_login = after.login_count() < before.login_count();
     let is_within = !after.allow.is_empty()

@@ -13,7 +13,7 @@ use swarm_types::spec::service::{
 };
 use swarm_types::{Service, ServiceKind};
 
-use crate::codec::{id, maybe, mirror, need, time, word, words};
+use crate::codec::{id, ids, maybe, mirror, need, time, word, words};
 use crate::v1::service_mode as wire;
 use crate::{DecodeError, v1};
 
@@ -96,6 +96,7 @@ impl From<&Service> for v1::Service {
             endpoint: need::enc(&it.endpoint),
             job: maybe::enc(&it.job),
             deployer: it.deployer.clone(),
+            predecessors: ids::enc(&it.predecessors),
             removal: maybe::enc(&it.removal),
             run_state: word::enc(&it.run_state),
             started_at_ns: time::enc(&it.started_at),
@@ -123,6 +124,7 @@ impl TryFrom<v1::Service> for Service {
             endpoint: need::dec(it.endpoint, "endpoint")?,
             job: maybe::dec(it.job, "job")?,
             deployer: it.deployer,
+            predecessors: ids::dec(it.predecessors, "predecessors")?,
             removal: maybe::dec(it.removal, "removal")?,
             run_state: word::dec(it.run_state, "run_state")?,
             started_at: time::dec(it.started_at_ns, "started_at_ns")?,

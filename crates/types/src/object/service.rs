@@ -41,6 +41,9 @@ pub struct Service {
     /// The last deployer that chose what its containers run; empty if only admins did. An admin's update
     /// does not clear it, because the deployer's image and command may stay.
     pub deployer: String,
+    /// The services whose routes or published ports it took over when a deployment created it and removed
+    /// them. Their tasks get its requests until it is ready.
+    pub predecessors: Vec<ServiceId>,
     /// Set while the service outlasts the removal of its stack. Nothing clears it.
     pub removal: Option<PendingRemoval>,
     /// Whether a user has stopped it with its stack.
@@ -91,6 +94,7 @@ impl Service {
             endpoint,
             job: None,
             deployer,
+            predecessors: Vec::new(),
             removal: None,
             run_state: RunState::Started,
             started_at: ClusterTime::default(),

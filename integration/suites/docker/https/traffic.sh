@@ -79,6 +79,59 @@ case_updates() {
     on m1 service rm steady >/dev/null
 }
 
+# renamed_stack SERVICE COMMAND [MOUNT]: writes a stack whose only service serves renamed.internal by traffic.py.
+renamed_stack() {
+    local path
+    cat >"$dir/renamed.yaml" <<END
+name: renamed
+volumes: {data: {}}
+services:
+  $1:
+    image: web:1
+    hostname: $1
+    entrypoint: [/usr/bin/python3, $TRAFFIC, $2]
+    deploy: {labels: {swarm.https: renamed.internal, swarm.https.port: "80"}}
+    volumes:
+END
+    for path in /usr /lib /lib64 "$TRAFFIC"; do
+        [ ! -e "$path" ] || echo "      - $path:$path:ro" >>"$dir/renamed.yaml"
+    done
+    [ $# = 2 ] || echo "      - $3" >>"$dir/renamed.yaml"
+}
+
+# answers_as SERVICE: whether only that service of `renamed_stack` answers.
+answers_as() {
+    local node
+    for node in m1 m2 m1 m2; do [[ $(get $node renamed.internal) == "$1 "* ]] || return 1; done
+}
+
+# A rename, its rollback, a rename that fails, and one in which a volume makes the old task stop first.
+case_rename() {
+    local clients=() up=(on m1 --quiet up --prune -f "$dir/renamed.yaml")
+    local -x ROOTS=$dir/internal.pem
+    on m1 route root >"$ROOTS"
+    renamed_stack site serve
+    "${up[@]}" >/dev/null
+    served renamed.internal
+    client load renamed.internal m1
+    client load renamed.internal m2
+    renamed_stack web serve
+    "${up[@]}" >/dev/null
+    answers_as web || die "the old service answers after the rename"
+    on m1 --quiet stack rollback renamed >/dev/null
+    answers_as site || die "the new service answers after the rollback"
+    renamed_stack broken no-such-command
+    if "${up[@]}" >/dev/null 2>&1; then die "the release of a broken service succeeded"; fi
+    answers_as site || die "the failed rename was not rolled back"
+    for name in writer heir; do
+        renamed_stack $name serve data:/data
+        "${up[@]}" >/dev/null
+        answers_as $name || die "service $name does not answer"
+    done
+    stop_clients
+    on m1 stack rm renamed >/dev/null
+}
+
 has_one_task() { [ "$(on m1 service ps "$1" --format '{{.CurrentState}}' | grep -c ^Running)" = 1 ]; }
 
 # rate HOST PORT: prints the requests per second of 16 connections to m1.

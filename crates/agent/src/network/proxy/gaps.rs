@@ -61,6 +61,17 @@ impl Gaps {
         });
     }
 
+    /// Lets a new service continue where its predecessor was, so that requests wait for its first task.
+    pub(super) fn inherit(&self, service: &str, predecessor: &str) {
+        self.services.send_if_modified(|known| {
+            if let Some(presence) = known.get(predecessor).cloned() {
+                known.entry(service.to_owned()).or_insert(presence);
+            }
+            // No request waits for the new service yet.
+            false
+        });
+    }
+
     /// Waits until the service has a task. False if the gap is too long, or too many requests wait.
     pub(super) async fn await_task(&self, id: &str) -> bool {
         let mut services = self.services.subscribe();
@@ -91,6 +102,20 @@ mod tests {
         let gaps = Gaps::new();
         states.iter().for_each(|has_tasks| gaps.update([("web".to_owned(), *has_tasks)]));
         gaps
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_wait_for_the_first_task_of_a_renamed_service() {
+        let gaps = after(&[true]);
+        gaps.inherit("site", "web");
+        gaps.update([("site".to_owned(), false)]);
+
+        let (passed, ()) = tokio::join!(gaps.await_task("site"), async {
+            sleep(MAX_GAP / 2).await;
+            gaps.update([("site".to_owned(), true)]);
+        });
+
+        assert!(passed);
     }
 
     #[tokio::test(start_paused = true)]

@@ -88,7 +88,10 @@ impl Proxy {
                     None => generate_fallback(Timestamp::now()).map_err(io::Error::other)?,
                 };
                 let file = traefik::render(config, network, self.fallback.insert(fallback));
-                let backends = traefik::backends(network);
+                let backends = traefik::backends(config, network);
+                for (service, predecessor) in traefik::successions(config) {
+                    self.responder.gaps.inherit(service, predecessor);
+                }
                 let open = config.services.iter().filter(|it| !it.is_closed);
                 let open = open.map(|it| String::from_utf8_lossy(&it.id));
                 self.responder

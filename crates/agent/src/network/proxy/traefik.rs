@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddrV4;
+use std::str::from_utf8;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
@@ -51,7 +52,7 @@ pub(super) fn render(
     for (secret, users) in &config.users {
         logins.insert(secret, http.add_middleware(middlewares::basic_auth(&users.value)));
     }
-    let backends = backends(network);
+    let backends = backends(config, network);
     let mut targets = BTreeMap::new();
     for service in &config.services {
         let options = service.options.clone().unwrap_or_default();
@@ -375,15 +376,33 @@ impl Http {
     }
 }
 
-/// The addresses of the serving tasks, by service. A task whose port is unknown has none.
-pub(super) fn backends(network: &ClusterNetwork) -> BTreeMap<&str, Vec<SocketAddrV4>> {
+/// The addresses of the serving tasks, by service, with those of its predecessors. A task whose port is
+/// unknown has none.
+pub(super) fn backends<'a>(
+    config: &'a v1::ProxyConfig,
+    network: &'a ClusterNetwork,
+) -> BTreeMap<&'a str, Vec<SocketAddrV4>> {
     let mut backends = BTreeMap::<&str, Vec<SocketAddrV4>>::new();
     for (address, endpoint) in network.endpoints.iter().filter(|(_, it)| it.serving) {
         if let Some((service, port)) = endpoint.service.as_deref().zip(endpoint.ports.first()) {
             backends.entry(service).or_default().push(SocketAddrV4::new(*address, port.target));
         }
     }
+    for (service, predecessor) in successions(config) {
+        if let Some(tasks) = backends.get(predecessor).cloned() {
+            backends.entry(service).or_default().extend(tasks);
+        }
+    }
     backends
+}
+
+/// The id of each service with that of each of its predecessors.
+pub(super) fn successions(config: &v1::ProxyConfig) -> impl Iterator<Item = (&str, &str)> {
+    config.services.iter().flat_map(|service| {
+        service.predecessors.iter().filter_map(|predecessor| {
+            Some((from_utf8(&service.id).ok()?, from_utf8(predecessor).ok()?))
+        })
+    })
 }
 
 fn rule(route: &v1::ProxyRoute) -> String {

@@ -7,7 +7,7 @@ use swarm_state::Snapshot;
 use swarm_template::Placeholders;
 use swarm_types::spec::service::{PortConfig, PublishMode};
 use swarm_types::spec::task::NetworkTarget;
-use swarm_types::{NetworkId, Node, ObjectId, Service, Task, TaskState};
+use swarm_types::{NetworkId, Node, ObjectId, Service, ServiceId, Task, TaskState};
 
 use super::health::ServiceHealth;
 use crate::dispatcher::proxy;
@@ -104,9 +104,24 @@ fn task_endpoint(
 
 /// The published ports of its service that lead to a task.
 fn mesh_ports(view: &Snapshot, task: &Task) -> Vec<v1::PortConfig> {
-    let service = task.service().and_then(|id| view.service(&id));
-    let published = service.map(|service| service.endpoint.ports.as_slice()).unwrap_or_default();
-    known_ports(&task.template.endpoint.ports, published).iter().map(Into::into).collect()
+    let Some(id) = task.service() else { return Vec::new() };
+    let own = &task.template.endpoint.ports;
+    let ports = match view.service(&id) {
+        Some(service) => known_ports(own, &service.endpoint.ports),
+        None => own.iter().filter(|port| is_handed_over(view, id, port)).cloned().collect(),
+    };
+    ports.iter().map(Into::into).collect()
+}
+
+/// Whether the successor of a removed service publishes the port in the mesh.
+fn is_handed_over(view: &Snapshot, removed: ServiceId, port: &PortConfig) -> bool {
+    let holder = view.port_holder(port.protocol, port.published).and_then(|id| view.service(&id));
+    port.mode == PublishMode::Ingress
+        && holder.is_some_and(|holder| {
+            let mut ports = holder.spec.endpoint.ports.iter();
+            holder.predecessors.contains(&removed)
+                && ports.any(|it| it.mode == port.mode && it.published == port.published)
+        })
 }
 
 /// The ports with which a task was created, as far as the service still publishes them. So an older

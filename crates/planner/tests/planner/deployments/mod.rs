@@ -21,6 +21,7 @@ mod order;
 mod plans;
 mod references;
 mod refusals;
+mod renames;
 mod replaced_binds;
 mod requests;
 mod rollback;

@@ -22,6 +22,10 @@ fn pair(db: &str, app: &str) -> StackSpec {
     stack([service("db", db), after("app", app, &["db"])])
 }
 
+fn on_failure(failure_action: FailureAction) -> DeployOptions {
+    DeployOptions { failure_action, progress_deadline: 30 * SECOND, ..DeployOptions::default() }
+}
+
 impl Rig {
     fn after_deploy(files: &StackSpec) -> Self {
         let mut rig = Self::new(2);
@@ -130,7 +134,7 @@ fn failed_dependency_is_blamed_and_its_dependent_keeps_its_tasks() {
         for db in ["db:crash", "db:missing"] {
             let mut rig = Rig::after_deploy(&pair("db:1", "app:1"));
 
-            rig.submit(&pair(db, "app:2"), DeployOptions { failure_action, ..Default::default() });
+            rig.submit(&pair(db, "app:2"), on_failure(failure_action));
 
             assert_eq!(rig.finish(), outcome, "{db} {failure_action:?}");
             rig.pass(30);
@@ -185,8 +189,7 @@ fn rollback_revives_a_task_that_exited_while_its_update_waited() {
     };
     for failure_action in [FailureAction::Rollback, FailureAction::Pause] {
         let mut rig = Rig::after_deploy(&files("db:1", "app:1"));
-        let options = DeployOptions { failure_action, ..DeployOptions::default() };
-        rig.submit(&files("db:missing", "app:2"), options);
+        rig.submit(&files("db:missing", "app:2"), on_failure(failure_action));
         rig.pass(5);
 
         rig.world.report(rig.world.wanted_in(rig.service("app").id, 1).id, TaskState::Failed);

@@ -95,7 +95,8 @@ fields! {
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
     Service {
-        id, meta, spec, kind, is_awaited, revisions, endpoint, job, deployer, removal, run_state, started_at
+        id, meta, spec, kind, is_awaited, revisions, endpoint, job, deployer, predecessors, removal,
+        run_state, started_at
     }
     PendingRemoval { after, deadline, origin }
     Revision {

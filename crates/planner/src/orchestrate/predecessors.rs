@@ -1,0 +1,49 @@
+//! Keeps the tasks of a renamed service until its successors are ready.
+//!
+//! The service itself is gone, so nothing restarts or moves these tasks. The proxy and the routing mesh send
+//! them the requests of the services that list it among their [predecessors](Service::predecessors).
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Service, ServiceId, Task};
+
+use super::release_order::is_in_the_way;
+use crate::slots::{ServiceSlots, serves};
+use crate::stack::newest;
+use crate::volumes::writers::{written, written_in};
+
+/// Interval at which such a task looks at the successors.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Whether a task of the `removed` service keeps serving. It stops at once if the stack needs its data, its
+/// port or its capacity.
+pub(super) fn stands_in(view: &Snapshot, removed: ServiceId, task: &Task) -> bool {
+    let stays = task.node.and_then(|id| view.node(&id)).is_some_and(|it| !it.gives_up_tasks());
+    if !stays || !task.wanted() || !serves(view, task) {
+        return false;
+    }
+    let deployment = newest(view, task.template.service_annotations.stack());
+    let entries = deployment.into_iter().flat_map(|it| &it.services);
+    let services = Vec::from_iter(entries.filter_map(|it| view.service_by_name(&it.name)));
+    services.iter().any(|it| it.predecessors.contains(&removed) && is_starting(view, it))
+        && !services
+            .iter()
+            .any(|it| is_in_the_way(view, task, it) || shares_data(view, removed, task, it))
+}
+
+fn is_starting(view: &Snapshot, service: &Service) -> bool {
+    let slots = ServiceSlots::of(view, service);
+    service.removal.is_none()
+        && !service.is_stopped()
+        && (slots.ready() < slots.desired || slots.is_unplaced || slots.awaits_verdict())
+}
+
+/// Whether the task writes to a volume or folder of `other` that the user has not declared shared.
+fn shares_data(view: &Snapshot, removed: ServiceId, task: &Task, other: &Service) -> bool {
+    let annotations = task.template.service_annotations.clone();
+    let spec = ServiceSpec { annotations, task: task.spec().clone(), ..ServiceSpec::default() };
+    let own = written_in(view, removed, &spec, [task.slot]);
+    !own.is_empty() && written(view, other.id, &other.spec).keys().any(|it| own.contains_key(it))
+}
