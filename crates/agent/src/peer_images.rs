@@ -24,6 +24,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 use tracing::{debug, info, warn};
 
+use crate::ImageNeed;
 use crate::peer::Peer;
 use crate::session_client::SessionClient;
 
@@ -93,14 +94,17 @@ impl PeerImages {
         blob.map_err(|error| Status::not_found(with_causes(&error)))
     }
 
-    /// Whether a spec or a kept deployment names the image, which is `REPOSITORY@DIGEST`.
+    /// Why the cluster needs the image with these [names](crate::image_names).
     ///
     /// # Errors
     ///
     /// When no manager answers.
-    pub async fn is_needed(&self, image: String) -> Result<bool, Status> {
-        let request = v1::UsedImagesRequest { images: vec![image] };
-        Ok(!answer(self.manager().await?.used_images(request)).await?.used.is_empty())
+    pub async fn need(&self, names: &[String]) -> Result<ImageNeed, Status> {
+        Ok(ImageNeed::of(names, &self.used(names.to_vec()).await?))
+    }
+
+    pub(crate) async fn used(&self, images: Vec<String>) -> Result<v1::UsedImagesResponse, Status> {
+        answer(self.manager().await?.used_images(v1::UsedImagesRequest { images })).await
     }
 
     /// Copies an image from another node. If another node pulls it now, waits for that pull first.

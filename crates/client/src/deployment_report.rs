@@ -294,6 +294,30 @@ pub fn progress(deployment: &DeploymentView, service: &ServiceView) -> String {
     }
 }
 
+/// The state of a deployment in lists.
+#[must_use]
+pub fn state_name(deployment: &DeploymentView) -> String {
+    let state = deployment.state.as_str();
+    if deployment.lost_images.is_empty() {
+        state.to_owned()
+    } else {
+        format!("{state}, not restorable")
+    }
+}
+
+/// Why a rollback cannot return to a completed deployment; `None` if it can.
+#[must_use]
+pub fn lost_images(deployment: &DeploymentView) -> Option<String> {
+    let images = Vec::from_iter(deployment.lost_images.iter().map(|it| familiar(it)));
+    (!images.is_empty()).then(|| {
+        format!(
+            "Revision {} cannot be restored: no running node and no registry has its build of {}.",
+            deployment.revision,
+            images.join(", ")
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use swarm_types::{IdSource, Timestamp};
@@ -337,6 +361,7 @@ mod tests {
             services,
             drifted_services: Vec::new(),
             stopped_services: Vec::new(),
+            lost_images: Vec::new(),
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use swarm_proto::v1;
+pub use swarm_proto::v1::ImageRemoval;
 use swarm_proto::v1::images_client::ImagesClient;
 use swarm_proto::v1::{PullProgress, PushedImage};
 use swarm_types::Sensitive;
@@ -74,15 +75,6 @@ impl From<v1::Image> for Image {
             layers: image.layers,
         }
     }
-}
-
-/// Images that must not be removed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ImageRemoval {
-    /// Images of all containers, running or not.
-    Careful,
-    /// Images of running containers. They lose a name, but cannot be removed by their digest.
-    Forced,
 }
 
 /// Names and digests that were removed.
@@ -371,8 +363,8 @@ impl Client {
         removal: ImageRemoval,
     ) -> BoxFuture<'a, Result<RemovedImage, ClientError>> {
         Box::pin(async move {
-            let force = removal == ImageRemoval::Forced;
-            let request = v1::RemoveImageRequest { reference: reference.to_owned(), force };
+            let removal = removal.into();
+            let request = v1::RemoveImageRequest { reference: reference.to_owned(), removal };
             let answer = call!(self.image_store().remove(request))?;
             let v1::RemoveImageResponse { untagged, deleted, freed_bytes } = answer;
             Ok(RemovedImage { untagged, deleted, freed_bytes })

@@ -1,6 +1,8 @@
 //! Reads the metadata of images before admission: on this node or in the registry, and else on the
 //! other managers' nodes.
 
+mod lost;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::dispatcher::reported_text::clean_text;
 use crate::{Core, image_sources};
+pub(crate) use lost::Freshness;
 
 /// Limit for all images of a request together. Clients repeat a call after 12 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -39,6 +42,14 @@ pub trait ImageReader: fmt::Debug + Send + Sync {
         reference: &'a str,
         login: &'a Sensitive,
     ) -> BoxFuture<'a, Result<ImageMetadata, String>>;
+
+    /// Asks the registry whether it serves the image to this login, without a request that it counts as a
+    /// pull. The error says why not.
+    fn check_registry<'a>(
+        &'a self,
+        reference: &'a str,
+        login: &'a Sensitive,
+    ) -> BoxFuture<'a, Result<(), String>>;
 }
 
 /// Finds the metadata of images.
@@ -49,11 +60,18 @@ pub(crate) struct ImageLookup {
     /// Pinned images, oldest first. A deploy follows its dry run, and registries limit their requests.
     cache: Mutex<VecDeque<(String, ImageMetadata)>>,
     timeouts: Timeouts,
+    registry_answers: lost::RegistryAnswers,
 }
 
 impl ImageLookup {
     pub(crate) fn new(reader: Arc<dyn ImageReader>, credentials: Credentials) -> Self {
-        Self { reader, credentials, cache: Mutex::default(), timeouts: Timeouts::default() }
+        Self {
+            reader,
+            credentials,
+            cache: Mutex::default(),
+            timeouts: Timeouts::default(),
+            registry_answers: lost::RegistryAnswers::default(),
+        }
     }
 
     /// Reads each image with its login. Returns within [`TIMEOUT`].

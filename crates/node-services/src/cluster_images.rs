@@ -1,16 +1,13 @@
-//! Images that nodes have and registries may lack: their digests, their copies, and their removal.
+//! Images that nodes have and registries may lack: their digests and their copies.
 
 use futures::future::join_all;
 use swarm_manager::{Holder, pinned_images};
 use swarm_proto::v1;
-use swarm_runtime::{
-    Auth, Error, Image, Platform, RegistryError, Removed, Runtime, Spare, full_name,
-};
-use swarm_types::image::{ImageRef, NAMELESS};
+use swarm_runtime::{Auth, Error, Platform, RegistryError, Runtime};
+use swarm_types::image::ImageRef;
 use tonic::Status;
 
 use crate::LocalNode;
-use crate::images::refused;
 
 /// The digest of an image that this node has loaded or built.
 pub(crate) async fn loaded_here(
@@ -42,7 +39,8 @@ pub(crate) async fn on_any_node(
     // that the image is missing.
     let was_pulled = holders.iter().any(|it| !it.image.is_loaded);
     let is_busy = matches!(refusal, RegistryError::Busy { .. });
-    let trusts_workers = is_local_name(&image) && !was_pulled && !is_busy;
+    // For a name with a registry or an owner, a hostile worker could use an outage to replace a private image.
+    let trusts_workers = image.is_bare() && !was_pulled && !is_busy;
     let mut found = Vec::new();
     let pinned = image.digest();
     for Holder { node, image: held } in holders {
@@ -63,12 +61,6 @@ pub(crate) async fn on_any_node(
         found.push((is_workers_word, answer));
     }
     found.into_iter().min_by_key(|(order, _)| *order).map(|(_, answer)| answer)
-}
-
-/// A name such as `web:1`, as builds have it. For any other name, a worker's tag counts only if the registry
-/// says that it has no such image. Otherwise a hostile worker could use an outage to replace a private image.
-fn is_local_name(image: &ImageRef) -> bool {
-    image.repository().strip_prefix("docker.io/library/").is_some_and(|name| !name.contains('/'))
 }
 
 /// The images of present and previous specs that were loaded, or that neither a node nor a registry has.
@@ -105,57 +97,6 @@ async fn unless_in_registry(runtime: &Runtime, copies: v1::ImageCopies) -> Optio
     (!is_served).then_some(copies)
 }
 
-/// Removes an image. Without `force`, refuses a loaded image that a service needs, because no registry could
-/// supply it again. Removing the last tag also removes the digest name that services gave the image.
-pub(crate) async fn remove(
-    local: &LocalNode,
-    reference: &str,
-    force: bool,
-) -> Result<Removed, Status> {
-    let runtime = &local.runtime;
-    let spare = if force { Spare::Running } else { Spare::Used };
-    if let Some((image, pinned)) = last_name(runtime, reference).await {
-        let is_needed = match local.member().await.ok().flatten() {
-            Some(member) => member.images.is_needed(pinned.clone()).await.ok(),
-            None => Some(false),
-        };
-        let has_pin = matches!(runtime.image(&pinned).await, Ok(Some(_)));
-        let containers = runtime.containers().await.map_err(|error| refused(&error))?;
-        // The runtime refuses this case, and names the containers.
-        let is_used = containers.iter().any(|it| it.image == pinned || it.image == image.name);
-        let why = match is_needed {
-            Some(true) => Some("a service needs it, now or for a rollback"),
-            // Without a manager, only the name by digest shows that a service has used the image.
-            None if has_pin => Some("cannot ask a manager whether a service needs it"),
-            Some(false) | None => None,
-        };
-        if let Some(why) = why.filter(|_| !force && !is_used) {
-            return Err(Status::failed_precondition(format!(
-                "image {reference} is in no registry, and {why}: remove it with --force"
-            )));
-        }
-        let is_tag = image.name != pinned && full_name(reference).is_ok_and(|it| it == image.name);
-        let is_run_by_tasks = !force && containers.iter().any(|it| it.image == pinned);
-        if has_pin && is_tag && (is_run_by_tasks || why.is_none() && !is_used) {
-            runtime.remove_image(&pinned, spare).await.map_err(|error| refused(&error))?;
-        }
-    }
-    runtime.remove_image(reference, spare).await.map_err(|error| refused(&error))
-}
-
-/// A loaded image and its `REPOSITORY@DIGEST`, unless another tag of that repository keeps the image.
-async fn last_name(runtime: &Runtime, reference: &str) -> Option<(Image, String)> {
-    let image = runtime.find_image(reference).await.ok()??;
-    let repository = image.name.parse::<ImageRef>().ok()?.repository();
-    let pinned = format!("{repository}@{}", image.digest);
-    let tags = format!("{repository}:");
-    let all = runtime.images().await.ok()?;
-    let stays = all
-        .iter()
-        .any(|it| it.digest == image.digest && it.name != image.name && it.name.starts_with(&tags));
-    (image.repo_digest.is_none() && repository != NAMELESS && !stays).then_some((image, pinned))
-}
-
 /// Which of these images this node has. Without references: the digests of all of its loaded images.
 pub(crate) async fn here(
     runtime: &Runtime,
@@ -176,16 +117,4 @@ pub(crate) async fn here(
         Some(v1::HeldImage { index, digest, is_loaded, is_public, metadata })
     });
     Ok(v1::FindImageResponse { images: held.collect() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_names_without_registry_and_owner_are_local() {
-        for (name, is_local) in [("web:1", true), ("ann/web", false), ("r.io/library/web", false)] {
-            assert_eq!(is_local_name(&name.parse().unwrap()), is_local, "{name}");
-        }
-    }
 }

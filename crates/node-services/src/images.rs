@@ -1,14 +1,15 @@
 //! `Images`: the node's image store, backed by the runtime.
 
 mod load;
+mod remove;
 
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use swarm_manager::Audit;
-use swarm_proto::v1;
 use swarm_proto::v1::images_server::Images;
+use swarm_proto::{RefusalCode, v1};
 use swarm_runtime::{
     Auth, Error, Image, Phase, Platform, Progress, Pushed, RegistryError, Removed,
 };
@@ -62,7 +63,7 @@ impl Images for Store {
         };
         let counted = |image: Image| {
             let made = containers.iter().filter(|it| it.image_id == image.digest).count();
-            // A stopped builder has no container. A prune must keep its image, which a node may be unable to pull.
+            // A stopped builder has no container, but its image is in use.
             let made = made.max(self.0.builders.uses_image(&image.name).into());
             v1::Image { containers: u32::try_from(made).unwrap_or(u32::MAX), ..to_proto(image) }
         };
@@ -264,11 +265,11 @@ impl Images for Store {
         &self,
         request: Request<v1::RemoveImageRequest>,
     ) -> Result<Response<v1::RemoveImageResponse>, Status> {
-        let v1::RemoveImageRequest { reference, force } = request.into_inner();
-        Audit::local("RemoveImage", &reference)
+        let request = request.into_inner();
+        Audit::local("RemoveImage", &request.reference)
             .end(async {
                 let Removed { untagged, deleted, freed } =
-                    cluster_images::remove(&self.0, &reference, force).await?;
+                    remove::remove(&self.0, &request.reference, request.removal()).await?;
                 Ok(v1::RemoveImageResponse { untagged, deleted, freed_bytes: freed })
             })
             .await
@@ -347,7 +348,11 @@ fn to_proto(image: Image) -> v1::Image {
 }
 
 pub(crate) fn refused(error: &Error) -> Status {
-    Status::new(code(error), with_causes(error))
+    let status = Status::new(code(error), with_causes(error));
+    match error {
+        Error::Registry(RegistryError::Denied { .. }) => RefusalCode::RegistryDenied.on(status),
+        _ => status,
+    }
 }
 
 fn code(error: &Error) -> Code {

@@ -137,6 +137,7 @@ pub use deployment::{
     RollbackTarget, RunStateError, RunStatePlan, binds_to_check, deployment_view, is_serving,
     service_progress, start_stack, stop_stack, upload_payload,
 };
+pub use deployment::{ImageNeeds, OldImage, image_needs, specs_with_earlier_images};
 pub use dirty::{Dirty, Scope};
 pub use disruption::{OverBudget, check_disruption, drain_members};
 pub use forecast::forecast;

@@ -39,6 +39,8 @@ pub enum RefusalCode {
     /// Another object of the kind has the name. Networks have no code, because Docker words that refusal
     /// differently.
     NameTaken,
+    /// A registry has refused the login, or needs one.
+    RegistryDenied,
     /// The container has no such file.
     FileMissing,
     /// The container's command does not exist.
@@ -47,7 +49,7 @@ pub enum RefusalCode {
     CommandNotExecutable,
 }
 
-const WORDS: [(RefusalCode, &str); 16] = [
+const WORDS: [(RefusalCode, &str); 17] = [
     (RefusalCode::OutOfSequence, "out-of-sequence"),
     (RefusalCode::TasksEnd, "tasks-end"),
     (RefusalCode::BudgetExceeded, "budget-exceeded"),
@@ -61,6 +63,7 @@ const WORDS: [(RefusalCode, &str); 16] = [
     (RefusalCode::DiskFull, "disk-full"),
     (RefusalCode::Blocked, "blocked"),
     (RefusalCode::NameTaken, "name-taken"),
+    (RefusalCode::RegistryDenied, "registry-denied"),
     (RefusalCode::FileMissing, "file-missing"),
     (RefusalCode::CommandNotFound, "command-not-found"),
     (RefusalCode::CommandNotExecutable, "command-not-executable"),

@@ -102,6 +102,18 @@ impl ImageRef {
         self.tagged_name().into_iter().chain(self.pinned_name())
     }
 
+    /// The name by which a node finds the image: `REPOSITORY@DIGEST`, or without a digest the full form.
+    #[must_use]
+    pub fn lookup_name(&self) -> String {
+        self.pinned_name().unwrap_or_else(|| self.canonical())
+    }
+
+    /// Whether it has neither a registry nor an owner, as `web:1`. Builds usually have such names.
+    #[must_use]
+    pub fn is_bare(&self) -> bool {
+        self.repository().strip_prefix("docker.io/library/").is_some_and(|it| !it.contains('/'))
+    }
+
     /// `REPOSITORY:TAG` in the full form; `None` without a tag.
     #[must_use]
     pub fn tagged_name(&self) -> Option<String> {
@@ -292,6 +304,13 @@ mod tests {
     use super::*;
 
     const DIGEST: &str = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+
+    #[test]
+    fn only_names_without_registry_and_owner_are_bare() {
+        for (name, is_bare) in [("web:1", true), ("ann/web", false), ("r.io/library/web", false)] {
+            assert_eq!(name.parse::<ImageRef>().unwrap().is_bare(), is_bare, "{name}");
+        }
+    }
 
     #[test]
     fn names_parse_as_in_docker() {

@@ -10,6 +10,8 @@ use crate::spec::task::TaskRuntime;
 pub const COMMIT_LABEL: &str = "swarm.build.commit";
 /// Label of a service's containers: the digest of its build, as Docker Compose sets it.
 pub const BUILD_LABEL: &str = "com.docker.compose.image";
+/// Label of the images that `swarm up` builds, with its value. Their tags may name a rejected build.
+pub const BUILDER_LABEL: (&str, &str) = ("com.docker.compose.image.builder", "swarm");
 
 /// Characters of a subject or a message.
 pub const MAX_TEXT_CHARS: usize = 200;

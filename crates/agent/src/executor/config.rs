@@ -310,7 +310,7 @@ fn labels(task: &Task, spec: &ContainerSpec) -> BTreeMap<String, String> {
     let node = task.node.map(|node| node.to_string()).unwrap_or_default();
     let system = [
         ("com.docker.swarm.task", String::new()),
-        ("com.docker.swarm.task.id", task.id.to_string()),
+        (swarm_types::spec::TASK_ID_LABEL, task.id.to_string()),
         ("com.docker.swarm.task.name", task.name()),
         ("com.docker.swarm.node.id", node),
         (swarm_types::spec::SERVICE_ID_LABEL, service.to_string()),

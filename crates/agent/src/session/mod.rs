@@ -20,7 +20,6 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use rand::seq::SliceRandom;
-use swarm_proto::v1::dispatcher_client::DispatcherClient;
 use swarm_proto::{field, v1};
 use swarm_types::StopNotice;
 use swarm_types::defaults::HEARTBEAT_PERIOD;
@@ -260,7 +259,7 @@ impl<E: Executor> Sessions<E> {
         lease.renew(sent_at);
         info!(manager, session = %String::from_utf8_lossy(&open.id), "session");
         let Open { client, relay, id, epoch, mut period, first, messages } = open;
-        let images = clean(self.images.as_ref(), client.clone());
+        let images = clean(self.images.as_ref());
         let requests = requests::report(&self.requests, client.clone());
         let calls = reverse_tunnel::keep_tunnel(relay, id.clone(), epoch, self.calls.clone());
         let streams = SessionClient { client, id, epoch };
@@ -309,9 +308,9 @@ async fn ended(mut end: watch::Receiver<Option<End>>) -> End {
     }
 }
 
-async fn clean(images: Option<&ImageCleanup>, manager: DispatcherClient<Channel>) -> Infallible {
+async fn clean(images: Option<&ImageCleanup>) -> Infallible {
     match images {
-        Some(images) => images.run(manager).await,
+        Some(images) => images.run().await,
         None => std::future::pending().await,
     }
 }

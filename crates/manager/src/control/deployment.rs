@@ -124,6 +124,9 @@ impl Control {
                 .admit(&snapshot, submission?, policy, &mut images)
                 .await
                 .map_err(|it| self.with_names(&errors::rejected(&it)))?;
+            if plan.target_revision != 0 {
+                self.require_images(&snapshot, &plan).await?;
+            }
             // This check calls the repository of the backups, so sizes and rights come first.
             for spec in std::mem::take(&mut unchecked_secrets) {
                 super::backup::check_rotation(&snapshot, spec).await?;
@@ -192,6 +195,11 @@ impl Control {
         };
         listed.retain(|it| request.revision == 0 || it.revision == request.revision);
         listed.reverse();
+        let mut views: Vec<_> = listed.iter().map(|it| deployment_view(snapshot, it)).collect();
+        // The other requests are polled, and must not wait for nodes.
+        if !request.stack.is_empty() && request.revision == 0 {
+            self.add_lost_images(snapshot, &mut views).await;
+        }
         let mut services = listed.iter().flat_map(|it| &it.services).filter_map(|entry| {
             snapshot.service_by_name(&entry.name).filter(|_| entry.action != DeployAction::Keep)
         });
@@ -201,7 +209,7 @@ impl Control {
             networks_applied,
             is_serving: networks_applied
                 && listed.iter().any(|it| is_serving(snapshot, it, Timestamp::now())),
-            deployments: listed.iter().map(|it| (&deployment_view(snapshot, it)).into()).collect(),
+            deployments: views.iter().map(Into::into).collect(),
             applied_index: view.index(),
             age_ms: view.age_ms,
         })

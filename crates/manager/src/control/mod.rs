@@ -13,6 +13,7 @@ mod credentials;
 mod deployment;
 mod disruption;
 mod history;
+mod lost_images;
 mod moves;
 mod network;
 mod node;

@@ -1,10 +1,11 @@
-//! `UsedImages`: tells a node with a full disk which images are still needed.
+//! `UsedImages`: tells a node which images are still needed.
 
 use std::collections::BTreeSet;
 
+use swarm_planner::{ImageNeeds, image_needs};
 use swarm_proto::v1;
 use swarm_state::Snapshot;
-use swarm_types::image::ImageRef;
+use swarm_types::ClusterTime;
 use tonic::Status;
 
 /// Maximum number of names in one call. A node with more images asks about the oldest ones.
@@ -15,16 +16,19 @@ const MAX_NAMES: usize = 2_000;
 pub(super) fn used(
     snapshot: &Snapshot,
     request: v1::UsedImagesRequest,
+    now: ClusterTime,
 ) -> Result<v1::UsedImagesResponse, Status> {
     if request.images.len() > MAX_NAMES {
         return Err(Status::invalid_argument(format!("more than {MAX_NAMES} images in one call")));
     }
-    let containers = snapshot.referrers().filter_map(|it| it.task_spec().container());
-    let images = containers.filter_map(|it| it.image.parse::<ImageRef>().ok());
-    let wanted: BTreeSet<String> =
-        images.flat_map(|image| image.local_names().collect::<Vec<_>>()).collect();
-    let used = request.images.into_iter().filter(|image| wanted.contains(image)).collect();
-    Ok(v1::UsedImagesResponse { used })
+    let ImageNeeds { required, old } = image_needs(snapshot);
+    let asked = BTreeSet::from_iter(request.images);
+    let old = old.into_iter().filter(|it| asked.contains(&it.name)).map(|it| v1::OldImage {
+        name: it.name,
+        since_deploy_ms: now.since(it.last_deploy_at).as_millis().try_into().unwrap_or(u64::MAX),
+    });
+    let used = asked.intersection(&required).cloned().collect();
+    Ok(v1::UsedImagesResponse { used, old: old.collect() })
 }
 
 #[cfg(test)]
@@ -67,8 +71,9 @@ mod tests {
             "r.io/web:3".to_owned(),
         ];
         let request = v1::UsedImagesRequest { images: names.to_vec() };
-        let found = used(&world.core.raft.snapshot(), request).unwrap().used;
+        let raft = &world.core.raft;
+        let found = used(&raft.snapshot(), request, raft.now()).unwrap().used;
 
-        assert_eq!(found, names[1..]);
+        assert_eq!(found, names[2..], "a spec with a digest doesn't need its tag");
     }
 }

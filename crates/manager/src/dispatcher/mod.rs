@@ -177,7 +177,7 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
         let (_, snapshot) = self.caller(&request)?;
         // An outdated replica may not know a new service that needs the image.
         self.core.require_fit()?;
-        images::used(&snapshot, request.into_inner()).map(Response::new)
+        images::used(&snapshot, request.into_inner(), self.core.raft.now()).map(Response::new)
     }
 
     async fn locate_image(

@@ -26,11 +26,6 @@ const PULLED_PAUSE: Duration = Duration::from_secs(600);
 /// Time between surveys of an image that no node has. A user may load it, or its holder may return.
 const UNKNOWN_PAUSE: Duration = Duration::from_secs(60);
 
-/// `REPOSITORY@DIGEST`, or the full name with the tag if the image has no digest.
-pub(super) fn name(image: &ImageRef) -> String {
-    image.pinned_name().unwrap_or_else(|| image.canonical())
-}
-
 /// The images with a digest in present and previous specs, as `REPOSITORY@DIGEST`, with the names of their
 /// services.
 #[must_use]
@@ -58,7 +53,7 @@ pub(crate) fn keys(node: &Node) -> Vec<Vec<u8>> {
 }
 
 fn is_named(text: &str, wanted: &str) -> bool {
-    text.parse::<ImageRef>().is_ok_and(|image| name(&image) == wanted)
+    text.parse::<ImageRef>().is_ok_and(|image| image.lookup_name() == wanted)
 }
 
 /// The tasks of a node with that image that have not ended.
@@ -95,7 +90,7 @@ pub(super) fn saves(snapshot: &Snapshot, node: NodeId, image: &str) -> bool {
 
 pub(super) fn grant(snapshot: &Snapshot, node: NodeId, image: &ImageRef) -> Option<Grant> {
     snapshot.node(&node).filter(|it| it.revoked_at.is_none())?;
-    let image = name(image);
+    let image = image.lookup_name();
     let follows_volume = || {
         let jobs = swarm_planner::volume_jobs(snapshot, node);
         jobs.iter().flat_map(|job| &job.images).any(|it| is_named(&it.image, &image))
@@ -229,7 +224,7 @@ pub(super) fn locate(
     image: &ImageRef,
     survey: &Survey,
 ) -> v1::LocateImageResponse {
-    let name = name(image);
+    let name = image.lookup_name();
     let is_pinned = image.digest().is_some();
     let services: Vec<_> =
         tasks(snapshot, node, &name).iter().map(|it| it.template.service).collect();

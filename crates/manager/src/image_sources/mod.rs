@@ -93,7 +93,7 @@ impl ImageSources {
         image: &str,
     ) -> Result<v1::LocateImageResponse, Status> {
         let (image, _) = self.granted(node, image).await?;
-        let name = decide::name(&image);
+        let name = image.lookup_name();
         let mut answer = v1::LocateImageResponse::default();
         // An old survey may miss a finished pull, so only a fresh survey of all nodes sends the node to the
         // registry.

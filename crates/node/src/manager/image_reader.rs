@@ -21,4 +21,15 @@ impl ImageReader for RuntimeImages {
             self.0.image_metadata(reference, &auth).await.map_err(|error| with_causes(&error))
         })
     }
+
+    fn check_registry<'a>(
+        &'a self,
+        reference: &'a str,
+        login: &'a Sensitive,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let auth = Auth::from_header(login.expose()).map_err(|error| with_causes(&error))?;
+            self.0.check_access(reference, &auth).await.map_err(|error| with_causes(&error))
+        })
+    }
 }

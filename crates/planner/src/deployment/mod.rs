@@ -16,6 +16,7 @@ pub(crate) mod drive;
 pub(crate) mod external_volumes;
 mod folders;
 mod health;
+mod image_needs;
 pub(crate) mod images;
 pub(crate) mod jobs;
 mod later_changes;
@@ -42,6 +43,7 @@ use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, 
 
 pub use convergence::service_progress;
 pub(crate) use deploy::{DeployDraft, is_revival};
+pub use image_needs::{ImageNeeds, OldImage, image_needs, specs_with_earlier_images};
 pub use objects::upload_payload;
 pub(crate) use replaced_binds::BindRestarts;
 pub use replaced_binds::{ReplacedBinds, binds_to_check};

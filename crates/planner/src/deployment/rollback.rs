@@ -380,13 +380,17 @@ fn restored(
         // Another value would start a run.
         spec.task.force_update = present.task.force_update;
     }
-    // The earlier credentials may have expired. Keep them only if the repository differs.
+    Ok(Some(with_current_login(spec, present)))
+}
+
+/// The earlier credentials may have expired, so `spec` keeps them only if its repository differs.
+pub(super) fn with_current_login(spec: ServiceSpec, present: &ServiceSpec) -> ServiceSpec {
     let mut renewed = spec.clone();
     if let TaskRuntime::Container(container) = &mut renewed.task.runtime {
         container.pull.registry_auth = Sensitive::default();
     }
     renewed.keep_credentials(present, LoginScope::Repository);
-    Ok(Some(if renewed.has_login() { renewed } else { spec }))
+    if renewed.has_login() { renewed } else { spec }
 }
 
 /// Avoids replacing running tasks that differ from `spec` only by a forced restart.

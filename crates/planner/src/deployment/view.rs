@@ -49,6 +49,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
             .collect(),
         drifted_services: drifted_services(view, deployment),
         stopped_services: stopped_services(view, deployment),
+        lost_images: Vec::new(),
     }
 }
 

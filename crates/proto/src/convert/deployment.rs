@@ -89,6 +89,7 @@ mirror!(DeploymentView {
     services: list,
     drifted_services: same,
     stopped_services: same,
+    lost_images: same,
     index: same,
 } as { created_at_ns = created_at: time });
 mirror!(ServiceView {

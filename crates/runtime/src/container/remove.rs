@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 
 use super::create::check_id;
 use super::shim::Shim;
-use super::{Status, list};
+use super::{IMAGE, Status, list};
 use crate::error::Tolerate;
 use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{Error, Runtime};
@@ -72,6 +72,13 @@ impl Runtime {
         if let Err(error) = ended {
             tracing::error!(%error, id, "look for a shim");
         }
+    }
+
+    /// Lets containerd collect the image of a container that never starts again. The container loses its root
+    /// file system, and its record no longer holds the image's content.
+    pub(crate) async fn release_image(&self, id: &str) -> Result<(), Error> {
+        self.remove_snapshot(id).await?;
+        self.mark(id, IMAGE, String::new()).await.or_absent().map(drop)
     }
 
     pub(super) async fn remove_snapshot(&self, id: &str) -> Result<(), Error> {

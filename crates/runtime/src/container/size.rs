@@ -35,6 +35,10 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<ContainerSize, Error>> {
         Box::pin(async move {
             let stack = list::extension(&self.container(id).await?).stack;
+            // A stopped task may have released its image.
+            if self.mounts(id).await?.is_none() {
+                return Ok(ContainerSize { written: 0, image: 0 });
+            }
             let layers = self.layers(id).await?;
             let work = move |_: &Path| {
                 let Some(upper) = layers.written() else { return Ok(0) };

@@ -5,7 +5,7 @@ use containerd_client::services::v1::{CreateImageRequest, DeleteImageRequest, Im
 use futures::future::BoxFuture;
 use swarm_types::TaskId;
 use swarm_types::image::{NAMELESS, id_prefix_may_select};
-use swarm_types::spec::SERVICE_ID_LABEL;
+use swarm_types::spec::{SERVICE_ID_LABEL, TASK_ID_LABEL};
 
 use super::store::chain;
 use crate::error::Tolerate;
@@ -28,6 +28,9 @@ pub struct Removed {
 pub enum Spare {
     /// A container that was made of it, running or not; and other names, when a digest was given.
     Used,
+    /// As [`Self::Used`], except for the stopped tasks of services, which never start again. With the last name
+    /// of their image, they lose their root file system. They keep their output and their volumes.
+    Startable,
     /// A running container of the image, when a digest was given. All names are removed otherwise. A
     /// name is removed as with [`Self::Content`].
     Running,
@@ -80,6 +83,9 @@ impl Runtime {
                     untagged.push(record.name);
                 }
             }
+            if spare == Spare::Startable {
+                self.release_layers(&digest).await?;
+            }
             self.images.facts.forget(&digest);
             // The end of a lease makes containerd collect all unreferenced content.
             let lease = lease::take(&self.link, "remove").await?;
@@ -102,6 +108,19 @@ impl Runtime {
             }
             Ok(Removed { untagged, deleted, freed })
         })
+    }
+
+    /// Makes stopped tasks release an image that has no name left.
+    async fn release_layers(&self, image: &str) -> Result<(), Error> {
+        if self.records().await?.iter().any(|it| digest(it) == image) {
+            return Ok(());
+        }
+        for container in self.containers().await? {
+            if container.image_id == image && is_stopped_task(&container) {
+                self.release_image(&container.id).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Snapshots of an image, each with the bytes that it adds.
@@ -217,7 +236,7 @@ impl Runtime {
             )));
         }
         match others.first() {
-            Some(other) if spare == Spare::Used => Err(used(format!(
+            Some(other) if matches!(spare, Spare::Used | Spare::Startable) => Err(used(format!(
                 "unable to delete {} (must be forced) - image is referenced in multiple repositories: \
                  it is {} and {}",
                 short(digest(first)),
@@ -242,10 +261,21 @@ fn runs(container: &ContainerState) -> bool {
     }
 }
 
+/// Whether it is the container of a service's task that has stopped. A plain container can copy the labels
+/// of a task, but has another id.
+pub(super) fn is_stopped_task(container: &ContainerState) -> bool {
+    !runs(container) && container.labels.get(TASK_ID_LABEL) == Some(&container.id)
+}
+
 /// The user that keeps an image. A running one comes first, because a stopped one blocks the removal only
 /// for a while.
 fn keeper(users: &[ContainerState], spare: Spare) -> Option<&ContainerState> {
-    users.iter().filter(|it| spare == Spare::Used || runs(it)).min_by_key(|it| !runs(it))
+    let keeps = |user: &ContainerState| match spare {
+        Spare::Used => true,
+        Spare::Startable => !is_stopped_task(user),
+        Spare::Running | Spare::Content => runs(user),
+    };
+    users.iter().filter(|it| keeps(it)).min_by_key(|it| !runs(it))
 }
 
 fn name_in_use(name: &str, user: &ContainerState) -> Error {
@@ -319,5 +349,20 @@ mod tests {
         assert!(image_in_use(&both[0]).to_string().contains("(must be forced)"));
         assert!(keeper(&both[..1], Spare::Used).is_some());
         assert!(keeper(&both[..1], Spare::Running).is_none());
+    }
+
+    #[test]
+    fn only_stopped_task_gives_up_its_image() {
+        let stopped = Status::Stopped(Exit { code: 0, at: UNIX_EPOCH });
+        for (case, status, task, is_kept) in [
+            ("stopped task", stopped, "id of web", false),
+            ("running task", Status::Running { pid: 7 }, "id of web", true),
+            ("plain container with a task's labels", stopped, "another id", true),
+        ] {
+            let mut user = container("web", status);
+            user.labels.insert(TASK_ID_LABEL.to_owned(), task.to_owned());
+
+            assert_eq!(keeper(&[user], Spare::Startable).is_some(), is_kept, "{case}");
+        }
     }
 }

@@ -1,21 +1,24 @@
-//! Images that take up room on this node and that no container was made of.
+//! Images that take up room on this node and that no container needs.
 
 use std::collections::BTreeSet;
 
 use containerd_client::services::v1::Image as Record;
 use futures::future::BoxFuture;
+use swarm_disk::Space;
 use swarm_types::Timestamp;
 
 use super::DIGEST;
-use super::remove::digest;
+use super::remove::{digest, is_stopped_task};
 use crate::reference::repository;
 use crate::{ContainerState, Error, Runtime};
 
-/// An image that no container was made of.
+/// A name of an image that no container needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnusedImage {
     /// Full name.
     pub name: String,
+    /// Digest of its manifest.
+    pub digest: String,
     /// Name that always means this image in a registry. `None` if it was loaded or built.
     pub repo_digest: Option<String>,
     /// When this node got the image under its name.
@@ -23,7 +26,7 @@ pub struct UnusedImage {
 }
 
 impl Runtime {
-    /// The images that no container of this node was made of, the oldest on this node first.
+    /// The images that no container uses, except for stopped tasks. The oldest on this node comes first.
     ///
     /// # Errors
     ///
@@ -37,17 +40,17 @@ impl Runtime {
         })
     }
 
-    /// Returns how full the disk for images is, in percent. `None` if the snapshotter does not
-    /// report it.
+    /// The space of the disk for images. `None` if the snapshotter does not report it.
     #[must_use]
-    pub fn image_disk_used(&self) -> Option<u64> {
-        self.images.disk.space().map(|space| space.percent_used())
+    pub fn image_disk(&self) -> Option<Space> {
+        self.images.disk.space()
     }
 }
 
 /// An image that a container uses under another name takes up no room of its own.
 fn unused(records: &[Record], containers: &[ContainerState]) -> Vec<UnusedImage> {
-    let used: BTreeSet<&str> = containers.iter().map(|it| it.image_id.as_str()).collect();
+    let users = containers.iter().filter(|it| !is_stopped_task(it));
+    let used: BTreeSet<&str> = users.map(|it| it.image_id.as_str()).collect();
     let since = |it: &Record| {
         let at = it.updated_at.or(it.created_at).unwrap_or_default();
         Timestamp(at.seconds.saturating_mul(1_000_000_000).saturating_add(at.nanos.into()))
@@ -57,6 +60,7 @@ fn unused(records: &[Record], containers: &[ContainerState]) -> Vec<UnusedImage>
         .filter(|record| !used.contains(digest(record)))
         .map(|record| UnusedImage {
             name: record.name.clone(),
+            digest: digest(record).to_owned(),
             repo_digest: record
                 .labels
                 .get(DIGEST)

@@ -4,7 +4,7 @@
 //! shown only with `--show-values`.
 
 use serde_json::{Value, json as value};
-use swarm_client::deployment_report::revision_name;
+use swarm_client::deployment_report::{lost_images, revision_name};
 use swarm_client::{Client, SpecChange, StackChange};
 use swarm_types::object::deployment::DeploymentView;
 use swarm_types::{Object, Timestamp};
@@ -68,7 +68,8 @@ pub(crate) fn show(
                 let revision = deployments.iter().find(|it| it.index == change.index);
                 let name =
                     revision.map(|it| format!("  {}", revision_name(it.revision, deployments)));
-                lines.splice(1..1, name);
+                let loss = revision.and_then(lost_images).map(|it| format!("  {it}"));
+                lines.splice(1..1, name.into_iter().chain(loss));
                 lines.iter().try_for_each(|line| out.line(line))?;
             }
         }

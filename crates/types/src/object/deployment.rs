@@ -411,6 +411,9 @@ pub struct DeploymentView {
     pub drifted_services: Vec<String>,
     /// Services of the stack that are stopped now, by name. Empty unless the deployment is the newest.
     pub stopped_services: Vec<String>,
+    /// The images that a rollback to it needs, and that neither a node nor a registry has. Only the list of a
+    /// stack's deployments has them.
+    pub lost_images: Vec<String>,
 }
 
 /// A service of a [`DeploymentView`]. The numbers of tasks are those of the present time.

@@ -27,6 +27,9 @@ pub const EXTERNAL_LABEL: &str = "swarm.stack.external";
 /// Label of a task's container; its value is the id of the service.
 pub const SERVICE_ID_LABEL: &str = "com.docker.swarm.service.id";
 
+/// Label of the container of a service's task: the id of that task.
+pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
+
 /// Label of networks that Docker clients expect to be there. Such a network cannot be removed.
 pub const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
 

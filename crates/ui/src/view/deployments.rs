@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use swarm_client::deployment_report::{
-    failures, is_short, progress, release_name, summary, versions,
+    failures, is_short, lost_images, progress, release_name, state_name, summary, versions,
 };
 use swarm_types::object::deployment::{DeploymentState, DeploymentView, RolloutState, ServiceView};
 
@@ -30,13 +30,14 @@ pub(super) fn table(deployments: &[DeploymentView]) -> Markup {
 
 fn state(deployment: &DeploymentView) -> Markup {
     let tone = match deployment.state {
+        DeploymentState::Completed if !deployment.lost_images.is_empty() => Tone::Neutral,
         DeploymentState::Completed => Tone::Good,
         DeploymentState::Running | DeploymentState::RollingBack => Tone::Busy,
         DeploymentState::RolledBack => Tone::Warning,
         DeploymentState::NotRolledBack | DeploymentState::Failed => Tone::Bad,
         DeploymentState::Superseded => Tone::Neutral,
     };
-    badge(tone, deployment.state.as_str())
+    badge(tone, &state_name(deployment))
 }
 
 pub(super) fn page(scene: &Scene<'_>, stack: &str, revision: u64) -> Option<Page> {
@@ -59,6 +60,7 @@ pub(super) fn page(scene: &Scene<'_>, stack: &str, revision: u64) -> Option<Page
                 }
             }
         }
+        @if let Some(reason) = lost_images(deployment) { div.note id="lost" { p { (reason) } } }
         (super::failures::last_output(cluster))
         dl.card.facts id="facts" {
             (fact("Started", time(deployment.created_at)))
@@ -71,7 +73,9 @@ pub(super) fn page(scene: &Scene<'_>, stack: &str, revision: u64) -> Option<Page
         (card("differences", "Differences", differences))
     };
     let is_newest = cluster.deployments.first().is_some_and(|it| it.revision == revision);
-    let is_target = !is_newest && deployment.state == DeploymentState::Completed;
+    let is_target = !is_newest
+        && deployment.state == DeploymentState::Completed
+        && deployment.lost_images.is_empty();
     let buttons = actions::buttons(scene.visitor, Target::Deployment(stack, revision));
     Some(Page {
         parents: stacks::parents(stack),

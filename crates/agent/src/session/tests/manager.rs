@@ -191,7 +191,8 @@ impl Dispatcher for Desk {
         &self,
         request: Request<v1::UsedImagesRequest>,
     ) -> Answer<v1::UsedImagesResponse> {
-        Ok(Response::new(v1::UsedImagesResponse { used: request.into_inner().images }))
+        let used = request.into_inner().images;
+        Ok(Response::new(v1::UsedImagesResponse { used, old: Vec::new() }))
     }
 
     async fn attach_network(

@@ -178,14 +178,15 @@ pub(crate) async fn prune(Extension(api): Shared, query: Query) -> Outcome {
     let all = filters.flag("dangling")? == Some(false);
     let mut removed = Vec::new();
     let mut freed = 0;
+    let removal = if all { ImageRemoval::PruneAll } else { ImageRemoval::Prune };
     let images = api.client.images_with_containers().await?;
-    for image in images.iter().filter(|it| it.containers == 0 && (all || it.is_untagged(&images))) {
+    for image in images.iter().filter(|it| all || it.containers == 0 && it.is_untagged(&images)) {
         let is_meant = filters.prunes(&image.labels)
             && until.is_none_or(|until| image.created_at_ns.unwrap_or_default() < until.0);
         if !is_meant {
             continue;
         }
-        match api.client.remove_image(&image.name, ImageRemoval::Careful).await {
+        match api.client.remove_image(&image.name, removal).await {
             Ok(it) => {
                 freed += it.freed_bytes;
                 removed.extend(steps(&it));

@@ -1,7 +1,7 @@
 //! `swarm image prune [-a] [-f] [--filter KEY=VALUE]`
 //!
 //! Without `--all` it removes what Docker calls dangling: images without a tag, such as earlier
-//! builds that services ran.
+//! builds that services ran. The node decides which images are still needed.
 
 use swarm_client::{Client, ImageRemoval};
 use swarm_types::Timestamp;
@@ -14,7 +14,7 @@ use crate::view::filter::{FilterArgs, parse};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Prune {
-    /// Remove all images that no container uses, not only those without a tag
+    /// Also remove images with a tag, and those of stopped tasks and of revisions before the rollback target
     #[arg(long, short)]
     all: bool,
     /// Do not ask for confirmation
@@ -31,7 +31,7 @@ pub(crate) async fn run(args: Prune, client: &Client, out: &mut Printer) -> anyh
     let until = filters.until(Timestamp::now())?;
     if !args.force {
         let which = if args.all {
-            "all images without at least one container associated to them"
+            "all images that no container and no service needs, also those of old revisions"
         } else {
             "all dangling images"
         };
@@ -40,28 +40,30 @@ pub(crate) async fn run(args: Prune, client: &Client, out: &mut Printer) -> anyh
     let present = client.images_with_containers().await?;
     let mut images = present.clone();
     images.retain(|it| {
-        (args.all || it.is_untagged(&present))
-            && it.containers == 0
+        (args.all || it.containers == 0 && it.is_untagged(&present))
             && filters.prunes(&it.labels)
             && until.is_none_or(|until| it.created_at_ns.unwrap_or(0) < until.0)
     });
+    let removal = if args.all { ImageRemoval::PruneAll } else { ImageRemoval::Prune };
     let mut failed = Vec::new();
+    let mut has_removed = false;
     let mut freed = 0;
     for image in &images {
-        match client.remove_image(&image.name, ImageRemoval::Careful).await {
+        match client.remove_image(&image.name, removal).await {
             Ok(removed) => {
                 rm::print_removed(&removed, out)?;
                 freed += removed.freed_bytes;
+                has_removed = true;
             }
             Err(why) if outrun(&why) => {}
             Err(why) => failed.push(why),
         }
     }
-    if images.is_empty() {
+    if !has_removed && failed.is_empty() {
         out.note(if args.all {
-            "no unused images"
+            "no unused images; services keep theirs, also for a rollback"
         } else {
-            "no unused images without a tag; --all removes those that no container was made of"
+            "no unused images without a tag; --all also removes tagged ones, and those of old revisions"
         });
     }
     out.line(format_args!("Total reclaimed space: {}", decimal_size(freed)))?;

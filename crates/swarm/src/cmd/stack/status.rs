@@ -4,7 +4,9 @@
 
 use anyhow::Context;
 use swarm_client::Client;
-use swarm_client::deployment_report::{outage, release_name, stopped, summary, table};
+use swarm_client::deployment_report::{
+    lost_images, outage, release_name, state_name, stopped, summary, table,
+};
 use swarm_types::Timestamp;
 use swarm_types::object::deployment::DeploymentView;
 
@@ -82,6 +84,7 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
         ));
     }
     stopped(deployment).into_iter().for_each(|line| out.warn(line));
+    warn_of_lost_images(&all, args.revision, out);
     let template = out.row_template()?;
     if args.wait {
         anyhow::ensure!(template.is_none(), "--format cannot be combined with --wait");
@@ -103,11 +106,26 @@ pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> any
     conclusion(deployment, client, out).await
 }
 
+/// Says why the chosen `revision` cannot be restored, or without one, which revisions cannot.
+fn warn_of_lost_images(all: &[DeploymentView], revision: Option<u64>, out: &mut Printer) {
+    let mut lost = Vec::from_iter(all.iter().rev().filter(|it| !it.lost_images.is_empty()));
+    lost.retain(|it| revision.is_none_or(|revision| revision == it.revision));
+    if lost.len() > 1 {
+        let numbers = Vec::from_iter(lost.iter().map(|it| it.revision.to_string()));
+        out.warn(format_args!(
+            "Revisions {} cannot be restored: no running node and no registry has their images.",
+            numbers.join(", ")
+        ));
+    } else if let Some(reason) = lost.first().and_then(|it| lost_images(it)) {
+        out.warn(reason);
+    }
+}
+
 fn row(deployment: &DeploymentView) -> Row {
     let provenance = &deployment.provenance;
     Row::new([
         ("Revision", deployment.revision.to_string()),
-        ("State", deployment.state.as_str().to_owned()),
+        ("State", state_name(deployment)),
         ("Created", ago(deployment.created_at, Timestamp::now())),
         ("Caller", deployment.caller.clone()),
         ("Changes", summary(deployment)),

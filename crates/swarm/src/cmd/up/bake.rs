@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use swarm_client::Client;
+use swarm_types::provenance::BUILDER_LABEL;
 use swarm_types::text::format_duration;
+use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::build::{Digests, Inputs};
-use super::images::BUILDER_LABEL;
 use super::targets::Target;
 use super::{dockerfile, grants};
 use crate::cmd::image::load;
+use crate::credentials;
 use crate::output::Printer;
 
 /// Longest time for the build, and for the export of each image.
@@ -83,6 +85,8 @@ pub(super) async fn build(
         let settings = settings.chain(entitlements.map(|it| format!("entitlements={it}")));
         bake.args(settings.map(|it| format!("--set={name}.{it}"))).arg(&name);
     }
+    let config = usable_config(targets).await?;
+    bake.envs(config.as_ref().map(|it| ("DOCKER_CONFIG", it.path())));
     let built = async {
         let status = within(BUILD_DEADLINE, bake.status()).await?;
         ensure!(status.success(), "docker buildx built nothing ({status})");
@@ -108,6 +112,14 @@ pub(super) async fn build(
         }
     }
     Ok(digests)
+}
+
+/// A replacement for Docker's settings, if a credential helper fails for a base image.
+async fn usable_config(targets: &[Target]) -> anyhow::Result<Option<TempDir>> {
+    for base in targets.iter().flat_map(|it| it.bases.values()) {
+        credentials::of_image(&base.to_string()).await?;
+    }
+    credentials::config_without_failed_helpers()
 }
 
 /// bake replaces the dots in the name of a service.

@@ -8,9 +8,9 @@ use serde_json::Value;
 use swarm_compose::ClientHost;
 use swarm_proto::v1;
 use swarm_types::image::is_registry_cache;
+use swarm_types::provenance::BUILDER_LABEL;
 
 use super::build::Inputs;
-use super::images::BUILDER_LABEL;
 use crate::flags::grammar;
 
 #[derive(Default, PartialEq, Deserialize)]

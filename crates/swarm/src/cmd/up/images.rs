@@ -11,7 +11,7 @@
 use swarm_client::{Client, ClientError, Image, ResolvedImage};
 use swarm_compose::{Build, Stack};
 use swarm_types::image::ImageRef;
-use swarm_types::provenance::{BUILD_LABEL, Commit};
+use swarm_types::provenance::{BUILD_LABEL, BUILDER_LABEL, Commit};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::TagLookup;
 use swarm_types::spec::task::TaskRuntime;
@@ -20,9 +20,6 @@ use super::compose_flags::Pull;
 use crate::cmd::stack::{self, provenance};
 use crate::credentials;
 use crate::output::Printer;
-
-/// Label of the images that `swarm up` builds, with its value. Their tags may name a rejected build.
-pub(super) const BUILDER_LABEL: (&str, &str) = ("com.docker.compose.image.builder", "swarm");
 
 /// Flags that say where the images of services with `build` come from.
 #[derive(clap::Args, Debug)]
@@ -183,7 +180,7 @@ async fn source(
 
 /// `None` if neither a registry nor a node gives the image.
 async fn look_up(image: &str, client: &Client) -> Result<Option<ResolvedImage>, ClientError> {
-    // The lookup for the deploy reports a failing credential helper.
+    // The lookup for the deploy reports an unreadable config file.
     let login = credentials::of_image(image).await.unwrap_or_default();
     match client.resolve_image(image, &login).await {
         Err(ClientError::Refused(_)) => Ok(None),

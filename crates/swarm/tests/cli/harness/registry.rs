@@ -153,6 +153,16 @@ impl ImageReader for Registry {
             Ok(image.metadata())
         })
     }
+
+    fn check_registry<'a>(
+        &'a self,
+        reference: &'a str,
+        _: &'a Sensitive,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(
+            async move { self.pull(reference).map(drop).ok_or_else(|| "not found".to_owned()) },
+        )
+    }
 }
 
 /// A stable digest for the tag of an image.
