@@ -2,7 +2,8 @@
 //! `~/.docker`.
 //!
 //! The order is Docker's: the credential helper of the registry, then the helper for all
-//! registries, then the file itself. Without a login no credentials are sent.
+//! registries, then the file itself. Without a login no credentials are sent. Public images need
+//! none, so a [failing helper](failures) only causes a warning.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -20,8 +21,10 @@ use zeroize::Zeroizing;
 
 use crate::output;
 
+mod failures;
 mod save;
 
+pub(crate) use failures::{advice, config_without_failed_helpers, explain};
 pub(crate) use save::{forget, header, keep};
 
 /// Limit for a credential helper. It may ask a key ring, but not a person.
@@ -72,7 +75,7 @@ struct Answer {
 ///
 /// # Errors
 ///
-/// When the image's name or the file is malformed, or when a helper fails.
+/// When the image's name or the file is malformed.
 pub(crate) async fn of_image(image: &str) -> anyhow::Result<Sensitive> {
     let image: ImageRef = image.parse().with_context(|| format!("image name {image:?}"))?;
     let Some(path) = output::config_path() else { return Ok(Sensitive::default()) };
@@ -87,7 +90,7 @@ pub(crate) async fn of_image(image: &str) -> anyhow::Result<Sensitive> {
         Ok(config) => config,
         Err(why) => bail!("{} line {}: not a valid Docker config file", path.display(), why.line()),
     };
-    let entry = find(config, image.domain()).await?;
+    let entry = find(config, image.domain()).await;
     if entry == Entry::default() {
         return Ok(Sensitive::default());
     }
@@ -95,20 +98,22 @@ pub(crate) async fn of_image(image: &str) -> anyhow::Result<Sensitive> {
     Ok(Sensitive::new(BASE64_URL_SAFE.encode(&*json).into_bytes()))
 }
 
-async fn find(mut config: Config, domain: &str) -> anyhow::Result<Entry> {
+async fn find(mut config: Config, domain: &str) -> Entry {
     let server = server(domain);
     let helper = config.cred_helpers.get(server).or_else(|| config.cred_helpers.get(domain));
     let helper = helper.unwrap_or(&config.creds_store);
-    if !helper.is_empty() {
+    if !helper.is_empty() && !failures::is_known(helper, domain) {
         let response = tokio::time::timeout(HELPER_TIMEOUT, ask(helper, server)).await;
-        let found =
-            response.with_context(|| format!("docker-credential-{helper} does not answer"))?;
-        if let Some(entry) = found? {
-            return Ok(entry);
+        let response =
+            response.with_context(|| format!("docker-credential-{helper} does not answer"));
+        match response.and_then(|found| found) {
+            Ok(Some(entry)) => return entry,
+            Ok(None) => {}
+            Err(why) => failures::report(helper, domain, &why),
         }
     }
     let key = config.auths.keys().find(|key| *key == server || host(key) == server).cloned();
-    Ok(key.and_then(|key| config.auths.remove(&key)).unwrap_or_default())
+    key.and_then(|key| config.auths.remove(&key)).unwrap_or_default()
 }
 
 /// Returns the key of a registry's credentials in the file.
@@ -169,7 +174,7 @@ mod tests {
         serde_json::from_str(json).unwrap()
     }
 
-    async fn found(config: &str, domain: &str) -> anyhow::Result<Entry> {
+    async fn found(config: &str, domain: &str) -> Entry {
         find(serde_json::from_str(config).unwrap(), domain).await
     }
 
@@ -186,19 +191,19 @@ mod tests {
             ("old.io", r#"{"identitytoken":"t"}"#),
             ("r.io", "{}"),
         ] {
-            let found = found(config, domain).await.unwrap();
+            let found = found(config, domain).await;
             assert!(found == entry(expected), "{domain}");
             assert_eq!(serde_json::to_string(&found).unwrap(), expected);
         }
     }
 
     #[tokio::test]
-    async fn unrunnable_credential_helper_is_an_error() {
+    async fn unrunnable_credential_helper_falls_back_to_the_file() {
         for helper in ["no-such-helper", "../../bin/sh", "a b"] {
             let config =
                 format!(r#"{{"credsStore": "{helper}", "auths": {{"r.io": {{"auth": "eA=="}}}}}}"#);
-            let refused = found(&config, "r.io").await.map(|_| ()).unwrap_err().to_string();
-            assert!(refused.contains(helper), "{refused}");
+            assert!(found(&config, "r.io").await == entry(r#"{"auth":"eA=="}"#), "{helper}");
+            assert!(failures::is_known(helper, "r.io"), "{helper}");
         }
     }
 }

@@ -6,9 +6,11 @@ use std::time::Duration;
 use swarm_client::Client;
 use swarm_types::TaskId;
 use swarm_types::convergence::ServiceProgress;
+use swarm_types::fault::Fault;
 use swarm_types::text::format_duration;
 use tokio::time::Instant;
 
+use crate::credentials;
 use crate::flags::grammar;
 
 #[derive(clap::Args, Debug, Clone, Copy, Default, PartialEq)]
@@ -113,7 +115,12 @@ pub(crate) async fn failed(
     };
     // A task whose container never started has no logs.
     let list = if output.is_empty() { "ps" } else { "logs" };
-    anyhow::anyhow!("service {service}: {why}; see `swarm service {list} {service}`{output}")
+    let of_update = verdict.failed_update.as_ref().and_then(|it| it.cause.as_ref());
+    let fault = of_update.map(Fault::from).or_else(|| verdict.failure.clone());
+    let advice = fault.as_ref().map(credentials::advice).unwrap_or_default();
+    anyhow::anyhow!(
+        "service {service}: {why}; see `swarm service {list} {service}`{output}{advice}"
+    )
 }
 
 /// Returns the last lines that a task wrote, below a heading. Returns an empty text if there are

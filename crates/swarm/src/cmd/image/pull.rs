@@ -39,7 +39,8 @@ pub(in crate::cmd) async fn pull(
     let auth = credentials::of_image(image).await?;
     let mut layers: Vec<PullProgress> = Vec::new();
     let pulled = client.pull_image(image, "", &auth, |step| show(&mut layers, step, out));
-    let pulled = pulled.await.with_context(|| format!("pull {image}"))?;
+    let pulled =
+        pulled.await.with_context(|| format!("pull {image}")).map_err(credentials::explain)?;
     out.note(format_args!("Digest: {}", pulled.digest));
     Ok(pulled.name)
 }

@@ -21,6 +21,9 @@ pub(crate) async fn run(args: Push, client: &Client, out: &mut Printer) -> anyho
     let auth = credentials::of_image(&args.image).await?;
     let mut layers = Vec::new();
     let pushed = client.push_image(&args.image, &auth, |step| show(&mut layers, step, out));
-    let pushed = pushed.await.with_context(|| format!("push {}", args.image))?;
+    let pushed = pushed
+        .await
+        .with_context(|| format!("push {}", args.image))
+        .map_err(credentials::explain)?;
     Ok(out.line(&pushed.digest)?)
 }

@@ -60,7 +60,7 @@ impl Resolve {
     }
 
     /// Returns the credentials for asking the registry. Without `--with-registry-auth` the change
-    /// works without them, so a failing credential helper only causes a warning.
+    /// works without them, so an unreadable config file only causes a warning.
     async fn own_login(
         self,
         spec: &mut ServiceSpec,

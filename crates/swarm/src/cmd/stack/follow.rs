@@ -13,6 +13,7 @@ use super::serving::Serving;
 use super::volumes;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::{route, waiting};
+use crate::credentials;
 use crate::output::{Event, Printer};
 
 /// Waits until the deployment that this command has started has ended, unless `--detach` is given.
@@ -142,5 +143,6 @@ pub(super) async fn conclusion(
     {
         first.push_str(&waiting::last_output(task, client).await);
     }
-    anyhow::bail!(lines.join("\n"))
+    let advice = deployment.failures.first().map(|it| credentials::advice(&it.fault.to_fault()));
+    anyhow::bail!(lines.join("\n") + &advice.unwrap_or_default())
 }

@@ -125,7 +125,7 @@ fn other_command(present: &ServiceSpec, stack: &StackSpec) -> Option<&'static st
 }
 
 /// Returns the credentials for the registry of each image. Without `--with-registry-auth` the
-/// deployment works without them, so a failing credential helper only causes a warning.
+/// deployment works without them, so an unreadable config file only causes a warning.
 async fn logins(
     stack: &Stack,
     images: &Images,
