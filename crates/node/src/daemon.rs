@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use swarm_agent::{ContainerOptions, Containers, NetworkOptions, Networks};
 use swarm_manager::UserConnection;
 use swarm_net::NetOnDemand;
-use swarm_node_services::{BuildHost, Builders};
+use swarm_node_services::{BuildHost, Builders, Membership};
 use swarm_runtime::Runtime;
 use swarm_runtime::sockets::{self, Protocol, Sockets};
 use swarm_types::container_api::{DOCKER_SOCKETS, SWARM_SOCKETS};
@@ -103,10 +103,12 @@ impl Daemon {
         })
     }
 
-    pub(crate) fn builders(&self) -> Builders {
+    pub(crate) fn builders(&self, membership: watch::Receiver<Membership>) -> Builders {
         Builders::new(BuildHost {
             settings: self.options.builds.clone(),
             runtime: self.runtime.clone(),
+            containers: self.containers.clone(),
+            membership,
             net: self.net.clone(),
             state_dir: self.options.state_dir.join(BUILD),
             run_dir: self.options.run_dir.join(BUILD),

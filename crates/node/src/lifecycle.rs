@@ -60,7 +60,7 @@ impl Lifecycle {
         let containers = LocalNode {
             runtime: daemon.runtime.clone(),
             containers: daemon.containers.clone(),
-            builders: daemon.builders(),
+            builders: daemon.builders(present.clone()),
             membership: present,
             host_check: node_check::of(&daemon),
             tracker: daemon.tracker.clone(),

@@ -90,7 +90,7 @@ pub use logs::{
     Follow, InvalidPattern, JOURNAL, LOG_RETENTION, LOG_WRITER, LogGap, LogLine, LogOrigin,
     LogOwner, LogPattern, LogPosition, LogQuery, LogReader, LogStream, StoredLog, Streams,
 };
-pub use memory::{MIN_CONTAINER_MEMORY, MemoryReport};
+pub use memory::{MIN_CONTAINER_MEMORY, MemoryReport, OomCounters, SpareMemory};
 pub use options::Options;
 pub use pool::{Permit, Pool};
 pub use purge::{Purged, containerd_version};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use prost::Message;
 use swarm_net::{AttachRequest, Mode};
-use swarm_runtime::{Exit, LogQuery, Network};
+use swarm_runtime::{Exit, LogQuery, Network, OomCounters};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +20,7 @@ use tracing::{info, warn};
 use super::cache::Cache;
 use super::config::{CONTEXT_FILTER, Config, LIFELINE};
 use super::grpc::{self, Peer, Scope};
+use super::memory::MemoryLimit;
 use super::messages::{DiskUsageResponse, PruneRequest, UsageRecord};
 use super::network::{self, StepNetworks};
 use super::registry::Registry;
@@ -28,6 +29,8 @@ use super::{BuildHost, failed};
 
 /// Prefix of the ids of the builders' containers and network namespaces.
 pub(super) const ID_PREFIX: &str = "builder-";
+/// The exit code after SIGKILL.
+const KILLED: u32 = 137;
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(5);
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const START_INTERVAL: Duration = Duration::from_millis(20);
@@ -53,6 +56,7 @@ pub(super) struct Builder {
     pub(super) sessions: Clients,
     /// Directory of the builder's sockets.
     pub(super) run_dir: PathBuf,
+    memory: MemoryLimit,
     /// The number of its clients, and when the last one has left.
     clients: Mutex<(usize, Instant)>,
     /// Why it has ended by itself.
@@ -65,7 +69,11 @@ pub(super) struct Builder {
 
 /// Keeps a builder from being stopped as idle.
 #[derive(Debug)]
-pub(super) struct InUse(Arc<Builder>);
+pub(super) struct InUse {
+    builder: Arc<Builder>,
+    /// From when the client came.
+    oom_counters: OomCounters,
+}
 
 impl Builder {
     /// Starts a task that owns the container.
@@ -74,6 +82,7 @@ impl Builder {
         let builder = Arc::new(Self {
             host: host.clone(),
             run_dir: host.run_dir.join(&id),
+            memory: MemoryLimit::of(host, &id),
             id,
             cache,
             config,
@@ -91,7 +100,7 @@ impl Builder {
 
     pub(super) fn enter(self: &Arc<Self>) -> InUse {
         self.clients().0 += 1;
-        InUse(self.clone())
+        InUse { builder: self.clone(), oom_counters: self.memory.counters() }
     }
 
     /// `None` while it has a client.
@@ -264,6 +273,7 @@ impl Builder {
                 () = self.stopping.cancelled() => grace = STOP_GRACE,
                 exit = runtime.wait(id) => self.fail(self.describe_exit(exit.ok()).await),
                 full = self.disk_full() => self.fail(full),
+                () = self.memory.enforce(&self.host) => self.fail(Status::aborted(self.memory.shortage())),
             }
             runtime.stop(id, None, grace).await.map(drop).map_err(failed("stop the builder"))
         };
@@ -283,6 +293,10 @@ impl Builder {
     }
 
     async fn describe_exit(&self, exit: Option<Exit>) -> Status {
+        let is_killed = exit.is_some_and(|it| it.code == KILLED);
+        if is_killed && self.memory.has_lost_process(OomCounters::default()) {
+            return Status::aborted(self.memory.shortage());
+        }
         let id = &self.id;
         let runtime = &self.host.runtime;
         let last_line = async {
@@ -318,17 +332,28 @@ fn bytes(records: &[UsageRecord]) -> u64 {
     records.iter().flat_map(|it| u64::try_from(it.size_bytes)).fold(0, u64::saturating_add)
 }
 
+impl InUse {
+    /// Adds the cause to the `failure` of a build, if the kernel has killed one of the builder's processes
+    /// since this client came. A builder that has ended gives its own reason.
+    pub(super) fn out_of_memory(&self, failure: &Status) -> Option<Status> {
+        let is_cause =
+            !self.stopping.is_cancelled() && self.memory.has_lost_process(self.oom_counters);
+        let message = || format!("{} ({})", self.memory.shortage(), failure.message());
+        is_cause.then(|| Status::new(failure.code(), message()))
+    }
+}
+
 impl Deref for InUse {
     type Target = Builder;
 
     fn deref(&self) -> &Builder {
-        &self.0
+        &self.builder
     }
 }
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        let mut clients = self.0.clients();
+        let mut clients = self.builder.clients();
         *clients = (clients.0 - 1, Instant::now());
     }
 }

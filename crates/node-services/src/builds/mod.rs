@@ -5,8 +5,8 @@
 //! `docs/decisions/0038-builds.md` has the reasons.
 //!
 //! - `service`: the calls of the node's API. `buildctl` makes the command line for `swarm up` and `POST /build`.
-//! - `pool`: starts builders on demand, stops idle ones, and limits their caches (`cache`).
-//! - `builder`: one container, with its `config` and the `network` of its steps.
+//! - `pool`: starts builders on demand from their `image`, stops idle ones, and limits their caches (`cache`).
+//! - `builder`: one container, with its `config`, its `memory` limit and the `network` of its steps.
 //! - `proxy`: the calls of a client to the builder. `solve` edits the request for a build, and `bases` adds the
 //!   node's images to it, which `registry` serves.
 //! - `session`: the calls of the builder to a client.
@@ -17,6 +17,8 @@ mod buildctl;
 mod builder;
 mod cache;
 mod config;
+mod image;
+mod memory;
 mod messages;
 mod network;
 mod pool;
@@ -29,12 +31,15 @@ mod solve;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use swarm_agent::Containers;
 use swarm_buildkit::grpc::{self, Scope, failed};
 use swarm_net::NetOnDemand;
 use swarm_runtime::Runtime;
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::Membership;
 pub use pool::Builders;
 
 /// The settings of the daemon for builds.
@@ -65,6 +70,10 @@ pub struct BuildHost {
     pub settings: BuildSettings,
     /// Runs the builders, and has the images.
     pub runtime: Runtime,
+    /// The plain containers, whose memory reservations builds respect.
+    pub containers: Containers,
+    /// Leads to the tasks, whose memory reservations builds respect.
+    pub membership: watch::Receiver<Membership>,
     /// Connects the steps of builds.
     pub net: NetOnDemand,
     /// Folder for caches and contexts; made on first use.

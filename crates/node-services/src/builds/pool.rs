@@ -9,9 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_runtime::{Auth, Pool, full_name};
+use swarm_runtime::{Pool, full_name};
 use swarm_types::Timestamp;
-use swarm_types::text::with_causes;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -20,8 +19,8 @@ use tracing::{info, warn};
 use super::builder::{Builder, ID_PREFIX, InUse};
 use super::cache::{self, CACHES, CONTEXTS, Cache};
 use super::config::Config;
+use super::image::BuilderImage;
 use super::{BuildHost, failed, network};
-use crate::images::refused;
 
 const TRASH: &str = "trash";
 const TICK: Duration = Duration::from_secs(1);
@@ -31,8 +30,6 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_IDLE_BUILDERS: usize = 4;
 /// Maximum concurrent builds of deployers: in total, and for each deployer.
 const MAX_BUILDS: (usize, usize) = (8, 2);
-/// `docker build` connects several times, and each attempt to pull takes seconds.
-const PULL_BACKOFF: Duration = Duration::from_secs(15);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The builders of this node. Cheap to clone.
@@ -44,7 +41,7 @@ struct Shared {
     host: Arc<BuildHost>,
     /// By stack. Set once the remains of earlier daemons are gone.
     slots: OnceCell<Mutex<Slots>>,
-    pull_failure: tokio::sync::Mutex<Option<(Instant, Status)>>,
+    image: BuilderImage,
     /// Held while the trash is emptied.
     emptying: tokio::sync::Mutex<()>,
     deployer_builds: Pool,
@@ -75,10 +72,11 @@ impl Builders {
     /// Starts nothing yet.
     #[must_use]
     pub fn new(host: BuildHost) -> Self {
+        let host = Arc::new(host);
         Self(Arc::new(Shared {
-            host: Arc::new(host),
+            image: BuilderImage::new(host.clone()),
+            host,
             slots: OnceCell::new(),
-            pull_failure: tokio::sync::Mutex::default(),
             emptying: tokio::sync::Mutex::default(),
             deployer_builds: Pool::new(MAX_BUILDS.0, MAX_BUILDS.1),
         }))
@@ -93,6 +91,10 @@ impl Builders {
         &self.0.host
     }
 
+    pub(super) fn image(&self) -> &BuilderImage {
+        &self.0.image
+    }
+
     pub(super) fn deployer_builds(&self) -> &Pool {
         &self.0.deployer_builds
     }
@@ -101,7 +103,7 @@ impl Builders {
     pub(super) async fn acquire(&self, stack: &str) -> Result<InUse, Status> {
         let host = &self.0.host;
         self.ensure_space().await?;
-        let config = Config::read(host, stack, self.image().await?).await?;
+        let config = Config::read(host, stack, self.image().digest(drop).await?).await?;
         let builder = loop {
             if host.stopping.is_cancelled() {
                 return Err(Status::aborted("the daemon stops"));
@@ -137,28 +139,6 @@ impl Builders {
             return Err(earlier.clone());
         }
         Ok(slot.builder.insert(Builder::spawn(host, slot.cache.clone(), config.clone())).enter())
-    }
-
-    /// The digest of the builders' image, which is pulled if the node lacks it.
-    async fn image(&self) -> Result<String, Status> {
-        let BuildHost { runtime, settings, .. } = &*self.0.host;
-        let name = &settings.image;
-        if let Some(image) = runtime.image(name).await.map_err(|it| refused(&it))? {
-            return Ok(image.digest);
-        }
-        let mut failure = self.0.pull_failure.lock().await;
-        if let Some((_, status)) = failure.as_ref().filter(|it| it.0.elapsed() < PULL_BACKOFF) {
-            return Err(status.clone());
-        }
-        let pulled = Box::pin(runtime.pull(name, &Auth::default(), |_| {})).await;
-        pulled.map(|it| it.digest).map_err(|error| {
-            let status = Status::failed_precondition(format!(
-                "cannot pull the builder's image {name}: {}; run `docker save -o buildkit.tar {name}` on \
-                 a machine that has it, and as an admin `swarm image load -i buildkit.tar` on this node",
-                with_causes(&error)
-            ));
-            failure.insert((Instant::now(), status)).1.clone()
-        })
     }
 
     /// Removes unused caches while the disk is full, and fails if it is still full.

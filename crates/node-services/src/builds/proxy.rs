@@ -14,8 +14,8 @@ use swarm_types::drill::Breach;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
 
 use super::builder::InUse;
 use super::grpc::{self, Connection, Peer, Request, Response, Scope};
@@ -123,10 +123,14 @@ impl Proxy {
     }
 
     async fn forward(&self, request: Request, peer: &Peer) -> Result<Response, Status> {
-        match peer.forward(request).await {
-            Err(broken) => Err(self.builder.explain(broken).await),
-            answer => answer,
-        }
+        let response = match peer.forward(request).await {
+            Ok(response) => response,
+            Err(broken) => return Err(self.builder.explain(broken).await),
+        };
+        // BuildKit reports a failed step with these codes. Clients react to the others.
+        let failure = Status::from_header_map(response.headers())
+            .filter(|it| matches!(it.code(), Code::Unknown | Code::ResourceExhausted));
+        failure.and_then(|it| self.builder.out_of_memory(&it)).map_or(Ok(response), Err)
     }
 
     async fn solve(&self, request: Request, peer: &Peer) -> Result<Response, Status> {
@@ -205,7 +209,7 @@ impl Proxy {
         let response = self.forward(request, peer).await?;
         // An answer without messages has its status in the headers.
         Ok(match Status::from_header_map(response.headers()) {
-            Some(status) if status.code() == tonic::Code::Ok => grpc::response(grpc::body(records)),
+            Some(status) if status.code() == Code::Ok => grpc::response(grpc::body(records)),
             Some(_) => response,
             None => response.map(|own| {
                 let frames = BodyStream::new(grpc::body(records)).chain(BodyStream::new(own));

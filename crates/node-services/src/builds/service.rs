@@ -12,9 +12,9 @@ use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use swarm_access::Caller;
 use swarm_manager::Audit;
-use swarm_proto::v1;
 use swarm_proto::v1::build_request::Part;
 use swarm_proto::v1::build_response::What;
+use swarm_proto::{RefusalCode, v1};
 use swarm_runtime::{Exec, ExecConfig, ExecEvent, Permit};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
@@ -231,9 +231,9 @@ impl Build {
         let logins =
             options.logins.iter().map(|(host, auth)| Ok((host.clone(), login(Some(auth))?)));
         let logins = logins.collect::<Result<_, Status>>()?;
-        if let Ok(None) = host.runtime.image(&host.settings.image).await {
-            print(lines, &format!("Pulling the builder's image {}\n", host.settings.image)).await;
-        }
+        // A slow reader misses lines of progress.
+        let show = |line: String| drop(lines.try_send(Ok(What::Output(line))));
+        self.builders.image().digest(show).await?;
         let builder = self.builders.acquire(&options.stack).await?;
         for warning in &builder.config.registries.warnings {
             print(lines, &format!("WARNING: {warning}\n")).await;
@@ -280,8 +280,11 @@ impl Build {
             Ok(Ok(())) => {
                 proxy.image.get().cloned().ok_or_else(|| Status::aborted("the build has no image"))
             }
-            Ok(Err(message)) => Err(Status::failed_precondition(message)),
-            Err(broken) => Err(proxy.builder.explain(broken).await),
+            Ok(Err(message)) => Err(refusal(message)),
+            Err(broken) => {
+                let failure = proxy.builder.explain(broken).await;
+                Err(proxy.builder.out_of_memory(&failure).unwrap_or(failure))
+            }
         }
     }
 }
@@ -296,6 +299,14 @@ impl Drop for Build {
             }
         });
     }
+}
+
+/// Converts the error message of `buildctl`.
+fn refusal(message: String) -> Status {
+    let denials = ["pull access denied", "401 Unauthorized", "403 Forbidden"];
+    let is_denied = denials.iter().any(|it| message.contains(it));
+    let status = Status::failed_precondition(message);
+    if is_denied { RefusalCode::RegistryDenied.on(status) } else { status }
 }
 
 /// Passes the output of `buildctl` on. The inner error is its own message.

@@ -8,10 +8,10 @@ use swarm_types::object::host_facts::OomCause;
 use super::MIB;
 use crate::stats::cgroup::{Hierarchies, field, limit, number};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct MemoryCgroup {
-    dir: PathBuf,
-    is_unified: bool,
+    pub(super) dir: PathBuf,
+    pub(super) is_unified: bool,
 }
 
 /// Memory of a cgroup and its children, in bytes.
@@ -60,10 +60,27 @@ impl MemoryCgroup {
 
     /// Creates the cgroup if necessary, so that its first container starts under the limit.
     pub(super) fn set_limit(&self, bytes: Option<u64>) -> io::Result<()> {
+        fs::create_dir_all(&self.dir)?;
+        self.change_limit(bytes)
+    }
+
+    /// Below the memory that the kernel cannot reclaim, version 2 kills, and version 1 fails with `EBUSY`.
+    pub(super) fn change_limit(&self, bytes: Option<u64>) -> io::Result<()> {
         let unlimited = if self.is_unified { "max" } else { "-1" };
         let text = bytes.map_or_else(|| unlimited.to_owned(), |it| it.to_string());
-        fs::create_dir_all(&self.dir)?;
         fs::write(self.dir.join(self.limit_file()), text)
+    }
+
+    /// Bytes of its processes and of their tmpfs files, without the kernel's caches.
+    pub(super) fn anonymous(&self) -> u64 {
+        let names = if self.is_unified { ["anon", "shmem"] } else { ["total_rss", "total_shmem"] };
+        let stat = self.read("memory.stat");
+        names.iter().map(|name| field(&stat, name)).sum()
+    }
+
+    /// How often it has reached its limit. Only version 1 has this counter.
+    pub(super) fn limit_hits(&self) -> u64 {
+        number(&self.read("memory.failcnt"))
     }
 
     pub(super) fn usage(&self) -> Usage {

@@ -2,9 +2,11 @@
 //!
 //! The reserve is a limit on the parent cgroup of all containers. At that limit the kernel chooses its
 //! victim among containers only. [`policy`] decides, and [`cgroup`] reads and writes the kernel's files.
+//! [`spare`] keeps builders within the memory that other containers leave.
 
 mod cgroup;
 mod policy;
+mod spare;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,6 +21,7 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use self::cgroup::MemoryCgroup;
+pub use self::spare::{OomCounters, SpareMemory};
 use crate::Runtime;
 use crate::stats::cgroup::field;
 

@@ -39,7 +39,8 @@ pub(super) async fn build(
             options.pinned_images.extend(earlier.map(|it| (base.to_string(), it.1.clone())));
         }
         out.note(format_args!("Building {}", target.service));
-        let digest = run(options, session, client, out).await.with_context(|| failed(target))?;
+        let digest = run(options, session, client, out).await.with_context(|| failed(target));
+        let digest = digest.map_err(credentials::explain)?;
         digests.extend(target.images.iter().map(|image| (image.clone(), digest.clone())));
         built.push((target, digest));
     }
