@@ -51,6 +51,7 @@ pub(super) async fn all(
     let targets = targets::resolve(builds, &node.platform, inputs)?;
     check_architectures(stack, builds, &node.platform)?;
     let mut blocker = Some(node.refusal).filter(|it| !it.is_empty());
+    let mut warnings = Notices::default();
     for Target { service, definition, .. } in &targets {
         let platform = &node.platform;
         ensure!(
@@ -58,14 +59,15 @@ pub(super) async fn all(
             "build.platforms of {service} lacks {platform}, the platform of the node: add it"
         );
         if definition.platforms.len() > 1 {
-            out.warn(format_args!(
-                "{service} is built only for {platform}, the platform of the node"
-            ));
+            warnings.push(Notice::about(service, |service| {
+                format!("{service} is built only for {platform}, the platform of the node")
+            }));
         }
         if let Some(key) = definition.unsupported() {
             blocker.get_or_insert(format!("the node does not support build.{key} of {service}"));
         }
     }
+    warnings.lines().iter().for_each(|line| out.warn(line));
     let digests = match blocker {
         None => on_node::build(&stack.name, &targets, inputs, client, out).await?,
         Some(blocker) => {

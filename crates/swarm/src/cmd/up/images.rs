@@ -11,6 +11,7 @@
 use swarm_client::{Client, ClientError, Image, ResolvedImage};
 use swarm_compose::{Build, Stack};
 use swarm_types::image::ImageRef;
+use swarm_types::notice::{Notice, Notices};
 use swarm_types::provenance::{BUILD_LABEL, BUILDER_LABEL, Commit};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::TagLookup;
@@ -102,16 +103,16 @@ pub(super) async fn choose(
             Vec::from_iter(kept.iter().map(|it| it.service.as_str())).join(", ")
         ));
     }
+    let mut warnings = Notices::default();
     for build in &kept {
         let name = format!("{}_{}", stack.name, build.service);
         let own = rows.iter().map(|it| &it.service.spec).find(|it| it.annotations.name == name);
         let commit = own.and_then(ServiceSpec::build_commit);
         let Some((commit, context)) = commit.zip(build.local_context()) else { continue };
         let head = provenance::commit(context).await;
-        if let Some(warning) = head.and_then(|it| source_warning(&build.service, commit, &it)) {
-            out.warn(warning);
-        }
+        warnings.extend(head.and_then(|it| source_warning(&build.service, commit, &it)));
     }
+    warnings.lines().iter().for_each(|line| out.warn(line));
     Ok(missing)
 }
 
@@ -137,14 +138,14 @@ pub(super) fn request_tag_lookups(stack: &mut Stack, builds: &[Build], pull: Opt
 }
 
 /// Compares the commit of a service's image with its checkout. Two dirty trees of one commit count as equal.
-fn source_warning(service: &str, built: &Commit, head: &Commit) -> Option<String> {
+fn source_warning(service: &str, built: &Commit, head: &Commit) -> Option<Notice> {
     (built != head).then(|| {
-        format!(
+        Notice::about(service, |service| format!(
             "the image of {service} is from commit {}, but its source is at {}: changes to its code \
              are not deployed without --build",
             built.short(),
             head.short()
-        )
+        ))
     })
 }
 
@@ -218,7 +219,7 @@ mod tests {
 
             let expected = format!("from commit {built}, but its source is at {head}:");
             assert_eq!(
-                warning.map(|it| it.contains(&expected)),
+                warning.map(|it| it.text().contains(&expected)),
                 differs.then_some(true),
                 "{expected}"
             );
