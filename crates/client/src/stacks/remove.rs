@@ -195,6 +195,46 @@ impl Client {
         }
     }
 
+    /// Waits until the tasks of the services that were removed from a stack have ended.
+    ///
+    /// # Errors
+    ///
+    /// [`StackError::StillRunning`] if a task takes more than 30 s longer than its grace period.
+    pub fn await_removed_services<'a>(
+        &'a self,
+        stack: &'a str,
+    ) -> BoxFuture<'a, Result<(), StackError>> {
+        Box::pin(async move {
+            let failed = |error| StackError::at(format!("wait for stack {stack}"))(error);
+            let removed = self.removed_services(stack).await.map_err(failed)?;
+            if removed.is_empty() {
+                return Ok(());
+            }
+            let filter =
+                TaskFilter { services: removed.into_iter().collect(), ..TaskFilter::default() };
+            let started = Instant::now();
+            loop {
+                let tasks = self.tasks(&filter, Consistency::Linearizable).await.map_err(failed)?;
+                let nodes = self.nodes(Consistency::Linearizable).await.map_err(failed)?;
+                if have_ended(&tasks.value, &nodes.value, None, started.elapsed())? {
+                    return Ok(());
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        })
+    }
+
+    /// The services of the stack that no longer exist, but still have tasks.
+    async fn removed_services(&self, stack: &str) -> Result<BTreeSet<ServiceId>, ClientError> {
+        let all = self.tasks(&TaskFilter::default(), Consistency::Linearizable).await?.value;
+        let own = all.iter().filter(|task| is_of(&task.template.service_annotations, stack));
+        let mut removed: BTreeSet<ServiceId> = own.filter_map(Task::service).collect();
+        for row in self.stack_services(stack).await? {
+            removed.remove(&row.service.id);
+        }
+        Ok(removed)
+    }
+
     /// The services of the stack that wait for their dependents to end.
     async fn pending_removals(&self, stack: &str) -> Result<Vec<ServiceId>, ClientError> {
         let services = self.stack_services(stack).await?.into_iter().map(|row| row.service);

@@ -2,11 +2,13 @@
 //!
 //! The managers judge the deployment. The exit code is 0 only if it has completed.
 
-use swarm_client::Client;
+use std::time::Duration;
+
 use swarm_client::deployment_report::{result, table};
+use swarm_client::{Client, StackError};
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::certificate::CertificateSource;
-use swarm_types::object::deployment::{DeploymentState, DeploymentView};
+use swarm_types::object::deployment::{DeployAction, DeploymentState, DeploymentView};
 use swarm_types::spec::service::ServiceSpec;
 
 use super::serving::Serving;
@@ -15,6 +17,9 @@ use crate::cmd::service::wait::Wait;
 use crate::cmd::{route, waiting};
 use crate::credentials;
 use crate::output::{Event, Printer};
+
+/// How long the command waits for the tasks of removed services before it says so.
+const SILENT_WAIT: Duration = Duration::from_secs(3);
 
 /// Waits until the deployment that this command has started has ended, unless `--detach` is given.
 ///
@@ -83,7 +88,39 @@ pub(super) async fn watch(
         let lines = serving.observe(&ended, out);
         out.progress(lines);
     }
+    if ended.services.iter().any(|it| it.action == DeployAction::Remove) {
+        await_removed_services(stack, wait, client, out).await?;
+    }
     Ok(())
+}
+
+/// The managers don't wait for the tasks of removed services. A script may need their ports or their files next.
+async fn await_removed_services(
+    stack: &str,
+    wait: Wait,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let mut ending = client.await_removed_services(stack);
+    let mut is_silent = true;
+    let ended = loop {
+        tokio::select! {
+            ended = &mut ending => break ended,
+            () = tokio::time::sleep(SILENT_WAIT), if is_silent => {
+                out.note("Waiting for the tasks of the removed services to stop.");
+                is_silent = false;
+            }
+            after = wait.timeout.over() => anyhow::bail!("tasks of removed services still run after {after}"),
+            _ = tokio::signal::ctrl_c() => anyhow::bail!("stopped waiting; the removed services still stop"),
+        }
+    };
+    if let Err(StackError::StillRunning { seconds, tasks }) = &ended {
+        out.warn(format_args!(
+            "removed tasks have not stopped within {seconds} s: {tasks}; check the daemons of their nodes"
+        ));
+        return Ok(());
+    }
+    Ok(ended?)
 }
 
 /// Waits until the routes of a stack are served, and prints their addresses.
