@@ -1,6 +1,7 @@
 //! The builds that a stack keeps, and those that it takes from another stack.
 
-use swarm_planner::RollbackTarget::Previous;
+use swarm_planner::RollbackTarget::{Previous, Revision};
+use swarm_planner::image_needs;
 use swarm_types::object::deployment::DeploymentState::{Completed, RolledBack};
 use swarm_types::provenance::{BUILD_LABEL, Provenance};
 use swarm_types::spec::NAMESPACE_LABEL;
@@ -114,6 +115,48 @@ fn images_from_takes_only_the_builds_of_a_completed_revision() {
     assert_eq!(plan.changes, []);
     rig.update("s_app", |it| container(it).image = "other:1".to_owned());
     assert!(refusal(&mut rig, &production()).contains("changed after revision 2: s_app"));
+}
+
+/// The builds that the nodes must keep, and those that they give up, in that order.
+fn needed_builds(rig: &Rig) -> [String; 2] {
+    let needs = image_needs(&rig.world.view());
+    let build = |name: &String| name.chars().next_back();
+    let required = needs.required.iter().filter_map(build).collect();
+    [required, needs.old.iter().filter_map(|it| build(&it.name)).collect()]
+}
+
+#[test]
+fn old_revisions_give_up_images_in_order() {
+    let files = |build| built(stack([service("app", "app:1")]), Some(build));
+    let mut rig = Rig::new(1);
+    for build in [1, 2, 3, 1, 4, 5] {
+        rig.deploy(&files(build));
+    }
+    assert_eq!(needed_builds(&rig), ["45", "231"]);
+
+    let mut broken = files(6);
+    broken.services.push(service("worker", "worker:crash"));
+    assert_eq!(rig.deploy(&broken), RolledBack);
+    assert!(needed_builds(&rig)[0].contains('5'));
+
+    assert_eq!(rig.roll_back(Revision(2)), Completed);
+    assert_eq!(needed_builds(&rig), ["25", "314"]);
+}
+
+#[test]
+fn stack_keeps_the_image_of_its_rollback_target_after_repeated_restarts() {
+    let files = |build| built(stack([service("app", "app:1")]), Some(build));
+    let mut rig = Rig::new(1);
+    for build in [1, 2, 3] {
+        rig.deploy(&files(build));
+    }
+
+    for _ in 0..2 {
+        rig.update("app", |it| it.task.force_update += 1);
+        rig.pass(60);
+    }
+
+    assert_eq!(needed_builds(&rig), ["23", "1"]);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 mod builder;
 mod deployers;
+mod first_use;
+mod resources;
 mod up;
 
 use std::fs;

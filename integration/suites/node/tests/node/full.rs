@@ -123,8 +123,8 @@ impl ImageDisk {
         assert!(node.stop_daemon().success(), "{}", node.log());
         let root = node.dir().join("c/root");
         let kind = Some("tmpfs");
-        // Pulls need more than the reserve. The end of containerd unmounts it.
-        mount(kind, &root, kind, MsFlags::empty(), Some("size=1g")).unwrap();
+        // A node removes images when less than 1 GiB is free. The end of containerd unmounts it.
+        mount(kind, &root, kind, MsFlags::empty(), Some("size=2g")).unwrap();
         node.restart_containerd();
         node.set_clock(Duration::from_secs(2 * 3600));
         node.start_daemon();
@@ -133,13 +133,13 @@ impl ImageDisk {
         Self { node, root }
     }
 
-    /// Shrinks the file system until 90 % of it are in use, while no daemon runs. Returns the images
+    /// Gives the file system a `size` that depends on its use, while no daemon runs. Returns the images
     /// that the daemon removed by itself until then.
-    fn fill(&self) -> Vec<String> {
+    fn shrink(&self, size: fn(u64) -> u64) -> Vec<String> {
         assert!(self.node.stop_daemon().success(), "{}", self.node.log());
         let found = statvfs(&self.root).unwrap();
         let used = (found.blocks() - found.blocks_free()) * found.fragment_size();
-        let size = format!("size={}", used * 10 / 9);
+        let size = format!("size={}", size(used));
         let none = None::<&str>;
         let remount = MsFlags::MS_REMOUNT;
         mount(none, &self.root, none, remount, Some(size.as_str())).unwrap();
@@ -173,7 +173,7 @@ fn large(name: &str) -> Image {
 
 #[test]
 #[ignore = "needs root"]
-fn above_80_percent_the_oldest_pulled_image_that_nothing_needs_is_removed() {
+fn filling_disk_loses_the_oldest_pulled_image_that_nothing_needs() {
     let disk = ImageDisk::founded();
     let node = &disk.node;
     let dir = node.dir().join("registry");
@@ -207,11 +207,16 @@ fn above_80_percent_the_oldest_pulled_image_that_nothing_needs_is_removed() {
         left => Err(format!("{left:?}")),
     });
 
-    assert_eq!(disk.fill(), [""; 0]);
+    let just_short = |used| used + (1 << 30) - (4 << 20);
+    assert_eq!(disk.shrink(just_short), [""; 0]);
     disk.await_removal(&old);
-    assert_eq!(disk.fill(), [old.as_str()], "there was room again after the oldest image");
+    assert_eq!(
+        disk.shrink(just_short),
+        [old.as_str()],
+        "there was room again after the oldest image"
+    );
     disk.await_removal(&late);
-    assert_eq!(disk.fill(), [old, late]);
+    assert_eq!(disk.shrink(|used| used * 10 / 9), [old, late]);
 
     let warned = until("`node ls` names the loaded image", || match node.swarm(&["node", "ls"]) {
         ran if ran.stderr.contains("nothing uses docker.io/library/built:1;") => Ok(ran),

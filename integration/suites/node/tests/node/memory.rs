@@ -1,60 +1,10 @@
 //! A host whose memory runs out. A cgroup of 512 MiB above all containers stands for the host.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use node_test::{Node, until};
+use node_test::{Node, SmallHost, until};
 
 const LEAK: [&str; 4] = ["dd", "if=/dev/zero", "of=/dev/null", "bs=400M"];
-
-struct SmallHost {
-    name: String,
-    dir: PathBuf,
-    limit_file: &'static str,
-}
-
-impl SmallHost {
-    fn new(test: &str) -> Self {
-        let name = format!("swarm-{test}-{}", std::process::id());
-        let (root, limit_file) = match Path::new("/sys/fs/cgroup/memory") {
-            legacy if legacy.exists() => (legacy, "memory.limit_in_bytes"),
-            _ => (Path::new("/sys/fs/cgroup"), "memory.max"),
-        };
-        let dir = root.join(&name);
-        fs::create_dir(&dir).unwrap();
-        fs::write(dir.join(limit_file), "512M").unwrap();
-        // Each version of cgroups has only some of these files.
-        for (file, value) in [
-            ("memory.swappiness", "0"),
-            ("memory.swap.max", "0"),
-            ("cgroup.subtree_control", "+memory"),
-        ] {
-            let _ = fs::write(dir.join(file), value);
-        }
-        Self { name, dir, limit_file }
-    }
-
-    fn node(&self, flags: &[&str]) -> Node {
-        Node::ready_with(&[&["--cgroup-parent", &format!("/{}/all", self.name)], flags].concat())
-    }
-
-    fn limit(&self) -> PathBuf {
-        self.dir.join("all").join(self.limit_file)
-    }
-
-    fn limit_mib(&self) -> u64 {
-        fs::read_to_string(self.limit()).unwrap().trim().parse::<u64>().unwrap() >> 20
-    }
-}
-
-impl Drop for SmallHost {
-    fn drop(&mut self) {
-        let script =
-            format!("find /sys/fs/cgroup/{0} /sys/fs/cgroup/*/{0} -type d -delete", self.name);
-        let _ = Command::new("sh").args(["-c", &script]).output();
-    }
-}
 
 fn await_output(node: &Node, command: &[&str], text: &str) {
     until(text, || {
@@ -66,9 +16,9 @@ fn await_output(node: &Node, command: &[&str], text: &str) {
 #[test]
 #[ignore = "needs root"]
 fn leak_dies_before_a_larger_database_and_errors_name_the_cause() {
-    let host = SmallHost::new("leak");
+    let host = SmallHost::new("leak", 512);
     let node = host.node(&["--memory-reserve", "256M"]);
-    assert_eq!(host.limit_mib(), 256);
+    assert_eq!(host.limit_mib(), Some(256));
     let hold = "dd if=/dev/zero bs=170M | { head -c1 >/dev/null; echo ready; sleep 1000; }";
     node.serve("db", &["--mount", "source=data,target=/data"], &["sh", "-c", hold]);
     await_output(&node, &["service", "logs", "db"], "ready");
@@ -88,8 +38,8 @@ fn leak_dies_before_a_larger_database_and_errors_name_the_cause() {
 #[test]
 #[ignore = "needs root"]
 fn scores_follow_the_spec_and_an_operators_limit_stays() {
-    let host = SmallHost::new("scores");
-    fs::create_dir(host.dir.join("all")).unwrap();
+    let host = SmallHost::new("scores", 512);
+    fs::create_dir(host.limit().parent().unwrap()).unwrap();
     fs::write(host.limit(), "200M").unwrap();
     let node = host.node(&[]);
 
@@ -109,5 +59,5 @@ fn scores_follow_the_spec_and_an_operators_limit_stays() {
         let line = format!("run {flags} busybox:test cat /proc/1/oom_score_adj");
         assert_eq!(node.docker(&line, &[]).ok(), score);
     }
-    assert_eq!(host.limit_mib(), 200);
+    assert_eq!(host.limit_mib(), Some(200));
 }
