@@ -107,6 +107,19 @@ need_docker() {
     touch "$dir/complete"
 }
 
+# need_newer_compose: sets NEWER_COMPOSE to that of Debian sid. Compose 2.26 also recreates a service when its
+# dependencies or its `depends_on` change, which later versions no longer do.
+need_newer_compose() {
+    local dir=$TARGET/compose apt
+    export NEWER_COMPOSE=$dir/docker-compose
+    [ ! -e "$NEWER_COMPOSE" ] || return 0
+    say "fetching the Docker Compose of Debian sid"
+    use_release sid "$dir.new" deb
+    (cd "$dir.new" && apt-get download -qq "${apt[@]}" docker-compose && dpkg-deb -x docker-compose_*.deb root)
+    install -D "$dir.new/root/usr/libexec/docker/cli-plugins/docker-compose" "$NEWER_COMPOSE"
+    rm -rf "$dir.new"
+}
+
 # take_package NAME PATH [OPTION...]: unpacks a part of a Debian package into the folder of the docker command
 # line. The options are those of apt-get.
 take_package() {
@@ -117,7 +130,7 @@ take_package() {
 }
 
 # need_dockerd SUITE: unpacks the Docker Engine of that Debian release and the programs that it calls, for the
-# suite `parity` and `scripts/bench versus`.
+# suites that compare with it and for `scripts/bench versus`.
 # Installing the package would start the engine in this host's network.
 need_dockerd() {
     local dir=$TARGET/dockerd/$1 apt package

@@ -118,6 +118,22 @@ start_containerd() {
     eventually test -S /run/test/c.sock
 }
 
+# start_dockerd FOLDER LOG OPTION...: likewise, with its own network too. `need_dockerd` has unpacked the folder.
+start_dockerd() {
+    local tool libraries
+    libraries=$1/usr/lib/$(uname -m)-linux-gnu
+    mkdir /run/test/bin
+    ln -s "$1/usr/sbin/docker-proxy" /run/test/bin
+    ln -s "$1/usr/bin/tini-static" /run/test/bin/docker-init
+    for tool in iptables ip6tables; do
+        printf '#!/bin/sh\nLD_LIBRARY_PATH="%s" XTABLES_LIBDIR="%s/xtables" exec "%s" %s "$@"\n' \
+            "$libraries" "$libraries" "$1/usr/sbin/xtables-legacy-multi" $tool >/run/test/bin/$tool
+        chmod +x /run/test/bin/$tool
+    done
+    PATH=/run/test/bin:$PATH "$1/usr/sbin/dockerd" --data-root /run/test/state \
+        --exec-opt native.cgroupdriver=cgroupfs "${@:3}" >"$2" 2>&1 &
+}
+
 # Rust tests
 
 # run_rust_test TARGET NAME: runs one test that needs the script's preparations. Fails if there is no such test.

@@ -14,6 +14,8 @@ import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from deliberate import ENV_FILES, require_examples, rows
+
 SWARM = os.environ["SWARM"]
 COMPOSE = os.environ.get("ENV_FILES_COMPOSE", "docker compose").split()
 SEED = int(os.environ.get("ENV_FILES_SEED", "1"))
@@ -110,18 +112,16 @@ EXAMPLES = [
     as_compose_file("${OTHER:-$NONE}"),
 ]
 
-# Swarm's result where it differs on purpose. docs/reference/compose.md lists these for users.
-DELIBERATE = [
-    # Compose makes a variable without a name of these lines, with which no container starts.
-    (as_env_file("=====\nK1=a\n"), {"K1": "a"}),
-    (as_env_file("HOST"), {"HOST": "h"}),
-    # Compose 5 lets an env file use the service's `environment`. Compose 2.26 doesn't.
-    (as_env_file("K1=$OWN\n"), {"K1": "own"}),
-    # In Compose 5, the shell and a file's own lines win over an earlier `env_file`. In 2.26, they lose.
-    (as_env_file("K1=a\nK3=a\n", "K1=b\nK2=$K1 $K3\n"), {"K1": "b", "K2": "b from the shell", "K3": "a"}),
-    # Compose 2.26 also expands a default that it doesn't use. Compose 5 doesn't.
-    (as_env_file("K1=${HOST:-${NONE:?}}\n"), {"K1": "h"}),
-]
+# An example for each row of the reference's table, with the variables that Swarm reads.
+DELIBERATE = {
+    "env-no-key": (as_env_file("=====\nK1=a\n"), {"K1": "a"}),
+    "env-last-line": (as_env_file("HOST"), {"HOST": "h"}),
+    "env-control-character": (as_env_file('K1="\\a"\n'), {"K1": "\a"}),
+    "env-unset": (as_env_file("K1=a$NONE\n"), {"K1": "a"}),
+    "env-own-variable": (as_env_file("K1=$OWN\n"), {"K1": "own"}),
+    "env-later-file": (as_env_file("K1=a\nK3=a\n", "K1=b\nK2=$K1 $K3\n"), {"K1": "b", "K2": "b from the shell", "K3": "a"}),
+    "env-unused-default": (as_env_file("K1=${HOST:-${NONE:?}}\n"), {"K1": "h"}),
+}
 
 
 def run(words, folder):
@@ -149,7 +149,7 @@ def by_swarm(case, folder):
 
 
 def refuses_control_character(expected, messages):
-    """Another deliberate difference: no spec may have one, apart from tabs and line ends. Swarm must name the right one."""
+    """The row `env-control-character`: no spec may have one, apart from tabs and line ends. Swarm must name the right one."""
     texts = " ".join(f"{key}={value}" for key, value in expected.items()).replace("\r\n", "")
     names = {"\\r" if it == "\r" else f"\\u{{{ord(it):x}}}" for it in texts if it < " " and it not in "\t\n"}
     return any(f"control character '{name}'" in messages for name in names)
@@ -171,8 +171,10 @@ def differences(case, deliberate=None):
         return lines, False
     keys = sorted(key for key in {*expected, *found} if expected.get(key) != found.get(key))
     lines = [f"{key!r}: expected {expected.get(key)!r}, Swarm has {found.get(key)!r}" for key in keys]
-    # Swarm names no unset variable of an env file: the name may be a part of a password.
-    if not case.files:
+    if case.files:
+        # The row `env-unset`.
+        lines += [f"Swarm warns about {it}" for it in re.findall(r"variable (\w+) is not set", swarm_messages)]
+    else:
         by_name = set(re.findall(r'The \\?"(\w+)\\?" variable is not set', compose_messages))
         if by_name != set(re.findall(r"variable (\w+) is not set", swarm_messages)):
             lines.append(f"other warnings: {compose_messages!r}, {swarm_messages!r}")
@@ -180,8 +182,9 @@ def differences(case, deliberate=None):
 
 
 def main():
+    require_examples({it for it in rows() if it.startswith(ENV_FILES)}, set(DELIBERATE))
     draw = random.Random(SEED)
-    cases = [(case, None) for case in EXAMPLES + [generated(draw) for _ in range(CASES)]] + DELIBERATE
+    cases = [(case, None) for case in EXAMPLES + [generated(draw) for _ in range(CASES)]] + list(DELIBERATE.values())
     failed = accepted = 0
     for case, deliberate in cases:
         lines, is_accepted = differences(case, deliberate)

@@ -101,6 +101,13 @@ fn published_env_files() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn published_sequence() {
+    let script = "integration/suites/docker/published/sequences/fixed/everyday.txt";
+    exec("integration/suites/docker/published/run", &["--sequences", script]);
+}
+
+#[test]
 #[ignore = "needs root and Traefik"]
 fn tutorial() {
     exec("integration/suites/tutorial/test", &[]);
@@ -157,6 +164,12 @@ mod alone {
     #[ignore = "needs root"]
     fn package() {
         exec("integration/vm/test", &["--containers"]);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn published_sequences() {
+        exec("integration/suites/docker/published/run", &["--sequences"]);
     }
 
     #[test]
