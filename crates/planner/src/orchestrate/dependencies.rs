@@ -51,8 +51,15 @@ fn unmet_in_spec(view: &Snapshot, service: &Service) -> Option<UnmetDependency> 
     let awaits_run = |it: &Dependency| {
         is_first_run && (started.is_empty() || view.service_by_name(&it.service).is_some())
     };
+    // As in Compose, a file can turn a dependency off, such as a database that production has elsewhere.
+    let has_no_replicas = |it: &Dependency| {
+        let mode = view.service_by_name(&it.service).map(|other| &other.spec.mode);
+        matches!(mode, Some(ServiceMode::Replicated { replicas: 0 }))
+    };
     let missing = missing.find(|it| match it.condition {
-        DependencyCondition::Started | DependencyCondition::Healthy => started.is_empty(),
+        DependencyCondition::Started | DependencyCondition::Healthy => {
+            started.is_empty() && !has_no_replicas(it)
+        }
         DependencyCondition::Completed => awaits_run(it),
     })?;
     let service = missing.service.clone();

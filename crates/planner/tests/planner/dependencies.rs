@@ -55,6 +55,23 @@ fn a_service_waits_until_another_runs_and_then_never_again() {
     assert_eq!(state(&world, api).0, TaskState::Running, "it was up before");
 }
 
+#[test]
+fn dependency_with_no_replicas_is_not_awaited() {
+    for condition in
+        [DependencyCondition::Started, DependencyCondition::Healthy, DependencyCondition::Completed]
+    {
+        let mut world = cluster();
+        let api = world.service_of(1, after(condition));
+        world.run();
+        assert_eq!(state(&world, api).0, TaskState::New);
+
+        let _ = world.service_of(0, named("db"));
+        world.run();
+
+        assert_eq!(state(&world, api).0, TaskState::Running, "{condition:?}");
+    }
+}
+
 /// The spec is corrected while the tasks wait, or together with the service that they wait for.
 #[test]
 fn tasks_that_wait_take_a_corrected_spec_before_they_start() {
