@@ -11,8 +11,8 @@ use crate::kit::*;
 
 /// By level, from 1.
 const HASHES: [&str; LEVEL as usize] = [
-    "438c16d61154f7b0b07e975ca39fd163881a99d55db4e0bfd31f97a0d42c70d5",
-    "742fc391ff71d219b7d4fa0969c9e98731cd69243c7cbebd6e7b908b4ddc3a07",
+    "6ecf9acd1669d534ae1e8e2f515f2bd631d25dc84914c6c610d8a029f17d970e",
+    "4cf227838535319fbcc529cbf88072a6e809b6e3e144c800fc15afc098d844ce",
 ];
 
 /// Returns an id that depends only on this number.
