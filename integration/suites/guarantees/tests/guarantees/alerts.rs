@@ -17,6 +17,8 @@ use crate::{names, within};
 const DUE: Duration = Duration::from_secs(100);
 /// The effects of a lost node begin up to a minute after the loss, and are then due in turn.
 const EFFECTS_DUE: Duration = Duration::from_secs(130);
+/// The end of an incident waits for services that recover, and then for effects that last.
+const END_DUE: Duration = Duration::from_secs(340);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -173,6 +175,16 @@ fn words(line: &str) -> Vec<&str> {
 /// Waits until the alerts about a lost node and its effects are due, and judges them.
 pub(crate) fn await_loss(webhook: &Webhook, loss: &Loss) -> Verdict {
     thread::sleep(EFFECTS_DUE.saturating_sub(loss.at.elapsed()));
+    check_loss(&webhook.messages(), loss)
+}
+
+/// Waits for the message that the lost node is back. No other message about its effects may precede it.
+pub(crate) fn await_end(webhook: &Webhook, loss: &Loss) -> Verdict {
+    let node = format!("node {} is ", loss.node);
+    let is_end =
+        |it: &Message| it.at > loss.at && it.kind == Kind::Resolved && it.text.starts_with(&node);
+    within(END_DUE, || webhook.messages().iter().any(is_end).then_some(()).ok_or(()))
+        .map_err(|()| Violation::new("G8/no-alert", format!("{node}back")))?;
     check_loss(&webhook.messages(), loss)
 }
 

@@ -118,7 +118,7 @@ impl Run<'_> {
         }
     }
 
-    /// `loss` is the `power-off` of the previous cluster step, if that was one.
+    /// `loss` is the last `power-off`, if only `await-alert` and `heal` have followed it.
     fn cluster_step(
         &self,
         hosts: &mut Hosts,
@@ -158,9 +158,14 @@ impl Run<'_> {
             }
             ClusterAction::Fault(fault, node) => faults::strike(hosts, *fault, node),
             ClusterAction::AwaitAlert => {
-                if let Some(loss) = previous_loss {
-                    alerts::await_loss(&hosts.webhook, &loss)?;
+                match &previous_loss {
+                    Some(lost) if hosts.faulty.is_empty() => {
+                        alerts::await_end(&hosts.webhook, lost)?
+                    }
+                    Some(lost) => alerts::await_loss(&hosts.webhook, lost)?,
+                    None => {}
                 }
+                *loss = previous_loss;
             }
             ClusterAction::SaveState => faults::save_state(hosts),
             ClusterAction::RestoreState => faults::restore_state(hosts)?,
@@ -177,6 +182,7 @@ impl Run<'_> {
                 Checkout::new("").act(hosts, "", &StackAction::Run(command.clone()))?
             }
             ClusterAction::Heal => {
+                *loss = previous_loss;
                 faults::heal(hosts)?;
                 each(stacks, |stack| {
                     let healed = healing::check(hosts, stack);
