@@ -155,6 +155,14 @@ def refuses_control_character(expected, messages):
     return any(f"control character '{name}'" in messages for name in names)
 
 
+def unset_variables(messages):
+    """The variables that Swarm's warning names, and the number of those that it only counts."""
+    warning = re.search(r"variable (\w+) is not set[^(\n]*(?:\(same for (.*?)(?: and (\d+) more)?\))?", messages)
+    if not warning:
+        return set(), 0
+    return {warning[1], *re.findall(r"\w+", warning[2] or "")}, int(warning[3] or 0)
+
+
 def differences(case, deliberate=None):
     with tempfile.TemporaryDirectory() as folder:
         service = {"image": "none:1", "network_mode": "none", "deploy": {"replicas": 0}, **case.service}
@@ -176,7 +184,8 @@ def differences(case, deliberate=None):
         lines += [f"Swarm warns about {it}" for it in re.findall(r"variable (\w+) is not set", swarm_messages)]
     else:
         by_name = set(re.findall(r'The \\?"(\w+)\\?" variable is not set', compose_messages))
-        if by_name != set(re.findall(r"variable (\w+) is not set", swarm_messages)):
+        named, unnamed = unset_variables(swarm_messages)
+        if not named <= by_name or len(by_name - named) != unnamed:
             lines.append(f"other warnings: {compose_messages!r}, {swarm_messages!r}")
     return lines, True
 
