@@ -12,13 +12,13 @@ use swarm_types::{Service, ServiceId, Task};
 use super::release_order::is_in_the_way;
 use crate::slots::{ServiceSlots, serves};
 use crate::stack::newest;
-use crate::volumes::writers::{written, written_in};
+use crate::volumes::writers::written_in;
 
 /// Interval at which such a task looks at the successors.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether a task of the `removed` service keeps serving. It stops at once if the stack needs its data, its
-/// port or its capacity.
+/// Whether a task of the `removed` service keeps serving. It stops at once if it has data of its own, or if
+/// the stack needs its port or its capacity.
 pub(super) fn stands_in(view: &Snapshot, removed: ServiceId, task: &Task) -> bool {
     let stays = task.node.and_then(|id| view.node(&id)).is_some_and(|it| !it.gives_up_tasks());
     if !stays || !task.wanted() || !serves(view, task) {
@@ -28,9 +28,8 @@ pub(super) fn stands_in(view: &Snapshot, removed: ServiceId, task: &Task) -> boo
     let entries = deployment.into_iter().flat_map(|it| &it.services);
     let services = Vec::from_iter(entries.filter_map(|it| view.service_by_name(&it.name)));
     services.iter().any(|it| it.predecessors.contains(&removed) && is_starting(view, it))
-        && !services
-            .iter()
-            .any(|it| is_in_the_way(view, task, it) || shares_data(view, removed, task, it))
+        && !services.iter().any(|it| is_in_the_way(view, task, it))
+        && !writes_own_data(view, removed, task)
 }
 
 fn is_starting(view: &Snapshot, service: &Service) -> bool {
@@ -40,10 +39,10 @@ fn is_starting(view: &Snapshot, service: &Service) -> bool {
         && (slots.ready() < slots.desired || slots.is_unplaced || slots.awaits_verdict())
 }
 
-/// Whether the task writes to a volume or folder of `other` that the user has not declared shared.
-fn shares_data(view: &Snapshot, removed: ServiceId, task: &Task, other: &Service) -> bool {
+/// Whether the task writes to a volume or folder that the user has not declared shared. Either the successor
+/// needs that data, or it would never see the writes.
+fn writes_own_data(view: &Snapshot, removed: ServiceId, task: &Task) -> bool {
     let annotations = task.template.service_annotations.clone();
     let spec = ServiceSpec { annotations, task: task.spec().clone(), ..ServiceSpec::default() };
-    let own = written_in(view, removed, &spec, [task.slot]);
-    !own.is_empty() && written(view, other.id, &other.spec).keys().any(|it| own.contains_key(it))
+    !written_in(view, removed, &spec, [task.slot]).is_empty()
 }

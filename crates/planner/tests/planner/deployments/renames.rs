@@ -113,6 +113,11 @@ fn old_tasks_stop_at_once_if_they_must_or_have_no_successor() {
     protected.spec.annotations.labels.insert("swarm.https.allow".into(), "10.0.0.0/8".into());
     for (case, old, new) in [
         ("volume", routed(writer("site", "app:1", "pg")), routed(writer("web", "app:2", "pg"))),
+        (
+            "other data",
+            published(writer("site", "app:1", "pg")),
+            published(service("web", "app:2")),
+        ),
         ("host port", on_host(service("site", "app:1")), on_host(service("web", "app:2"))),
         ("opened route", protected, routed(service("web", "app:2"))),
         ("unrelated", routed(service("site", "app:1")), service("web", "app:2")),
