@@ -25,7 +25,7 @@ use std::time::Duration;
 use swarm_access::{Caller, Denied};
 use swarm_state::Snapshot;
 use swarm_types::object::revision::RevisionKind;
-use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::object::service::{RunState, UpdateState, UpdateStatus};
 use swarm_types::spec::network::NetworkSpec;
 use swarm_types::spec::service::{FailureAction, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
@@ -41,7 +41,8 @@ pub use spec::{Submitted, admit_spec};
 use crate::deployment::request_watch::unwatched_warning;
 use crate::deployment::{
     BindRestarts, DeployDraft, DeployError, DeployPlan, DeploymentOrigin, ReplacedBinds,
-    RollbackTarget, draft_rollback, external_volumes, images, is_revival, stays_stopped,
+    RollbackTarget, draft_rollback, external_volumes, images, is_revival, is_stack_stopped,
+    stays_stopped,
 };
 use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
@@ -183,8 +184,12 @@ fn plan(
             (ObjectId::Network(id), Expected::Absent, vec![change])
         }
         Submission::CreateService(id, spec) => {
-            let change = Change::CreateService(Box::new(Service::new(id, spec)));
-            (ObjectId::Service(id), Expected::Absent, vec![change])
+            let service = Service::new(id, spec);
+            let waits = is_stack_stopped(cx.view, service.spec.annotations.stack())
+                && !service.is_attached();
+            let mut changes = vec![Change::CreateService(Box::new(service))];
+            changes.extend(waits.then_some(Change::SetRunState(id, RunState::Stopped)));
+            (ObjectId::Service(id), Expected::Absent, changes)
         }
         Submission::UpdateService(id, version, mut spec) => {
             let stored = service_at(cx.view, id, version)?;

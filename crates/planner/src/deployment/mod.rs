@@ -49,8 +49,8 @@ pub(crate) use replaced_binds::BindRestarts;
 pub use replaced_binds::{ReplacedBinds, binds_to_check};
 pub(crate) use rollback::draft_rollback;
 pub use rollback::{EarlierSpec, RollbackTarget};
-pub(crate) use run_state::stays_stopped;
 pub use run_state::{RunStateError, RunStatePlan, start_stack, stop_stack};
+pub(crate) use run_state::{is_stack_stopped, stays_stopped};
 pub use serving::is_serving;
 pub use view::deployment_view;
 

@@ -242,9 +242,9 @@ impl<'v> Release<'v> {
         Ok(plan)
     }
 
-    /// In a stopped stack, the services that a rollback creates again are stopped too.
+    /// In a stack that is stopped, even in part, the services that a rollback creates again are stopped too.
     fn stay_stopped(&mut self) {
-        if !is_stack_stopped(self.view, self.stack) {
+        if !services_of(self.view, self.stack).values().any(|it| it.is_stopped()) {
             return;
         }
         let created = self.changes.iter().filter_map(|change| match change {
@@ -254,7 +254,13 @@ impl<'v> Release<'v> {
         let mut stops = Vec::from_iter(created);
         self.changes.append(&mut stops);
         let stack = self.stack;
-        let warning = format!("stack {stack} stays stopped; `swarm stack start {stack}` starts it");
+        let warning = if is_stack_stopped(self.view, stack) {
+            format!("stack {stack} stays stopped; `swarm stack start {stack}` starts it")
+        } else {
+            format!(
+                "the rollback starts no stopped or removed service; run `swarm stack start {stack}`"
+            )
+        };
         self.objects.warnings.push(warning);
     }
 

@@ -86,7 +86,7 @@ pub fn start_stack(
 }
 
 /// Whether the stack has services, and a user has stopped all of them.
-pub(super) fn is_stack_stopped(view: &Snapshot, stack: &str) -> bool {
+pub(crate) fn is_stack_stopped(view: &Snapshot, stack: &str) -> bool {
     members(view, stack).is_ok_and(|all| all.iter().all(|it| it.is_stopped()))
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use swarm_client::{Client, DeployOutcome, RefusalCode, WriteMode};
 use swarm_compose::Stack;
 use swarm_types::object::deployment::DeployAction;
-use swarm_types::problem::{Incident, Problem, Severity};
+use swarm_types::problem::{Incident, Problem, Severity, Subject};
 use swarm_types::spec::service::FailureAction;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::text::format_duration;
@@ -227,7 +227,8 @@ async fn report_unchanged(
     }
     let servers = request.services.iter().filter(|it| !it.spec.mode.is_job());
     let names = Vec::from_iter(servers.map(|it| &it.spec.annotations.name));
-    Ok(problems.iter().any(|it| is_own_fault(it) && names.contains(&&it.object)))
+    let mut of_services = problems.iter().filter(|it| it.kind.subject() == Subject::Service);
+    Ok(of_services.any(|it| is_own_fault(it) && names.contains(&&it.object)))
 }
 
 /// Makes a dry run of `swarm stack deploy --with-registry-auth`. Prints only its warnings.
