@@ -112,8 +112,8 @@ pub(super) async fn apply(
 fn bundled_note(path: &str, packed: &Packed) -> String {
     if packed.is_placeholder {
         format!(
-            "{path} has no content yet, and is bundled with the release: a bind mount needs an admin's \
-             `swarm up` on a node. Files that you add appear after the next `swarm up`."
+            "{path} has no content yet, and is bundled with the release, because its tasks cannot \
+             mount this folder. Files that you add appear after the next `swarm up`."
         )
     } else {
         format!(
@@ -123,37 +123,45 @@ fn bundled_note(path: &str, packed: &Packed) -> String {
     }
 }
 
-/// Whether this command may mount the project's paths.
-enum Binds {
+/// Where this command may mount the project's paths.
+#[derive(Default)]
+struct Binds {
     /// The project isn't on a node, or the user has no host access.
-    Refused,
-    /// With the [`PLACEHOLDERS_LABEL`] of each deployed service, by its name.
-    Allowed(BTreeMap<String, Vec<String>>),
+    is_refused: bool,
+    has_other_nodes: bool,
+    /// The [`PLACEHOLDERS_LABEL`] of each deployed service, by its name.
+    recorded: BTreeMap<String, Vec<String>>,
 }
 
 impl Binds {
     async fn of(stack: &str, client: &Client) -> anyhow::Result<Self> {
-        if client.is_remote() {
-            return Ok(Self::Refused);
-        }
         let info = client.info().await?;
-        if info.denies_host_access {
-            return Ok(Self::Refused);
-        }
         let rows = match info.state {
             LocalState::Inactive => Vec::new(),
             _ => client.stack_services(stack).await?,
         };
         let services = rows.iter().map(|row| &row.service.spec.annotations);
         let recorded = services.map(|it| (it.name.clone(), it.fields.placeholder_binds.clone()));
-        Ok(Self::Allowed(recorded.collect()))
+        Ok(Self {
+            is_refused: client.is_remote() || info.denies_host_access,
+            has_other_nodes: info.nodes > 1,
+            recorded: recorded.collect(),
+        })
+    }
+
+    /// Whether the service's tasks would find the project's paths. One that chooses its nodes isn't tied to
+    /// this one.
+    fn reach(&self, spec: &ServiceSpec) -> bool {
+        let mut constraints = spec.task.placement.constraints.iter();
+        let chooses_nodes =
+            spec.mode.is_global() || constraints.any(|it| !it.starts_with("node.platform."));
+        !(self.is_refused || self.has_other_nodes && chooses_nodes)
     }
 
     /// Whether an earlier deploy found only placeholders for this mount. Bundling the files that have
     /// arrived since would hide all later ones.
     fn was_placeholder(&self, service: &str, target: &str) -> bool {
-        let Self::Allowed(recorded) = self else { return false };
-        recorded.get(service).is_some_and(|targets| targets.iter().any(|it| it == target))
+        self.recorded.get(service).is_some_and(|targets| targets.iter().any(|it| it == target))
     }
 }
 
@@ -177,6 +185,7 @@ impl Packer {
         let mut remaining = Vec::new();
         let mut secrets = BTreeMap::new();
         for service in &mut stack.services {
+            let may_bind = self.binds.reach(&service.spec);
             let owner = &service.spec.annotations;
             let TaskRuntime::Container(container) = &mut service.spec.task.runtime else {
                 continue;
@@ -187,7 +196,7 @@ impl Packer {
                     if owner.fields.keeps_binds {
                         Err(Reason::Label)
                     } else {
-                        self.pack(owner, &mount)
+                        self.pack(owner, &mount, may_bind)
                     }
                 });
                 match packed {
@@ -216,6 +225,7 @@ impl Packer {
         &mut self,
         service: &Annotations,
         mount: &Mount,
+        may_bind: bool,
     ) -> Result<(SecretSpec, FileTarget), Reason> {
         let path = self.relative_source(mount)?;
         let target = clean_target(&mount.target)
@@ -228,7 +238,7 @@ impl Packer {
             Some(packed) => packed.clone(),
             None => pack::pack(&self.folder.join(&path))?,
         };
-        if packed.is_placeholder && matches!(self.binds, Binds::Allowed(_)) {
+        if packed.is_placeholder && may_bind {
             return Err(Reason::Placeholder);
         }
         let secret = secret(service, &path, packed.data.clone());

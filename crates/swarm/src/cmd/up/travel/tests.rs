@@ -10,7 +10,7 @@ const FILE: &str = "volumes: ['./d/f:/f:ro']";
 /// Runs `script` in a new project with the file `d/f`. `web` are the keys of a service, and `other` those
 /// of a service in another profile. Returns the stack, and why binds remain.
 fn packed(script: &str, web: &str, other: &str) -> (Stack, String) {
-    packed_with(Binds::Allowed(BTreeMap::new()), script, web, other)
+    packed_with(Binds::default(), script, web, other)
 }
 
 fn packed_with(binds: Binds, script: &str, web: &str, other: &str) -> (Stack, String) {
@@ -97,10 +97,28 @@ fn placeholder_stays_live_only_where_binds_are_allowed() {
         ("mkdir d/a d/b; mv d/f d/a/.keep", FOLDER),
     ] {
         let (live, reason) = packed(script, web, "");
-        let (bundled, no_reason) = packed_with(Binds::Refused, script, web, "");
+        let refused = Binds { is_refused: true, ..Binds::default() };
+        let (bundled, no_reason) = packed_with(refused, script, web, "");
 
         assert!(reason.contains("only placeholders") && live.secrets.is_empty(), "{script}");
         assert!(no_reason.is_empty() && bundled.secrets.len() == 1, "{script}: {no_reason}");
+    }
+}
+
+#[test]
+fn placeholder_is_bundled_for_tasks_that_may_run_on_another_node() {
+    for (deploy, has_other_nodes, bundles) in [
+        ("{}", true, 0),
+        ("{mode: global}", false, 0),
+        ("{mode: global}", true, 1),
+        ("{placement: {constraints: [node.role==worker]}}", true, 1),
+    ] {
+        let binds = Binds { has_other_nodes, ..Binds::default() };
+        let web = format!("{FOLDER}, deploy: {deploy}");
+
+        let stack = packed_with(binds, "mv d/f d/.gitkeep", &web, "").0;
+
+        assert_eq!(stack.secrets.len(), bundles, "{deploy}");
     }
 }
 
@@ -111,7 +129,9 @@ fn placeholder_stays_live_once_it_has_files() {
         let web = &first.services[0].spec.annotations;
         let recorded = [(web.name.clone(), web.fields.placeholder_binds.clone())].into();
 
-        let second = packed_with(Binds::Allowed(recorded), "", FOLDER, "").0;
+        // A laptop's checkout must not replace the files that have arrived on the node.
+        let binds = Binds { is_refused: true, recorded, ..Binds::default() };
+        let second = packed_with(binds, "", FOLDER, "").0;
 
         assert!(second.secrets.is_empty());
         assert_eq!(second.services[0].spec.annotations, *web);
