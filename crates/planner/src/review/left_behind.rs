@@ -88,7 +88,9 @@ pub(super) fn of_changed_services(effect: &Effect<'_>) -> Vec<LeftData> {
         found.extend(left.filter_map(|it| {
             let mut added = now.difference(&before);
             if let Some(moved) = added.find(|to| to.data == it.data && to.subpath == it.subpath) {
-                let follows_image = old.image() != new.spec.image()
+                let earlier = view.service(&new.id).and_then(|it| it.previous_spec());
+                let undoes_move = earlier.is_some_and(|it| mounts(it) == mounts(&new.spec));
+                let follows_image = (undoes_move || old.image() != new.spec.image())
                     && declares(&moved.target)
                     && !declares(&it.target);
                 return (!follows_image).then(|| moved_data(old, &it, &moved.target, &now));

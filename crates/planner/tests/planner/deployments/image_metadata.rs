@@ -156,6 +156,20 @@ fn changed_mount_or_data_path_is_found_after_the_service_was_removed() {
 }
 
 #[test]
+fn undoing_a_mistyped_target_does_not_leave_the_volume_behind() {
+    let mut rig = Rig::with_disk();
+    let image = rig.push("db:1", &["/old"], &[]);
+    rig.deploy(&up(&image, &["pg:/old"]));
+    rig.deploy(&up(&image, &["pg:/typo"]));
+
+    let undone = rig.dry_run(&up(&image, &["pg:/old"]));
+    let mistyped = rig.dry_run(&up(&image, &["pg:/other"]));
+
+    assert!(!losses(&undone).contains("volume pg"), "{:?}", undone.warnings);
+    assert!(losses(&mistyped).contains("left volume pg"), "{:?}", mistyped.warnings);
+}
+
+#[test]
 fn moved_mount_is_found_after_the_service_was_removed_although_the_image_declares_nothing() {
     let mut rig = Rig::with_disk();
     let image = rig.push("db:1", &[], &[]);
