@@ -166,7 +166,9 @@ fn check_new_store(scene: &Scene, service: &str) -> Verdict {
         let mounts = it.is_deploy() && it.project.writers(store).next().is_some();
         !it.is_refused && (mounts || it.command.has(store))
     };
+    // The other project of the folder may have created an external volume. `data::check_external` knows.
     let may_exist = is_folder(store)
+        || event.name == "up" && event.project.is_external(store)
         || older.iter().any(|it| it.release.store == *store)
         || scene.earlier.iter().any(may_have_created);
     if !is_claimed && !may_exist {
