@@ -19,6 +19,9 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
+  # Warnings are errors, and each new Rust brings new warnings. This overrides rust-toolchain.toml. Raise it together with
+  # the tag of the image `rust`.
+  RUSTUP_TOOLCHAIN: 1.95.0
   # The checkout belongs to the runner's user, and the scripts run as root.
   GIT_CONFIG_COUNT: "1"
   GIT_CONFIG_KEY_0: safe.directory
@@ -30,13 +33,16 @@ jobs:
     timeout-minutes: 60
     # The scripts need Debian 12 and root. The tests start containerd, whose overlays cannot lie on an overlay.
     container: &debian
-      image: rust:1-bookworm
+      image: &rust rust:1.95.0-bookworm
       options: --privileged --init --cgroupns=host
       volumes: [/tmp, /var/tmp, /var/lib/swarm-dev, "/dev:/dev", "/lib/modules:/lib/modules:ro"]
     steps:
       - &checkout
         uses: actions/checkout@v4
         with: {persist-credentials: false}
+      # The image lacks them, and rustup ignores the components of a rust-toolchain.toml that is overridden.
+      - &components
+        run: rustup component add clippy rustfmt
       # Traefik and other programs come from conda-forge.
       - &micromamba
         uses: mamba-org/setup-micromamba@v2
@@ -57,8 +63,10 @@ jobs:
           - scripts/check --advisories
     steps:
       - *checkout
+      - *components
       - *micromamba
-      - uses: actions/download-artifact@v4
+      - &download
+        uses: actions/download-artifact@v4
         with: {name: release, path: target/artifacts}
       # These tests run the program that a tag publishes.
       - run: dpkg-deb --extract target/artifacts/*_amd64.deb target/package
@@ -70,12 +78,15 @@ jobs:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    container: rust:1-bookworm
+    container: *rust
     steps:
       - *checkout
       - run: scripts/release
       - uses: actions/upload-artifact@v4
         with: {name: release, path: target/artifacts, if-no-files-found: error}
+      - run: scripts/demo --save-images target/images
+      - uses: actions/upload-artifact@v4
+        with: {name: images, path: target/images, if-no-files-found: error}
       - run: scripts/site
         env:
           REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
@@ -83,9 +94,45 @@ jobs:
       - uses: actions/upload-pages-artifact@v3
         with: {path: target/site}
 
+  # The only tests on a real Ubuntu, on ARM hardware and against Docker Hub.
+  ubuntu:
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-26.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - *checkout
+      - *download
+      # A rented host has Ubuntu's containerd. For it, apt removes the runner's Docker.
+      - run: sudo apt-get update && sudo apt-get install --yes containerd
+      - run: sudo sh target/artifacts/install.sh --url "file://$PWD/target/artifacts"
+      - run: sudo integration/suites/installed/test
+      - uses: actions/download-artifact@v4
+        with: {name: images, path: target/images}
+      # The images are for amd64.
+      - if: runner.arch == 'X64'
+        run: sudo SWARM_PROGRAM=/usr/bin/swarm scripts/demo --load-images target/images
+      - if: failure()
+        run: sudo journalctl --unit swarm --no-pager
+
+  macos:
+    needs: build
+    runs-on: macos-15
+    timeout-minutes: 15
+    steps:
+      - *checkout
+      - *download
+      - run: sh target/artifacts/install.sh --url "file://$PWD/target/artifacts"
+      - run: swarm --version
+      - run: swarm context ls
+      - run: swarm stack config --compose-file docs/examples/shop/compose.yaml | grep shop/redis
+
   release:
     if: github.event_name == 'push' && github.ref_type == 'tag'
-    needs: [check, build, long]
+    needs: [check, build, long, ubuntu, macos]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
