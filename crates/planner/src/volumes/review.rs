@@ -1,6 +1,7 @@
 //! Checks a new spec against the volumes of the cluster, before the managers store it.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::TaskWarning;
@@ -17,7 +18,7 @@ use super::failover;
 use super::instances::node_limit;
 use super::labels::{check_scope, follow_spec, ineffective_labels, missing_repository};
 use super::locate::{discover, locate};
-use super::members::{needs_one_copy, slot_numbers};
+use super::members::{has_data, needs_one_copy, slot_numbers};
 use super::placement::on_different_nodes;
 use super::writers::Data;
 use crate::constraint;
@@ -260,12 +261,19 @@ impl Findings {
         }
         for path in mounter.anonymous_paths(view, slot) {
             let name = mounter.anonymous(path, slot).name;
-            if mounter.mount_at(path).is_some_and(|it| !is_anonymous(it) && it.source != name) {
-                self.warnings.push(format!(
-                    "the mount at {path} hides the data that {service} had there: it stays in volume \
-                     {name}, so copy its files, or use that volume as the source"
-                ));
+            if !mounter.mount_at(path).is_some_and(|it| !is_anonymous(it) && it.source != name) {
+                continue;
             }
+            // A copy would overwrite the files of any source that isn't known to be new.
+            let is_new = tracked
+                .iter()
+                .any(|it| Path::new(&it.target) == Path::new(path) && !has_data(view, &it.name));
+            let advice =
+                if is_new { ", so copy its files, or use that volume as the source" } else { "" };
+            self.warnings.push(format!(
+                "the mount at {path} hides the data that {service} had there: it stays in volume \
+                 {name}{advice}"
+            ));
         }
     }
 

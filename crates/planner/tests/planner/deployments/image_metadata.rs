@@ -6,7 +6,7 @@ use swarm_types::object::deployment::DataEffectKind::{LeftBehind, StartsEmpty};
 use swarm_types::object::task::ContainerStatus;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::route::{LABEL, PORT_LABEL};
-use swarm_types::spec::mount::Mount;
+use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::{FailureAction, UpdateConfig, UpdateOrder};
 
 use super::*;
@@ -167,6 +167,25 @@ fn undoing_a_mistyped_target_does_not_leave_the_volume_behind() {
 
     assert!(!losses(&undone).contains("volume pg"), "{:?}", undone.warnings);
     assert!(losses(&mistyped).contains("left volume pg"), "{:?}", mistyped.warnings);
+}
+
+#[test]
+fn copying_a_hidden_anonymous_volume_is_advised_only_into_a_new_volume() {
+    let mut rig = Rig::with_disk();
+    let image = rig.push("db:1", &["/old"], &[]);
+    rig.deploy(&up(&image, &["pg:/old"]));
+    rig.deploy(&up(&image, &["pg:/typo"]));
+    let mut folder = up(&image, &["/srv/pg:/old"]);
+    container(&mut folder.services[0].spec).mounts[0].kind = MountKind::Bind;
+
+    for (files, is_advised) in
+        [(up(&image, &["pg:/old"]), false), (folder, false), (up(&image, &["new:/old"]), true)]
+    {
+        let plan = rig.dry_run(&files);
+
+        assert!(warns(&plan, "it stays in volume db.1.old"), "{:?}", plan.warnings);
+        assert_eq!(warns(&plan, "copy its files"), is_advised, "{:?}", plan.warnings);
+    }
 }
 
 #[test]
