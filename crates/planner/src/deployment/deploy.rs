@@ -308,17 +308,7 @@ impl<'a> Candidate<'a> {
         now: ClusterTime,
     ) {
         let view = release.view;
-        // The deploy succeeds only if the unchanged services are healthy too. The release has not broken
-        // them, so their failure rolls nothing back.
-        let was_broken = self.present.is_some_and(|present| {
-            let earlier = release.unfinished(&present.spec.annotations.name, Some(present));
-            let is_retry = self.action == DeployAction::Await
-                && earlier.is_some_and(|(it, _)| it.failure_action == FailureAction::Continue);
-            is_retry || self.action == DeployAction::Keep && is_broken(view, present, now)
-        });
-        if was_broken {
-            self.action = DeployAction::Await;
-        }
+        let was_broken = self.await_if_broken(release, now);
         if self.present.is_some_and(|present| self.runs_again(view, present, options, now)) {
             self.spec.task.force_update = self.spec.task.force_update.saturating_add(1);
             self.action = DeployAction::Update;
@@ -356,6 +346,23 @@ impl<'a> Candidate<'a> {
             is_declared: false,
         };
         release.record(entry, self.present);
+    }
+
+    /// A deploy succeeds only if the unchanged services are healthy too. Returns true if the service was broken
+    /// without this release, so that its failure rolls nothing back.
+    fn await_if_broken(&mut self, release: &Release<'_>, now: ClusterTime) -> bool {
+        let Some(present) = self.present else { return false };
+        match self.action {
+            DeployAction::Await => release
+                .unfinished(&present.spec.annotations.name, Some(present))
+                .is_some_and(|(it, _)| it.failure_action == FailureAction::Continue),
+            DeployAction::Keep if is_broken(release.view, present, now) => {
+                self.action = DeployAction::Await;
+                // A service that could not be rolled back still has the release that broke it.
+                release.retained(&self.spec).is_none()
+            }
+            _ => false,
+        }
     }
 
     /// Whether the deploy replaces tasks that the restart policy has given up: all of them for

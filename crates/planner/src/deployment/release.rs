@@ -90,6 +90,18 @@ impl<'v> Release<'v> {
         (entry.action != DeployAction::Keep && !is_undone && is_in_place).then_some((entry, status))
     }
 
+    /// The entry of the last deployment, if its rollback had to leave the service on the image of `spec`.
+    pub(super) fn retained(
+        &self,
+        spec: &ServiceSpec,
+    ) -> Option<(&'v DeployedService, &'v ServiceStatus)> {
+        let entry = newest(self.view, self.stack)?.service(&spec.annotations.name);
+        entry.filter(|(earlier, status)| {
+            status.state == RolloutState::Retained
+                && earlier.spec.as_ref().map(ServiceSpec::image) == Some(spec.image())
+        })
+    }
+
     /// Records what the deployment does with a service. Fills in `before`, `kind`, `deployer` and
     /// `is_declared`.
     pub(super) fn record(&mut self, mut entry: DeployedService, present: Option<&Service>) {
@@ -110,12 +122,7 @@ impl<'v> Release<'v> {
             let is_inherited = last.is_some_and(|it| !it.is_first && !it.is_rollback);
             let unfinished = self.unfinished(&entry.name, present).filter(|_| is_inherited);
             // A service that a rollback had to leave on its newer image stays marked until its image changes.
-            let retained =
-                last.and_then(|it| it.service(&entry.name)).filter(|(earlier, status)| {
-                    status.state == RolloutState::Retained
-                        && earlier.spec.as_ref().map(ServiceSpec::image)
-                            == entry.spec.as_ref().map(ServiceSpec::image)
-                });
+            let retained = entry.spec.as_ref().and_then(|spec| self.retained(spec));
             let unfinished = unfinished.or(retained.filter(|(it, _)| {
                 it.before
                     .as_ref()

@@ -307,9 +307,9 @@ fn repeated_release_that_was_not_rolled_back_fails_again_and_keeps_the_way_back(
     let mut rig = Rig::with_disk();
     rig.deploy(&release("app:7", "db:16", database));
 
-    // In the end the service counts as broken before the deploy, which then tries no rollback.
-    for expected in [NotRolledBack, NotRolledBack, Failed] {
-        assert_eq!(rig.deploy(&release("app:7", "db:crash", database)), expected);
+    for attempt in 1..=5 {
+        assert_eq!(rig.deploy(&release("app:7", "db:crash", database)), NotRolledBack, "{attempt}");
+        assert!(rig.newest().failures.iter().any(|it| it.fault.prevents_rollback()), "{attempt}");
         assert_eq!(rig.service("worker").spec.image(), "db:crash");
     }
 
