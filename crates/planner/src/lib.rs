@@ -134,7 +134,7 @@ pub use admission::{
 pub use allocate::default_mtu;
 pub use deployment::{
     DeployError, DeployPlan, DeploymentOrigin, EarlierSpec, REVISION_HISTORY_LIMIT, ReplacedBinds,
-    RollbackTarget, RunStateError, RunStatePlan, binds_to_check, deployment_view, is_serving,
+    RollbackTarget, RunStateError, RunStatePlan, binds_to_check, deployment_view, release_stage,
     service_progress, start_stack, stop_stack, upload_payload,
 };
 pub use deployment::{ImageNeeds, OldImage, image_needs, specs_with_earlier_images};

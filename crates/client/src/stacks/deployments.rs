@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm_proto::v1;
-use swarm_types::object::deployment::{DeploymentState, DeploymentView};
+use swarm_proto::{field, v1};
+use swarm_types::object::deployment::{DeploymentState, DeploymentView, ReleaseStage};
 use tokio::time::Instant;
 
 use crate::retry::call;
@@ -20,7 +20,7 @@ struct Look {
     view: DeploymentView,
     /// Whether all nodes have applied its networks.
     networks_applied: bool,
-    is_serving: bool,
+    stage: ReleaseStage,
 }
 
 impl Client {
@@ -46,9 +46,9 @@ impl Client {
         })
     }
 
-    /// Waits until a deployment has ended, and calls `progress` after each poll, with the
-    /// answer of [`Self::is_serving`]. Returns `None` if the
-    /// deployment was removed, with its stack. Waits through elections and restarts of the manager.
+    /// Waits until a deployment has ended, and calls `progress` after each poll, with the answer of
+    /// [`Self::release_stage`]. Returns `None` if the deployment was removed, with its stack. Waits through
+    /// elections and restarts of the manager.
     ///
     /// # Errors
     ///
@@ -56,16 +56,16 @@ impl Client {
     pub async fn follow_deployment(
         &self,
         deployment: &DeploymentView,
-        mut progress: impl FnMut(&DeploymentView, bool),
+        mut progress: impl FnMut(&DeploymentView, ReleaseStage),
     ) -> Result<Option<DeploymentView>, ClientError> {
         let mut answered = Instant::now();
         let mut ended = None;
         loop {
             match self.look_at(deployment).await {
                 Ok(None) => return Ok(None),
-                Ok(Some(Look { view, networks_applied, is_serving })) => {
+                Ok(Some(Look { view, networks_applied, stage })) => {
                     answered = Instant::now();
-                    progress(&view, is_serving);
+                    progress(&view, stage);
                     let is_over = match view.state {
                         DeploymentState::Running | DeploymentState::RollingBack => false,
                         DeploymentState::Failed | DeploymentState::Superseded => true,
@@ -87,16 +87,18 @@ impl Client {
         }
     }
 
-    /// Whether the new tasks of a deployment are ready, and the load balancers and routes lead to them.
+    /// What is known about the new tasks of a deployment.
     ///
     /// # Errors
     ///
     /// As [`Self::services`].
-    pub fn is_serving<'a>(
+    pub fn release_stage<'a>(
         &'a self,
         deployment: &'a DeploymentView,
-    ) -> BoxFuture<'a, Result<bool, ClientError>> {
-        Box::pin(async move { Ok(self.look_at(deployment).await?.is_some_and(|it| it.is_serving)) })
+    ) -> BoxFuture<'a, Result<ReleaseStage, ClientError>> {
+        Box::pin(async move {
+            Ok(self.look_at(deployment).await?.map_or(ReleaseStage::Pending, |it| it.stage))
+        })
     }
 
     /// Removes the deployments of a stack that have ended. Returns their revisions.
@@ -127,9 +129,11 @@ impl Client {
             let mut listed = call!(self.control().list_deployments(request))?;
             let view = listed.deployments.pop().map(DeploymentView::try_from).transpose();
             let view = view.map_err(|error| self.unreadable(error))?;
-            let v1::ListDeploymentsResponse { networks_applied, is_serving, .. } = listed;
+            let networks_applied = listed.networks_applied;
+            let stage =
+                field::word(listed.stage, "stage").map_err(|error| self.unreadable(error))?;
             let view = view.filter(|it| it.id == deployment.id);
-            Ok(view.map(|view| Look { view, networks_applied, is_serving }))
+            Ok(view.map(|view| Look { view, networks_applied, stage }))
         })
     }
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use swarm_planner::{
     ConflictPolicy, DeployPlan, DeploymentOrigin, ImageReadings, RollbackTarget, Submission,
-    deployment_view, is_serving, upload_payload,
+    deployment_view, release_stage, upload_payload,
 };
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, PlannedObject, RolloutState};
+use swarm_types::object::deployment::{DeployAction, PlannedObject, ReleaseStage, RolloutState};
 use swarm_types::spec::secret::SecretSpec;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId, Timestamp};
@@ -205,10 +205,13 @@ impl Control {
         });
         let networks_applied = request.revision != 0
             && services.all(|service| self.networks_applied(snapshot, service));
+        let stage = match listed.first().filter(|_| networks_applied) {
+            Some(deployment) => release_stage(snapshot, deployment, Timestamp::now()),
+            None => ReleaseStage::Pending,
+        };
         Ok(v1::ListDeploymentsResponse {
             networks_applied,
-            is_serving: networks_applied
-                && listed.iter().any(|it| is_serving(snapshot, it, Timestamp::now())),
+            stage: field::put_word(stage),
             deployments: views.iter().map(Into::into).collect(),
             applied_index: view.index(),
             age_ms: view.age_ms,

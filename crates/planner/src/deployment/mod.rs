@@ -51,7 +51,7 @@ pub(crate) use rollback::draft_rollback;
 pub use rollback::{EarlierSpec, RollbackTarget};
 pub use run_state::{RunStateError, RunStatePlan, start_stack, stop_stack};
 pub(crate) use run_state::{is_stack_stopped, stays_stopped};
-pub use serving::is_serving;
+pub use serving::release_stage;
 pub use view::deployment_view;
 
 /// Number of deployments of a stack that managers store. The newest completed one is always retained.

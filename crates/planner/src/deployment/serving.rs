@@ -2,27 +2,29 @@
 //! also waits for the monitor period and for the old tasks to stop.
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::{DeployAction, DeploymentState};
-use swarm_types::{Deployment, Service, Timestamp};
+use swarm_types::object::deployment::{DeployAction, DeploymentState, ReleaseStage};
+use swarm_types::{Deployment, Service, Task, Timestamp};
 
 use super::service_of;
 use crate::route_statuses;
 use crate::slots::ServiceSlots;
 
-/// True if each slot of the changed servers has a new task that accepts connections, and their routes lack
-/// nothing. False for a deployment that changes no server with tasks. `now` decides whether certificates are
-/// valid.
+/// The release is pending until each slot of the changed servers has a ready new task, and their routes lack
+/// nothing. It stays so if it changes no server with tasks. `now` decides whether certificates are valid.
 #[must_use]
-pub fn is_serving(view: &Snapshot, deployment: &Deployment, now: Timestamp) -> bool {
+pub fn release_stage(view: &Snapshot, deployment: &Deployment, now: Timestamp) -> ReleaseStage {
     if !matches!(deployment.status.state, DeploymentState::Running | DeploymentState::Completed) {
-        return false;
+        return ReleaseStage::Pending;
     }
     let changed = deployment.services.iter().filter(|it| {
         matches!(it.action, DeployAction::Create | DeployAction::Update | DeployAction::Await)
     });
     let mut servers: Vec<&Service> = Vec::new();
+    let mut stage = ReleaseStage::Serving;
     for entry in changed {
-        let Some(service) = service_of(view, deployment.stack(), &entry.name) else { return false };
+        let Some(service) = service_of(view, deployment.stack(), &entry.name) else {
+            return ReleaseStage::Pending;
+        };
         if service.spec.mode.is_job() || entry.is_one_shot(Some(service)) {
             continue;
         }
@@ -31,11 +33,23 @@ pub fn is_serving(view: &Snapshot, deployment: &Deployment, now: Timestamp) -> b
         // With a readiness check, some tasks may never be ready, such as the standbys of a database.
         let refuses = !tasks.is_empty() && tasks.iter().all(|task| task.fails_readiness());
         if slots.is_unplaced || slots.ready() < slots.desired || refuses {
-            return false;
+            return ReleaseStage::Pending;
+        }
+        if !tasks.iter().all(|task| is_checked(task)) {
+            stage = ReleaseStage::Started;
         }
         servers.extend((!tasks.is_empty()).then_some(service));
     }
-    !servers.is_empty() && are_routed(view, &servers, now)
+    if !servers.is_empty() && are_routed(view, &servers, now) {
+        stage
+    } else {
+        ReleaseStage::Pending
+    }
+}
+
+/// A task without a check counts as ready from the start of its process, even if that crashes at once.
+fn is_checked(task: &Task) -> bool {
+    task.has_health_check() || task.has_port_probe() || task.readiness_check().is_some()
 }
 
 fn are_routed(view: &Snapshot, services: &[&Service], now: Timestamp) -> bool {

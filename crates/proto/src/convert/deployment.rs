@@ -2,8 +2,8 @@
 
 use swarm_types::object::deployment::{
     DataEffect, DataEffectKind, DeployAction, DeployedService, Deployment, DeploymentFailure,
-    DeploymentState, DeploymentStatus, DeploymentView, PlannedObject, RolloutState, ServiceStatus,
-    ServiceView, VersionChange,
+    DeploymentState, DeploymentStatus, DeploymentView, PlannedObject, ReleaseStage, RolloutState,
+    ServiceStatus, ServiceView, VersionChange,
 };
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::spec::stack::{
@@ -18,6 +18,7 @@ words! {
     DeploymentState {
         Running, Completed, RollingBack, RolledBack, NotRolledBack, Failed, Superseded
     }
+    ReleaseStage { Pending, Started, Serving }
     RolloutState {
         Unchanged, InProgress, Healthy, Failed, RollingBack, RolledBack, Retained, Cancelled
     }

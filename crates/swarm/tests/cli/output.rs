@@ -90,7 +90,7 @@ fn inspect_and_ps_show_revisions_and_verdicts() {
 #[test]
 fn deploy_prints_only_events_with_format_json() {
     scenario("json_events", WEB, |shop| {
-        shop.push("web:1", Image::default());
+        shop.push("web:1", Image::default().healthy());
         shop.push("web:2", Image::default().unhealthy("GET /health: 500"));
 
         shop.events("swarm up --dry-run --format json");
@@ -106,8 +106,19 @@ fn deploy_prints_only_events_with_format_json() {
 #[test]
 fn release_serves_while_it_is_still_watched() {
     scenario("serves_while_watched", WEB, |shop| {
-        shop.push("web:1", Image::default());
+        shop.push("web:1", Image::default().healthy());
 
         shop.run("MONITOR=8s swarm up --timeout 5s");
+    });
+}
+
+#[test]
+fn release_without_a_check_is_only_said_to_have_started() {
+    scenario("started_without_check", WEB, |shop| {
+        shop.push("web:1", Image::default());
+        shop.push("web:2", Image::default());
+
+        shop.run("swarm up");
+        shop.events("TAG=2 swarm up --format json");
     });
 }

@@ -294,6 +294,17 @@ impl DeploymentState {
     }
 }
 
+/// What is known about the new tasks of a deployment, before and after it completes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ReleaseStage {
+    /// Some don't run or fail a check, or no load balancer or route leads to them yet.
+    Pending,
+    /// All of them run, but some have no check that could show that they work.
+    Started,
+    /// All of them have passed a health check, a readiness check or a port probe.
+    Serving,
+}
+
 /// How far a service of a deployment has come.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ServiceStatus {

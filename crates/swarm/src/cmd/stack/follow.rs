@@ -8,7 +8,9 @@ use swarm_client::deployment_report::{result, table};
 use swarm_client::{Client, StackError};
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::certificate::CertificateSource;
-use swarm_types::object::deployment::{DeployAction, DeploymentState, DeploymentView};
+use swarm_types::object::deployment::{
+    DeployAction, DeploymentState, DeploymentView, ReleaseStage,
+};
 use swarm_types::spec::service::ServiceSpec;
 
 use super::serving::Serving;
@@ -57,15 +59,10 @@ pub(super) async fn watch(
         out.note(format_args!("Accepted; {goes_on}"));
         return Ok(());
     }
-    let show = |view: &DeploymentView, is_serving| {
+    let show = |view: &DeploymentView, stage| {
         out.event(Event::Deployment(view));
         let mut lines = table(view);
-        if is_serving {
-            lines.extend(serving.observe(view, out));
-        } else if serving != Serving::NotYet {
-            // Each start of a crashing task would repeat the line.
-            serving = Serving::Untimed;
-        }
+        lines.extend(serving.observe(view, stage, out));
         out.progress(lines);
     };
     let ended = tokio::select! {
@@ -84,8 +81,11 @@ pub(super) async fn watch(
     conclusion(&ended, client, out).await?;
     await_routes(stack, wait, client, out).await?;
     // A new route may get its certificate only after the deployment has completed.
-    if serving == Serving::NotYet && client.is_serving(&ended).await.unwrap_or(false) {
-        let lines = serving.observe(&ended, out);
+    if serving == Serving::NotYet
+        && let Ok(stage) = client.release_stage(&ended).await
+        && stage != ReleaseStage::Pending
+    {
+        let lines = serving.observe(&ended, stage, out);
         out.progress(lines);
     }
     if ended.services.iter().any(|it| it.action == DeployAction::Remove) {

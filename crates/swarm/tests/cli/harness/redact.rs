@@ -12,7 +12,7 @@ static AGE: LazyLock<Regex> = LazyLock::new(|| {
 /// Times and durations that a command has measured, each with its replacement.
 static MEASURED: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
     [
-        (Regex::new("(Serving .* after) [0-9.]+s").unwrap(), "$1 [time]"),
+        (Regex::new("(revision [0-9]+ after) [0-9.]+s").unwrap(), "$1 [time]"),
         (
             Regex::new(r#""(Time|Elapsed|ServingAfter)":("[^"]+"|[0-9.]+)"#).unwrap(),
             r#""$1":"[time]""#,
