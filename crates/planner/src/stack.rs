@@ -20,8 +20,9 @@ pub(crate) fn is_same_release(service: &Service, spec: &ServiceSpec) -> bool {
 
 /// The services of a stack by name.
 pub(crate) fn services_of<'v>(view: &'v Snapshot, stack: &str) -> BTreeMap<&'v str, &'v Service> {
-    let own = view.services().filter(|service| service.spec.annotations.stack() == stack);
-    own.map(|service| (service.spec.annotations.name.as_str(), service.as_ref())).collect()
+    view.services_in(stack)
+        .map(|service| (service.spec.annotations.name.as_str(), service))
+        .collect()
 }
 
 /// True for a deployment that may have left some of its specs in place without completing.

@@ -4,6 +4,7 @@
 //! They return objects in the order of their ids.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::sync::Arc;
 
 use swarm_types::object::folder::FolderUse;
@@ -30,6 +31,8 @@ pub(crate) enum Attribute {
     Source(String),
     /// The spec of a service mounts a volume whose name has placeholders after this text.
     SourcePrefix(String),
+    /// A service belongs to this stack, or to none if the name is empty.
+    InStack(String),
     /// A service of this stack mounts host folders under the rules of `swarm up`.
     FoldersIn(String),
     /// A service of this stack waits for its removal.
@@ -63,7 +66,8 @@ pub(crate) fn of_service(service: &Service) -> Vec<Attribute> {
     let requires_login = spec.annotations.fields.route_options.login_count() > 0;
     let login = requires_login.then_some(Attribute::RequiresLogin);
     let sources = sources.map(|name| of_source(name));
-    follows.chain(joins).chain(folders).chain(removal).chain(login).chain(sources).collect()
+    let own = iter::once(Attribute::InStack(stack.to_owned())).chain(folders).chain(removal);
+    own.chain(follows).chain(joins).chain(login).chain(sources).collect()
 }
 
 fn of_source(name: &str) -> Attribute {
@@ -193,6 +197,11 @@ impl Snapshot {
     /// The sidecars of the service with that name, and the services that depend on it.
     pub fn followers<'s>(&'s self, name: &str) -> impl Iterator<Item = &'s Service> + use<'s> {
         self.tables().followers(name)
+    }
+
+    /// The services of a stack. The empty name selects those outside of any stack.
+    pub fn services_in<'s>(&'s self, stack: &str) -> impl Iterator<Item = &'s Service> + use<'s> {
+        self.tables().services_having(Attribute::InStack(stack.to_owned()))
     }
 
     /// The services of a stack that wait for their removal.

@@ -277,7 +277,7 @@ fn check_version(view: &Snapshot, stack: &str, expected: Option<u64>) -> Result<
 
 /// A sum of versions. Unlike their maximum, it also changes when a service is removed.
 fn stack_version(view: &Snapshot, stack: &str) -> u64 {
-    let services = view.services().filter(|it| it.spec.annotations.stack() == stack);
+    let services = view.services_in(stack);
     let newest = view.deployments_of(stack).last().map(|it| it.meta.spec_version);
     services.map(|it| it.meta.spec_version).chain(newest).fold(0, u64::wrapping_add)
 }

@@ -87,9 +87,7 @@ pub fn start_stack(
 
 /// Whether the stack has services, and a user has stopped all of them.
 pub(crate) fn is_stack_stopped(view: &Snapshot, stack: &str) -> bool {
-    // Each new service asks, so this must not list all services when it can tell earlier.
-    let own = view.services().filter(|it| it.spec.annotations.stack() == stack);
-    let mut own = own.filter(|it| !it.is_attached()).peekable();
+    let mut own = view.services_in(stack).filter(|it| !it.is_attached()).peekable();
     !stack.is_empty() && own.peek().is_some() && own.all(|it| it.is_stopped())
 }
 

@@ -265,6 +265,27 @@ fn other_commands_leave_the_stack_stopped_and_take_effect_at_its_start() {
 }
 
 #[test]
+fn new_service_waits_for_the_start_only_if_its_whole_stack_is_stopped() {
+    for (started, expected) in [(&[][..], &[][..]), (&["db"][..], &["db", "new"][..])] {
+        let mut rig = stopped(&stack([single("web", &[]), single("db", &[])]));
+        for name in started {
+            let options = DeployOptions { is_partial: true, ..DeployOptions::default() };
+            rig.submit(&stack([single(name, &[])]), options);
+        }
+
+        let id = rig.ids.draw();
+        let plan = rig.admit(Submission::CreateService(id, single("new", &[]).spec)).unwrap();
+        rig.propose(&plan);
+        rig.pass(10);
+        assert_eq!(rig.running(), expected);
+
+        rig.start();
+        rig.pass(10);
+        assert_eq!(rig.running(), ["db", "new", "web"]);
+    }
+}
+
+#[test]
 fn deploy_starts_a_stopped_stack_and_is_a_revision_only_if_something_changes() {
     for (image, revision) in [("web", 1), ("web:2", 2)] {
         let mut files = stack([single("web", &["db"]), single("db", &[])]);
