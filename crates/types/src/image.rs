@@ -7,6 +7,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::text::short_id;
+
 /// The repository in which a node stores images without a name. They are only found by their digest.
 pub const NAMELESS: &str = "localhost/commit";
 /// The SHA-256 of these bytes and a layer proves that a client has the layer, not only its digest.
@@ -277,6 +279,17 @@ fn is_lower_hex(byte: u8) -> bool {
 pub fn familiar(image: &str) -> String {
     let bare = image.split_once('@').map_or(image, |(name, _)| name);
     bare.parse::<ImageRef>().map_or_else(|_| bare.to_owned(), |parsed| parsed.to_string())
+}
+
+/// As [`familiar`], for a message about one of two images. Each build of a service has the tag `latest`, so
+/// that tag keeps the start of its digest.
+#[must_use]
+pub fn distinctive(image: &str) -> String {
+    let name = familiar(image);
+    match image.split_once('@').filter(|_| name.ends_with(":latest")) {
+        Some((_, digest)) => format!("{name}@{}", short_id(digest)),
+        None => name,
+    }
 }
 
 /// Whether this id prefix may select the image stored as `name`. A short prefix such as `db` can also be a

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::convergence::ending;
-use swarm_types::fault::{Fault, Output, RouteFault, TaskFault};
+use swarm_types::fault::{Fault, Output, RolloutFault, RouteFault, TaskFault};
 use swarm_types::object::deployment::{DeploymentFailure, DeploymentState};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Deployment, Service, Task, TaskState};
@@ -265,8 +265,12 @@ fn paused_update(service: &Service) -> Option<Problem> {
     let name = &service.spec.annotations.name;
     let (why, fault) = paused_by(update);
     let text = format!("the update of service {name} is paused: {why}");
-    let advice =
-        format!("go back with `swarm service rollback {name}`, or update the service again");
+    let advice = match &update.obstacle {
+        Some(obstacle @ RolloutFault::DataChanged { .. }) => {
+            format!("update the service again; or, {}", obstacle.to_fault().advice)
+        }
+        _ => format!("go back with `swarm service rollback {name}`, or update the service again"),
+    };
     Some(Problem { fault, ..update_warning(service, &text, advice) })
 }
 
@@ -357,6 +361,12 @@ fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option
     {
         format!(
             "`swarm stack status {stack}` says what to do; the next deployment clears this problem"
+        )
+    } else if status.failures.iter().any(|it| matches!(it.fault, RolloutFault::DataChanged { .. }))
+    {
+        format!(
+            "deploy a fix; or, if the earlier image can read what the new one wrote, run `swarm stack \
+             rollback {stack}`"
         )
     } else {
         format!("go back with `swarm stack rollback {stack}`, or deploy a fix")

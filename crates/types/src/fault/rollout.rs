@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::table::faults;
 use super::{Fault, TaskFault};
 use crate::TaskId;
-use crate::image::familiar;
+use crate::image::distinctive;
 use crate::text::format_duration;
 
 faults! {
@@ -64,8 +64,8 @@ faults! {
         /// volume of plain files avoids this with the label `swarm.volume.shared=true`.
         DataChanged "data_changed" { service: String, volume: String, image: String } => format!(
             "service {service} was not rolled back: volume {volume} may have changed since {} started",
-            familiar(image)
-        ), format!("`swarm service rollback {service}` goes back");
+            distinctive(image)
+        ), format!("if the earlier image can read that data, run `swarm service rollback {service}`");
         /// The cluster refused the earlier spec, for example because another service has taken its port.
         RollbackRefused "rollback_refused" { why: String } => format!("not rolled back: {why}");
         /// A later deployment replaced this one before it ended.
@@ -107,4 +107,23 @@ impl RolloutFault {
 
 fn times(count: u64) -> String {
     if count <= 1 { "once".to_owned() } else { format!("{count} times") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changed_data_names_the_image_so_that_two_builds_differ() {
+        for (name, expected) in [
+            ("shop-db", "since shop-db:latest@aaaaaaaaaaaa started"),
+            ("db:2", "since db:2 started"),
+        ] {
+            let image = format!("{name}@sha256:{}", "a".repeat(64));
+            let fault =
+                RolloutFault::DataChanged { service: "db".into(), volume: "pg".into(), image };
+
+            assert!(fault.to_string().ends_with(expected), "{fault}");
+        }
+    }
 }

@@ -7,7 +7,7 @@ mod wording;
 use super::table::faults;
 use super::{AccessFault, Fault, Output, Refusals, Remedy, Tie};
 use crate::defaults::PEER_PORT;
-use crate::image::familiar;
+use crate::image::distinctive;
 use crate::object::task::Interruption;
 use crate::spec::service::DependencyCondition;
 use crate::text::binary_size;
@@ -118,7 +118,7 @@ faults! {
         OlderImage "older_image" { volume: String, service: String, image: String, newer: String }
             => format!(
                 "an older image does not start by itself: volume {volume} may have changed since {} ran",
-                familiar(image)
+                distinctive(image)
             ),
             format!(
                 "run `swarm service update --image {image} {service}` to start it anyway, or name {newer} to \
