@@ -208,7 +208,7 @@ kinds! {
     NotSaved "not_saved" Stack,
     /// A node has a copy of a volume that no task uses.
     StaleCopy "stale_copy" Volume,
-    /// A volume has data, and no service mounts it.
+    /// A volume exists on a node, and no service mounts it.
     UnusedVolume "unused_volume" Volume,
     /// The data of a service has several writers, and is not declared shared.
     SecondWriter "second_writer" Service,

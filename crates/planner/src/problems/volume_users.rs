@@ -111,7 +111,7 @@ pub(super) fn unused(status: &VolumeStatus) -> Option<Problem> {
     let name = status.volume.name();
     let has_data = volume.scope == VolumeScope::PerNode || volume.copy.has_data();
     (status.services.is_empty() && has_data && !status.copies.is_empty()).then(|| {
-        let text = format!("volume {name} has data, and no service mounts it");
+        let text = format!("volume {name} is not mounted by any service");
         let advice = if volume.anonymous_path.is_empty() {
             format!(
                 "mount it again ({}), or remove it if you do not need it; `swarm volume inspect \

@@ -169,7 +169,7 @@ fn renamed_service_goes_on_with_its_anonymous_volume_by_the_advised_name() {
     let node = node();
     let _ = deploy(&node, &server("db", "/data"), "up -p s").ok();
     let is_listed =
-        || node.swarm(&["doctor"]).to_string().contains("s_db.1.data has data, and no service");
+        || node.swarm(&["doctor"]).to_string().contains("s_db.1.data is not mounted by any");
 
     let ran = deploy(&node, &server("pg", "/data"), "up -p s --prune --yes");
     assert!(ran.to_string().contains("call the volume `db.1.data`") && is_listed(), "{ran}");
