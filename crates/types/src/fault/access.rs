@@ -17,9 +17,11 @@ faults! {
         /// its owner from the image at each start.
         NewVolume "new_volume_denied" { denial: Box<Denial> } => denial.text("the new volume at "),
             format!(
-                "it gets its owner from the image: add `RUN mkdir -p {0} && chown -R {1} {0}` to the Dockerfile",
+                "it gets its owner from the image: run the service as user {2}, or build an image with `RUN mkdir \
+                 -p {0} && chown -R {1} {0}`",
                 quoted(&denial.path),
-                denial.user()
+                denial.user(),
+                denial.owner
             );
         /// The task's user may not use the source of a bind mount. Swarm creates a missing folder as root.
         HostPath "host_path_denied" { denial: Box<Denial>, node: String, source: String }

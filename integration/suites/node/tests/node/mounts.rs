@@ -162,5 +162,10 @@ fn failed_task_names_the_owner_and_a_fix_that_works() {
         assert!(unrelated.contains("exit (3)") && !unrelated.contains("owner"), "{unrelated}");
     }
     let inherited = deploy("touch /static/f", "volumes: ['b:/static']").stderr;
-    assert!(inherited.contains("chown -R 1000:1000 /static` to the Dockerfile"), "{inherited}");
+    assert!(
+        inherited.contains(
+            "as user 0, or build an image with `RUN mkdir -p /static && chown -R 1000:1000 /static`"
+        ),
+        "{inherited}"
+    );
 }
