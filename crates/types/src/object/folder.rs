@@ -194,7 +194,7 @@ impl<'s> FolderUse<'s> {
         let mut folders: Vec<HostFolder> = HostFolder::all(task).collect();
         folders.sort_by_key(|it| !it.is_writable);
         let constraints = task.placement.constraints.as_slice();
-        let is_placed = constraints.iter().any(|it| !it.starts_with("node.platform."));
+        let is_placed = task.placement.chooses_nodes();
         // A user who chooses nodes has checked that they have the devices.
         folders.extend(HostFolder::devices(service, task).filter(|_| !is_placed));
         let is_only_writer = folders.first()?.is_writable && tasks <= 1;

@@ -255,6 +255,14 @@ pub struct Placement {
     pub platforms: Vec<Platform>,
 }
 
+impl Placement {
+    /// Whether a constraint chooses nodes by more than their platform.
+    #[must_use]
+    pub fn chooses_nodes(&self) -> bool {
+        self.constraints.iter().any(|it| !it.starts_with("node.platform."))
+    }
+}
+
 /// A soft preference.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PlacementPreference {

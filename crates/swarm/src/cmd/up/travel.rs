@@ -152,9 +152,7 @@ impl Binds {
     /// Whether the service's tasks would find the project's paths. One that chooses its nodes isn't tied to
     /// this one.
     fn reach(&self, spec: &ServiceSpec) -> bool {
-        let mut constraints = spec.task.placement.constraints.iter();
-        let chooses_nodes =
-            spec.mode.is_global() || constraints.any(|it| !it.starts_with("node.platform."));
+        let chooses_nodes = spec.mode.is_global() || spec.task.placement.chooses_nodes();
         !(self.is_refused || self.has_other_nodes && chooses_nodes)
     }
 
