@@ -47,6 +47,8 @@ pub struct DeployOutcome {
     pub blocked_by: Option<String>,
     /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
     pub target_revision: u64,
+    /// After a dry run: the revision that the write would record; 0 if it needs none.
+    pub planned_revision: u64,
     /// For [`WriteMode::IfVersion`].
     pub stack_version: u64,
 }
@@ -213,6 +215,7 @@ impl Client {
 
 fn outcome(answer: v1::DeployStackResponse) -> Result<DeployOutcome, DecodeError> {
     Ok(DeployOutcome {
+        planned_revision: answer.planned_revision,
         deployment: answer.deployment.map(DeploymentView::try_from).transpose()?,
         objects: answer
             .objects

@@ -296,7 +296,12 @@ fn response(
         let object = v1::PlannedObject::from(&it);
         v1::PlannedObject { spec: object.spec.map(credentials::without_in_spec), ..object }
     };
+    let planned_revision = plan.changes.iter().find_map(|change| match change {
+        Change::CreateDeployment(deployment) => Some(deployment.revision),
+        _ => None,
+    });
     v1::DeployStackResponse {
+        planned_revision: planned_revision.unwrap_or_default(),
         deployment: snapshot.deployment(&id).map(|it| (&deployment_view(snapshot, it)).into()),
         objects: plan.objects.into_iter().map(object).collect(),
         data_effects: plan.data_effects.iter().map(Into::into).collect(),

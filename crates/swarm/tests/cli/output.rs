@@ -122,3 +122,18 @@ fn release_without_a_check_is_only_said_to_have_started() {
         shop.events("TAG=2 swarm up --format json");
     });
 }
+
+#[test]
+fn deploy_after_a_rollback_plans_the_revision_that_it_records() {
+    scenario("up_after_rollback", WEB, |shop| {
+        shop.push("web:1", Image::default());
+        shop.push("web:2", Image::default().exits(2));
+        shop.given("swarm up");
+        shop.run("TAG=2 MONITOR=1h swarm up --quiet");
+
+        shop.run("swarm up --dry-run");
+        shop.run("swarm up");
+        shop.run("swarm doctor");
+        shop.run("swarm up");
+    });
+}

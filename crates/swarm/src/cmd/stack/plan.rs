@@ -96,7 +96,8 @@ impl Plan {
         let question = self.question().filter(|_| may_ask);
         let refusal = self.refusal().filter(|_| !args.yes && !may_ask);
         out.event(self.event(stack, &[], args.values));
-        if self.is_change() && (question.is_some() || refusal.is_some() || !out.quiet()) {
+        let has_effect = self.is_change() || self.outcome.planned_revision != 0;
+        if has_effect && (question.is_some() || refusal.is_some() || !out.quiet()) {
             let lines = self.summary(stack, &[], args.values, client).await?;
             lines.iter().for_each(|line| out.stderr_line(line));
         }
@@ -178,6 +179,12 @@ impl Plan {
             ("leaves behind", self.data(DataEffectKind::LeftBehind)),
             ("drops", self.data(DataEffectKind::Unprotected)),
         ]);
+        // As when the files are those to which a failed release was rolled back.
+        let revision = self.outcome.planned_revision;
+        if revision != 0 && !self.is_change() {
+            effects
+                .push(("records", vec![format!("revision {revision}, which changes no service")]));
+        }
         effects
     }
 
@@ -288,6 +295,7 @@ mod tests {
             warnings: Vec::new(),
             blocked_by: None,
             target_revision: 0,
+            planned_revision: 0,
             stack_version: 0,
         };
         let plan = Plan { outcome, present: vec![db] };
