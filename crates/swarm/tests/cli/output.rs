@@ -71,6 +71,36 @@ fn short_names_mean_the_project_unless_they_are_ambiguous() {
 }
 
 #[test]
+fn stack_commands_default_to_the_stack_of_the_folder() {
+    scenario("default_stack", WEB, |shop| {
+        shop.push("web:1", Image::default());
+        shop.push("web:2", Image::default().prints("listening"));
+        shop.given("swarm up");
+        shop.given("TAG=2 swarm up");
+
+        shop.run("swarm stack status");
+        shop.run("swarm stack services --format {{.Name}}");
+        shop.run("swarm stack ps --format {{.Image}}");
+        shop.run("swarm stack logs --raw");
+        shop.run("swarm stack rollback --quiet");
+        shop.run("swarm stack status blog");
+    });
+}
+
+#[test]
+fn volume_commands_take_short_names_unless_they_are_ambiguous() {
+    scenario("short_volume_names", DATABASE, |shop| {
+        shop.push("db:1", Image::default());
+        shop.given("TAG=1 swarm up");
+
+        shop.run("swarm volume update --label-add team=blue data");
+        shop.given("swarm service create --name other --update-monitor 10ms --mount source=data,target=/data db:1");
+        shop.run("swarm volume update --label-add team=red data");
+        shop.run("swarm volume update --label-add team=red shop_data");
+    });
+}
+
+#[test]
 fn inspect_and_ps_show_revisions_and_verdicts() {
     scenario("revisions", WEB, |shop| {
         shop.push("web:1", Image::default());

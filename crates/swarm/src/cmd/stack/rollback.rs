@@ -1,4 +1,4 @@
-//! `swarm stack rollback [--to-revision N] [--detach] STACK`
+//! `swarm stack rollback [--to-revision N] [--detach] [STACK]`
 //!
 //! Returns a stack to an earlier deployment, and prints a line for each object that changes.
 
@@ -10,6 +10,7 @@ use swarm_types::object::deployment::{DataEffectKind, DeployAction};
 use super::deploy::{Deadline, print_changes};
 use super::follow::follow;
 use super::name;
+use crate::cmd::folder;
 use crate::cmd::service::wait::Wait;
 use crate::flags::port_conflict::PortConflict;
 use crate::output::Printer;
@@ -28,14 +29,15 @@ pub(crate) struct Rollback {
     wait: Wait,
     #[command(flatten)]
     port_conflict: PortConflict,
+    /// [default: the stack of this folder's compose file]
     #[arg(value_parser = name)]
-    stack: String,
+    stack: Option<String>,
 }
 
 pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
     let client = &args.port_conflict.apply(client);
-    let stack = &args.stack;
+    let stack = &folder::stack_or_default(args.stack)?;
     let deadline = args.deadline.progress_deadline;
     let outcome =
         client.rollback_stack(stack, args.to_revision, deadline, WriteMode::Write).await?;

@@ -1,4 +1,4 @@
-//! `swarm stack status [--wait | --all] [--revision N] STACK`
+//! `swarm stack status [--wait | --all] [--revision N] [STACK]`
 //!
 //! Shows a deployment of a stack, with the exit code of the command that started it.
 
@@ -13,6 +13,7 @@ use swarm_types::object::deployment::DeploymentView;
 use super::follow::{conclusion, watch};
 use super::name;
 use super::serving::Serving;
+use crate::cmd::folder;
 use crate::cmd::service::wait::Wait;
 use crate::cmd::waiting::Timeout;
 use crate::output::{List, ListKind, Printer, Row};
@@ -55,13 +56,14 @@ pub(crate) struct Status {
     timeout: Timeout,
     #[command(flatten)]
     read: ReadArgs,
+    /// [default: the stack of this folder's compose file]
     #[arg(value_parser = name)]
-    stack: String,
+    stack: Option<String>,
 }
 
 pub(crate) async fn run(args: Status, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.timeout.check(!args.wait, "add --wait")?;
-    let stack = &args.stack;
+    let stack = &folder::stack_or_default(args.stack)?;
     let all = args.read.unwrap(client.deployments(stack, args.read.consistency()).await?, out);
     anyhow::ensure!(
         !all.is_empty(),
