@@ -38,6 +38,7 @@ fn stopped_stack_says_so_everywhere_and_starts_again() {
         shop.run("swarm task restart web.1");
         shop.run("swarm service scale shop_web=2");
         shop.run("swarm stack start");
+        shop.run("swarm stack start");
         shop.show_status();
         shop.run("swarm stack stop blog");
     });

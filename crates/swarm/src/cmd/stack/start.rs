@@ -5,7 +5,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use futures::future::try_join_all;
-use swarm_client::{Changed, Client};
+use swarm_client::{Changed, Client, ServiceRow};
 use swarm_types::convergence::{ConvergenceState, ServiceProgress};
 use swarm_types::{Service, ServiceKind, defaults};
 
@@ -33,8 +33,18 @@ pub(crate) struct Start {
 pub(crate) async fn run(args: Start, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     args.wait.check()?;
     let stack = &folder::stack_or_default(args.stack)?;
+    let rows = client.stack_services(stack).await?;
     out.warn_once(&client.start_stack(stack).await?);
-    conclude(stack, args.wait, client, out).await
+    if rows.iter().any(|row| row.service.is_stopped()) {
+        return conclude(stack, args.wait, client, out).await;
+    }
+    out.note(format_args!("Stack {stack} is not stopped."));
+    if args.wait.detach {
+        return Ok(());
+    }
+    // An interrupted command may be repeated, and must wait again.
+    await_start(stack, args.wait, client, out).await?;
+    await_routes(stack, args.wait, client, out).await
 }
 
 /// Waits for a stack that was told to start, unless `--detach` is given.
@@ -48,6 +58,22 @@ pub(super) async fn conclude(
         out.note(format_args!("Stack {stack} is starting: see `swarm stack ps {stack}`"));
         return Ok(());
     }
+    let rows = await_start(stack, wait, client, out).await?;
+    if rows.iter().any(|row| row.service.is_stopped()) {
+        out.note(format_args!("A part of stack {stack} has started."));
+    } else {
+        out.note(format_args!("Stack {stack} has started."));
+    }
+    await_routes(stack, wait, client, out).await
+}
+
+/// Waits for the servers that aren't stopped. Returns the stack's services afterwards.
+async fn await_start(
+    stack: &str,
+    wait: Wait,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<Vec<ServiceRow>> {
     let rows = client.stack_services(stack).await?;
     let is_server =
         |it: &Service| it.job.is_none() && it.kind != ServiceKind::OneShot && !it.is_stopped();
@@ -65,12 +91,7 @@ pub(super) async fn conclude(
         !servers.iter().any(is_stopped_again),
         "stack {stack} was stopped again meanwhile"
     );
-    if rows.iter().any(|row| row.service.is_stopped()) {
-        out.note(format_args!("A part of stack {stack} has started."));
-    } else {
-        out.note(format_args!("Stack {stack} has started."));
-    }
-    await_routes(stack, wait, client, out).await
+    Ok(rows)
 }
 
 /// Watches all servers at once, so that the first failure ends the wait for its dependents too.
