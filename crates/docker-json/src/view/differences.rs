@@ -57,6 +57,8 @@ pub enum Edit {
     Removed(String),
     /// A value that cannot be shown has changed, such as the data of a secret.
     Replaced,
+    /// An action, such as a restart, happens although no setting requires it.
+    Forced,
 }
 
 impl Difference {
@@ -91,6 +93,7 @@ impl fmt::Display for Difference {
             Edit::Added(entry) => write!(f, "{name}: + {entry}"),
             Edit::Removed(entry) => write!(f, "{name}: - {entry}"),
             Edit::Replaced => write!(f, "{name}: changed"),
+            Edit::Forced => write!(f, "{name}: forced"),
         }
     }
 }
@@ -180,6 +183,7 @@ fn edits(old: Option<&Value>, new: Option<&Value>) -> Vec<Edit> {
         None => Vec::new(),
         Some(Value::Text(_)) => vec![Edit::Changed(text(old), text(new))],
         Some(Value::Opaque(_)) => vec![Edit::Replaced],
+        Some(Value::Trigger(_)) => vec![Edit::Forced],
         Some(Value::Set(_)) => {
             let [old, new] = [old, new].map(entries);
             let removed = old.difference(&new).map(shown).map(Edit::Removed);

@@ -83,5 +83,6 @@ fn edit(edit: &Edit) -> Markup {
         Edit::Added(entry) => html! { ins { (short_digests(entry)) } },
         Edit::Removed(entry) => html! { del { (short_digests(entry)) } },
         Edit::Replaced => html! { p { "changed" } },
+        Edit::Forced => html! { p { "forced" } },
     }
 }

@@ -122,8 +122,8 @@ fn add_task(all: &mut Settings, task: &TaskSpec) {
         all.set("network options", options);
     }
     all.driver("log driver", log_driver.as_ref());
-    all.value("forced restarts", force_update);
-    all.summarize("forced restarts", Topic::Named("new tasks"));
+    all.trigger("restart", *force_update);
+    all.summarize("restart", Topic::Named("new tasks"));
 }
 
 fn add_resources(all: &mut Settings, resources: &Resources) {

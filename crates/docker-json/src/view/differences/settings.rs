@@ -19,6 +19,8 @@ pub(super) enum Value {
     Set(BTreeSet<String>),
     /// It is compared, but never shown.
     Opaque(Vec<u8>),
+    /// A counter whose change forces an action. Its value means nothing.
+    Trigger(u64),
 }
 
 #[derive(Debug)]
@@ -78,6 +80,10 @@ impl Settings {
         if !bytes.as_ref().is_empty() {
             self.insert(name, Value::Opaque(bytes.as_ref().to_vec()));
         }
+    }
+
+    pub(super) fn trigger(&mut self, name: &str, counter: u64) {
+        self.insert(name, Value::Trigger(counter));
     }
 
     pub(super) fn optional(&mut self, name: &str, value: Option<impl Display>) {

@@ -55,7 +55,8 @@ fn after(change: Change) -> Vec<Difference> {
 
 #[test]
 fn differences_have_the_users_terms() {
-    let cases: [(Change, &[&str]); 14] = [
+    let cases: [(Change, &[&str]); 15] = [
+        (|it| it.task.force_update += 1, &["restart: forced"]),
         (|it| label(it, IMAGE_LABEL, "gitea:2"), &[]),
         (|it| it.update = Some(Default::default()), &[]),
         (|it| container(it).image = "gitea:2".into(), &["image: gitea:1 -> gitea:2"]),
