@@ -12,6 +12,14 @@ use super::Control;
 use crate::bind_check::CheckedBinds;
 use crate::errors::rejected;
 
+/// What nodes and registries have answered for one request. Further attempts to plan it don't ask again,
+/// because each silent one would cost seconds of the client's deadline.
+#[derive(Default)]
+pub(super) struct Readings {
+    images: ImageReadings,
+    binds: Option<CheckedBinds>,
+}
+
 impl Control {
     /// Admits and writes a service or network. Returns warnings.
     pub(super) async fn submit(
@@ -20,17 +28,17 @@ impl Control {
         submission: Submission,
         policy: &ConflictPolicy,
     ) -> Result<Vec<String>, Status> {
-        let mut images = ImageReadings::new();
+        let mut readings = Readings::default();
         let view = self.core.raft.snapshot();
         let plan = match self
-            .plan_request(&view, request, submission.clone(), policy, &mut images)
+            .plan_request(&view, request, submission.clone(), policy, &mut readings)
             .await
         {
             decided @ (Ok(_) | Err(Rejection::Invalid(_) | Rejection::Unsupported(_))) => decided,
             // This replica may lag behind the state that the caller has seen.
             Err(_) => {
                 let view = self.view(false).await?.snapshot;
-                self.plan_request(&view, request, submission, policy, &mut images).await
+                self.plan_request(&view, request, submission, policy, &mut readings).await
             }
         };
         let plan = plan.map_err(|rejection| self.with_names(&rejected(&rejection)))?;
@@ -44,30 +52,31 @@ impl Control {
         request: RequestId,
         submission: Submission,
         policy: &ConflictPolicy,
-        images: &mut ImageReadings,
+        readings: &mut Readings,
     ) -> Result<DeployPlan, Rejection> {
         // A retry gets the stored outcome.
         if view.request(&request).is_some() {
             return Ok(self.plan_of_retry(view, submission, policy));
         }
-        self.admit(view, submission, policy, images).await
+        self.admit(view, submission, policy, readings).await
     }
 
-    /// Reads the submission's new images, checks its bind mounts, and then admits it. `images` keeps the
-    /// results for further attempts of the same request.
+    /// Reads the submission's new images, checks its bind mounts, and then admits it.
     pub(super) async fn admit(
         &self,
         view: &Snapshot,
         submission: Submission,
         policy: &ConflictPolicy,
-        images: &mut ImageReadings,
+        readings: &mut Readings,
     ) -> Result<DeployPlan, Rejection> {
-        let binds = match (&submission, &self.core.binds) {
-            (Submission::Deploy(stack, options, _), Some(check)) => {
-                check.run(&self.core, binds_to_check(view, stack, options)).await
-            }
-            _ => CheckedBinds::default(),
-        };
+        let Readings { images, binds } = readings;
+        if binds.is_none()
+            && let Submission::Deploy(stack, options, _) = &submission
+            && let Some(check) = &self.core.binds
+        {
+            *binds = Some(check.run(&self.core, binds_to_check(view, stack, options)).await);
+        }
+        let binds = binds.get_or_insert_default();
         if let Some(lookup) = &self.core.images {
             let cx = self.context(view, policy, images, &binds.replaced);
             let mut wanted = images_to_read(cx, submission.clone(), &mut IdSource::system());
@@ -76,7 +85,7 @@ impl Control {
         }
         let cx = self.context(view, policy, images, &binds.replaced);
         let mut plan = admit(cx, submission, &mut IdSource::system())?;
-        plan.warnings.extend(binds.warnings);
+        plan.warnings.extend_from_slice(&binds.warnings);
         Ok(plan)
     }
 

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use swarm_planner::{
-    ConflictPolicy, DeployPlan, DeploymentOrigin, ImageReadings, RollbackTarget, Submission,
-    deployment_view, release_stage, upload_payload,
+    ConflictPolicy, DeployPlan, DeploymentOrigin, RollbackTarget, Submission, deployment_view,
+    release_stage, upload_payload,
 };
 use swarm_proto::{RefusalCode, field, v1};
 use swarm_raft::ProposeError;
@@ -18,6 +18,7 @@ use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Change, Deployment, DeploymentId, IdSource, Refusal, RequestId, Timestamp};
 use tonic::Status;
 
+use super::admission::Readings;
 use super::outcome::was_applied;
 use super::{Control, credentials, invalid, single_calls};
 use crate::{errors, origin};
@@ -110,7 +111,7 @@ impl Control {
             principal: self.principal.principal.clone(),
             caller: origin::caller(),
         };
-        let mut images = ImageReadings::new();
+        let mut readings = Readings::default();
         for _ in 0..MAX_ATTEMPTS {
             let submission = submission(&snapshot, origin.clone());
             let written = snapshot.deployment(&id);
@@ -121,7 +122,7 @@ impl Control {
                 return Ok(response(&snapshot, id, plan, false));
             }
             let mut plan = self
-                .admit(&snapshot, submission?, policy, &mut images)
+                .admit(&snapshot, submission?, policy, &mut readings)
                 .await
                 .map_err(|it| self.with_names(&errors::rejected(&it)))?;
             if plan.target_revision != 0 {
