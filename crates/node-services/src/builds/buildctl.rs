@@ -125,9 +125,39 @@ fn frontend_options(options: &BuildOptions, gateway: Ipv4Addr) -> Vec<String> {
     all
 }
 
+/// Whether the error of `buildctl` says that a registry has denied a base image. The error of a step quotes its
+/// command or the answer of another server, which can have the same words.
+pub(super) fn is_registry_denial(error: &str) -> bool {
+    let denials = ["pull access denied", "401 Unauthorized", "403 Forbidden"];
+    let is_of_command = error.starts_with("failed to solve: process ");
+    let lookup = error.split_once("failed to resolve source metadata for ");
+    !is_of_command && lookup.is_some_and(|(_, cause)| denials.iter().any(|it| cause.contains(it)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_lookup_of_an_image_counts_as_denied_by_a_registry() {
+        let lookup = "r.io/base:1: failed to resolve source metadata for r.io/base:1";
+        for (error, expected) in [
+            (format!("{lookup}: pull access denied, repository does not exist"), true),
+            (format!("{lookup}: unexpected status from HEAD request to r.io: 403 Forbidden"), true),
+            (format!("{lookup}: r.io/base:1: not found"), false),
+            (
+                format!("process \"/bin/sh -c echo {lookup}: 403 Forbidden\" did not complete"),
+                false,
+            ),
+            ("failed to load cache key: Get \"https://a.io/f\": 403 Forbidden".to_owned(), false),
+        ] {
+            assert_eq!(
+                is_registry_denial(&format!("failed to solve: {error}")),
+                expected,
+                "{error}"
+            );
+        }
+    }
 
     #[test]
     fn options_that_could_name_a_path_of_the_builder_are_refused() {

@@ -303,8 +303,7 @@ impl Drop for Build {
 
 /// Converts the error message of `buildctl`.
 fn refusal(message: String) -> Status {
-    let denials = ["pull access denied", "401 Unauthorized", "403 Forbidden"];
-    let is_denied = denials.iter().any(|it| message.contains(it));
+    let is_denied = buildctl::is_registry_denial(&message);
     let status = Status::failed_precondition(message);
     if is_denied { RefusalCode::RegistryDenied.on(status) } else { status }
 }

@@ -26,6 +26,7 @@ const ADAPTERS: &[(&str, &str)] = &[
     ("net/src/firewall.rs", "the names of firewalld's chains"),
     ("net/src/firewall/legacy.rs", "iptables-save"),
     ("net/src/macvlan.rs", "the kernel's link aliases"),
+    ("node-services/src/builds/buildctl.rs", "buildctl"),
     ("node-services/src/builds/service.rs", "buildctl"),
     ("node/src/host/check.rs", "runc --version"),
     ("runtime/src/container/run.rs", "containerd's shim"),
