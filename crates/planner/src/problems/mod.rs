@@ -6,6 +6,7 @@
 mod causes;
 mod certificates;
 mod cluster;
+mod dependencies;
 mod drill;
 mod failovers;
 mod folders;
@@ -50,6 +51,7 @@ pub fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
     all.extend(readiness::problems(view, observed));
     all.extend(jobs::problems(view, observed));
     all.extend(folders::problems(view));
+    all.extend(dependencies::problems(view));
     all.extend(requests::problems(view, observed));
     services::add_problems(view, observed, &statuses, &mut all);
     all.extend(certificates::problems(view, observed.wall_now()));

@@ -325,6 +325,13 @@ impl Rig {
         deployment_view(&view, view.deployments_of("s").last().expect("a deployment"))
     }
 
+    /// The texts of the stack's problems.
+    fn stack_problems(&self) -> Vec<String> {
+        let observed = swarm_planner::Observations { voters: 1, ..self.world.observations() };
+        let all = swarm_planner::problems(&self.world.view(), &observed);
+        all.into_iter().filter(|it| it.stack == "s").map(|it| it.text).collect()
+    }
+
     pub(crate) fn state_of(&self, name: &str) -> RolloutState {
         let services = self.newest().services;
         services.iter().find(|it| it.name == name).map(|it| it.state).unwrap_or_default()

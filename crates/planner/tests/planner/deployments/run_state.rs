@@ -328,6 +328,32 @@ fn deploy_says_that_it_leaves_a_service_at_zero_replicas() {
 }
 
 #[test]
+fn dependency_with_no_replicas_is_a_problem_unless_that_is_intended() {
+    const NONE: ServiceMode = ServiceMode::Replicated { replicas: 0 };
+    let db = StackServiceSpec { keeps_scale: true, ..single("db", &[]) };
+    let mut files = stack([db, single("web", &["db"])]);
+    let mut rig = deployed(&files);
+    let expected = ["service db has 0 replicas, but service web depends on it"];
+
+    rig.update("db", |spec| spec.mode = NONE);
+    rig.pass(5);
+    assert_eq!(rig.stack_problems(), expected);
+
+    container(&mut files.services[1].spec).image = "web:2".to_owned();
+    assert_eq!(rig.deploy(&files), Completed);
+    assert_eq!(rig.stack_problems(), expected, "a deploy that keeps the scale");
+
+    rig.update("web", |spec| spec.mode = NONE);
+    assert_eq!(rig.stack_problems(), [""; 0], "the dependent is off too");
+
+    files.services[0].keeps_scale = false;
+    files.services[0].spec.mode = NONE;
+    assert_eq!(rig.deploy(&files), Completed);
+    assert_eq!(rig.running(), ["web:2"]);
+    assert_eq!(rig.stack_problems(), [""; 0], "the files turn it off");
+}
+
+#[test]
 fn start_revives_a_server_whose_restart_policy_had_given_up() {
     let mut web = single("web", &[]);
     web.spec.task.restart.condition = RestartCondition::None;
