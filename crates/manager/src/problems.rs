@@ -19,20 +19,28 @@ const REUSE_FACTOR: u32 = 20;
 /// Maximum time for which a list is cached.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
-/// The cached list and its expiry. Computing a list reads all tasks, and each open page, each scrape of the
+/// The cached list. Computing a list reads all tasks, and each open page, each scrape of the
 /// metrics and the alerts ask for one.
 #[derive(Debug, Default)]
-pub(crate) struct LastProblems(Mutex<Option<(Instant, Vec<Problem>)>>);
+pub(crate) struct LastProblems(Mutex<Option<Cached>>);
+
+#[derive(Debug)]
+struct Cached {
+    list: Vec<Problem>,
+    until: Instant,
+    /// The [`last_outcome`] of its state. A check that follows a deploy must not get a list from before it.
+    outcome: u64,
+}
 
 impl LastProblems {
-    fn get(&self, now: Instant) -> Option<Vec<Problem>> {
+    fn get(&self, outcome: u64, now: Instant) -> Option<Vec<Problem>> {
         let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        last.as_ref().filter(|(until, _)| now < *until).map(|(_, list)| list.clone())
+        last.as_ref().filter(|it| now < it.until && it.outcome == outcome).map(|it| it.list.clone())
     }
 
-    fn set(&self, list: &[Problem], took: Duration, now: Instant) {
+    fn set(&self, list: &[Problem], outcome: u64, took: Duration, now: Instant) {
         let until = now + (took * REUSE_FACTOR).min(MAX_AGE);
-        let last = (took >= CHEAP).then(|| (until, list.to_vec()));
+        let last = (took >= CHEAP).then(|| Cached { list: list.to_vec(), until, outcome });
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = last;
     }
 }
@@ -41,19 +49,27 @@ impl LastProblems {
 pub(crate) fn list(core: &Core) -> Vec<Problem> {
     let began = Instant::now();
     let is_fit = core.is_fit();
-    if is_fit && let Some(last) = core.last_problems.get(began) {
+    let snapshot = core.raft.snapshot();
+    let outcome = last_outcome(&snapshot);
+    if is_fit && let Some(last) = core.last_problems.get(outcome, began) {
         return last;
     }
-    let snapshot = core.raft.snapshot();
     let leaderless = (!is_fit).then_some(core.node);
     let observed = Observations { leaderless, ..observations(core, &snapshot) };
     let list = swarm_planner::problems(&snapshot, &observed);
     core.last_problems.set(
         &list,
+        outcome,
         if is_fit { began.elapsed() } else { Duration::ZERO },
         Instant::now(),
     );
     list
+}
+
+/// The index of the entry with which the latest deployment ended.
+fn last_outcome(snapshot: &Snapshot) -> u64 {
+    let ended = snapshot.deployments().filter(|it| !it.status.state.is_active());
+    ended.map(|it| it.meta.version).max().unwrap_or_default()
 }
 
 /// The problems of a state that a quorum has confirmed, before a new leader has reported on the managers.
@@ -92,13 +108,24 @@ mod tests {
             let mut lists = 0;
 
             for now in (0..100).map(|tick| began + Duration::from_millis(100) * tick) {
-                if last.get(now).is_none() {
-                    last.set(&[], Duration::from_millis(took_ms), now);
+                if last.get(0, now).is_none() {
+                    last.set(&[], 0, Duration::from_millis(took_ms), now);
                     lists += 1;
                 }
             }
 
             assert_eq!(lists, expected, "{took_ms} ms");
         }
+    }
+
+    #[test]
+    fn list_expires_when_a_deployment_ends() {
+        let last = LastProblems::default();
+        let now = Instant::now();
+
+        last.set(&[], 7, MAX_AGE, now);
+
+        assert!(last.get(7, now).is_some());
+        assert!(last.get(8, now).is_none());
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::convergence::ending;
 use swarm_types::fault::{Fault, Output, RolloutFault, RouteFault, TaskFault};
-use swarm_types::object::deployment::{DeploymentFailure, DeploymentState};
+use swarm_types::object::deployment::{DeploymentFailure, DeploymentState, RolloutState};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::{Deployment, Service, Task, TaskState};
 
@@ -23,6 +23,7 @@ use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
 use crate::slots::eligibility::no_suitable_node;
 use crate::slots::{Obstacle, ServiceSlots, granted};
+use crate::stack::newest;
 use crate::volumes::folders;
 use crate::{VolumeState, VolumeStatus, route_status};
 
@@ -116,8 +117,10 @@ impl<'v> Review<'v> {
 
     fn crash_loop(&self, service: &Service, slots: &ServiceSlots<'_>) -> Option<Problem> {
         let now = self.observed.now;
-        let (slot, since) =
-            slots.all.iter().find_map(|it| Some((it, slots.crash_loop(it, now)?)))?;
+        let mut loops = slots.all.iter().filter_map(|it| Some((it, slots.crash_loop(it, now)?)));
+        let (slot, since) = loops.find(|(slot, _)| {
+            !slots.ready_task(slot).is_some_and(|task| has_passed_release(self.view, service, task))
+        })?;
         let name = &service.spec.annotations.name;
         // With a short task history, the crashed tasks are gone.
         let last = slot.tasks.iter().copied().rfind(|task| slots.rule.is_crash(task));
@@ -235,6 +238,17 @@ impl<'v> Review<'v> {
         };
         problem.map(Verdict::Problem)
     }
+}
+
+/// Whether a deployment has completed with this task. It has then outlived the crashes before it.
+fn has_passed_release(view: &Snapshot, service: &Service, task: &Task) -> bool {
+    let annotations = &service.spec.annotations;
+    newest(view, annotations.stack()).is_some_and(|deployment| {
+        let entry = deployment.service(&annotations.name);
+        deployment.status.state == DeploymentState::Completed
+            && entry.is_some_and(|(_, status)| status.state == RolloutState::Healthy)
+            && task.ran_at <= deployment.meta.updated_at
+    })
 }
 
 /// How long the tasks of a service may take to start. The time that its dependencies were granted is added.

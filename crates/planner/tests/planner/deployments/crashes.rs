@@ -98,6 +98,26 @@ fn service_that_has_crashed_is_healthy_once_it_outlives_that_try_also_past_the_d
 }
 
 #[test]
+fn crash_loop_ends_with_the_deployment_that_outlives_it_and_returns_with_the_next_crash() {
+    let mut rig = Rig::new(1);
+    let mut first = release("app:1", 2, "");
+    first.services.pop();
+    rig.deploy(&first);
+    rig.submit(&release("app:2", 2, "worker:late"), DeployOptions::default());
+    let has_loop = |rig: &Rig| rig.stack_problems().iter().any(|it| it.contains("crash loop"));
+    assert_eq!(rig.crash(3), 3);
+    rig.pass(1);
+    assert!(has_loop(&rig));
+
+    assert_eq!(rig.finish(), Completed);
+    assert_eq!(rig.stack_problems(), [""; 0]);
+
+    assert_eq!(rig.pass_crashing(), 1);
+    rig.pass(10);
+    assert!(has_loop(&rig));
+}
+
+#[test]
 fn new_service_has_ten_tries() {
     let mut rig = Rig::new(1);
     let mut first = release("app:1", 2, "");
