@@ -74,14 +74,13 @@ fn short_names_mean_the_project_unless_they_are_ambiguous() {
 fn stack_commands_default_to_the_stack_of_the_folder() {
     scenario("default_stack", WEB, |shop| {
         shop.push("web:1", Image::default());
-        shop.push("web:2", Image::default().prints("listening"));
+        shop.push("web:2", Image::default());
         shop.given("swarm up");
         shop.given("TAG=2 swarm up");
 
         shop.run("swarm stack status");
         shop.run("swarm stack services --format {{.Name}}");
         shop.run("swarm stack ps --format {{.Image}}");
-        shop.run("swarm stack logs --raw");
         shop.run("swarm stack rollback --quiet");
         shop.run("swarm stack status blog");
     });

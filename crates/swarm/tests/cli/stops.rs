@@ -1,5 +1,7 @@
 //! Stacks that are down on purpose, and what `swarm up` says about a stack that isn't serving in full.
 
+use std::time::Duration;
+
 use crate::harness::{Image, Scenario, scenario};
 
 const SHOP: &str = "
@@ -68,5 +70,55 @@ fn up_of_an_unchanged_stack_with_a_fault_fails() {
         shop.given("swarm service scale --detach shop_web=2");
 
         shop.run("swarm up");
+    });
+}
+
+#[test]
+fn unchanged_up_fails_only_for_a_fault_of_a_service_that_it_names() {
+    // The lost volume has the name of the service that still runs.
+    let compose = "
+services:
+  db:
+    image: app:1
+    deploy:
+      placement: {constraints: [node.hostname==w1]}
+      update_config: {monitor: 10ms}
+  web:
+    image: app:1
+    volumes: [db:/data]
+    deploy:
+      placement: {constraints: [node.hostname==w2]}
+      update_config: {monitor: 10ms}
+volumes:
+  db:
+";
+    scenario("unchanged_beside_fault", compose, |shop| {
+        shop.push("app:1", Image::default());
+        shop.given("swarm up");
+        shop.kill("w2");
+
+        shop.run("swarm up db");
+    });
+}
+
+#[test]
+fn prune_waits_for_removed_tasks_until_its_timeout() {
+    let compose = "
+services:
+  web:
+    image: web:1
+    deploy:
+      update_config: {monitor: 10ms}
+";
+    let with_worker = format!(
+        "{compose}  worker:\n    image: worker:1\n    stop_grace_period: 1m\n    deploy:\n      update_config: {{monitor: 10ms}}\n"
+    );
+    scenario("prune_timeout", &with_worker, |shop| {
+        shop.push("web:1", Image::default());
+        shop.push("worker:1", Image::default().drains(Duration::from_secs(8)));
+        shop.given("swarm up");
+        shop.edit(compose);
+
+        shop.run("swarm up --prune --quiet --timeout 5s");
     });
 }

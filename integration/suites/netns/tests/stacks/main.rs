@@ -13,5 +13,6 @@ mod order;
 mod secrets;
 mod shop;
 mod sidecars;
+mod unanswered;
 mod up;
 mod volumes;

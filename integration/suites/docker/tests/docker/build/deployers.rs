@@ -122,6 +122,44 @@ fn deployer_without_the_grant_builds_with_her_own_docker() {
 
 #[test]
 #[ignore = "needs root"]
+fn deployer_stops_and_starts_only_her_own_stack() {
+    let rig = manager();
+    let [shop, blog] = ["shop", "blog"].map(|stack| Deployer::new(&rig, stack, &[]));
+    write(
+        &shop.path("compose.yaml"),
+        &format!("services: {{app: {{image: busybox:test, {SLEEPER}}}}}"),
+    );
+    let _ = shop.shell("swarm up; swarm stack logs").ok();
+    let replicas = || rig.ok("swarm service ls --format {{.Replicas}}");
+
+    for (command, before, after) in [("stop", "1/1", "0/"), ("start", "0/", "1/1")] {
+        let _ = blog.shell(&format!("swarm stack {command} shop")).refusal();
+        assert!(replicas().starts_with(before), "{}", replicas());
+
+        let _ = shop.shell(&format!("swarm stack {command}")).ok();
+        assert!(replicas().starts_with(after), "{}", replicas());
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn local_cache_gets_its_folder_outside_of_the_project() {
+    let rig = manager();
+    let shop = Deployer::new(&rig, "shop", &[]);
+    let dockerd = Dockerd::start(Release::Stable, Storage::Memory);
+    let base = rig.node.archive(Format::DockerArchive);
+    let _ = Docker::at(&dockerd.socket()).run(&["load", "-i", &base]).ok();
+    symlink(dockerd.socket(), shop.home.path().join("docker.sock")).unwrap();
+
+    let ran = shop.up("cache_to: ['type=local,dest=../new/cache']", "RUN true");
+
+    // buildx has accepted the grant for the folder. Only then does it ask what this Engine can export.
+    assert_fails_with(&ran, "Cache export is not supported");
+    assert!(shop.home.path().join("new/cache").is_dir());
+}
+
+#[test]
+#[ignore = "needs root"]
 fn service_starts_from_the_present_files_of_its_base_service() {
     let rig = manager();
     let [granted, local] =

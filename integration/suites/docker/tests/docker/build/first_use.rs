@@ -69,4 +69,9 @@ fn stale_credential_helper_stops_no_build() {
         let _ = ran.ok();
         assert_eq!(ran.stderr.matches("credential helper desktop").count(), 1, "{ran}");
     }
+
+    rig.write("Dockerfile", &format!("FROM {public}\nRUN echo 403 Forbidden; false"));
+    let ran = rig.run("swarm up --build");
+    assert_fails_with(&ran, "did not complete successfully");
+    assert!(!ran.stderr.contains("The credential helper desktop gave no login"), "{ran}");
 }
