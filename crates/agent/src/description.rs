@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -30,6 +30,9 @@ const PLUGINS: &[(&str, &str)] = &[
     ("Network", "overlay"),
     ("Volume", "local"),
 ];
+
+/// Stands for the internet in a route lookup. No network has this dummy address (RFC 7600).
+const INTERNET: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 8));
 
 /// Properties that stay constant while the daemon runs. [`describe`] reads the remaining ones from
 /// the host for each session.
@@ -82,6 +85,7 @@ pub(crate) fn describe(
         tls,
         data_path_addr: identity.data_path_addr,
         underlay_mtu: underlay_mtu(identity, manager).unwrap_or_default(),
+        outbound_addr: identity.net.as_ref().and_then(|_| swarm_net::source_to(INTERNET)),
         warnings: [warnings(identity), cdi.warnings].concat(),
         generic: swarm_types::cdi::resources(&cdi.devices),
         devices: cdi.devices,

@@ -212,6 +212,8 @@ pub struct Client {
     is_remote: bool,
     /// That host as the user named it, if it is known.
     remote_host: Option<String>,
+    /// For a user's context, `HOST:PORT` of the latest connection.
+    dialed: Option<tokio::sync::watch::Receiver<Option<String>>>,
     /// The name of the user's context that leads to the node.
     context: Option<String>,
 }
@@ -256,6 +258,7 @@ impl Client {
             command: None,
             is_remote: false,
             remote_host: None,
+            dialed: None,
             context: None,
         }
     }
@@ -281,6 +284,7 @@ impl Client {
             command: None,
             is_remote: true,
             remote_host: None,
+            dialed: None,
             context: None,
         }
     }
@@ -289,6 +293,12 @@ impl Client {
     #[must_use]
     pub fn in_context(self, context: Option<String>) -> Self {
         Self { context, ..self }
+    }
+
+    /// The name of the stored context that leads to the node.
+    #[must_use]
+    pub fn context(&self) -> Option<&str> {
+        self.context.as_deref()
     }
 
     /// How the user has chosen the cluster, such as `context prod`; `None` for the socket of this host.

@@ -2,7 +2,7 @@
 //! state.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -118,12 +118,16 @@ pub struct Info {
     pub address: String,
     /// Its address for traffic between containers; empty if it is the same.
     pub data_path_address: String,
+    /// Its address for users; `None` if it is the same, or if the node is not a manager.
+    pub public_address: Option<IpAddr>,
     /// Whether the node is part of a drill.
     pub is_drill: bool,
     /// Whether the caller may not give containers access to a host, such as by a bind mount.
     pub denies_host_access: bool,
     /// Addresses of the managers that the node knows, `HOST:PORT` each.
     pub manager_addresses: Vec<String>,
+    /// Where users reach the managers, public addresses first; empty if the node is not a manager.
+    pub managers_for_users: Vec<String>,
     /// Version of the daemon.
     pub version: String,
     /// Version of containerd; empty if containerd does not answer.
@@ -433,9 +437,11 @@ impl Client {
             data_path_port,
             address: answer.advertise_addr,
             data_path_address: answer.data_path_addr,
+            public_address: answer.public_addr.parse().ok(),
             is_drill: answer.is_drill,
             denies_host_access: answer.denies_host_access,
             manager_addresses: answer.manager_addrs,
+            managers_for_users: answer.manager_addrs_for_users,
             version: answer.version,
             containerd_version: answer.containerd_version,
             error: answer.error,

@@ -7,14 +7,16 @@ mod failover;
 mod ssh;
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use swarm_types::address::{is_public, is_routable};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use crate::{Client, ClientError, RemoteError};
+use crate::{Client, ClientError, Info, RemoteError};
 pub use context::{UserContext, UserProof};
 pub use ssh::{InvalidSshHost, SshHost};
 
@@ -26,6 +28,30 @@ const REOPEN_AFTER: Duration = Duration::from_secs(2);
 const FIRST_FRAME: (usize, u8) = (3, 4);
 
 impl Client {
+    /// `HOST:PORT` at which a user's context has last reached a manager. `None` before the first call, and
+    /// for a socket or ssh.
+    #[must_use]
+    pub fn dialed(&self) -> Option<String> {
+        self.dialed.as_ref()?.borrow().clone()
+    }
+
+    /// The name or IP address at which the user reaches the node that has returned `info`.
+    #[must_use]
+    pub fn host_for_user(&self, info: &Info) -> String {
+        if let Some(address) = info.public_address {
+            return address.to_string();
+        }
+        // Behind NAT, the cluster may not know the address that this client uses. A name may be known only
+        // to ssh, or lead to a tunnel.
+        let used = match self.dialed() {
+            Some(address) => host_of(&address).parse::<IpAddr>().ok().filter(|it| is_routable(*it)),
+            None => {
+                self.remote_host.as_ref().and_then(|it| it.parse().ok()).filter(|it| is_public(*it))
+            }
+        };
+        used.map_or_else(|| info.host(), |it| it.to_string())
+    }
+
     /// Resolves with the refusal when the user is removed, expires, or gets another key or other rights.
     /// Keeps waiting if a manager is lost. Never resolves for the socket of this host.
     pub async fn access_ended(&self) -> ClientError {
@@ -68,6 +94,11 @@ impl Client {
             .connect_with_connector_lazy(connector);
         Self { target, ..Self::remote(channel, "") }
     }
+}
+
+/// The host of `HOST:PORT`, without brackets.
+pub(crate) fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// Waits until the server begins to speak HTTP/2, and so has accepted the connection.

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use swarm_proto::{field, v1};
 use swarm_types::Sensitive;
 
+use crate::remote::host_of;
 use crate::{Client, ClientError};
 
 /// How long the manager may take to store a change of the sessions.
@@ -37,7 +38,8 @@ impl Client {
             let token = field::part(answer.token, "token").map_err(|it| self.unreadable(it))?;
             let mut hosts = answer.hosts;
             // Behind NAT, only the host that this client dials may be reachable.
-            hosts.extend(self.remote_host.clone());
+            let dialed = self.dialed().map(|it| host_of(&it).to_owned());
+            hosts.extend(dialed.or_else(|| self.remote_host.clone()));
             Ok(PageLink { hosts, port: u16::try_from(answer.port).unwrap_or_default(), token })
         })
     }

@@ -37,6 +37,7 @@ mod relay;
 mod requests;
 #[cfg(test)]
 mod testing;
+mod user_addresses;
 mod users;
 
 use std::convert::Infallible;

@@ -20,7 +20,7 @@ use swarm_client::Client;
 use crate::cmd::{self, Command};
 use crate::global_options::{Global, Socket};
 use crate::output::{ListFlags, Printer};
-use crate::remote::{Calls, Target};
+use crate::remote::{self, Calls, Target};
 
 /// Run containers on a cluster of hosts
 #[derive(Parser, Debug)]
@@ -82,7 +82,9 @@ impl Cli {
             // This connects only at the first call, which these commands never make.
             Calls::OnItsOwn | Calls::Nothing => Client::unix(&self.global.socket()),
         };
-        cmd::run(self.command, &self.global, client, out).await
+        let result = cmd::run(self.command, &self.global, client.clone(), out).await;
+        remote::managers::refresh(&client).await;
+        result
     }
 }
 

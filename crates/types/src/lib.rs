@@ -44,6 +44,7 @@
 
 #![warn(missing_docs)]
 
+pub mod address;
 pub mod apparmor;
 pub mod archive;
 pub mod backup_snapshot;

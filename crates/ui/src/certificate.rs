@@ -16,8 +16,8 @@ use swarm_types::object::certificate::KeyPair;
 pub(crate) struct Certificates {
     manager: ManagerHandle,
     advertised: Option<IpAddr>,
-    /// By local address. `None` stands for the host name.
-    cache: Mutex<HashMap<Option<IpAddr>, Cached>>,
+    /// By the addresses that a certificate names. The empty list stands for the host name.
+    cache: Mutex<HashMap<Vec<IpAddr>, Cached>>,
 }
 
 struct Cached {
@@ -43,13 +43,16 @@ impl Certificates {
             host.filter(|it| name.is_some_and(|name| name.eq_ignore_ascii_case(it.as_str())));
         let named = host.and_then(|it| snapshot.certificate_by_name(it.as_str())?.issued.as_ref());
         if let Some(issued) = named {
-            return self.cached(None, &issued.pair, now, || Some((issued.pair.clone(), None)));
+            return self.cached(&[], &issued.pair, now, || Some((issued.pair.clone(), None)));
         }
         // All of 127.0.0.0/8 is local, and would fill the cache.
         let local = if local.is_loopback() { IpAddr::from(Ipv4Addr::LOCALHOST) } else { local };
         let root = cluster.internal_root.as_ref()?;
-        self.cached(Some(local), root, now, || {
-            let addresses = self.advertised.into_iter().chain([local]).map(|it| it.to_string());
+        // Behind NAT, a browser dials another address than the local one.
+        let addresses = [self.manager.public_addr(), self.advertised, Some(local)];
+        let addresses = Vec::from_iter(addresses.into_iter().flatten());
+        self.cached(&addresses, root, now, || {
+            let addresses = addresses.iter().map(ToString::to_string);
             let mut names: Vec<String> = addresses.chain(["localhost".to_owned()]).collect();
             names.dedup();
             let issued = issue_internal(root, &names, now).ok()?;
@@ -60,13 +63,13 @@ impl Certificates {
 
     fn cached(
         &self,
-        key: Option<IpAddr>,
+        key: &[IpAddr],
         source: &KeyPair,
         now: Timestamp,
         make: impl FnOnce() -> Option<(KeyPair, Option<Timestamp>)>,
     ) -> Option<BrowserIdentity> {
         let mut cache = self.cache();
-        if let Some(it) = cache.get(&key)
+        if let Some(it) = cache.get(key)
             && it.source == source.chain
             && it.renew_at.is_none_or(|at| now < at)
         {
@@ -75,11 +78,11 @@ impl Certificates {
         let (pair, renew_at) = make()?;
         let identity = BrowserIdentity::new(&pair)?;
         let source = source.chain.clone();
-        cache.insert(key, Cached { source, renew_at, identity: identity.clone() });
+        cache.insert(key.to_vec(), Cached { source, renew_at, identity: identity.clone() });
         Some(identity)
     }
 
-    fn cache(&self) -> MutexGuard<'_, HashMap<Option<IpAddr>, Cached>> {
+    fn cache(&self) -> MutexGuard<'_, HashMap<Vec<IpAddr>, Cached>> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

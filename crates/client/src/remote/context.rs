@@ -13,12 +13,12 @@ use swarm_proto::{field, v1};
 use swarm_types::text::with_causes;
 use swarm_types::{Sensitive, Timestamp};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 use tonic::Code;
 
 use super::failover::first;
-use super::{RemoteError, greeted};
+use super::{RemoteError, greeted, host_of};
 use crate::Client;
 
 /// Age from which a certificate is renewed. A renewal also updates the list of managers.
@@ -35,7 +35,7 @@ pub struct UserContext {
     pub user: String,
     /// The manager that the user named, `HOST:PORT`. It is tried first.
     pub address: String,
-    /// All managers as of the last renewal.
+    /// The addresses of all managers, as a manager has last listed them.
     pub managers: Vec<String>,
     /// The trusted root in PEM.
     pub root: String,
@@ -100,7 +100,31 @@ impl UserContext {
         let proof = Proof::Renew(field::put_id(certificate.user));
         let issued = issue(&self.addresses(), &credentials, &key, proof).await?;
         let v1::IssueUserCertificateResponse { chain, root, managers, name: user } = issued;
-        Ok(Self { user, managers, root, chain, ..self.clone() })
+        Ok(Self { user, root, chain, ..self.with_managers(managers) })
+    }
+
+    /// The context with the current list of managers. If the manager that the user named has dropped out
+    /// of the list, the first listed one replaces it.
+    #[must_use]
+    pub fn with_managers(&self, managers: Vec<String>) -> Self {
+        let has_left = self.managers.contains(&self.address) && !managers.contains(&self.address);
+        let address = managers.first().filter(|_| has_left).unwrap_or(&self.address).clone();
+        Self { address, managers, ..self.clone() }
+    }
+
+    /// The address of a manager that accepts this user now, for a client that cannot fail over. It is
+    /// [`Self::address`] unless that manager fails.
+    ///
+    /// # Errors
+    ///
+    /// [`RemoteError::Unreachable`] and [`RemoteError::Damaged`].
+    pub async fn working_address(&self) -> Result<String, RemoteError> {
+        let named = Self { managers: Vec::new(), ..self.clone() };
+        let (address, _) = match named.open(None).await {
+            Ok(opened) => opened,
+            Err(_) => self.open(None).await?,
+        };
+        Ok(address)
     }
 
     /// The facts in the user's certificate.
@@ -120,11 +144,12 @@ impl UserContext {
         std::iter::once(&self.address).chain(others).cloned().collect()
     }
 
-    /// A connection to any manager; `None` if that manager has another root than `expected`.
+    /// The address of any manager, and a connection to it unless it has another root than `expected`.
     async fn open(
         &self,
         expected: Option<&str>,
-    ) -> Result<Option<impl AsyncRead + AsyncWrite + Unpin + Send + use<>>, RemoteError> {
+    ) -> Result<(String, Option<impl AsyncRead + AsyncWrite + Unpin + Send + use<>>), RemoteError>
+    {
         let key = NodeKey::from_pem(&self.key).map_err(damaged)?;
         let credentials =
             Credentials::user(self.certificate()?.cluster, &self.chain, &key, &self.root);
@@ -133,11 +158,11 @@ impl UserContext {
             let stream = ManagerStream::connect(&address, credentials).await;
             let stream = stream.map_err(|error| explained(&error))?;
             if expected.is_some_and(|root| !stream.has_root(root)) {
-                return Ok(None);
+                return Ok((address, None));
             }
             let accepted = timeout(ACCEPT_DEADLINE, greeted(stream.0)).await;
             match accepted.unwrap_or_else(|late| Err(late.into())) {
-                Ok(stream) => Ok(Some(stream)),
+                Ok(stream) => Ok((address, Some(stream))),
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error.to_string()),
                 Err(_) => Err("this manager has no quorum, or is stopping".to_owned()),
             }
@@ -150,6 +175,7 @@ impl UserContext {
 struct Session<S> {
     context: Mutex<UserContext>,
     save: S,
+    dialed: watch::Sender<Option<String>>,
 }
 
 impl<S: Fn(&UserContext)> Session<S> {
@@ -169,12 +195,14 @@ impl<S: Fn(&UserContext)> Session<S> {
             // The old certificate still works, and the connection reports any lasting failure.
             let _ = timeout(ACCEPT_DEADLINE, self.renew(&mut context)).await;
         }
-        if let Some(stream) = context.open(Some(&context.root)).await? {
+        if let (address, Some(stream)) = context.open(Some(&context.root)).await? {
+            self.dialed.send_replace(Some(address));
             return Ok(stream);
         }
         self.renew(&mut context).await?;
         // The manager may be the last one to switch to the root that the renewal has returned.
-        let stream = context.open(None).await?;
+        let (address, stream) = context.open(None).await?;
+        self.dialed.send_replace(Some(address));
         stream.ok_or_else(|| RemoteError::Unreachable("the root is being rotated".to_owned()))
     }
 
@@ -193,14 +221,14 @@ impl Client {
         context: UserContext,
         save: impl Fn(&UserContext) + Send + Sync + 'static,
     ) -> Self {
-        let host = context.address.rsplit_once(':').map(|(host, _)| host);
-        let remote_host = host.map(|it| it.trim_matches(['[', ']']).to_owned());
-        let session = Arc::new(Session { context: Mutex::new(context), save });
+        let remote_host = Some(host_of(&context.address).to_owned());
+        let (sender, dialed) = watch::channel(None);
+        let session = Arc::new(Session { context: Mutex::new(context), save, dialed: sender });
         let connect = move || {
             let session = session.clone();
             async move { session.connect().await }
         };
-        Self { remote_host, ..Self::far(connect, "the manager".to_owned()) }
+        Self { remote_host, dialed: Some(dialed), ..Self::far(connect, "the manager".to_owned()) }
     }
 }
 
@@ -244,4 +272,29 @@ fn explained(error: &(dyn std::error::Error + 'static)) -> String {
 
 fn damaged(error: impl std::error::Error + 'static) -> RemoteError {
     RemoteError::Damaged(with_causes(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn named_address_is_kept_until_its_manager_leaves() {
+        let list = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+        for (named, listed, tried) in
+            [("b", "a b c", "b a c"), ("b", "a c", "a c"), ("balancer", "a c", "balancer a c")]
+        {
+            let context = UserContext {
+                user: "ann".to_owned(),
+                address: named.to_owned(),
+                managers: list("a b"),
+                root: String::new(),
+                chain: String::new(),
+                key: Sensitive::new(Vec::new()),
+                is_renewable: true,
+            };
+
+            assert_eq!(context.with_managers(list(listed)).addresses(), list(tried));
+        }
+    }
 }

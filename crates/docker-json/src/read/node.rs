@@ -14,6 +14,7 @@ pub fn node(spec: Spec, present: &NodeSpec) -> Result<NodeSpec, ReadError> {
         availability: availability(&spec.availability)?,
         annotations: Annotations::of(Kind::Node, spec.name, spec.labels),
         membership: present.membership,
+        public_addr: present.public_addr,
     })
 }
 

@@ -92,6 +92,9 @@ pub struct Status {
     pub message: String,
     #[serde(serialize_with = "omit_empty")]
     pub addr: String,
+    /// Only Swarm has this field.
+    #[serde(serialize_with = "omit_empty")]
+    pub public_addr: String,
 }
 
 #[derive(PartialEq, Debug, Serialize)]

@@ -121,9 +121,11 @@ fn settings_of(object: &Object) -> Settings {
         Object::Service(it) => return service::settings(&it.spec),
         Object::Cluster(it) => cluster::add(&mut all, &it.spec),
         Object::Node(it) => {
-            let NodeSpec { annotations: _, role, membership: _, availability } = &it.spec;
+            let NodeSpec { annotations: _, role, membership: _, availability, public_addr } =
+                &it.spec;
             all.text("role", role.as_str());
             all.text("availability", availability.as_str());
+            all.optional("public-addr", *public_addr);
         }
         Object::User(it) => add_user(&mut all, it),
         Object::Config(it) => all.opaque("data", &it.spec.data),

@@ -67,8 +67,8 @@ carried! {
     ExternalCa { protocol url options ca_cert }
     // Managers keep the login if an update has none.
     PullOptions { registry_auth }
-    // `read::node` keeps `membership`.
-    NodeSpec { annotations role membership availability }
+    // `read::node` keeps `membership` and `public_addr`.
+    NodeSpec { annotations role membership availability public_addr }
 }
 
 pub(super) fn cluster(new: &mut ClusterSpec, stored: &ClusterSpec) {

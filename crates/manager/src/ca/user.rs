@@ -137,7 +137,7 @@ impl Ca {
         Ok(v1::IssueUserCertificateResponse {
             chain: chain(cluster, |root| root.issue_user(csr, id, cluster.id, now, until))?,
             root: cluster.root_ca.cert.clone(),
-            managers: self.core.managers().into_iter().map(|(_, addr)| addr).collect(),
+            managers: self.core.managers_for_users(),
             name: user.name().to_owned(),
         })
     }
@@ -196,12 +196,13 @@ fn with_job_key<'a>(
 }
 
 /// Makes the certificates that this manager shows to the `docker` command. They also name the
-/// advertised address, because a client behind NAT dials another address than the local one.
+/// advertised and the public address, because a client behind NAT dials another address than the local one.
 pub(crate) fn docker_certificate(core: Arc<Core>) -> DockerCertificate {
     Arc::new(move |mut names| {
         let advertised = core.address_of(core.node);
         let advertised = advertised.and_then(|it| it.parse::<std::net::SocketAddr>().ok());
         names.extend(advertised.map(|it| it.ip().to_string()));
+        names.extend(core.public_addr().map(|it| it.to_string()));
         let snapshot = core.raft.snapshot();
         let key = NodeKey::generate().ok()?;
         let issued = chain(snapshot.cluster()?, |root| {

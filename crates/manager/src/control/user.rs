@@ -100,7 +100,7 @@ impl Control {
             user: Some((&user.redacted()).into()),
             root_digest: cluster.root_ca.digest.clone(),
             cluster_id: field::put_id(cluster.id),
-            manager_addr: self.core.address_of(self.core.node).unwrap_or_default(),
+            manager_addr: self.core.address_for_users(),
         })
     }
 }

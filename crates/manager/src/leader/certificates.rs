@@ -170,7 +170,9 @@ impl<'a> Leader<'a> {
 
     async fn order(self, cluster: Arc<Cluster>, certificate: Certificate, wanted: Wanted) {
         let host = certificate.host().to_owned();
-        let client = match acme::Client::prepare(&cluster, &certificate, self.http_port).await {
+        let proxies = dns_check::proxy_addresses(&self.core.raft.snapshot());
+        let prepared = acme::Client::prepare(&cluster, &certificate, self.http_port, &proxies);
+        let client = match prepared.await {
             Ok(client) => client,
             Err(failure) => return self.record(certificate, wanted, Err(failure)).await,
         };

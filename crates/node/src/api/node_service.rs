@@ -430,6 +430,8 @@ fn describe_cluster(info: &mut v1::InfoResponse, manager: &ManagerHandle) {
     info.is_manager = true;
     info.applied_index = snapshot.applied();
     info.leader = manager.leader().map(field::put_id);
+    info.public_addr = manager.public_addr().map(|it| it.to_string()).unwrap_or_default();
+    info.manager_addrs_for_users = manager.managers_for_users();
 }
 
 /// Refuses to move the port of a manager that runs.

@@ -37,7 +37,8 @@ pub(super) fn address(options: &Options, config: &NodeConfig) -> Option<SocketAd
 /// The hosts under which a browser may reach the page, the best one first.
 pub(super) fn hosts(manager: &ManagerHandle, config: &NodeConfig, own: IpAddr) -> Vec<String> {
     let name = manager.raft().snapshot().cluster().and_then(|it| it.spec.https.ui_host());
-    let addresses = advertised(config).into_iter().chain([own]).filter(|it| !it.is_unspecified());
+    let addresses = [manager.public_addr(), advertised(config), Some(own)].into_iter().flatten();
+    let addresses = addresses.filter(|it| !it.is_unspecified());
     let name = name.map(|it| it.as_str().to_owned());
     name.into_iter().chain(addresses.map(|it| it.to_string())).collect()
 }

@@ -102,7 +102,8 @@ mod tests {
     fn missing_expired_and_unrenewed_certificates_are_problems() {
         use Severity::{Fault, Warning};
         let day = |number: u64| Timestamp(0).after(Duration::from_secs(number * 24 * 3600));
-        let unresolved = Some(CertificateFault::Unresolved { host: "a.example".into() });
+        let unresolved =
+            Some(CertificateFault::Unresolved { host: "a.example".into(), proxies: Vec::new() });
         for (is_issued, fault, today, expected) in [
             (false, None, 0, None),
             (false, None, 1, Some((Fault, "a.example has no certificate"))),

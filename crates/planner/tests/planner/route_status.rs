@@ -112,7 +112,10 @@ fn failed_check_is_blamed_on_the_proxy_until_that_listens() {
             checks: 1,
             last_at,
             retry_at: Some(NOW),
-            fault: Some(CertificateFault::Unresolved { host: "shop.example".into() }),
+            fault: Some(CertificateFault::Unresolved {
+                host: "shop.example".into(),
+                proxies: Vec::new(),
+            }),
             ..Attempts::default()
         };
         let certificate = Certificate {

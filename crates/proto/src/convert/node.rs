@@ -22,7 +22,13 @@ words! {
     StopNotice { Daemon, Host }
 }
 
-mirror!(NodeSpec { annotations: need, role: word, membership: word, availability: word });
+mirror!(NodeSpec {
+    annotations: need,
+    role: word,
+    membership: word,
+    availability: word,
+    public_addr: maybe_addr,
+});
 mirror!(Node {
     id: id,
     meta: need,
@@ -51,6 +57,7 @@ mirror!(NodeDescription {
     tls: need,
     data_path_addr: maybe_addr,
     underlay_mtu: same,
+    outbound_addr: maybe_addr,
     warnings: faults,
     host: filled,
     peer_port: small,

@@ -6,6 +6,7 @@
 
 mod findings;
 mod images;
+mod user_access;
 
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
@@ -30,6 +31,7 @@ pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()
     let facts = gather(client, out).await?;
     let mut found = Vec::from_iter(Incident::group(&facts.problems).iter().map(Entry::of_incident));
     found.extend(findings(&facts).iter().map(Entry::of_finding));
+    found.extend(user_access::check(&facts, client).await.iter().map(Entry::of_finding));
     found.sort_by_key(|entry| entry.severity);
     for entry in &found {
         if !out.object(&entry.object)? {

@@ -217,6 +217,8 @@ mod tests {
             is_drill: false,
             denies_host_access: false,
             manager_addresses: vec!["10.0.0.1:2377".to_owned(), "10.0.0.2:2377".to_owned()],
+            public_address: None,
+            managers_for_users: Vec::new(),
             version: "0.1.0".to_owned(),
             containerd_version: "1.6.20".to_owned(),
             error: String::new(),

@@ -22,6 +22,7 @@ use anyhow::Context;
 use swarm_client::Consistency::Linearizable;
 use swarm_client::{Client, LocalState, TaskFilter};
 use swarm_compose::Stack;
+use swarm_types::Node;
 use swarm_types::object::folder::FolderUse;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
@@ -193,7 +194,7 @@ fn parse_move(text: &str) -> Result<(String, String), &'static str> {
 
 /// Prints a line for each published port of the stack.
 async fn print_addresses(stack: &str, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let host: Option<IpAddr> = client.info().await?.host().parse().ok();
+    let host: Option<IpAddr> = client.host_for_user(&client.info().await?).parse().ok();
     let nodes = client.nodes(Linearizable).await?.value;
     let mut rows = client.stack_services(stack).await?;
     rows.retain(|row| !row.service.is_turned_off());
@@ -209,9 +210,12 @@ async fn print_addresses(stack: &str, client: &Client, out: &mut Printer) -> any
         let own = tasks.iter().filter(|task| task.service() == Some(row.service.id));
         for task in own.filter(|task| task.may_run()) {
             let node = nodes.iter().find(|node| Some(node.id) == task.node);
-            let host: Option<IpAddr> = node.and_then(|node| node.status.addr.parse().ok());
+            let host = node.and_then(Node::user_addr);
             let ports = task.status.ports.iter().filter(|port| port.mode == PublishMode::Host);
-            addresses.extend(ports.filter_map(|port| Some(address(port.host_ip.or(host)?, port))));
+            for port in ports {
+                let bound = port.host_ip.filter(|it| !it.is_unspecified());
+                addresses.extend(bound.or(host).map(|host| address(host, port)));
+            }
         }
         let service = &row.service.spec.annotations.name;
         for address in &addresses {

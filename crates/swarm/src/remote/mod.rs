@@ -1,6 +1,7 @@
 //! Chooses the node that a command calls: the socket of this host, a host by ssh, or a context.
 
 pub(crate) mod binds;
+pub(crate) mod managers;
 pub(crate) mod store;
 
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use clap::builder::CommandExt;
 use swarm_client::{Client, SshHost, UserContext};
 
 use crate::global_options::{DEFAULT_SOCKET, Global};
-use store::{Context, DEFAULT, Store};
+use store::{Context, DEFAULT, Logins, Store};
 
 /// Which daemon a command calls, declared as `#[command(add = Calls::Nothing)]`. The declaration of
 /// a group is the default of its commands.
@@ -35,7 +36,8 @@ impl CommandExt for Calls {}
 #[derive(Debug)]
 pub(crate) enum Target {
     Socket(PathBuf),
-    Ssh(SshHost),
+    /// Logins to the managers of one cluster, with the name of their context if it is stored.
+    Ssh(Option<String>, Logins),
     /// A user's context. An exported one has no name, and is not saved after a renewal.
     User(Option<String>, UserContext),
 }
@@ -69,8 +71,8 @@ impl Target {
     fn of_host(host: &str) -> anyhow::Result<Self> {
         match host.split_once("://") {
             Some(("unix", path)) => Ok(Self::Socket(path.into())),
-            Some(("ssh", _)) => match host.parse() {
-                Ok(host) => Ok(Self::Ssh(host)),
+            Some(("ssh", _)) => match host.parse::<SshHost>() {
+                Ok(host) => Ok(Self::Ssh(None, host.into())),
                 Err(why) => bail!("invalid --host: {why}"),
             },
             _ => bail!(
@@ -87,9 +89,17 @@ impl Target {
             None => (Some(text.to_owned()), Store::open()?.load(text)?),
         };
         Ok(match context {
-            Context::Ssh(host) => Self::Ssh(host),
+            Context::Ssh(logins) => Self::Ssh(name, logins),
             Context::User(context) => Self::User(name, context),
         })
+    }
+
+    /// The name of the stored context that this target is from.
+    fn context_name(&self) -> Option<&str> {
+        match self {
+            Self::Socket(_) => None,
+            Self::Ssh(name, _) | Self::User(name, _) => name.as_deref(),
+        }
     }
 
     /// A client for `command`, such as `service ls`.
@@ -101,15 +111,22 @@ impl Target {
                  `swarm --context default {command}`"
             );
         }
-        let context = if let Self::User(name, _) = &self { name.clone() } else { None };
-        let client = match self {
-            Self::Socket(path) => Client::unix(&path),
-            Self::Ssh(host) => Client::ssh(host).await?,
-            Self::User(..) if calls == Calls::OneNode => bail!(
+        let is_cluster = match &self {
+            Self::Socket(_) => false,
+            Self::Ssh(_, logins) => logins.hosts.len() > 1,
+            Self::User(..) => true,
+        };
+        if is_cluster && calls == Calls::OneNode {
+            bail!(
                 "`swarm {command}` acts on one node, but a context names a cluster: use \
                  `swarm -H ssh://USER@HOST {command}`, or `swarm --context default {command}` for \
                  this host"
-            ),
+            );
+        }
+        let context = self.context_name().map(str::to_owned);
+        let client = match self {
+            Self::Socket(path) => Client::unix(&path),
+            Self::Ssh(name, logins) => managers::log_in(name.as_deref(), &logins).await?.1,
             Self::User(name, context) => Client::of_user(context, move |renewed| {
                 if let Some((store, name)) = Store::find().zip(name.as_deref()) {
                     // A context that cannot be saved is renewed again by the next command.

@@ -23,8 +23,23 @@ const MAX_NAME: usize = 64;
 /// How to connect to a cluster.
 #[derive(Clone, Debug)]
 pub(crate) enum Context {
-    Ssh(SshHost),
+    Ssh(Logins),
     User(UserContext),
+}
+
+/// The hosts of a cluster that ssh reaches.
+#[derive(Clone, Debug)]
+pub(crate) struct Logins {
+    /// In the order in which they are tried. There is at least one.
+    pub(crate) hosts: Vec<SshHost>,
+    /// With several hosts, the id of their cluster. A host may since have moved to another one.
+    pub(crate) cluster: Option<String>,
+}
+
+impl From<SshHost> for Logins {
+    fn from(host: SshHost) -> Self {
+        Self { hosts: vec![host], cluster: None }
+    }
 }
 
 /// The stored form of a [`Context`].
@@ -32,7 +47,8 @@ pub(crate) enum Context {
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Stored {
     Ssh {
-        host: String,
+        hosts: Vec<String>,
+        cluster: Option<String>,
     },
     User {
         user: String,
@@ -48,7 +64,9 @@ enum Stored {
 impl Context {
     fn encode(&self) -> anyhow::Result<Zeroizing<Vec<u8>>> {
         let stored = match self.clone() {
-            Self::Ssh(host) => Stored::Ssh { host: host.to_string() },
+            Self::Ssh(Logins { hosts, cluster }) => {
+                Stored::Ssh { hosts: hosts.iter().map(SshHost::to_string).collect(), cluster }
+            }
             Self::User(UserContext { user, address, managers, root, chain, key, is_renewable }) => {
                 let key = Zeroizing::new(String::from_utf8_lossy(key.expose()).into_owned());
                 Stored::User { user, address, managers, root, chain, key, renewable: is_renewable }
@@ -60,7 +78,11 @@ impl Context {
     /// Drops the parser's error, which may quote the key.
     fn decode(bytes: &[u8]) -> Option<Self> {
         Some(match serde_json::from_slice(bytes).ok()? {
-            Stored::Ssh { host } => Self::Ssh(host.parse().ok()?),
+            Stored::Ssh { hosts, .. } if hosts.is_empty() => return None,
+            Stored::Ssh { hosts, cluster } => {
+                let hosts = hosts.iter().map(|it| it.parse().ok()).collect::<Option<_>>()?;
+                Self::Ssh(Logins { hosts, cluster })
+            }
             Stored::User { user, address, managers, root, chain, key, renewable } => {
                 let key = Sensitive::new(key.as_bytes().to_vec());
                 let is_renewable = renewable;

@@ -1,4 +1,4 @@
-//! The loss of a node.
+//! The loss of a node, and its addresses.
 
 use crate::harness::{Image, scenario};
 
@@ -82,5 +82,28 @@ fn dead_node_is_forecast_and_reported_as_one_problem() {
         shop.run("swarm doctor");
         shop.run("swarm doctor --format {{.Kind}}:{{range.Effects}}[{{.Key}}]{{end}}");
         shop.run("swarm doctor --format {{with.Fault}}{{.Code}}{{end}}:{{range.Effects}}{{with.Fault}}[{{.Code}}={{.Details.volume}}]{{end}}{{end}}");
+    });
+}
+
+const PUBLISHED: &str = "
+services:
+  web:
+    image: web:1
+    ports: [8080:80]
+    deploy:
+      placement: {constraints: [node.hostname==w1]}
+      update_config: {monitor: 10ms}
+";
+
+#[test]
+fn up_prints_the_public_address() {
+    scenario("public_address", PUBLISHED, |shop| {
+        shop.push("web:1", Image::default());
+        shop.run("swarm node update --public-addr 0.0.0.0 m1");
+        shop.run("swarm node update --public-addr 203.0.113.11 m1");
+        shop.run("swarm up");
+
+        shop.given("swarm node update --public-addr auto m1");
+        shop.run("swarm up");
     });
 }

@@ -79,20 +79,21 @@ faults! {
         /// Certificates for public names need an ACME account, and the account needs an email address.
         NoEmail "acme_email_missing"
             => "no email address for ACME is set", "run `swarm update --acme-email ADDRESS`";
-        /// The host name has no address in DNS.
-        Unresolved "host_unresolved" { host: String }
-            => format!("{host} does not resolve"), "add an A record with the address of a proxy node";
+        /// The host name has no address in DNS. `proxies` are the known public addresses of proxy nodes.
+        Unresolved "host_unresolved" { host: String, proxies: Vec<String> }
+            => format!("{host} does not resolve"),
+            format!("add an A record for each proxy node{}", listed(proxies));
         /// Nothing answers on port 80 at an address of the host name.
-        NoAnswer "host_silent" { host: String, address: String, error: String }
+        NoAnswer "host_silent" { host: String, address: String, error: String, proxies: Vec<String> }
             => format!("{host} does not lead to this cluster: {address} does not answer ({error})"),
-            format!("check its DNS record, and open port 80 of the proxy nodes. {SKIP_CHECK}");
+            format!("check its DNS record, and open port 80 of the proxy nodes{}. {SKIP_CHECK}", listed(proxies));
         /// A server other than this cluster's proxy answers at an address of the host name.
-        OtherServer "host_leads_elsewhere" { host: String, address: String, status: u16 }
+        OtherServer "host_leads_elsewhere" { host: String, address: String, status: u16, proxies: Vec<String> }
             => format!(
                 "{host} does not lead to this cluster: another server answers at {address} with HTTP \
                  status {status}"
             ),
-            format!("point all its A and AAAA records to proxy nodes. {SKIP_CHECK}");
+            format!("point all its A and AAAA records to proxy nodes{}. {SKIP_CHECK}", listed(proxies));
         /// The leader could not set up its HTTP client, or generate a key.
         Preparation "acme_preparation_failed" { output: Output } => "cannot prepare the order";
         /// The ACME server refused. `kind` is an error type of RFC 8555, section 6.7.
@@ -137,6 +138,10 @@ const REPLACE_OWN: &str = "deploy the stack with correct files, or run `swarm se
 
 fn unusable(secrets: &[String], reason: &str) -> String {
     format!("the certificate in secret {} cannot be used: {reason}", secrets.join(" and "))
+}
+
+fn listed(addresses: &[String]) -> String {
+    if addresses.is_empty() { String::new() } else { format!(" ({})", addresses.join(", ")) }
 }
 
 fn see_proxy() -> String {

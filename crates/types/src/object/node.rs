@@ -8,6 +8,7 @@ use ipnetwork::IpNetwork;
 use super::Meta;
 use super::host_facts::HostFacts;
 use super::volume::ReportedVolume;
+use crate::address::{is_private, is_public};
 use crate::cdi::CdiDevice;
 use crate::fault::{HostFault, NodeFault};
 use crate::spec::node::{Availability, NodeRole, NodeSpec};
@@ -46,6 +47,8 @@ pub struct NodeDescription {
     pub data_path_addr: Option<IpAddr>,
     /// MTU of the interface with that address; 0 when unknown.
     pub underlay_mtu: u32,
+    /// The host's own address on its route to the internet; `None` without such a route.
+    pub outbound_addr: Option<IpAddr>,
     /// Host problems that affect tasks.
     pub warnings: Vec<HostFault>,
     /// Ports, subnets and firewall of the host.
@@ -134,6 +137,45 @@ impl Node {
         let ip = self.status.addr.parse().ok()?;
         let port = self.description.peer_port;
         (port != 0).then(|| SocketAddr::new(ip, port))
+    }
+
+    /// The address at which users reach the node, if it is not the one that other nodes use. An admin's
+    /// setting overrides what the node reports.
+    #[must_use]
+    pub fn public_addr(&self) -> Option<IpAddr> {
+        let advertised = self.status.addr.parse().ok();
+        self.spec.public_addr.or(self.reported_public_addr()).filter(|it| Some(*it) != advertised)
+    }
+
+    /// The address of the node's route to the internet, if other nodes use a private one.
+    fn reported_public_addr(&self) -> Option<IpAddr> {
+        let is_on_private_network = self.status.addr.parse().is_ok_and(is_private);
+        self.description.outbound_addr.filter(|it| is_public(*it) && is_on_private_network)
+    }
+
+    /// The addresses besides `advertised` at which users may reach its port, the best one first. Some users
+    /// may come through a VPN, and others from the internet.
+    #[must_use]
+    pub fn public_sockets(&self, advertised: SocketAddr) -> Vec<SocketAddr> {
+        let ips = [self.spec.public_addr, self.reported_public_addr()].into_iter().flatten();
+        let mut sockets = Vec::from_iter(ips.map(|ip| SocketAddr::new(ip, advertised.port())));
+        sockets.retain(|it| *it != advertised);
+        sockets.dedup();
+        sockets
+    }
+
+    /// The address to show to users; `None` before the node's first session.
+    #[must_use]
+    pub fn user_addr(&self) -> Option<IpAddr> {
+        self.public_addr().or_else(|| self.status.addr.parse().ok())
+    }
+
+    /// The address for public DNS records. It differs from [`Self::user_addr`] if users come through a
+    /// VPN.
+    #[must_use]
+    pub fn internet_addr(&self) -> Option<IpAddr> {
+        let known = [self.user_addr(), self.description.outbound_addr];
+        known.into_iter().flatten().find(|it| is_public(*it))
     }
 
     /// True if commands find the node by this name: its own name, or its host name.

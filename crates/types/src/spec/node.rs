@@ -1,5 +1,7 @@
 //! Wanted state of a node.
 
+use std::net::IpAddr;
+
 use super::Annotations;
 
 /// A node's wanted role and availability.
@@ -14,6 +16,9 @@ pub struct NodeSpec {
     pub membership: Membership,
     /// Whether tasks may run there.
     pub availability: Availability,
+    /// The address at which users reach the node, if the node cannot know it, as behind NAT. Read it
+    /// with [`Node::public_addr`](crate::Node::public_addr).
+    pub public_addr: Option<IpAddr>,
 }
 
 /// A node's part in the cluster.

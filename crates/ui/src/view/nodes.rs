@@ -145,6 +145,7 @@ fn facts(cluster: &Cluster, node: &Node) -> Markup {
         dl.card.facts id="facts" {
             (fact("Role", role(cluster, node)))
             (fact("Address", &node.status.addr))
+            (fact("Public address", node.public_addr().map(|it| it.to_string()).unwrap_or_default()))
             (fact("Resources", format!("{}, {memory}", counted(cpus, "CPU"))))
             (fact("Platform", format!("{}/{}", it.platform.os, it.platform.architecture)))
             (fact("Version", &it.engine_version))

@@ -28,6 +28,7 @@ pub fn node(node: &Node, managers: &Managers) -> Value {
             state: node.status.state.as_str(),
             message: node.message(),
             addr: node.status.addr.clone(),
+            public_addr: node.public_addr().map(|it| it.to_string()).unwrap_or_default(),
         },
         manager_status: managers.standing(node).map(|standing| wire::ManagerStatus {
             leader: standing == Standing::Leader,

@@ -50,6 +50,7 @@ impl Client {
         cluster: &Cluster,
         certificate: &Certificate,
         port: u16,
+        proxies: &[String],
     ) -> Result<Self, Failure> {
         let config = &cluster.spec.https;
         let Some(key) = cluster.acme_account.as_ref().filter(|_| !config.acme_email.is_empty())
@@ -59,7 +60,7 @@ impl Client {
         if config.acme_skip_check {
             sleep(PROXY_START).await;
         } else {
-            let checked = check_name(certificate, port, &key.thumbprint).await;
+            let checked = check_name(certificate, port, &key.thumbprint, proxies).await;
             checked.map_err(|fault| Stage::Check.failure(fault))?;
         }
         let transport = Transport::new(&config.acme_ca).await;
@@ -113,11 +114,13 @@ async fn check_name(
     certificate: &Certificate,
     port: u16,
     thumbprint: &str,
+    proxies: &[String],
 ) -> Result<(), CertificateFault> {
     let started = Instant::now();
     let required = schedule::required_addresses(certificate);
     loop {
-        let checked = dns_check::leads_here(certificate.host(), port, thumbprint, required).await;
+        let checked =
+            dns_check::leads_here(certificate.host(), port, thumbprint, required, proxies).await;
         if checked.is_ok() || certificate.attempts.is_some() || started.elapsed() >= PROXY_START {
             return checked;
         }

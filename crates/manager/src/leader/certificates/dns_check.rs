@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use reqwest::header::HOST;
 use rustls::RootCertStore;
+use swarm_state::Snapshot;
 use swarm_types::fault::{CertificateFault, Output};
 use swarm_types::proxy::CHALLENGE_PATH;
 use swarm_types::text::causes;
@@ -46,12 +47,22 @@ pub(super) enum Required {
     One,
 }
 
-/// Succeeds if the proxy answers at the required addresses of `host`, and no other server at any.
+/// The public addresses of the nodes that run the proxy, as far as they are known.
+pub(super) fn proxy_addresses(snapshot: &Snapshot) -> Vec<String> {
+    let tasks = snapshot.proxy().into_iter().flat_map(|it| snapshot.tasks_of_service(&it.id));
+    let nodes = tasks.filter(|it| it.may_run()).filter_map(|it| snapshot.node(it.node.as_ref()?));
+    let addresses: BTreeSet<_> = nodes.filter_map(|node| node.internet_addr()).collect();
+    addresses.iter().take(MAX_ADDRESSES).map(ToString::to_string).collect()
+}
+
+/// Succeeds if the proxy answers at the required addresses of `host`, and no other server at any. A
+/// fault names `proxies` in its advice.
 pub(super) async fn leads_here(
     host: &str,
     port: u16,
     thumbprint: &str,
     required: Required,
+    proxies: &[String],
 ) -> Result<(), CertificateFault> {
     let addresses: BTreeSet<SocketAddr> =
         match timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, port))).await {
@@ -66,7 +77,7 @@ pub(super) async fn leads_here(
         probes.push(probe(&client, host, *address, thumbprint));
     }
     let probes = join_all(probes).await;
-    verdict(host, &addresses.into_iter().zip(probes).collect::<Vec<_>>(), required)
+    verdict(host, &addresses.into_iter().zip(probes).collect::<Vec<_>>(), required, proxies)
 }
 
 async fn probe(client: &reqwest::Client, host: &str, to: SocketAddr, thumbprint: &str) -> Probe {
@@ -93,8 +104,10 @@ fn verdict(
     host: &str,
     probes: &[(SocketAddr, Probe)],
     required: Required,
+    proxies: &[String],
 ) -> Result<(), CertificateFault> {
     let host = host.to_owned();
+    let proxies = proxies.to_vec();
     let mut silent = None;
     for (address, probe) in probes {
         match probe {
@@ -105,6 +118,7 @@ fn verdict(
                     host,
                     address: address.to_string(),
                     status: *status,
+                    proxies,
                 });
             }
         }
@@ -117,8 +131,9 @@ fn verdict(
             host,
             address: address.to_string(),
             error: cause.clone(),
+            proxies,
         }),
-        None => Err(CertificateFault::Unresolved { host }),
+        None => Err(CertificateFault::Unresolved { host, proxies }),
     }
 }
 
@@ -140,9 +155,11 @@ mod tests {
             let addresses = (1..=2).map(|last| SocketAddr::from(([192, 0, 2, last], 80)));
             let probes: Vec<_> = addresses.zip(probes).collect();
 
-            let found = verdict("a.example", &probes, required).err().map(|it| it.to_string());
+            let found = verdict("a.example", &probes, required, &["203.0.113.1".to_owned()]);
+            let found = found.err().map(|it| it.with_advice());
 
             assert_eq!(found.is_some(), error.is_some(), "{probes:?}");
+            assert!(found.iter().all(|it| it.contains(" (203.0.113.1)")), "{found:?}");
             assert!(found.unwrap_or_default().contains(error.unwrap_or_default()), "{probes:?}");
         }
     }

@@ -433,7 +433,10 @@ mod tests {
             (Stage::Order, DAY, DAY),
             (Stage::Order, Duration::MAX, MAX_RETRY_AFTER),
         ] {
-            let fault = |host: &str| CertificateFault::Unresolved { host: host.to_owned() };
+            let fault = |host: &str| CertificateFault::Unresolved {
+                host: host.to_owned(),
+                proxies: Vec::new(),
+            };
             let failure = Failure { retry_after, ..stage.failure(fault("a\u{1b}\nb")) };
 
             let failed = with_result(new_certificate("a.example"), &acme(), Err(failure), START);

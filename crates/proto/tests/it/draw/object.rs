@@ -78,7 +78,7 @@ fields! {
     }
     NodeDescription {
         hostname, platform, nano_cpus, memory_bytes, generic, devices, engine_version, engine_labels,
-        plugins, tls, data_path_addr, underlay_mtu, warnings, host, peer_port, level
+        plugins, tls, data_path_addr, underlay_mtu, warnings, host, peer_port, level, outbound_addr
     }
     HostFacts {
         tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key, nearly_full_disks,

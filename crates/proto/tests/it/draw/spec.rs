@@ -99,7 +99,7 @@ fields! {
     }
     IpamSpec { driver, configs }
     IpamConfig { subnet, range, gateway, reserved }
-    NodeSpec { annotations, role, membership, availability }
+    NodeSpec { annotations, role, membership, availability, public_addr }
     SecretSpec { annotations, data, templating, driver }
     ConfigSpec { annotations, data, templating }
     SecretReference { id, name, target }

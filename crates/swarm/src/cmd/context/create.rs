@@ -6,7 +6,7 @@
 use std::io::Read;
 
 use anyhow::{Context as _, bail, ensure};
-use swarm_client::{UserContext, UserProof};
+use swarm_client::{SshHost, UserContext, UserProof};
 use swarm_crypto::ca::UserSecret;
 use swarm_types::Sensitive;
 use zeroize::Zeroizing;
@@ -47,7 +47,7 @@ pub(super) async fn run(args: Create, store: &Store, out: &mut Printer) -> anyho
             token.is_none() && oidc_user.is_none(),
             "an ssh address takes no token: leave it out"
         );
-        Context::Ssh(address.parse()?)
+        Context::Ssh(address.parse::<SshHost>()?.into())
     } else {
         let (digest, proof) = proof(token, oidc_user.zip(ca_digest))?;
         Context::User(UserContext::create(&with_port(address), &digest, proof).await?)

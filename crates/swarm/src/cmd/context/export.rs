@@ -7,6 +7,7 @@ use swarm_client::UserContext;
 use swarm_types::Timestamp;
 
 use crate::output::Printer;
+use crate::remote::managers;
 use crate::remote::store::{Context, Store, write_private};
 use crate::view::user::expiry;
 
@@ -37,22 +38,29 @@ pub(super) async fn run(args: Export, store: &Store, out: &mut Printer) -> anyho
             }
             Ok(out.line(context.export()?.as_str())?)
         }
-        Context::Ssh(host) => Ok(out.line(format_args!("export DOCKER_HOST={host}"))?),
-        Context::User(user) => set_up_docker(user, &args.name, store, out),
+        Context::Ssh(logins) => {
+            let host = match logins.hosts.as_slice() {
+                [only] => only,
+                _ => managers::log_in(Some(&args.name), logins).await?.0,
+            };
+            Ok(out.line(format_args!("export DOCKER_HOST={host}"))?)
+        }
+        Context::User(user) => set_up_docker(user, &args.name, store, out).await,
     }
 }
 
-fn set_up_docker(
+async fn set_up_docker(
     user: &UserContext,
     name: &str,
     store: &Store,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
+    let address = user.working_address().await?;
     let folder = std::path::absolute(store.docker_folder(name))?;
     write_private(&folder.join("ca.pem"), user.root.as_bytes())?;
     write_private(&folder.join("cert.pem"), user.chain.as_bytes())?;
     write_private(&folder.join("key.pem"), user.key.expose())?;
-    out.line(format_args!("export DOCKER_HOST={}", quoted(&format!("tcp://{}", user.address))))?;
+    out.line(format_args!("export DOCKER_HOST={}", quoted(&format!("tcp://{address}"))))?;
     out.line(format_args!("export DOCKER_CERT_PATH={}", quoted(&folder.to_string_lossy())))?;
     out.line("export DOCKER_TLS_VERIFY=1")?;
     let ends = expiry(Some(user.certificate()?.not_after), Timestamp::now());

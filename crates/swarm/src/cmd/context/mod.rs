@@ -74,7 +74,9 @@ fn list(store: &Store) -> List {
     let row = |name: String| {
         let (user, endpoint) = match store.load(&name) {
             _ if name == DEFAULT => (String::new(), format!("unix://{DEFAULT_SOCKET}")),
-            Ok(Context::Ssh(host)) => (String::new(), host.to_string()),
+            Ok(Context::Ssh(it)) => {
+                (String::new(), Vec::from_iter(it.hosts.iter().map(ToString::to_string)).join(","))
+            }
             Ok(Context::User(it)) => (it.user.clone(), it.addresses().join(",")),
             Err(error) => (String::new(), error.to_string()),
         };

@@ -39,7 +39,7 @@ pub(crate) enum Command {
     Demote(role::Nodes),
     /// Make a manager the leader
     Lead(lead::Lead),
-    /// Change a node's availability, role or labels
+    /// Change a node's availability, role, labels or public address
     Update(update::Update),
 }
 

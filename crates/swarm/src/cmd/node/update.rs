@@ -1,8 +1,10 @@
 //! `swarm node update [--availability ...] [--role ...] [--label-add K=V] [--label-rm K]
-//! [--move-volumes] [--force] [--detach] NODE`
+//! [--public-addr IP] [--move-volumes] [--force] [--detach] NODE`
 //!
 //! Prints the node as it was typed. After a drain, waits until its tasks have ended unless `--detach` is
 //! given.
+
+use std::net::IpAddr;
 
 use swarm_client::{Client, Consistency};
 use swarm_types::disruption::Disruption;
@@ -46,8 +48,22 @@ pub(crate) struct Update {
     /// Label to remove
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
+    /// IP address at which users reach the node, as behind NAT; auto takes the node's own
+    #[arg(long, value_name = "IP|auto", value_parser = public_addr)]
+    public_addr: Option<PublicAddr>,
     /// Node by id, name or unique start of the id; `self` is this one
     node: String,
+}
+
+/// The value of `--public-addr`; `None` stands for `auto`.
+#[derive(Clone, Copy, Debug)]
+struct PublicAddr(Option<IpAddr>);
+
+fn public_addr(text: &str) -> Result<PublicAddr, &'static str> {
+    if text == "auto" {
+        return Ok(PublicAddr(None));
+    }
+    text.parse().map(|ip| PublicAddr(Some(ip))).map_err(|_| "expected an IP address, or auto")
 }
 
 pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
@@ -90,6 +106,9 @@ fn edited(args: &Update, spec: &NodeSpec) -> anyhow::Result<NodeSpec> {
     if let Some(role) = args.role {
         spec.role = role;
     }
+    if let Some(PublicAddr(address)) = args.public_addr {
+        spec.public_addr = address;
+    }
     Ok(spec)
 }
 
@@ -128,6 +147,7 @@ mod tests {
             (["--move-volumes", "--availability=pause"], "--availability drain"),
             (["--force", "--availability=pause"], "--availability drain"),
             (["--role", "leader"], "--role"),
+            (["--public-addr", "m1.example"], "an IP address"),
             (["--label-rm", "none"], "none"),
             (["--label-add", "=x"], "--label-add"),
         ] {

@@ -75,7 +75,8 @@ impl Plan {
         let info = client.info().await?;
         let id = info.cluster.map(|it| it.to_string()).unwrap_or_default();
         let chosen_by = client.chosen_by().unwrap_or_else(|| "this host".to_owned());
-        let cluster = format!("cluster {id:.SHORT_ID$} at {} ({chosen_by})", info.host());
+        let cluster =
+            format!("cluster {id:.SHORT_ID$} at {} ({chosen_by})", client.host_for_user(&info));
         let builds = builds.iter().map(ToString::to_string).collect();
         Ok(summary(stack, &cluster, [vec![("builds", builds)], self.effects(values)].concat()))
     }

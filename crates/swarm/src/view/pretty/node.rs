@@ -27,6 +27,10 @@ pub(crate) fn node(node: &Node, managers: &Managers) -> String {
     let availability = capitalized(node.spec.availability.as_str());
     lines.line(format_args!("{:<23}\t{availability}", " Availability:"));
     lines.some(" Address:\t\t", &node.status.addr);
+    lines.some(
+        " Public Address:\t",
+        node.public_addr().map(|it| it.to_string()).unwrap_or_default(),
+    );
     if let Some(standing) = managers.standing(node) {
         let leads = standing == Standing::Leader;
         lines.line("Manager Status:");

@@ -92,6 +92,7 @@ impl Api {
             leader: Some(field::put_id(self.node)),
             hostname: node.description.hostname.clone(),
             advertise_addr: node.status.addr.clone(),
+            public_addr: node.public_addr().map(|it| it.to_string()).unwrap_or_default(),
             ..v1::InfoResponse::default()
         }
     }

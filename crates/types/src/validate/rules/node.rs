@@ -2,6 +2,7 @@
 
 use super::Rule;
 use super::form::{bad_file_name, bad_label};
+use crate::address::is_routable;
 use crate::spec::node::NodeSpec;
 
 pub(super) const RULES: &[Rule<NodeSpec>] = &[
@@ -21,5 +22,12 @@ pub(super) const RULES: &[Rule<NodeSpec>] = &[
         says: "a label needs a key without leading or trailing whitespace",
         found: |spec| bad_label(&spec.annotations.labels),
         breaks: |spec| drop(spec.annotations.labels.insert(" a".to_owned(), String::new())),
+    },
+    Rule {
+        id: "node-public-addr",
+        field: "PublicAddr",
+        says: "invalid public address: use one at which other hosts can reach the node",
+        found: |spec| spec.public_addr.filter(|it| !is_routable(*it)).map(|it| it.to_string()),
+        breaks: |spec| spec.public_addr = Some([127, 0, 0, 1].into()),
     },
 ];

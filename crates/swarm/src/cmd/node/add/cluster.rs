@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::host::{Host, Member, POLL, settled};
 use super::report::each_host;
-use super::{plan, reach};
+use super::{context, plan, reach};
 use crate::cmd::edits;
 use crate::output::Printer;
 
@@ -25,7 +25,7 @@ pub(super) async fn name(client: &Client) -> anyhow::Result<String> {
     let info = client.info().await?;
     let id = info.cluster.map(|it| it.to_string()).unwrap_or_default();
     let chosen_by = client.chosen_by().map(|it| format!(" ({it})")).unwrap_or_default();
-    Ok(format!("cluster {id:.12} at {}{chosen_by}", info.host()))
+    Ok(format!("cluster {id:.12} at {}{chosen_by}", client.host_for_user(&info)))
 }
 
 pub(super) async fn create(first: &Host, hosts: &[Host], out: &mut Printer) -> anyhow::Result<()> {
@@ -133,10 +133,12 @@ pub(super) async fn warn(
     Ok(())
 }
 
-/// Promotes the first workers among the members, and waits until all promoted members vote.
+/// Promotes the first workers among the members, and waits until all promoted members vote. The stored
+/// context `saved` learns of each manager before its promotion, so no interruption leaves one out.
 pub(super) async fn promote(
     members: &[Member<'_>],
     wanted: Option<u8>,
+    saved: Option<&str>,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
@@ -145,6 +147,9 @@ pub(super) async fn promote(
     let (mut promoted, workers): (Vec<_>, Vec<_>) =
         members.iter().partition(|it| managers.iter().any(|node| node.id == it.node));
     let count = plan::promotions(wanted, managers.len(), workers.len())?;
+    for member in promoted.iter().chain(workers.iter().take(count)) {
+        context::add_manager(saved, member, client, out).await?;
+    }
     for member in workers.into_iter().take(count) {
         out.note(format_args!("{}: becoming a manager", member.host));
         let edit = |spec: &NodeSpec| Ok(NodeSpec { role: NodeRole::Manager, ..spec.clone() });
@@ -196,7 +201,9 @@ pub(super) async fn activate(
         if out.quiet() {
             out.line(node.id)?
         } else {
-            out.line(format_args!("Node {name} is a {role} at {}.", node.status.addr))?
+            let public = node.public_addr().map(|it| format!(", with the public address {it}"));
+            let public = public.unwrap_or_default();
+            out.line(format_args!("Node {name} is a {role} at {}{public}.", node.status.addr))?
         }
     }
     Ok(())

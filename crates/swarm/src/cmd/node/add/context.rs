@@ -1,26 +1,23 @@
-//! Finds the cluster of the user's context, and saves a context for a new cluster.
+//! Finds the cluster of the user's context, saves a context for a new cluster, and adds new managers to it.
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use swarm_client::{Client, Consistency, LocalState, NewUser, UserContext, UserProof};
 use swarm_crypto::ca::UserSecret;
 use swarm_types::{Rights, Role, Stacks};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
-use super::host::Host;
+use super::address::Destination;
+use super::host::{Host, Member};
 use crate::global_options::{DEFAULT_SOCKET, Global};
 use crate::output::Printer;
+use crate::remote::managers::{self, first_open};
 use crate::remote::store::{Context, Store};
 use crate::remote::{Calls, Target};
 
 /// The name of a new cluster's context without `--new`.
 const NAME: &str = "cluster";
-/// How long a manager may take to accept a connection from this machine.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The cluster to join; `None` if the user has none. A chosen cluster that does not answer is an error,
 /// and never a reason to create another.
@@ -69,16 +66,11 @@ pub(super) async fn save(
             (Context::User(admin), how)
         }
         None => {
-            if !manager.session.is_root() {
-                manager.session.run("usermod --append --groups swarm \"$SUDO_USER\"").await?;
-                out.warn(format_args!(
-                    "{manager}: added the login to the group swarm, which has the rights of root"
-                ));
-            }
+            allow_login(manager, out).await?;
             let url = manager.session.url.clone();
             let how =
                 format!("through {url}, because this machine cannot reach the manager's port");
-            (Context::Ssh(url), how)
+            (Context::Ssh(url.into()), how)
         }
     };
     store.save(&name, &context)?;
@@ -92,23 +84,68 @@ pub(super) async fn save(
     Ok(name)
 }
 
-/// Lets a stored context learn of the new managers now, and not only at its next renewal.
-pub(super) async fn refresh(name: Option<&str>, global: &Global) -> anyhow::Result<()> {
-    let target = if name.is_some() { Target::choose(None, None, name) } else { Target::of(global) };
-    match target? {
-        Target::User(Some(name), context) if context.is_renewable => {
-            Store::open()?.update(&name, &context.renewed().await?)
+/// Adds a member to the managers of the stored context `name`.
+pub(super) async fn add_manager(
+    name: Option<&str>,
+    member: &Member<'_>,
+    client: &Client,
+    out: &mut Printer,
+) -> anyhow::Result<()> {
+    let Some(name) = name else { return Ok(()) };
+    let store = Store::open()?;
+    let mut context = store.load(name)?;
+    match &mut context {
+        Context::Ssh(logins) => {
+            let url = &member.host.session.url;
+            if !logins.hosts.contains(url) {
+                allow_login(member.host, out).await?;
+                logins.hosts.push(url.clone());
+                logins.cluster = client.info().await?.cluster.map(|it| it.to_string());
+            }
         }
-        _ => Ok(()),
+        Context::User(user) => {
+            let node = client.node(member.node.as_str(), Consistency::Linearizable).await?.value;
+            let Some(advertised) = node.peer_addr() else { return Ok(()) };
+            let public = node.public_sockets(advertised);
+            for address in public.iter().chain([&advertised]).map(ToString::to_string) {
+                if !user.managers.contains(&address) {
+                    user.managers.push(address);
+                }
+            }
+        }
     }
+    store.save(name, &context)
+}
+
+/// Saves the cluster's list of managers in the stored context `name`. Returns a client of that context,
+/// unless it would need another login by ssh.
+pub(super) async fn refresh(name: Option<&str>) -> anyhow::Result<Option<Client>> {
+    let Some(name) = name else { return Ok(None) };
+    let target = Target::choose(None, None, Some(name))?;
+    if !matches!(target, Target::User(..)) {
+        return Ok(None);
+    }
+    let client = target.connect("node add", Calls::AnyNode).await?;
+    client.info().await?;
+    managers::refresh(&client).await;
+    Ok(Some(client))
+}
+
+/// Lets the login call the host's daemon without sudo.
+async fn allow_login(host: &Host, out: &mut Printer) -> anyhow::Result<()> {
+    if !host.session.is_root() {
+        host.session.run("usermod --append --groups swarm \"$SUDO_USER\"").await?;
+        out.warn(format_args!(
+            "{host}: added the login to the group swarm, which has the rights of root"
+        ));
+    }
+    Ok(())
 }
 
 /// Creates an admin with a key of this machine; `None` if this machine cannot reach the manager's port.
 async fn register_admin(manager: &Host) -> anyhow::Result<Option<UserContext>> {
     let client = &manager.client;
-    let advertised: SocketAddr =
-        client.info().await?.address.parse().context("read the manager's address")?;
-    let Some(address) = open_address(manager, advertised.port()).await else { return Ok(None) };
+    let Some(address) = open_address(manager).await? else { return Ok(None) };
     // A new token for an existing user would revoke the key of another machine.
     let users = client.list_users(Consistency::Linearizable).await?.value;
     let name = free_name("admin", &Vec::from_iter(users.iter().map(|it| it.name().to_owned())));
@@ -128,18 +165,25 @@ async fn register_admin(manager: &Host) -> anyhow::Result<Option<UserContext>> {
     Ok(context.ok())
 }
 
-/// `HOST:PORT` at which the manager accepts a connection. The name in its URL may be known only to ssh.
-async fn open_address(manager: &Host, port: u16) -> Option<String> {
-    let name = manager.session.url.name();
-    let other = manager.session.server_address.as_deref().filter(|it| *it != name);
-    for host in std::iter::once(name).chain(other) {
-        let address =
-            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        if let Ok(Ok(_)) = timeout(CONNECT_DEADLINE, TcpStream::connect(&address)).await {
-            return Some(address);
-        }
-    }
-    None
+/// `HOST:PORT` at which the manager accepts a connection from this machine.
+async fn open_address(manager: &Host) -> anyhow::Result<Option<String>> {
+    let info = manager.client.info().await?;
+    let advertised: SocketAddr = info.address.parse().context("read the manager's address")?;
+    let destination = Destination::of(&manager.session).await;
+    let hosts = [
+        // A name in DNS outlasts a change of the address. Other names may be known only to this machine.
+        Some(destination.name.clone()).filter(|it| it.contains('.')),
+        destination.address.map(|it| it.to_string()),
+        info.public_address.map(|it| it.to_string()),
+        manager.session.server_address.clone(),
+        Some(destination.name),
+    ];
+    let port = advertised.port();
+    let with_port = |host: String| {
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    };
+    let addresses = Vec::from_iter(hosts.into_iter().flatten().map(with_port));
+    Ok(first_open(&addresses).await.cloned())
 }
 
 /// The first of `base`, `base-2` and so on that is not taken.

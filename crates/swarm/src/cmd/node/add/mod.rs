@@ -5,6 +5,7 @@
 //!
 //! [`plan`] decides. [`ssh`] carries scripts, and the calls to each host's daemon.
 
+mod address;
 mod cluster;
 mod context;
 mod firewall;
@@ -94,8 +95,8 @@ pub(super) async fn run(args: Add, global: &Global, out: &mut Printer) -> anyhow
     if !exists {
         cluster::create(first, &hosts, out).await?;
     }
-    let context = match chosen {
-        Some(_) => args.new,
+    let context = match &chosen {
+        Some(client) => client.context().map(str::to_owned),
         None => Some(context::save(args.new.as_deref(), first, global, out).await?),
     };
     if let Some(email) = args.acme_email {
@@ -105,10 +106,11 @@ pub(super) async fn run(args: Add, global: &Global, out: &mut Printer) -> anyhow
     out.note("Testing the connections between the nodes");
     reach::verify(&members, client).await?;
     cluster::warn(&members, client, out).await?;
-    cluster::promote(&members, args.managers, client, out).await?;
+    address::record(&members, client).await?;
+    cluster::promote(&members, args.managers, context.as_deref(), client, out).await?;
     cluster::activate(&members, client, out).await?;
-    context::refresh(context.as_deref(), global).await?;
-    doctor::run(client, out).await
+    let as_user = context::refresh(context.as_deref()).await?;
+    doctor::run(as_user.as_ref().unwrap_or(client), out).await
 }
 
 /// Returns the hosts. They are parsed here because the errors of clap would repeat a password.

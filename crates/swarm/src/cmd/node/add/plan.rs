@@ -1,6 +1,6 @@
 //! Chooses addresses and the number of managers, without I/O.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::ensure;
 use ipnetwork::Ipv4Network;
@@ -86,9 +86,8 @@ fn is_inner(link: &str) -> bool {
         || INNER_LINKS.iter().any(|name| link.starts_with(name))
 }
 
-/// Whether the internet does not route the address. Tailscale uses 100.64.0.0/10.
-pub(super) const fn is_private(ip: Ipv4Addr) -> bool {
-    ip.is_private() || matches!(ip.octets(), [100, 64..128, ..])
+const fn is_private(ip: Ipv4Addr) -> bool {
+    swarm_types::address::is_private(IpAddr::V4(ip))
 }
 
 /// How many of the `candidates` become managers, beside the `present` ones.

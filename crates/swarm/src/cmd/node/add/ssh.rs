@@ -45,6 +45,8 @@ pub(super) struct Session {
     pub(super) url: SshHost,
     /// The address at which sshd has accepted the login.
     pub(super) server_address: Option<String>,
+    /// The port at that address.
+    pub(super) server_port: Option<u16>,
     sudo: Sudo,
     control: TempDir,
     _master: Child,
@@ -73,7 +75,9 @@ impl Session {
             ),
         };
         let server_address = words.get(4).map(|it| (*it).to_owned());
-        let mut session = Self { url: url.clone(), server_address, sudo, control, _master: master };
+        let server_port = words.get(5).and_then(|it| it.parse().ok());
+        let mut session =
+            Self { url: url.clone(), server_address, server_port, sudo, control, _master: master };
         if !session.is_root()
             && let Err(why) = session.check_sudo(out).await
         {
