@@ -168,6 +168,12 @@ mod alone {
 
     #[test]
     #[ignore = "needs root"]
+    fn provider() {
+        exec("integration/suites/provider/test", &[]);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
     fn published_sequences() {
         exec("integration/suites/docker/published/run", &["--sequences"]);
     }
