@@ -201,6 +201,7 @@ pub(crate) fn cluster(cluster: &mut v1::ClusterView) {
         network_key_period_ns: _,
         rebalance: _,
         no_rebalance_on_return: _,
+        encrypt_networks: _,
         stack_quota: _,
     } = spec;
     *backup = None;

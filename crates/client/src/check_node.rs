@@ -35,7 +35,8 @@ impl Client {
     ) -> BoxFuture<'a, Result<NodeCheck, ClientError>> {
         Box::pin(async move {
             let node = node.map(field::put_id).unwrap_or_default();
-            let request = v1::CheckNodeRequest { node, managers: managers.to_vec() };
+            let request =
+                v1::CheckNodeRequest { node, managers: managers.to_vec(), ..Default::default() };
             let mut tasks = self.task_service();
             let begun = Instant::now();
             let found = self.call_once(tasks.check_node(request), CHECK_DEADLINE).await?;
@@ -43,6 +44,26 @@ impl Client {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
             Ok(NodeCheck { clock_ahead_ms: ahead_ms(found.now_ns, now, on_the_way), found })
+        })
+    }
+
+    /// Lets a node run its part of an encryption probe. The answer has only `decrypted_from`, or
+    /// `findings` if the node cannot encrypt.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::check_node`].
+    pub fn probe_encryption(
+        &self,
+        node: NodeId,
+        probe: v1::EncryptionProbe,
+    ) -> BoxFuture<'_, Result<v1::CheckNodeResponse, ClientError>> {
+        Box::pin(async move {
+            let node = field::put_id(node);
+            let request =
+                v1::CheckNodeRequest { node, encryption: Some(probe), ..Default::default() };
+            let mut tasks = self.task_service();
+            self.call_once(tasks.check_node(request), CHECK_DEADLINE).await
         })
     }
 }

@@ -70,7 +70,7 @@ pub struct Joining {
 }
 
 /// Result of joining a cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joined {
     /// The new node.
     pub node: NodeId,
@@ -78,6 +78,8 @@ pub struct Joined {
     pub cluster: ClusterId,
     /// Role of the node.
     pub role: NodeRole,
+    /// Why the node cannot take part in the cluster's networks, and what to do.
+    pub warnings: Vec<String>,
 }
 
 /// Whether a manager may leave. It then deletes its replica of the state.
@@ -320,6 +322,7 @@ impl Client {
                 node: field::id(&answer.node_id, "node_id").map_err(unreadable)?,
                 cluster: field::id(&answer.cluster_id, "cluster_id").map_err(unreadable)?,
                 role: field::word(answer.role, "role").map_err(unreadable)?,
+                warnings: answer.warnings,
             })
         })
     }

@@ -98,6 +98,9 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
     let underlay_mtu = host.read_underlay_mtu()?;
     let of_cluster = host.networks.of_cluster();
     warnings.extend(underlay_mtu.and_then(|mtu| too_large(mtu, &of_cluster)));
+    if of_cluster.iter().any(|network| network.encrypted) {
+        warnings.extend(host.encryption.fault());
+    }
     Ok(Seen { facts, warnings })
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::PoisonError;
 
 use ipnetwork::Ipv4Network;
-use swarm_types::defaults::DATA_PATH_PORT;
+use swarm_types::defaults::{DATA_PATH_PORT, ESP_PORT};
 use swarm_types::object::host_facts::HostFacts;
 
 use crate::error::NetError;
@@ -25,7 +25,7 @@ impl HostNetwork {
         let failed = |source| NetError::kernel("list the sockets that listen", source);
         listening.look(self.networks.serve_ipv6()).map_err(failed)?;
         let mut facts = listening.facts(subnets);
-        // Leave out the ports of VXLAN. Managers know them, and they open with the first network.
+        // Leave out the ports of VXLAN and ESP. Managers know them, and they open with the first network.
         let networks = self.networks.of_cluster();
         let is_vxlan = |port: u16| {
             if networks.is_empty() {
@@ -34,7 +34,7 @@ impl HostNetwork {
                 networks.iter().any(|network| network.data_path.port == port)
             }
         };
-        facts.udp_ports.retain(|port| !is_vxlan(*port));
+        facts.udp_ports.retain(|port| !is_vxlan(*port) && *port != ESP_PORT);
         let failed = |source| NetError::kernel("count encrypted packets", source);
         facts.worn_key = self.encryption.worn_key().map_err(failed)?;
         facts.encrypts = self.encryption.is_supported();

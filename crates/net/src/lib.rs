@@ -90,6 +90,7 @@ pub use cluster::{
     ClusterNetwork, DataPath, Endpoint, FIRST_LOCAL, Macvlan, MeshPort, NetworkAttachment,
     NetworkService,
 };
+pub use encryption::EncryptionProbe;
 pub use error::{Lack, NetError};
 pub use external::ExternalLink;
 pub use host_port::HostPort;

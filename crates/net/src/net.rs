@@ -1,12 +1,13 @@
 //! The public handle of the crate. It runs work on threads, and never runs a repair while a task is
 //! being changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
 
 use ipnetwork::Ipv4Network;
 use swarm_types::fault::HostFault;
@@ -17,6 +18,7 @@ use tokio::time::sleep;
 use crate::attach::{AttachRequest, Attached, Options};
 use crate::cluster::ClusterNetwork;
 use crate::dns;
+use crate::encryption::EncryptionProbe;
 use crate::error::NetError;
 use crate::external::ExternalLink;
 use crate::host::{self, HostNetwork};
@@ -27,6 +29,10 @@ use crate::netns::on_thread;
 use crate::paths::NodePath;
 use crate::shared::{REPLIES, Seen, Shared};
 use crate::watch::Watch;
+
+/// How long a new node may take to get the ingress network. A cluster need not have one.
+const FIRST_NETWORKS: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(10);
 
 /// The network of one host for its tasks. Clones share it.
 ///
@@ -189,6 +195,37 @@ impl Net {
     /// An error of the kernel.
     pub async fn paths(&self) -> Result<Vec<NodePath>, NetError> {
         self.shared.work(HostNetwork::paths).await
+    }
+
+    /// Returns the peers whose encrypted packets have arrived. Takes 2 s.
+    ///
+    /// # Errors
+    ///
+    /// [`NetError::NoEncryption`], or an error of the kernel, such as a port that is in use.
+    pub async fn probe_encryption(
+        &self,
+        probe: EncryptionProbe,
+    ) -> Result<BTreeSet<Ipv4Addr>, NetError> {
+        let shared = Arc::clone(&self.shared);
+        // The probe takes no turn, so that it doesn't delay changes of networks.
+        on_thread(move || probe.run(&shared.host.encryption)).await
+    }
+
+    /// The fault of a node that has just joined, if the cluster's ingress network is encrypted and this
+    /// kernel cannot encrypt. Only on such a kernel does the call wait for the first networks.
+    pub async fn encryption_fault(&self) -> Option<HostFault> {
+        if self.current_facts().await.encrypts {
+            return None;
+        }
+        let deadline = Instant::now() + FIRST_NETWORKS;
+        while Instant::now() < deadline {
+            let networks = self.shared.host.networks.of_cluster();
+            if !networks.is_empty() {
+                return networks.iter().any(|it| it.encrypted).then_some(HostFault::CannotEncrypt);
+            }
+            sleep(POLL).await;
+        }
+        None
     }
 
     /// The load balancer of the routing mesh.

@@ -2,6 +2,7 @@
 //! rules with them.
 
 mod incremental;
+mod mtu;
 mod overlays;
 pub(crate) mod state;
 pub(crate) mod sweep;
@@ -243,6 +244,7 @@ impl HostNetwork {
             if known.is_none() {
                 route::introduce(&mut kernel.route, netns.as_fd()).map_err(failed)?;
             }
+            mtu::lower(&mut kernel.route, &netns, id, lease, &networks).map_err(failed)?;
             netns::visit(&netns, || sync(&kernel.route)).map_err(failed)
         })?;
         self.networks.right().insert(id.to_owned(), right);

@@ -40,6 +40,14 @@ pub fn source_to(peer: IpAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
+/// As [`source_to`], for IPv4.
+pub(crate) fn ipv4_source_to(peer: Ipv4Addr) -> Option<Ipv4Addr> {
+    match source_to(peer.into())? {
+        IpAddr::V4(source) => Some(source),
+        IpAddr::V6(_) => None,
+    }
+}
+
 /// As [`underlay_mtu`], in the namespace of `socket`.
 pub(crate) fn mtu(socket: &mut RouteSocket, addr: IpAddr) -> io::Result<Option<u32>> {
     let addresses = route::addresses(socket)?;

@@ -131,6 +131,11 @@ impl NetworkSettings {
         };
         let data_path_port = match u16::try_from(data_path_port) {
             Ok(0) => default.data_path_port,
+            Ok(defaults::ESP_PORT) => {
+                return Err(format!(
+                    "data path port {data_path_port}: encrypted networks need it; use another port"
+                ));
+            }
             Ok(port) if DATA_PATH_PORTS.contains(&port) => port,
             _ => {
                 let (first, last) = DATA_PATH_PORTS.into_inner();

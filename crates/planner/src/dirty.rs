@@ -188,6 +188,7 @@ impl Dirty {
                     self.all |= old.spec.task_history_limit != new.spec.task_history_limit;
                     self.all |= old.spec.rebalance != new.spec.rebalance;
                     self.all |= old.spec.no_rebalance_on_return != new.spec.no_rebalance_on_return;
+                    self.all |= old.spec.encrypt_networks != new.spec.encrypt_networks;
                     self.all |= old.spec.https != new.spec.https;
                     self.all |= old.repository.state != new.repository.state;
                 }

@@ -80,7 +80,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
 fn network_spec(view: &Snapshot) -> NetworkSpec {
     let mut spec = NetworkSpec { annotations: annotations(), ..NetworkSpec::default() };
     defaults::NETWORK_DRIVER.clone_into(&mut spec.driver.name);
-    if view.ingress().is_some_and(|ingress| ingress.spec.is_encrypted()) {
+    if view.ingress().is_some_and(|ingress| ingress.spec.asks_for_encryption()) {
         spec.driver.options.insert(ENCRYPTED.to_owned(), String::new());
     }
     spec

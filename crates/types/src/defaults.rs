@@ -61,6 +61,9 @@ pub const DATA_PATH_PORT: u16 = 4789;
 /// UDP port of VXLAN in encrypted networks. If a cluster uses this port for plain VXLAN, its encrypted
 /// networks use [`DATA_PATH_PORT`] instead.
 pub const ENCRYPTED_DATA_PATH_PORT: u16 = 4790;
+/// UDP port that carries the ESP packets of encrypted networks. It isn't the usual 4500, which an IKE
+/// daemon on the same host would own.
+pub const ESP_PORT: u16 = 4788;
 /// Driver of a network that names none.
 pub const NETWORK_DRIVER: &str = "overlay";
 /// Prefix length of a subnet cut from a pool.
@@ -208,6 +211,7 @@ impl Default for ClusterSpec {
             network_key_period: Duration::ZERO,
             rebalance: 0,
             no_rebalance_on_return: false,
+            encrypt_networks: None,
             stack_quota: Default::default(),
             ca: CaConfig::default(),
             default_log_driver: None,

@@ -111,7 +111,7 @@ fn read_network(network: Network) -> Result<ClusterNetwork, DecodeError> {
         _ => return Err(missing("ipam.gateway")),
     };
     let macvlan = Macvlan::of(&network.spec);
-    let encrypted = network.spec.is_encrypted();
+    let encrypted = network.is_encrypted();
     let mtu = network.driver_options.get(MTU).and_then(|mtu| mtu.parse().ok());
     Ok(ClusterNetwork {
         id: network.id.to_string(),

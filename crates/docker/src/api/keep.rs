@@ -74,7 +74,7 @@ carried! {
 pub(super) fn cluster(new: &mut ClusterSpec, stored: &ClusterSpec) {
     keep! { ClusterSpec: stored => new;
         retained: node_stop_grace https network_key_period rebalance backup stack_quota
-            no_rebalance_on_return;
+            no_rebalance_on_return encrypt_networks;
         by_hand: raft;
         carried: annotations task_history_limit heartbeat_period ca default_log_driver autolock
     }

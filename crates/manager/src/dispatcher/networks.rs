@@ -110,7 +110,7 @@ impl NetworkTables {
 
     fn set_network(&mut self, view: &Snapshot, network: &Network, version: u64) {
         let port = view.cluster().map(|cluster| {
-            if network.spec.is_encrypted() {
+            if network.is_encrypted() {
                 cluster.encrypted_data_path_port()
             } else {
                 cluster.data_path_port

@@ -94,7 +94,8 @@ fn renewed(snapshot: &Snapshot, now: ClusterTime) -> Next {
         let key_clock = cluster.key_clock.max(newest);
         Next::Write(Box::new(Cluster { data_path_keys, key_clock, ..(**cluster).clone() }))
     };
-    let is_used = snapshot.networks().any(|network| network.spec.is_encrypted());
+    let is_used = cluster.spec.encrypt_networks == Some(true)
+        || snapshot.networks().any(|network| network.is_encrypted());
     match (is_used, &keys[..]) {
         (false, []) => Next::Wait(LONGEST_WAIT),
         (false, _) => write(Vec::new()),
@@ -140,10 +141,10 @@ mod tests {
         let id = world.ids.draw();
         let mut spec = NetworkSpec::default();
         spec.annotations.name = format!("n{id}");
-        spec.driver.options.extend(encrypted.then(|| (ENCRYPTED.to_owned(), String::new())));
         let ipam = Vec::new();
         let vnis = Vec::new();
-        let driver_options = BTreeMap::new();
+        let driver_options =
+            BTreeMap::from_iter(encrypted.then(|| (ENCRYPTED.to_owned(), String::new())));
         let network = Network { id, meta: Meta::default(), spec, ipam, vnis, driver_options };
         world.change(Change::CreateNetwork(Box::new(network))).await;
         id

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
+use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use super::serve::{Client, Shared};
 use super::sockets::Sockets;
 use super::zone::Zone;
 use crate::cluster::ClusterNetwork;
+use crate::netlink::ipsec;
 use crate::netns::number;
 
 /// How long the last answers may take after another process has taken over.
@@ -33,6 +35,10 @@ struct Resolver {
     tasks: HashMap<String, Task>,
     /// Background work that serves the tasks.
     work: JoinSet<()>,
+    /// Ids of the encrypted networks.
+    encrypted: BTreeSet<String>,
+    /// Keeps encrypted packets arriving while no daemon runs; see [`ipsec::listen`].
+    esp_listener: Option<UdpSocket>,
 }
 
 /// A task with a resolver. Dropping it stops the resolver for the task.
@@ -60,10 +66,13 @@ pub(super) async fn run(run_dir: PathBuf, lock: File, earlier: Earlier) -> io::R
         shared: Rc::default(),
         tasks: HashMap::new(),
         work: JoinSet::new(),
+        encrypted: BTreeSet::new(),
+        esp_listener: None,
     };
     let Earlier { mut sockets, ready } = earlier;
     resolver.load_all(&mut sockets)?;
     drop(sockets);
+    resolver.hold_esp_port();
     if let Some(ready) = ready {
         hand_over::confirm(&ready)?;
     }
@@ -96,7 +105,17 @@ impl Resolver {
                 }
             }
         }
+        self.hold_esp_port();
         Ok(false)
+    }
+
+    fn hold_esp_port(&mut self) {
+        if self.encrypted.is_empty() {
+            self.esp_listener = None;
+        } else if self.esp_listener.is_none() {
+            // The daemon reports why the port cannot be opened.
+            self.esp_listener = ipsec::listen().ok();
+        }
     }
 
     fn load_all(&mut self, earlier: &mut HashMap<String, Sockets>) -> io::Result<()> {
@@ -116,8 +135,15 @@ impl Resolver {
     fn load_network(&mut self, id: String) {
         let mut zones = self.shared.zones.borrow_mut();
         match files::read::<ClusterNetwork>(&self.files.networks, &id) {
-            Ok(Some(network)) => drop(zones.insert(id, Rc::new(Zone::new(&network)))),
-            Ok(None) => drop(zones.remove(&id)),
+            Ok(Some(network)) => {
+                self.encrypted.remove(&id);
+                self.encrypted.extend(network.encrypted.then(|| id.clone()));
+                zones.insert(id, Rc::new(Zone::new(&network)));
+            }
+            Ok(None) => {
+                self.encrypted.remove(&id);
+                zones.remove(&id);
+            }
             Err(error) => log(&describe(&error)),
         }
     }

@@ -23,6 +23,30 @@ pub(super) struct Desired {
     pub(super) keys: Option<Keys>,
 }
 
+/// This node and a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Pair {
+    /// The address at which the peer knows this node. Keys depend on it.
+    pub(super) known: Ipv4Addr,
+    /// The source of this node's packets. It differs from `known` behind a one-to-one NAT.
+    pub(super) local: Ipv4Addr,
+    pub(super) peer: Ipv4Addr,
+}
+
+impl Pair {
+    /// The associations of both directions, with their keys. `index` gets the sender's known address.
+    pub(super) fn associations(
+        &self,
+        key: &Sensitive,
+        index: impl Fn(Ipv4Addr) -> u32,
+    ) -> [(Association, Sensitive); 2] {
+        let Self { known, local, peer } = *self;
+        let sending = Association { from: local, to: peer, index: index(known), key: tag(key) };
+        let receiving = Association { from: peer, to: local, index: index(peer), key: tag(key) };
+        [(sending, derived(key, known, peer)), (receiving, derived(key, peer, known))]
+    }
+}
+
 /// Keys of the associations with all peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Keys {
@@ -32,20 +56,16 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// The associations between this host and its peers, for each of the cluster's keys. A pair
-    /// consists of the own address and the address of the peer.
-    pub(super) fn derive(keys: &[DataPathKey], pairs: &BTreeSet<(Ipv4Addr, Ipv4Addr)>) -> Self {
+    /// The associations between this host and its peers, for each of the cluster's keys.
+    pub(super) fn derive(keys: &[DataPathKey], pairs: &BTreeSet<Pair>) -> Self {
         let mut associations = BTreeMap::new();
         for key in keys {
-            for (own, peer) in pairs {
-                for (from, to) in [(*own, *peer), (*peer, *own)] {
-                    let index = index(key.generation, from);
-                    let association = Association { from, to, index, key: tag(key) };
-                    associations.insert(association, derived(key, from, to));
-                }
+            for pair in pairs {
+                associations
+                    .extend(pair.associations(&key.key, |from| index(key.generation, from)));
             }
         }
-        Self { associations, sending: keys.iter().rev().nth(1).map(tag) }
+        Self { associations, sending: keys.iter().rev().nth(1).map(|it| tag(&it.key)) }
     }
 }
 
@@ -58,22 +78,22 @@ fn index(generation: u64, from: Ipv4Addr) -> u32 {
 }
 
 /// A public tag of the key, which does not reveal the key. The kernel shows it.
-pub(super) fn tag(key: &DataPathKey) -> u16 {
+pub(super) fn tag(key: &Sensitive) -> u16 {
     let digest = digest(key, &[b"swarm network key tag 1"]);
     u16::from_be_bytes([digest[0], digest[1]])
 }
 
 /// Derives a separate key for each direction of each pair of nodes. So two packets never have the
 /// same key and nonce.
-fn derived(key: &DataPathKey, from: Ipv4Addr, to: Ipv4Addr) -> Sensitive {
+fn derived(key: &Sensitive, from: Ipv4Addr, to: Ipv4Addr) -> Sensitive {
     let digest = digest(key, &[b"swarm network key 1", &from.octets(), &to.octets()]);
     Sensitive::new(digest[..KEY_LEN].to_vec())
 }
 
-fn digest(key: &DataPathKey, parts: &[&[u8]]) -> Zeroizing<[u8; 32]> {
+pub(super) fn digest(key: &Sensitive, parts: &[&[u8]]) -> Zeroizing<[u8; 32]> {
     let mut block = Zeroizing::new([0; 64]);
-    let length = key.key.expose().len().min(block.len());
-    block[..length].copy_from_slice(&key.key.expose()[..length]);
+    let length = key.expose().len().min(block.len());
+    block[..length].copy_from_slice(&key.expose()[..length]);
     let mut mac = <Hmac<Sha256> as KeyInit>::new((&*block).into());
     parts.iter().for_each(|part| mac.update(part));
     Zeroizing::new(mac.finalize().into_bytes().into())

@@ -76,7 +76,7 @@ mod tests {
     use swarm_types::ClusterTime;
     use swarm_types::object::cluster::DataPathKey;
 
-    use super::super::desired::Keys;
+    use super::super::desired::{Keys, Pair};
     use super::*;
 
     const PORT: u16 = 4790;
@@ -89,7 +89,7 @@ mod tests {
     }
 
     fn desired(own: Ipv4Addr, peers: &[Ipv4Addr], generations: [u64; 3]) -> Desired {
-        let pairs = peers.iter().map(|peer| (own, *peer)).collect();
+        let pairs = peers.iter().map(|peer| Pair { known: own, local: own, peer: *peer }).collect();
         Desired { port: PORT, keys: Some(Keys::derive(&generations.map(key), &pairs)) }
     }
 
@@ -125,6 +125,21 @@ mod tests {
         let keys: BTreeSet<_> = one.associations.values().map(Sensitive::expose).collect();
         assert_eq!(keys.len(), 12);
         assert_eq!(one.sending, other.sending);
+    }
+
+    #[test]
+    fn a_node_behind_nat_has_the_keys_of_its_public_address() {
+        let local = Ipv4Addr::new(10, 0, 0, 5);
+        let pairs = [Pair { known: OWN, local, peer: PEERS[0] }].into();
+        let hidden = Keys::derive(&[key(1)], &pairs);
+        let pairs = [Pair { known: PEERS[0], local: PEERS[0], peer: OWN }].into();
+        let other = Keys::derive(&[key(1)], &pairs);
+
+        let translate = |address| if address == OWN { local } else { address };
+        for (it, key) in &other.associations {
+            let own = Association { from: translate(it.from), to: translate(it.to), ..*it };
+            assert_eq!(hidden.associations.get(&own), Some(key));
+        }
     }
 
     #[test]

@@ -5,27 +5,34 @@
 //! drops these packets too, because programs such as strongSwan delete all policies when they
 //! start.
 //!
+//! Many firewalls drop ESP, so it travels in UDP (RFC 3948). The kernel unwraps such packets only while
+//! a process has a socket at their port. The daemon has one, and so has the resolver, which outlives it.
+//!
 //! The managers send three keys. `desired` computes the associations with all peers from them, and
 //! `diff` compares these with the kernel's.
 
 mod desired;
 mod diff;
+mod probe;
 mod sync;
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
+use swarm_types::fault::HostFault;
 use swarm_types::object::cluster::DataPathKey;
 use swarm_types::spec::service::Protocol;
 use swarm_types::{ClusterTime, Sensitive, defaults};
 
-use self::desired::{Desired, Keys, tag};
+use self::desired::{Desired, Keys, Pair, tag};
 use self::diff::{Found, Op, diff};
+pub use self::probe::EncryptionProbe;
 use crate::error::NetError;
+use crate::icmp;
 use crate::mesh::number;
 use crate::netlink::nft::expr::Expr;
 use crate::netlink::nft::{Family, Hook, Rule, RuleChain, Table};
@@ -48,6 +55,8 @@ pub(crate) struct Encryption {
     guard: Mutex<Guard>,
     /// Whether the kernel has the ciphers.
     support: Mutex<Support>,
+    /// The result of [`ipsec::listen`]; `None` without an encrypted network.
+    listener: Mutex<Option<Result<UdpSocket, io::ErrorKind>>>,
 }
 
 /// Result of the last test of the kernel's ciphers.
@@ -77,6 +86,28 @@ impl Encryption {
     /// The kernel has no rules of encrypted networks any more.
     pub(crate) fn set_removed(&self) {
         *lock(&self.guard) = Guard::Off;
+        *lock(&self.listener) = None;
+    }
+
+    /// Lets the kernel receive encrypted packets.
+    fn listen(&self) -> Result<(), NetError> {
+        let mut listener = lock(&self.listener);
+        if matches!(*listener, Some(Ok(_))) {
+            return Ok(());
+        }
+        match listener.insert(ipsec::listen().map_err(|error| error.kind())) {
+            Ok(_) => Ok(()),
+            Err(kind) => Err(cannot_listen((*kind).into())),
+        }
+    }
+
+    /// Why this host cannot take part in encrypted networks.
+    pub(crate) fn fault(&self) -> Option<HostFault> {
+        if !self.is_supported() {
+            return Some(HostFault::CannotEncrypt);
+        }
+        let is_taken = matches!(*lock(&self.listener), Some(Err(io::ErrorKind::AddrInUse)));
+        is_taken.then_some(HostFault::EspPortTaken { port: defaults::ESP_PORT })
     }
 
     /// Returns an error for an encrypted network while its packets could leave unencrypted.
@@ -111,7 +142,9 @@ impl Encryption {
         };
         let found = ipsec::associations(&mut Socket::open_ipsec()?)?;
         let is_worn = |key: &&DataPathKey| {
-            found.iter().any(|(it, packets)| it.key == tag(key) && *packets > REKEY_AFTER_PACKETS)
+            found
+                .iter()
+                .any(|(it, packets)| it.key == tag(&key.key) && *packets > REKEY_AFTER_PACKETS)
         };
         Ok(keys.iter().filter(is_worn).map(|key| key.generation).max().unwrap_or_default())
     }
@@ -130,6 +163,10 @@ pub(crate) fn remove(kernel: &mut Kernel) -> Result<(), NetError> {
 
 fn failed(what: &str, source: io::Error) -> NetError {
     NetError::kernel(format!("encrypted networks: {what}"), source)
+}
+
+fn cannot_listen(source: io::Error) -> NetError {
+    failed(&format!("listen at port {}/udp", defaults::ESP_PORT), source)
 }
 
 /// Applies the desired state to the namespace of the calling thread.
@@ -156,9 +193,11 @@ fn table(port: u16) -> Table {
     let at_port = || Expr::AtPort(vec![(number(Protocol::Udp), port)]);
     let arrive = Rule(vec![at_port(), Expr::ToThisHost, Expr::NotDecrypted, Expr::Drop]);
     let leave = Rule(vec![at_port(), Expr::NotEncrypted, Expr::Drop]);
+    // If a firewall rejects a decrypted packet, or its port is closed, the error quotes it in clear text.
+    let quote = Rule(vec![Expr::Icmp(icmp::UNREACHABLE), Expr::QuotesDatagram(port), Expr::Drop]);
     let chains = vec![
         RuleChain::base("arrive", "filter", Hook::Prerouting, -300, vec![arrive]),
-        RuleChain::base("leave", "filter", Hook::Output, 0, vec![leave]),
+        RuleChain::base("leave", "filter", Hook::Output, 0, vec![leave, quote]),
     ];
     Table { family: Family::Inet, name: TABLE, chains }
 }
@@ -170,7 +209,8 @@ fn try_out() -> io::Result<()> {
         let port = defaults::ENCRYPTED_DATA_PATH_PORT;
         let key = Sensitive::new(vec![0; 32]);
         let key = DataPathKey { key, generation: 0, created_at: ClusterTime(0) };
-        let peers = [(Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2))].into();
+        let own = Ipv4Addr::new(192, 0, 2, 1);
+        let peers = [Pair { known: own, local: own, peer: Ipv4Addr::new(192, 0, 2, 2) }].into();
         bring(Some(&Desired { port, keys: Some(Keys::derive(&[key], &peers)) }))?;
         table(port).sync(&mut Socket::open()?).map(drop)
     });

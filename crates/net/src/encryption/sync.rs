@@ -1,14 +1,14 @@
 //! Brings the encryption of this host in line with its networks.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
 
-use super::desired::{Desired, Keys};
+use super::desired::{Desired, Keys, Pair};
 use super::{Guard, bring, failed, lock, remove, table};
 use crate::error::NetError;
 use crate::host::HostNetwork;
 use crate::observe::Kernel;
 use crate::scope::Named;
+use crate::underlay::ipv4_source_to;
 
 impl HostNetwork {
     /// Makes the kernel encrypt the packets of encrypted networks and drop unencrypted ones. Call
@@ -41,24 +41,23 @@ impl HostNetwork {
                     NetError::NoEncryption
                 }
             })
-        })
+        })?;
+        self.encryption.listen()
     }
 
-    /// The nodes that share an encrypted network with this node, each with this node's address in
-    /// that network.
-    fn peers(
-        &self,
-        kernel: &mut Kernel,
-        named: &Named,
-    ) -> Result<BTreeSet<(Ipv4Addr, Ipv4Addr)>, NetError> {
+    /// The nodes that share an encrypted network with this node.
+    fn peers(&self, kernel: &mut Kernel, named: &Named) -> Result<BTreeSet<Pair>, NetError> {
         let mut peers = BTreeSet::new();
         for network in named.values().filter(|network| network.encrypted) {
-            let own = self.data_path_source(&mut kernel.route, network)?;
-            // Keys depend on the address that the peers know, so an unspecified address has no
-            // peers.
-            let nodes = network.endpoints.values().filter(|_| !own.is_unspecified());
-            let nodes = nodes.map(|endpoint| endpoint.node_addr).filter(|node| *node != own);
-            peers.extend(nodes.map(|node| (own, node)));
+            let source = self.data_path_source(&mut kernel.route, network)?;
+            // Behind a NAT, the address that the peers know is on no interface.
+            let source = Some(source).filter(|it| !it.is_unspecified());
+            let Some(known) = source.or_else(|| self.networks.known_address()) else { continue };
+            let nodes: BTreeSet<_> = network.endpoints.values().map(|it| it.node_addr).collect();
+            for peer in nodes.into_iter().filter(|node| *node != known) {
+                let local = source.or_else(|| ipv4_source_to(peer));
+                peers.extend(local.map(|local| Pair { known, local, peer }));
+            }
         }
         Ok(peers)
     }

@@ -71,6 +71,7 @@ pub(crate) fn sync(
         Ok(links::sync(&mut inside, netns.as_fd(), &mut overlay.route, &link))
     })
     .map_err(failed)??;
+    route::lower_mtu(&mut inside, TO_TASKS, mtu).map_err(failed)?;
     add_return_route(&mut inside).map_err(failed)?;
     let ended = netns::visit(&netns, || balance(&mut Socket::open()?, mesh)).map_err(failed)?;
     let ipv6 = netns::visit(&netns, || sync_ipv6(&mut inside, mesh))

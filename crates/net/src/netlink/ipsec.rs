@@ -2,27 +2,34 @@
 //! read. They are recognised by the upper half of the request id, and by the priority.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
 use netlink_packet_xfrm::constants::{
-    AF_INET, IPPROTO_ESP, IPPROTO_UDP, XFRM_MODE_TRANSPORT, XFRM_MSG_DELPOLICY,
+    AF_INET, IPPROTO_ESP, IPPROTO_UDP, UDP_ENCAP_ESPINUDP, XFRM_MODE_TRANSPORT, XFRM_MSG_DELPOLICY,
     XFRM_MSG_FLUSHPOLICY, XFRM_MSG_FLUSHSA, XFRM_POLICY_ALLOW, XFRM_POLICY_BLOCK, XFRM_POLICY_IN,
     XFRM_POLICY_OUT,
 };
 use netlink_packet_xfrm::{
-    Address, AlgAead, Id, Selector, UserPolicyId, UserPolicyInfo, UserSaId, UserSaInfo,
-    UserTemplate, XfrmAttrs, XfrmMessage, policy, state,
+    Address, AlgAead, EncapTmpl, Id, LifetimeConfig, Selector, UserPolicyId, UserPolicyInfo,
+    UserSaId, UserSaInfo, UserTemplate, XfrmAttrs, XfrmMessage, policy, state,
 };
 use rtnetlink::packet_core::{
     Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, ParseableParametrized,
 };
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 use swarm_types::Sensitive;
+use swarm_types::defaults::ESP_PORT;
 
 use super::message::{Answer, Message};
 use super::socket::Socket;
 
 /// Marks objects of Swarm: `SW`.
 const OURS: u32 = 0x5357;
+/// Marks the associations of a probe, which [`associations`] leaves out.
+const PROBE: u32 = OURS + 1;
+/// The kernel removes the associations of a probe after this time.
+const PROBE_SECONDS: u64 = 10;
 const CIPHER: &[u8] = b"rfc4106(gcm(aes))";
 /// Length of a packet's authentication tag in bits.
 const CHECK_BITS: u32 = 128;
@@ -53,11 +60,33 @@ pub(crate) enum Policy {
 
 /// Adds an association. `key` has 16 bytes for AES, and the first 4 bytes of each nonce.
 pub(crate) fn add_association(association: &Association, key: &Sensitive) -> Message {
+    add(association, key, request_id(association.key), LifetimeConfig::default())
+}
+
+/// Adds an association that expires. Only a socket of [`send_with_probe_key`] sends with it.
+pub(crate) fn add_probe_association(association: &Association, key: &Sensitive) -> Message {
+    let lifetime =
+        LifetimeConfig { hard_add_expires_seconds: PROBE_SECONDS, ..LifetimeConfig::default() };
+    add(association, key, probe_request_id(association.key), lifetime)
+}
+
+fn add(
+    association: &Association,
+    key: &Sensitive,
+    reqid: u32,
+    lifetime: LifetimeConfig,
+) -> Message {
     let mut alg_name = [0; 64];
     alg_name[..CIPHER.len()].copy_from_slice(CIPHER);
     let alg_key = key.expose().to_vec();
     let alg_key_len = u32::try_from(alg_key.len() * 8).unwrap_or_default();
     let cipher = AlgAead { alg_name, alg_key_len, alg_icv_len: CHECK_BITS, alg_key };
+    let in_udp = EncapTmpl {
+        encap_type: UDP_ENCAP_ESPINUDP,
+        encap_sport: ESP_PORT,
+        encap_dport: ESP_PORT,
+        ..EncapTmpl::default()
+    };
     let message = state::ModifyMessage {
         user_sa_info: UserSaInfo {
             id: Id {
@@ -66,12 +95,13 @@ pub(crate) fn add_association(association: &Association, key: &Sensitive) -> Mes
                 proto: IPPROTO_ESP,
             },
             saddr: Address::from_ipv4(&association.from),
-            reqid: request_id(association.key),
+            reqid,
+            lifetime_cfg: lifetime,
             family: AF_INET,
             mode: XFRM_MODE_TRANSPORT,
             ..UserSaInfo::default()
         },
-        nlas: vec![XfrmAttrs::EncryptionAlgAead(cipher)],
+        nlas: vec![XfrmAttrs::EncryptionAlgAead(cipher), XfrmAttrs::EncapsulationTemplate(in_udp)],
     };
     encoded(&XfrmMessage::AddSa(message), NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL)
 }
@@ -115,13 +145,6 @@ pub(crate) fn set_policy(policy: &Policy) -> Message {
         Policy::Require { .. } => (XFRM_POLICY_ALLOW, Some(0)),
         Policy::Encrypt { key, .. } => (XFRM_POLICY_ALLOW, Some(request_id(*key))),
         Policy::Block { .. } => (XFRM_POLICY_BLOCK, None),
-    };
-    let template = |reqid| UserTemplate {
-        id: Id { proto: IPPROTO_ESP, ..Id::default() },
-        family: AF_INET,
-        reqid,
-        mode: XFRM_MODE_TRANSPORT,
-        ..UserTemplate::default()
     };
     let (selector, direction) = selected(policy);
     let message = policy::ModifyMessage {
@@ -173,6 +196,51 @@ pub(crate) fn is_removal(answer: &Answer) -> bool {
     matches!(answer.kind, XFRM_MSG_FLUSHSA | XFRM_MSG_FLUSHPOLICY | XFRM_MSG_DELPOLICY)
 }
 
+/// Opens a socket at [`ESP_PORT`]. The kernel decrypts packets to that port only while such a socket
+/// exists. Several processes can have one, and none of them needs to read from it.
+pub(crate) fn listen() -> io::Result<UdpSocket> {
+    let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
+    sockopt::set_socket_reuseport(&socket, true)?;
+    let kind = libc::c_int::from(UDP_ENCAP_ESPINUDP).to_ne_bytes();
+    set_option(socket.as_fd(), libc::IPPROTO_UDP, libc::UDP_ENCAP, &kind)?;
+    bind(&socket, &SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, ESP_PORT))?;
+    Ok(socket.into())
+}
+
+/// Gives the socket its own policy: its packets leave with the probe's associations, or not at all.
+pub(crate) fn send_with_probe_key(socket: &UdpSocket, key: u16) -> io::Result<()> {
+    let policy = UserPolicyInfo {
+        selector: Selector { family: AF_INET, ..Selector::default() },
+        direction: XFRM_POLICY_OUT,
+        action: XFRM_POLICY_ALLOW,
+        ..UserPolicyInfo::default()
+    };
+    let template = template(probe_request_id(key));
+    let mut value = vec![0; policy.buffer_len() + template.buffer_len()];
+    let (head, tail) = value.split_at_mut(policy.buffer_len());
+    policy.emit(head);
+    template.emit(tail);
+    set_option(socket.as_fd(), libc::IPPROTO_IP, libc::IP_XFRM_POLICY, &value)
+}
+
+fn set_option(socket: BorrowedFd<'_>, level: i32, name: i32, value: &[u8]) -> io::Result<()> {
+    let size = libc::socklen_t::try_from(value.len()).map_err(io::Error::other)?;
+    // SAFETY: the value has `size` bytes and outlives the call, and the kernel copies it.
+    let code =
+        unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, value.as_ptr().cast(), size) };
+    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+fn template(reqid: u32) -> UserTemplate {
+    UserTemplate {
+        id: Id { proto: IPPROTO_ESP, ..Id::default() },
+        family: AF_INET,
+        reqid,
+        mode: XFRM_MODE_TRANSPORT,
+        ..UserTemplate::default()
+    }
+}
+
 fn selected(policy: &Policy) -> (Selector, u8) {
     let (port, direction) = match policy {
         Policy::Require { port } => (*port, XFRM_POLICY_IN),
@@ -190,6 +258,10 @@ fn selected(policy: &Policy) -> (Selector, u8) {
 
 fn request_id(key: u16) -> u32 {
     OURS << 16 | u32::from(key)
+}
+
+fn probe_request_id(key: u16) -> u32 {
+    PROBE << 16 | u32::from(key)
 }
 
 fn key_of(request_id: u32) -> Option<u16> {

@@ -25,7 +25,7 @@ mod socket;
 pub(crate) mod sockets;
 
 pub(crate) use message::Message;
-pub(crate) use socket::Socket;
+pub(crate) use socket::{Socket, accept_half_word};
 
 /// The kernel normally answers at once, so an answer counts as lost after this time.
 const DEADLINE: std::time::Duration = std::time::Duration::from_secs(5);

@@ -174,6 +174,14 @@ pub(crate) fn set_mtu(name: &str, mtu: u32) -> Message {
     link_is(LinkUnspec::new_with_name(name).mtu(mtu).build(), 0)
 }
 
+/// Sets the MTU of a link if it exists and has a larger one.
+pub(crate) fn lower_mtu(socket: &mut RouteSocket, name: &str, mtu: u32) -> io::Result<()> {
+    match link(socket, name)? {
+        Some(found) if found.mtu > mtu => socket.send([set_mtu(name, mtu)]),
+        _ => Ok(()),
+    }
+}
+
 /// Adds a link to a bridge.
 pub(crate) fn enslave(name: &str, master: u32) -> Message {
     link_is(LinkUnspec::new_with_name(name).controller(master).build(), 0)

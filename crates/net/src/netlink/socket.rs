@@ -83,28 +83,9 @@ impl Socket {
 
     /// Makes the kernel drop all datagrams whose first message is of another kind.
     fn accept_only(&self, kind: u16) -> io::Result<()> {
-        // Instructions of classic BPF, see the kernel's Documentation/networking/filter.rst.
-        const LOAD_HALF_WORD: u16 = 0x28;
-        const JUMP_IF_EQUAL: u16 = 0x15;
-        const RETURN: u16 = 0x06;
         const OFFSET_OF_KIND: u32 = 4;
-        let step = |code, jf, k| libc::sock_filter { code, jt: 0, jf, k };
-        let mut steps = [
-            step(LOAD_HALF_WORD, 0, OFFSET_OF_KIND),
-            // BPF loads in network byte order.
-            step(JUMP_IF_EQUAL, 1, u32::from(kind.to_be())),
-            step(RETURN, 0, u32::MAX),
-            step(RETURN, 0, 0),
-        ];
-        let program = libc::sock_fprog { len: 4, filter: steps.as_mut_ptr() };
-        let size = libc::socklen_t::try_from(size_of_val(&program)).map_err(io::Error::other)?;
-        let socket = self.as_raw_fd();
-        let program = (&raw const program).cast::<libc::c_void>();
-        // SAFETY: the program and its four steps outlive the call, and the kernel copies them.
-        let code = unsafe {
-            libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, program, size)
-        };
-        if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+        // BPF loads in network byte order.
+        accept_half_word(self.as_fd(), OFFSET_OF_KIND, kind.to_be())
     }
 
     /// Opens a non-blocking socket that receives every change of IPsec.
@@ -200,6 +181,30 @@ impl AsRawFd for Socket {
     fn as_raw_fd(&self) -> std::os::fd::RawFd {
         self.socket.as_raw_fd()
     }
+}
+
+/// Makes the kernel queue only the packets that have `value` at `offset`.
+pub(crate) fn accept_half_word(socket: BorrowedFd<'_>, offset: u32, value: u16) -> io::Result<()> {
+    // Instructions of classic BPF, see the kernel's Documentation/networking/filter.rst.
+    const LOAD_HALF_WORD: u16 = 0x28;
+    const JUMP_IF_EQUAL: u16 = 0x15;
+    const RETURN: u16 = 0x06;
+    let step = |code, jf, k| libc::sock_filter { code, jt: 0, jf, k };
+    let mut steps = [
+        step(LOAD_HALF_WORD, 0, offset),
+        step(JUMP_IF_EQUAL, 1, u32::from(value)),
+        step(RETURN, 0, u32::MAX),
+        step(RETURN, 0, 0),
+    ];
+    let program = libc::sock_fprog { len: 4, filter: steps.as_mut_ptr() };
+    let size = libc::socklen_t::try_from(size_of_val(&program)).map_err(io::Error::other)?;
+    let socket = socket.as_raw_fd();
+    let program = (&raw const program).cast::<libc::c_void>();
+    // SAFETY: the program and its four steps outlive the call, and the kernel copies them.
+    let code = unsafe {
+        libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, program, size)
+    };
+    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 fn refused(answer: &Answer) -> Option<io::Error> {

@@ -55,10 +55,14 @@ impl HostNetwork {
         kernel: &mut Kernel,
         network: &ClusterNetwork,
     ) -> Result<OverlayNetns, NetError> {
-        if network.encrypted {
-            self.encryption.check()?;
-        }
         let _turn = self.networks.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        if network.encrypted
+            && let Err(error) = self.encryption.check()
+        {
+            // The overlay may exist from before the network was encrypted.
+            overlay::close_other_port(&kernel.route, &self.overlay_file(network), network)?;
+            return Err(error);
+        }
         let overlay = self.overlay(kernel, network)?;
         overlay::sync(&mut kernel.route, &self.overlay_file(network), &overlay)
     }

@@ -180,6 +180,21 @@ pub(crate) fn is_used(host: &RouteSocket, file: &Path) -> Result<bool, NetError>
     Ok(links.iter().any(|link| names::is_link(&link.name)))
 }
 
+/// Deletes the overlay's VXLAN device unless it has the network's port.
+pub(crate) fn close_other_port(
+    host: &RouteSocket,
+    file: &Path,
+    network: &ClusterNetwork,
+) -> Result<(), NetError> {
+    let failed = |source| NetError::file("disconnect the namespace", file, source);
+    let Some(mut place) = OverlayNetns::find(host, file)? else { return Ok(()) };
+    let device = route::link(&mut place.route, VXLAN).map_err(failed)?;
+    if device.and_then(|it| it.vxlan).is_some_and(|it| it.port != network.data_path.port) {
+        place.route.send([route::delete_link(VXLAN)]).map_err(failed)?;
+    }
+    Ok(())
+}
+
 /// Removes an overlay.
 ///
 /// Deletes the VXLAN device before the namespace. The kernel ends the namespace some time later,

@@ -1,5 +1,7 @@
-//! Encrypted networks. Most tests need a kernel with ESP: `integration/vm/test encryption` runs them in
-//! a virtual machine.
+//! Encrypted networks. Most tests need a kernel with ESP: `integration/vm/test encrypted_networks`
+//! runs them in a virtual machine.
+
+mod cluster_wide;
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -121,7 +123,7 @@ fn without_keys_nothing_leaves_a_node() {
 }
 
 #[test]
-#[ignore = "needs ESP in the kernel: integration/vm/test encryption"]
+#[ignore = "needs ESP in the kernel: integration/vm/test encrypted_networks"]
 fn tasks_reach_each_other_and_no_host_between_reads_or_writes_packets() {
     let lan = Lan::new();
     let mut one = lan.node(1);
@@ -178,7 +180,7 @@ fn tasks_reach_each_other_and_no_host_between_reads_or_writes_packets() {
 }
 
 #[test]
-#[ignore = "needs ESP in the kernel: integration/vm/test encryption"]
+#[ignore = "needs ESP in the kernel: integration/vm/test encrypted_networks"]
 fn new_keys_lose_no_packet() {
     let lan = Lan::new();
     let one = lan.node(1);

@@ -65,7 +65,10 @@ impl NodeLocal for NodeService {
         self.change("Join", async move {
             this.command(Command::Join(Box::new(joining(request)?))).await?;
             let MemberView { config, .. } = this.member().await?;
+            let net = this.daemon.net.get().await.map_err(|error| refused(&error.into()))?;
+            let fault = net.encryption_fault().await;
             Ok(v1::JoinResponse {
+                warnings: fault.iter().map(|it| it.with_advice()).collect(),
                 node_id: field::put_id(config.node),
                 cluster_id: field::put_id(config.cluster),
                 role: field::put_word(config.part.role()),

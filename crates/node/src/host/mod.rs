@@ -3,6 +3,7 @@
 //! node runs.
 
 pub(crate) mod check;
+mod encryption_probe;
 pub(crate) mod instance_lock;
 pub(crate) mod log_writer;
 pub(crate) mod node_check;

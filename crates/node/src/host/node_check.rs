@@ -34,6 +34,9 @@ pub(crate) fn of(daemon: &Arc<Daemon>) -> HostCheck {
 }
 
 async fn run(daemon: Arc<Daemon>, request: v1::CheckNodeRequest) -> v1::CheckNodeResponse {
+    if let Some(probe) = request.encryption {
+        return super::encryption_probe::run(&daemon, probe).await;
+    }
     let begun = Instant::now();
     let managers = request.managers.into_iter().take(MAX_MANAGERS).map(connect);
     let servers = swarm_agent::host_servers().into_iter().map(|server| ask(server, DNS));
@@ -51,6 +54,7 @@ async fn run(daemon: Arc<Daemon>, request: v1::CheckNodeRequest) -> v1::CheckNod
     findings.extend(closed_port(&daemon.page_port_error, crate::api::page::FIX));
     v1::CheckNodeResponse {
         findings,
+        decrypted_from: Vec::new(),
         paths,
         silent_managers: managers.into_iter().flatten().collect(),
         silent_name_servers: servers.into_iter().flatten().collect(),

@@ -13,6 +13,7 @@ mod task;
 
 pub use network::default_mtu;
 pub(crate) use network::network;
+pub(crate) use network::should_encrypt;
 pub(crate) use node::node;
 pub(crate) use service::{Allocated, service};
 pub(crate) use task::{awaits_address, pending, task, tasks, yields_address};

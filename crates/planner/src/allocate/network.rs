@@ -1,14 +1,14 @@
-//! Subnet, gateway, VXLAN identifier and MTU of a network.
+//! Subnet, gateway, VXLAN identifier, MTU and encryption of a network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnetwork::{IpNetwork, Ipv4Network};
 use swarm_state::Snapshot;
-use swarm_types::defaults::INGRESS_SIZE;
+use swarm_types::defaults::{INGRESS_SIZE, IPV6_MTU};
 use swarm_types::object::host_facts::MIN_UNDERLAY_MTU;
 use swarm_types::object::node::NodeState;
-use swarm_types::spec::network::{IpamConfig, MTU, NetworkSpec, largest_mtu};
+use swarm_types::spec::network::{ENCRYPTED, IpamConfig, MTU, NetworkSpec, largest_mtu};
 use swarm_types::{Change, Cluster, Expect, Expected, Network, ObjectId, Reason};
 
 use crate::plan_builder::PlanBuilder;
@@ -16,30 +16,58 @@ use crate::plan_builder::PlanBuilder;
 /// MTU of the underlay, if no node has reported one.
 const DEFAULT_MTU: u32 = 1500;
 
-/// Allocates for a network without a VXLAN identifier.
+/// Allocates for a network without a VXLAN identifier, and applies the cluster's encryption setting.
 ///
 /// If the pools are exhausted, the network does not change, and the status of its tasks says so. It
 /// is planned again when a network is removed.
 pub(crate) fn network(builder: &mut PlanBuilder<'_>, network: &Network) {
     let Some(cluster) = builder.view.cluster().cloned() else { return };
     if !network.vnis.is_empty() {
+        if network.is_encrypted() != should_encrypt(builder.view, &network.spec) {
+            set(builder, network, network.ipam.clone(), network.vnis.clone());
+        }
         return;
     }
     let Some(mut ipam) = subnets(builder, &cluster, network) else { return };
     ipam.extend(network.spec.ipv6_subnet(network.id));
     let Some(vni) = free_vni(builder, &cluster) else { return };
-    let mtu = network.spec.driver.options.get(MTU).cloned();
-    let mtu = mtu.unwrap_or_else(|| default_mtu(builder.view, &network.spec).to_string());
     builder.given.networks.insert(network.id);
+    set(builder, network, ipam, vec![vni]);
+}
+
+fn set(builder: &mut PlanBuilder<'_>, network: &Network, ipam: Vec<IpamConfig>, vnis: Vec<u32>) {
+    let mut driver_options =
+        BTreeMap::from([(MTU.to_owned(), mtu(builder.view, network).to_string())]);
+    if should_encrypt(builder.view, &network.spec) {
+        driver_options.insert(ENCRYPTED.to_owned(), String::new());
+    }
     let about = ObjectId::Network(network.id);
     let unchanged = Expect { object: about, what: Expected::Version(network.meta.version) };
-    let change = Change::SetNetwork {
-        network: network.id,
-        ipam,
-        vnis: vec![vni],
-        driver_options: BTreeMap::from([(MTU.to_owned(), mtu)]),
-    };
+    let change = Change::SetNetwork { network: network.id, ipam, vnis, driver_options };
     builder.decide(Reason::Allocated, about, vec![unchanged], vec![change]);
+}
+
+/// Whether the network's option or the cluster's setting asks for encryption. A macvlan network has
+/// no overlay to encrypt.
+pub(crate) fn should_encrypt(view: &Snapshot, spec: &NetworkSpec) -> bool {
+    let encrypts_all = view.cluster().is_some_and(|it| it.spec.encrypt_networks == Some(true));
+    spec.asks_for_encryption() || (encrypts_all && !spec.is_macvlan())
+}
+
+/// The network's current MTU, or the user's, or else the default. The cluster's encryption setting
+/// lowers it to what fits, but not below the minimum of IPv6, where tasks would lose their addresses. It
+/// never grows, because running tasks would drop the larger packets of new ones.
+fn mtu(view: &Snapshot, network: &Network) -> u32 {
+    let spec = &network.spec;
+    let fitting = default_mtu(view, spec);
+    let given = network.driver_options.get(MTU).or(spec.driver.options.get(MTU));
+    let is_imposed = should_encrypt(view, spec) && !spec.asks_for_encryption();
+    match given.and_then(|mtu| mtu.parse().ok()) {
+        None => fitting,
+        Some(given) if !is_imposed => given,
+        Some(given) if given >= IPV6_MTU => fitting.clamp(IPV6_MTU, given),
+        Some(given) => fitting.min(given),
+    }
 }
 
 /// The IPv4 subnets in the spec, or else one from the cluster's pools. `None` if the pools are
@@ -174,7 +202,7 @@ pub fn default_mtu(view: &Snapshot, spec: &NetworkSpec) -> u32 {
     let reported = nodes.map(|node| node.description.underlay_mtu);
     let lowest = reported.filter(|mtu| *mtu >= MIN_UNDERLAY_MTU).min().unwrap_or(DEFAULT_MTU);
     let underlay = if spec.ingress { lowest.min(DEFAULT_MTU) } else { lowest };
-    largest_mtu(underlay, spec.is_encrypted())
+    largest_mtu(underlay, should_encrypt(view, spec))
 }
 
 #[cfg(test)]

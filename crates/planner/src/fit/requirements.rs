@@ -52,7 +52,7 @@ impl<'a> Requirements<'a> {
             constraints: Constraints::read(&template.spec.placement.constraints),
             ports: host_ports(&template.endpoint.ports).collect(),
             plugins: plugins(&template.spec, view),
-            encrypted: networks(template, view).any(|network| network.spec.is_encrypted()),
+            encrypted: networks(template, view).any(Network::is_encrypted),
             volumes: &NO_VOLUMES,
             view,
             level: OnceCell::new(),

@@ -194,7 +194,9 @@ fn check_cluster_ports(
     spec: &ServiceSpec,
     manager_ports: &[u16],
 ) -> Result<(), String> {
-    let data_path = view.cluster().map(|it| [it.data_path_port, it.encrypted_data_path_port()]);
+    let data_path = view.cluster().map(|it| {
+        [it.data_path_port, it.encrypted_data_path_port(), swarm_types::defaults::ESP_PORT]
+    });
     for port in &spec.endpoint.ports {
         let number = port.published;
         let purpose = match port.protocol {

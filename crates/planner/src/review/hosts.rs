@@ -14,6 +14,7 @@ use swarm_types::spec::network::{MTU, NetworkSpec};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
 use swarm_types::{Node, defaults};
 
+use crate::allocate::should_encrypt;
 use crate::constraint;
 use crate::node_names::removal_command;
 
@@ -108,7 +109,7 @@ pub(super) fn firewalls(snapshot: &Snapshot, spec: &ServiceSpec) -> Vec<String> 
 fn kernels(snapshot: &Snapshot, spec: &NetworkSpec) -> Option<String> {
     let lacks =
         |node: &Node| node.status.state == NodeState::Ready && !node.description.host.encrypts;
-    let nodes = names(snapshot, lacks).filter(|_| spec.is_encrypted())?;
+    let nodes = names(snapshot, lacks).filter(|_| should_encrypt(snapshot, spec))?;
     let effect = if spec.ingress {
         "published ports do not answer there"
     } else {
@@ -214,7 +215,7 @@ fn check_ipv6(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
 
 /// Rejects an encrypted network if a service publishes the port that its packets use.
 fn check_port(snapshot: &Snapshot, spec: &NetworkSpec) -> Result<(), String> {
-    let cluster = snapshot.cluster().filter(|_| spec.is_encrypted());
+    let cluster = snapshot.cluster().filter(|_| should_encrypt(snapshot, spec));
     let port = cluster.map(|cluster| cluster.encrypted_data_path_port());
     let holder = port.and_then(|port| Some((port, snapshot.port_holder(Protocol::Udp, port)?)));
     let Some((port, id)) = holder else { return Ok(()) };

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use swarm_types::object::host_facts::HostFacts;
 use swarm_types::object::node::NodeDescription;
-use swarm_types::spec::network::{ENCRYPTED, IpamConfig, IpamSpec, NetworkSpec};
+use swarm_types::spec::network::{ENCRYPTED, IpamConfig, IpamSpec, MTU, NetworkSpec};
 use swarm_types::spec::service::{
     EndpointMode, PortConfig, Protocol, PublishMode, ServiceMode, ServiceSpec,
 };
@@ -512,7 +512,7 @@ fn tasks_of_encrypted_networks_run_where_the_kernel_can_encrypt() {
     world.settle();
     let view = world.view();
     let mtu = view.network(&secure).expect("one").driver_options.values().next().cloned();
-    assert_eq!(mtu.as_deref(), Some("1416"));
+    assert_eq!(mtu.as_deref(), Some("1408"));
     let waits = world.wanted_in(web, 1).status.error();
     assert_eq!(waits, "no suitable node (the kernel cannot encrypt networks on 1 node)");
 
@@ -520,4 +520,67 @@ fn tasks_of_encrypted_networks_run_where_the_kernel_can_encrypt() {
     world.settle();
 
     assert_eq!(world.count_on(web, able), 2);
+}
+
+fn encrypt_networks(world: &mut World, is_on: bool) {
+    let mut spec = world.view().cluster().expect("the cluster exists").spec.clone();
+    spec.encrypt_networks = Some(is_on);
+    world.change(Change::UpdateCluster(Box::new(spec)));
+    world.settle();
+}
+
+/// Whether the network is encrypted, and its MTU.
+fn data_path(world: &World, id: NetworkId) -> (bool, u32) {
+    let view = world.view();
+    let network = view.network(&id).expect("one");
+    (network.is_encrypted(), network.driver_options[MTU].parse().expect("a number"))
+}
+
+#[test]
+fn cluster_setting_encrypts_every_overlay_and_replaces_no_task() {
+    let mut world = cluster(0);
+    world.node_of(&[], |it| it.host.encrypts = true);
+    let mut with_option = |key: &str, value: &str| {
+        world.network(|spec| drop(spec.driver.options.insert(key.to_owned(), value.to_owned())))
+    };
+    let secure = with_option(ENCRYPTED, "");
+    let sized = with_option(MTU, "1400");
+    let large = with_option(MTU, "1450");
+    let back = world.network(|_| {});
+    let ingress = world.network(|spec| spec.ingress = true);
+    let lan = world.network(|spec| "macvlan".clone_into(&mut spec.driver.name));
+    let web = world.service_of(1, on(back));
+    world.run();
+    let task = world.wanted_in(web, 1).id;
+    let all = [back, ingress, secure, sized, large, lan];
+
+    encrypt_networks(&mut world, true);
+    let later = world.network(|_| {});
+    world.settle();
+
+    let expected =
+        [(true, 1408), (true, 1408), (true, 1408), (true, 1400), (true, 1408), (false, 1450)];
+    assert_eq!(all.map(|id| data_path(&world, id)), expected);
+    assert_eq!(data_path(&world, later), (true, 1408));
+
+    encrypt_networks(&mut world, false);
+
+    let expected =
+        [(false, 1408), (false, 1408), (true, 1408), (false, 1400), (false, 1408), (false, 1450)];
+    assert_eq!(all.map(|id| data_path(&world, id)), expected);
+    assert_eq!(world.wanted_in(web, 1).id, task);
+}
+
+#[test]
+fn encryption_keeps_the_mtu_that_ipv6_needs() {
+    for (underlay, expected) in [(1450, 1356), (1340, 1280), (1280, 1188)] {
+        let mut world = cluster(0);
+        world.node_of(&[], |it| it.underlay_mtu = underlay);
+        let back = world.network(|_| {});
+        world.settle();
+
+        encrypt_networks(&mut world, true);
+
+        assert_eq!(data_path(&world, back), (true, expected), "{underlay}");
+    }
 }

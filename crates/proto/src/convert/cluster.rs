@@ -49,6 +49,7 @@ mirror!(ClusterSpec {
     task_history_limit: same,
     rebalance: same,
     no_rebalance_on_return: same,
+    encrypt_networks: same,
     raft: need,
     ca: need,
     default_log_driver: maybe,

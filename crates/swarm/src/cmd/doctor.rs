@@ -159,7 +159,17 @@ async fn gather(client: &Client, out: &mut Printer) -> Result<Facts, ClientError
         NodeFacts { name, node: Some(node), check: check.map_err(|error| error.reason()) }
     });
     let nodes = stream::iter(checks).buffered(MAX_CONCURRENT_CHECKS).collect().await;
-    Ok(Facts { problems: client.problems().await?, nodes, images, managers, crashing: Vec::new() })
+    let networks = client.networks(Stale).await?.value;
+    let mut overlays = networks.iter().filter(|it| !it.spec.is_macvlan() && !it.vnis.is_empty());
+    let has_clear_text = overlays.any(|it| !it.is_encrypted());
+    Ok(Facts {
+        problems: client.problems().await?,
+        nodes,
+        images,
+        managers,
+        has_clear_text,
+        crashing: Vec::new(),
+    })
 }
 
 /// A fault or warning that a check of the nodes has found.

@@ -106,7 +106,7 @@ fn rows(info: &NodeInfo, days_left: Option<i64>) -> Vec<(&'static str, String)> 
 }
 
 /// Returns the cluster's settings under Docker's labels. An empty value marks a heading.
-fn settings(spec: &ClusterSpec) -> [(&'static str, String); 17] {
+fn settings(spec: &ClusterSpec) -> [(&'static str, String); 18] {
     let human = text::human_duration;
     let timeout = spec.raft.election_timeout;
     let chosen = "chosen by each manager".to_owned();
@@ -128,6 +128,7 @@ fn settings(spec: &ClusterSpec) -> [(&'static str, String); 17] {
         ("  Expiry Duration", human(spec.ca.node_cert_expiry)),
         ("  Force Rotate", spec.ca.force_rotate.to_string()),
         (" Autolock Managers", spec.autolock.to_string()),
+        (" Encrypt Networks", spec.encrypt_networks.unwrap_or_default().to_string()),
     ]
 }
 

@@ -71,6 +71,7 @@ pub(crate) async fn run(args: Join, client: &Client, out: &mut Printer) -> anyho
             join.await?
         }
     };
+    out.warn_once(&joined.warnings);
     if out.quiet() {
         return Ok(out.line(joined.node)?);
     }

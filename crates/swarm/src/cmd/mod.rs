@@ -15,6 +15,7 @@ mod dev;
 mod doctor;
 mod down;
 mod edits;
+mod encryption;
 mod events;
 mod exec;
 mod explain;

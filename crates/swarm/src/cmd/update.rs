@@ -7,13 +7,14 @@ mod https;
 
 use swarm_client::Client;
 
-use crate::cmd::{help, unlock_key};
+use crate::cmd::{encryption, help, unlock_key};
 use crate::flags::cluster::ClusterFlags;
 use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   swarm update --autolock
+  swarm update --encrypt-networks
   swarm update --acme-email ops@example.com
   swarm update --backup-repository s3:https://s3.example/swarm --backup-secret backup-env")]
 pub(crate) struct Update {
@@ -26,6 +27,15 @@ pub(crate) struct Update {
         default_missing_value = "true"
     )]
     autolock: Option<bool>,
+    /// Encrypt all overlay networks, after testing that encrypted packets pass between all nodes
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    encrypt_networks: Option<bool>,
     #[command(flatten)]
     backup: backup::BackupFlags,
     #[command(flatten)]
@@ -36,6 +46,7 @@ pub(crate) struct Update {
 
 pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     if args.autolock.is_none()
+        && args.encrypt_networks.is_none()
         && args.backup.is_empty()
         && args.https.is_empty()
         && args.flags.is_empty()
@@ -48,6 +59,10 @@ pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
     spec.autolock = args.autolock.unwrap_or(spec.autolock);
     spec.backup = args.backup.apply(spec.backup)?;
     spec.https = args.https.apply(spec.https)?;
+    spec.encrypt_networks = args.encrypt_networks.or(spec.encrypt_networks);
+    if args.encrypt_networks == Some(true) {
+        encryption::require_probe(client, out).await?;
+    }
     let warnings = client.update_cluster(&cluster, &spec).await?;
     warnings.iter().for_each(|warning| out.warn(warning));
     args.flags.warnings().into_iter().for_each(|warning| out.warn(warning));
@@ -65,8 +80,11 @@ pub(crate) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
     if args.backup.take_over {
         backup::take_over(client, out).await?;
     }
-    match spec.backup.as_ref().filter(|_| spec.backup != cluster.spec.backup) {
-        Some(config) => backup::report_setup(config, client, out).await,
-        None => Ok(()),
+    if let Some(config) = spec.backup.as_ref().filter(|_| spec.backup != cluster.spec.backup) {
+        backup::report_setup(config, client, out).await?;
     }
+    if args.encrypt_networks.is_some() {
+        encryption::await_switch(client, out).await?;
+    }
+    Ok(())
 }

@@ -87,6 +87,7 @@ fn heading(id: &str) -> Option<&'static str> {
         | "snapshot_interval"
         | "external_ca" => "Swarm settings",
         "data_path_addr"
+        | "encrypt_networks"
         | "data_path_port"
         | "default_addr_pool"
         | "default_addr_pool_mask_length" => "Overlay networks",

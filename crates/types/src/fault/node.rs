@@ -79,6 +79,15 @@ faults! {
                 named_networks(networks, *more)
             ),
             format!("set the MTU to {needed}, or create the network again");
+        /// The node is on an encrypted network, but its kernel lacks IPsec or the ciphers.
+        CannotEncrypt "cannot_encrypt"
+            => "the kernel of this host cannot encrypt networks: its containers and published ports do \
+                not reach other nodes",
+            crate::object::host_facts::ENCRYPTION_REMEDY;
+        /// Another program has the UDP port at which encrypted packets arrive.
+        EspPortTaken "esp_port_taken" { port: u16 }
+            => format!("another program uses port {port}/udp: this host receives no encrypted packets"),
+            format!("stop the program that `ss -ulpn sport = {port}` shows");
         /// A firewall chain of the host drops forwarded packets.
         FirewallDrops "firewall_drops_tasks" { chain: String, remedy: Remedy }
             => format!("firewall chain {chain} drops what tasks send and receive");
@@ -124,9 +133,11 @@ impl HostFault {
             | Self::CdiDevice { device: name, .. }
             | Self::CdiDuplicate { device: name, .. } => name.clone(),
             Self::PortShadowed { port, protocol } => format!("{port}/{protocol}"),
-            Self::UnusedImages { .. } | Self::MtuTooSmall { .. } | Self::Unknown(_) => {
-                String::new()
-            }
+            Self::UnusedImages { .. }
+            | Self::MtuTooSmall { .. }
+            | Self::CannotEncrypt
+            | Self::EspPortTaken { .. }
+            | Self::Unknown(_) => String::new(),
         }
     }
 }

@@ -8,7 +8,8 @@ use super::Meta;
 use super::certificate::{AcmeAccount, KeyPair};
 use crate::fault::{ClusterBackupFault, CopyFault};
 use crate::spec::cluster::ClusterSpec;
-use crate::{ClusterId, ClusterTime, Node, NodeId, Sensitive, Timestamp, defaults};
+use crate::spec::network::encrypted_port;
+use crate::{ClusterId, ClusterTime, Node, NodeId, Sensitive, Timestamp};
 
 /// The cluster's settings, certificate authority and keys. There is exactly one, created when the
 /// cluster is founded and never removed.
@@ -74,10 +75,7 @@ impl Cluster {
     /// UDP port of VXLAN in encrypted networks.
     #[must_use]
     pub const fn encrypted_data_path_port(&self) -> u16 {
-        match self.data_path_port {
-            defaults::ENCRYPTED_DATA_PATH_PORT => defaults::DATA_PATH_PORT,
-            _ => defaults::ENCRYPTED_DATA_PATH_PORT,
-        }
+        encrypted_port(self.data_path_port)
     }
 
     /// Whether the node is known only from the backup: it has not connected since the restore.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Meta;
 use crate::NetworkId;
-use crate::spec::network::{IpamConfig, NetworkSpec};
+use crate::spec::network::{ENCRYPTED, IpamConfig, NetworkSpec};
 
 /// A network that tasks on all nodes can attach to.
 ///
@@ -24,7 +24,7 @@ pub struct Network {
     pub ipam: Vec<IpamConfig>,
     /// VXLAN network identifiers, one per IPv4 subnet.
     pub vnis: Vec<u32>,
-    /// Computed driver options, such as the MTU.
+    /// Computed driver options: the MTU, and `encrypted`.
     pub driver_options: BTreeMap<String, String>,
 }
 
@@ -37,5 +37,12 @@ impl Network {
         let meta = Meta::default();
         let driver_options = BTreeMap::new();
         Self { id, meta, spec, ipam, vnis: Vec::new(), driver_options }
+    }
+
+    /// Whether its traffic between nodes is encrypted. The allocator decides that from the network's
+    /// option and the cluster's setting.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.driver_options.contains_key(ENCRYPTED)
     }
 }

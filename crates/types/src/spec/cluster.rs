@@ -22,6 +22,9 @@ pub struct ClusterSpec {
     /// How long a node with a stopped daemon keeps its tasks; zero means
     /// [`crate::defaults::NODE_STOP_GRACE`]. Use [`Self::node_stop_grace`] to read it.
     pub node_stop_grace: Duration,
+    /// Encrypts all overlay networks, not only those with the option `encrypted`. `None` is off too,
+    /// but lets `swarm node add` turn it on.
+    pub encrypt_networks: Option<bool>,
     /// Time between two keys of encrypted networks; zero means
     /// [`crate::defaults::NETWORK_KEY_PERIOD`]. Use [`Self::network_key_period`] to read it.
     pub network_key_period: Duration,

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnetwork::{IpNetwork, Ipv6Network};
 
 use super::{Annotations, Driver};
-use crate::NetworkId;
+use crate::{NetworkId, defaults};
 
 /// Driver option that sets the MTU, as Docker names it.
 pub const MTU: &str = "com.docker.network.driver.mtu";
@@ -29,11 +29,11 @@ pub const ENCRYPTED: &str = "encrypted";
 /// (RFC 4193), and never seen outside of a cluster.
 pub const LINK_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x5761, 0x726d, 0, 0, 0, 0, 0);
 
-/// MTU that the interfaces between nodes need for a network with this one: VXLAN adds 50 bytes, and ESP adds
-/// 34 plus padding to a multiple of 4.
+/// MTU that the interfaces between nodes need for a network with this one: VXLAN adds 50 bytes, and ESP in UDP
+/// adds 42 plus padding to a multiple of 4.
 #[must_use]
 pub const fn underlay_mtu(mtu: u32, encrypted: bool) -> u32 {
-    if encrypted { mtu.next_multiple_of(4) + 84 } else { mtu + 50 }
+    if encrypted { mtu.next_multiple_of(4) + 92 } else { mtu + 50 }
 }
 
 /// Largest MTU of a network whose packets fit interfaces with the MTU `underlay`.
@@ -41,6 +41,15 @@ pub const fn underlay_mtu(mtu: u32, encrypted: bool) -> u32 {
 pub const fn largest_mtu(underlay: u32, encrypted: bool) -> u32 {
     let free = underlay.saturating_sub(underlay_mtu(0, encrypted));
     if encrypted { free - free % 4 } else { free }
+}
+
+/// UDP port of VXLAN in the encrypted networks of a cluster with this data path port.
+#[must_use]
+pub const fn encrypted_port(data_path_port: u16) -> u16 {
+    match data_path_port {
+        defaults::ENCRYPTED_DATA_PATH_PORT => defaults::DATA_PATH_PORT,
+        _ => defaults::ENCRYPTED_DATA_PATH_PORT,
+    }
 }
 
 /// Wanted state of a network.
@@ -77,9 +86,10 @@ impl NetworkSpec {
         })
     }
 
-    /// Whether its traffic between nodes is encrypted.
+    /// Whether it has the option `encrypted`. [`crate::Network::is_encrypted`] tells whether its traffic
+    /// is encrypted.
     #[must_use]
-    pub fn is_encrypted(&self) -> bool {
+    pub fn asks_for_encryption(&self) -> bool {
         self.driver.options.contains_key(ENCRYPTED)
     }
 
@@ -251,7 +261,7 @@ mod tests {
 
     #[test]
     fn packets_of_the_largest_mtu_fit_and_larger_ones_do_not() {
-        assert_eq!((largest_mtu(1500, false), largest_mtu(1500, true)), (1450, 1416));
+        assert_eq!((largest_mtu(1500, false), largest_mtu(1500, true)), (1450, 1408));
         for underlay in 1280..1300 {
             for encrypted in [false, true] {
                 let mtu = largest_mtu(underlay, encrypted);

@@ -12,10 +12,12 @@ pub(super) fn add(all: &mut Settings, spec: &ClusterSpec) {
     let ClusterSpec {
         annotations: _, task_history_limit, raft, heartbeat_period, node_stop_grace, network_key_period,
         rebalance, no_rebalance_on_return, ca, default_log_driver, autolock, backup, https, stack_quota,
+        encrypt_networks,
     } = spec;
     all.value("task-history-limit", task_history_limit);
     all.duration("dispatcher-heartbeat", *heartbeat_period);
     all.duration("node-stop-grace", *node_stop_grace);
+    all.optional("encrypt-networks", *encrypt_networks);
     all.duration("network-key-period", *network_key_period);
     all.value("rebalance", rebalance);
     all.flag("rebalance-on-return", !no_rebalance_on_return);

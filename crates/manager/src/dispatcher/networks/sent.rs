@@ -71,7 +71,7 @@ impl SentNetworks {
         self.needed = needed.iter().map(|id| (*id, self.needed.remove(id).flatten())).collect();
         let changes = self.compare(tables, view, node, &needed);
         self.earlier.clear();
-        NetworkChanges { keys: self.keys(view), removed, ..changes }
+        NetworkChanges { removed, ..changes }
     }
 
     /// The changes of only these networks. The node becomes a reader of those that it needs.
@@ -83,7 +83,9 @@ impl SentNetworks {
         networks: &BTreeSet<NetworkId>,
     ) -> NetworkChanges {
         let updates = networks.iter().filter_map(|id| self.update(tables, view, node, *id));
-        NetworkChanges { updates: updates.collect(), ..NetworkChanges::default() }
+        let updates = updates.collect();
+        // A network that the node already has may have become encrypted.
+        NetworkChanges { updates, keys: self.keys(view), ..NetworkChanges::default() }
     }
 
     fn update(
@@ -112,7 +114,7 @@ impl SentNetworks {
     /// The keys of encrypted networks, if the node needs them and does not have them.
     fn keys(&mut self, view: &Snapshot) -> Option<v1::NetworkKeys> {
         let is_encrypted =
-            |id: &NetworkId| view.network(id).is_some_and(|network| network.spec.is_encrypted());
+            |id: &NetworkId| view.network(id).is_some_and(|network| network.is_encrypted());
         let keys = match view.cluster() {
             Some(cluster) if self.needed.keys().any(is_encrypted) => &cluster.data_path_keys[..],
             _ => &[],

@@ -352,7 +352,7 @@ async fn only_nodes_on_an_encrypted_network_get_its_keys() {
     let key = Sensitive::new(vec![1; 32]);
     let mut secure = back(id);
     "secure".clone_into(&mut secure.spec.annotations.name);
-    secure.spec.driver.options.insert("encrypted".to_owned(), String::new());
+    secure.driver_options.insert("encrypted".to_owned(), String::new());
     secure.ipam[0].subnet = "10.0.2.0/24".parse().unwrap();
     secure.vnis = vec![70_001];
     secure.ipam[0].gateway = Some(IpAddr::from([10, 0, 2, 1]));

@@ -128,6 +128,8 @@ pub(crate) enum Expr {
     TakeMark,
     /// Matches packets without a mark.
     Unmarked,
+    /// Matches ICMP errors that quote a datagram to this UDP port.
+    QuotesDatagram(u16),
     /// Matches packets that did not arrive encrypted.
     NotDecrypted,
     /// Matches packets that will leave unencrypted. Only for `output` chains.
@@ -299,6 +301,11 @@ impl Expr {
             Self::New => compare(bits(ct(list, 0), NEW), 1, &[0; 4]),
             Self::Marked => compare(ct(list, CT_MARK), 1, &[0; 4]),
             Self::Unmarked => equal(meta(list, MARK, 0), &[0; 4]),
+            Self::QuotesDatagram(port) => {
+                // The quoted IP header follows 8 bytes of ICMP, and has no options.
+                let is_udp = equal(payload(list, 2, 8 + 9, 1, 0), &[17]);
+                equal(payload(is_udp, 2, 8 + 20 + 2, 2, 0), &port.to_be_bytes())
+            }
             Self::NotDecrypted => equal(meta(list, DECRYPTED, 0), &[0]),
             Self::NotEncrypted => equal(will_be_encrypted(list), &[0]),
             Self::TakeMark => {

@@ -112,7 +112,7 @@ fields! {
     ClusterSpec {
         annotations, task_history_limit, raft, heartbeat_period, node_stop_grace,
         network_key_period, rebalance, ca, default_log_driver, autolock, backup, https, stack_quota,
-        no_rebalance_on_return
+        no_rebalance_on_return, encrypt_networks
     }
     HttpsConfig {
         acme_email, acme_server, acme_ca, acme_skip_check, proxy_image, proxy_constraints, ui_host,

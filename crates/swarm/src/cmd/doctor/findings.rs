@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use swarm_client::{Managers, NodeCheck};
 use swarm_types::Node;
+use swarm_types::defaults::{ENCRYPTED_DATA_PATH_PORT, ESP_PORT};
 use swarm_types::object::host_facts::CrashingContainer;
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::Problem;
@@ -16,11 +17,12 @@ use swarm_types::text::format_duration;
 use lost::{answer, lost_majority};
 
 use super::Finding;
+use crate::cmd::encryption::is_public;
 
 /// Largest difference between clocks without a finding, in milliseconds.
 const CLOCK_MS: u64 = 1000;
 /// The port of encrypted networks.
-const ENCRYPTED: u32 = 4790;
+const ENCRYPTED: u32 = ENCRYPTED_DATA_PATH_PORT as u32;
 
 /// What is known about the cluster.
 #[derive(Default)]
@@ -33,6 +35,8 @@ pub(super) struct Facts {
     /// The images of services that no registry serves.
     pub(super) images: Vec<swarm_proto::v1::ImageCopies>,
     pub(super) managers: Managers,
+    /// Whether the cluster has an overlay network that is not encrypted.
+    pub(super) has_clear_text: bool,
 }
 
 /// What is known about a node.
@@ -64,6 +68,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         }
     }
     found.extend(between(facts));
+    found.extend(clear_text(facts));
     found
         .extend(facts.images.iter().filter_map(|it| super::images::finding(it, facts.nodes.len())));
     let mut found = merged(found);
@@ -150,6 +155,21 @@ fn silent_managers(check: &NodeCheck, facts: &Facts, add: Add<'_>) {
     }
 }
 
+/// Warns if overlay networks cross public addresses unencrypted.
+fn clear_text(facts: &Facts) -> Option<Finding> {
+    let public = facts.nodes.iter().filter(|it| it.node.as_ref().is_some_and(is_public));
+    let nodes: Vec<String> = public.map(|it| it.name.clone()).collect();
+    let hosts: BTreeSet<String> = facts.nodes.iter().filter_map(address).collect();
+    (facts.has_clear_text && hosts.len() > 1 && !nodes.is_empty()).then(|| Finding {
+        is_fault: false,
+        nodes,
+        problem: "traffic between containers crosses public addresses in clear text, including \
+                  requests that arrived by HTTPS"
+            .to_owned(),
+        fix: "`swarm update --encrypt-networks`".to_owned(),
+    })
+}
+
 /// A fault on the network path between two nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Way {
@@ -200,13 +220,13 @@ fn between(facts: &Facts) -> Vec<Finding> {
 }
 
 fn broken_way(way: Way, port: u32, node: String, others: &str) -> Finding {
-    let and_esp = if port == ENCRYPTED { " and ESP (protocol 50)" } else { "" };
+    let ports = if port == ENCRYPTED { format!("{ESP_PORT},{port}") } else { port.to_string() };
     let (problem, fix) = match way {
         Way::Closed => (
-            format!("containers do not reach those on {others}: no answer over {port}/udp{and_esp}"),
+            format!("containers do not reach those on {others}: no answer over {ports}/udp"),
             format!(
-                "open {port}/udp{and_esp} between these nodes: \
-                 `ufw allow proto udp from ADDRESS to any port {port}`"
+                "open {ports}/udp between these nodes: \
+                 `ufw allow proto udp from ADDRESS to any port {ports}`"
             ),
         ),
         Way::Narrow => (

@@ -1,5 +1,5 @@
 # Opens the ports of Swarm to the other hosts of the inventory, in the firewalls that are active: 2377/tcp
-# (managers and copies of volumes), 4789/udp (networks), 4790/udp and ESP (encrypted networks). Rules for hosts
+# (managers and copies of volumes), 4789/udp (networks), 4788/udp and 4790/udp (encrypted networks). Rules for hosts
 # that left the inventory stay until you delete them. Managers also open 2378/tcp (web page) to `swarm_page_sources`.
 - name: Tell the other hosts the address of this one
   ansible.builtin.set_fact:

@@ -3,8 +3,7 @@ swarm_ufw: |
   set -e
   for address in {{ swarm_peers | join(' ') }}; do
     {{ swarm_ufw_command }} allow from $address to any port 2377 proto tcp
-    {{ swarm_ufw_command }} allow from $address to any port 4789,4790 proto udp
-    {{ swarm_ufw_command }} allow proto esp from $address
+    {{ swarm_ufw_command }} allow from $address to any port 4788:4790 proto udp
   done
   for address in {{ swarm_browsers | join(' ') }}; do
     {{ swarm_ufw_command }} allow from $address to any port 2378 proto tcp
@@ -21,8 +20,7 @@ swarm_nftables_rules: |
   {% if swarm_peers %}
   {% set source = 'ip saddr { ' ~ swarm_peers | join(', ') ~ ' }' %}
   {{ rule }} {{ source }} tcp dport 2377 accept
-  {{ rule }} {{ source }} udp dport { 4789, 4790 } accept
-  {{ rule }} {{ source }} ip protocol esp accept
+  {{ rule }} {{ source }} udp dport 4788-4790 accept
   {% endif %}
   {% else %}
   {% for link in ['swarm0', 'sw-ing'] %}

@@ -225,3 +225,26 @@ fn faults_come_before_warnings() {
 
     assert_eq!(faults, [true, false]);
 }
+
+#[test]
+fn clear_text_is_a_warning_only_between_hosts_with_a_public_address() {
+    for (addresses, has_clear_text, expected) in [
+        (vec!["192.0.2.1", "10.0.0.2", "203.0.113.3"], true, vec!["n1", "n3"]),
+        (vec!["192.0.2.1", "192.0.2.2"], false, vec![]),
+        (vec!["192.0.2.1"], true, vec![]),
+        (vec!["192.0.2.1", "192.0.2.1"], true, vec![]),
+        (vec!["10.0.0.1", "100.64.0.2", "198.18.0.3"], true, vec![]),
+    ] {
+        let mut facts = Facts { has_clear_text, ..healthy() };
+        facts.nodes.truncate(addresses.len());
+        for (node, address) in facts.nodes.iter_mut().zip(&addresses) {
+            node.node.as_mut().unwrap().status.addr = (*address).to_owned();
+        }
+
+        let found = findings(&facts);
+
+        assert!(found.iter().all(|it| !it.is_fault), "{found:?}");
+        let named: Vec<String> = found.into_iter().flat_map(|it| it.nodes).collect();
+        assert_eq!(named, expected, "{addresses:?}");
+    }
+}

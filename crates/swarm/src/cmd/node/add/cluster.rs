@@ -1,6 +1,5 @@
 //! The steps that change the cluster. Each leaves out what an earlier run has done.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -104,23 +103,12 @@ pub(super) async fn join<'h>(
     Ok(members)
 }
 
-/// Warns of public addresses and of mixed versions, before the members get tasks.
+/// Warns of mixed versions, before the members get tasks.
 pub(super) async fn warn(
     members: &[Member<'_>],
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let nodes = client.nodes(Consistency::Linearizable).await?.value;
-    let is_public = |it: &IpAddr| matches!(it, IpAddr::V4(ip) if !plan::is_private(*ip));
-    let public = nodes.iter().filter_map(reach::data_address).filter(is_public);
-    let public: Vec<String> = public.map(|it| it.to_string()).collect();
-    if nodes.len() > 1 && !public.is_empty() {
-        out.warn(format_args!(
-            "Warning: overlay networks cross public addresses unencrypted ({}): give each network the \
-             option `encrypted`, also ingress, or put the nodes on a VPN",
-            public.join(", ")
-        ));
-    }
     let expected = client.info().await?.version;
     for Member { host, .. } in members {
         let version = host.client.info().await?.version;

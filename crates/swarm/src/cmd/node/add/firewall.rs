@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Default ports for overlay networks, and for encrypted ones.
-pub(super) const DATA_PORT: u32 = swarm_types::defaults::DATA_PATH_PORT as u32;
-const ENCRYPTED_PORT: u32 = 4790;
+use swarm_types::defaults::{DATA_PATH_PORT, ESP_PORT};
+use swarm_types::spec::network::encrypted_port;
+
+/// Default port for overlay networks.
+pub(super) const DATA_PORT: u32 = DATA_PATH_PORT as u32;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Firewall {
@@ -35,25 +37,17 @@ impl Firewall {
         }
     }
 
-    /// The command that accepts a protocol from the address `$node`.
-    fn rule(self, protocol: &str, port: Option<u32>) -> String {
+    /// The command that accepts a port from the address `$node`.
+    fn rule(self, protocol: &str, port: u32) -> String {
         let rich =
             "firewall-cmd --permanent --add-rich-rule=\"rule family=ipv4 source address=$node";
         let nft = "nft insert rule inet filter input ip saddr $node";
         let iptables = "iptables -I INPUT -s $node -j ACCEPT -p";
-        match (self, port) {
-            (Self::Ufw, Some(port)) => {
-                format!("ufw allow proto {protocol} from $node to any port {port}")
-            }
-            (Self::Ufw, None) => format!("ufw allow proto {protocol} from $node"),
-            (Self::Firewalld, Some(port)) => {
-                format!("{rich} port port={port} protocol={protocol} accept\"")
-            }
-            (Self::Firewalld, None) => format!("{rich} protocol value={protocol} accept\""),
-            (Self::Nftables, Some(port)) => format!("{nft} {protocol} dport {port} accept"),
-            (Self::Nftables, None) => format!("{nft} ip protocol {protocol} accept"),
-            (Self::Iptables, Some(port)) => format!("{iptables} {protocol} --dport {port}"),
-            (Self::Iptables, None) => format!("{iptables} {protocol}"),
+        match self {
+            Self::Ufw => format!("ufw allow proto {protocol} from $node to any port {port}"),
+            Self::Firewalld => format!("{rich} port port={port} protocol={protocol} accept\""),
+            Self::Nftables => format!("{nft} {protocol} dport {port} accept"),
+            Self::Iptables => format!("{iptables} {protocol} --dport {port}"),
         }
     }
 
@@ -77,6 +71,8 @@ pub(super) fn refusal(closed: &[String], peers: &[Peer], data_port: u32) -> anyh
     lines.extend(closed.iter().map(|path| format!("  {path}")));
     let sources: BTreeSet<&IpAddr> = peers.iter().flat_map(|peer| &peer.addresses).collect();
     let sources = sources.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    // A host's firewall sees each encrypted packet again after it is decrypted, at this port.
+    let encrypted = encrypted_port(data_port.try_into().unwrap_or(DATA_PATH_PORT));
     let mut rest: Vec<&Peer> = peers.iter().collect();
     while let Some(&&Peer { firewall, port, .. }) = rest.first() {
         let alike = rest.extract_if(.., |peer| (peer.firewall, peer.port) == (firewall, port));
@@ -85,10 +81,10 @@ pub(super) fn refusal(closed: &[String], peers: &[Peer], data_port: u32) -> anyh
         let firewall = firewall.unwrap_or(Firewall::Ufw);
         lines.push(format!("As root on {names}{guess}:\n    for node in {sources}; do"));
         let rules = [
-            ("tcp", Some(port.into())),
-            ("udp", Some(data_port)),
-            ("udp", Some(ENCRYPTED_PORT)),
-            ("esp", None),
+            ("tcp", port.into()),
+            ("udp", ESP_PORT.into()),
+            ("udp", data_port),
+            ("udp", encrypted.into()),
         ];
         lines.extend(
             rules.map(|(protocol, port)| format!("        {}", firewall.rule(protocol, port))),

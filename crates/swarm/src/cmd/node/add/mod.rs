@@ -8,6 +8,7 @@
 mod address;
 mod cluster;
 mod context;
+mod encrypt;
 mod firewall;
 mod host;
 mod plan;
@@ -57,6 +58,15 @@ pub(crate) struct Add {
     /// Interface or subnet on which the new nodes reach the others [default: a private one]
     #[arg(long, value_name = "INTERFACE|CIDR")]
     advertise_addr: Option<String>,
+    /// Encrypt all overlay networks [default: if nodes reach each other at public addresses]
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    encrypt_networks: Option<bool>,
     /// Join an existing cluster without asking
     #[arg(long, short)]
     yes: bool,
@@ -103,6 +113,7 @@ pub(super) async fn run(args: Add, global: &Global, out: &mut Printer) -> anyhow
         cluster::set_acme_email(email, client, out).await?;
     }
     let members = cluster::join(&hosts, client, out).await?;
+    encrypt::set_up(args.encrypt_networks, &members, client, out).await?;
     out.note("Testing the connections between the nodes");
     reach::verify(&members, client).await?;
     cluster::warn(&members, client, out).await?;
@@ -171,6 +182,7 @@ async fn confirm(
             "context {name} exists: give --new another name, or join its cluster with --context"
         );
     }
+    encrypt::check_choice(args.encrypt_networks, client).await?;
     // Only an admin gets the token.
     client.join_token(NodeRole::Worker).await?;
     let name = cluster::name(client).await?;

@@ -152,7 +152,7 @@ async fn test_paths(from: &Node, to: Vec<&Node>, client: &Client) -> Result<Path
 }
 
 /// The node's address for overlay networks.
-pub(super) fn data_address(node: &Node) -> Option<IpAddr> {
+fn data_address(node: &Node) -> Option<IpAddr> {
     node.description.data_path_addr.or_else(|| node.status.addr.parse().ok())
 }
 
@@ -161,7 +161,7 @@ fn peer_of_host(host: &Host, manager: Ipv4Addr) -> Peer {
     Peer { name: host.to_string(), addresses, port: PEER_PORT, firewall: host.facts.firewall }
 }
 
-fn peer_of_node<'h>(node: &Node, mut hosts: impl Iterator<Item = &'h Host>) -> Peer {
+pub(super) fn peer_of_node<'h>(node: &Node, mut hosts: impl Iterator<Item = &'h Host>) -> Peer {
     let hostname = &node.description.hostname;
     let host = hosts.find(|host| host.facts.hostname == *hostname);
     Peer {

@@ -18,8 +18,7 @@
   vars:
     swarm_allowed:
       - port port="2377" protocol="tcp"
-      - port port="4789-4790" protocol="udp"
-      - protocol value="esp"
+      - port port="4788-4790" protocol="udp"
     swarm_page: port port="2378" protocol="tcp"
     swarm_missing: >-
       {{ (swarm_peers | product(swarm_allowed) | list + swarm_browsers | product([swarm_page]) | list)
