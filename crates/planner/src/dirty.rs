@@ -562,6 +562,7 @@ fn fitness(node: &Node) -> (NodeState, &str, [bool; 2], NodeRole, &NodeSpec, &No
         stopped_at: _,
         down_at: _,
         returned_at: _,
+        activated_at: _,
     } = &node.status;
     (*state, addr, [*hostname_taken, *host_stops], node.role, &node.spec, &node.description)
 }

@@ -148,6 +148,12 @@ pub(crate) const fn created(task: &Task) -> u64 {
 }
 
 impl Tables {
+    /// See [`Snapshot::is_single_host`](crate::Snapshot::is_single_host).
+    pub(crate) fn is_single_host(&self) -> bool {
+        let nodes = self.nodes.into_iter().map(|(_, node)| node);
+        nodes.filter(|it| it.status.activated_at.is_some()).nth(1).is_none()
+    }
+
     /// Tasks of a service within a range of slots: by slot, then age.
     pub(crate) fn in_slots(
         &self,

@@ -266,6 +266,13 @@ impl Snapshot {
         self.0.tables.can_take(service, spec)
     }
 
+    /// True until a second node has taken tasks, and again after its removal. A node that is down or
+    /// drained still counts.
+    #[must_use]
+    pub fn is_single_host(&self) -> bool {
+        self.0.tables.is_single_host()
+    }
+
     /// True when the node is down or was removed.
     #[must_use]
     pub fn is_down(&self, node: NodeId) -> bool {

@@ -65,7 +65,8 @@ fn lost_writes(view: &Snapshot, volume: &Volume, old: &OldCopy) -> Option<Proble
 /// Too few managers are a problem of their own, which neither ends nor begins again with an outage.
 fn at_risk(view: &Snapshot, status: &VolumeStatus, now: ClusterTime) -> Vec<Problem> {
     let volume = &*status.volume;
-    if volume.policy().auto_failover.is_none() || status.services.is_empty() || view.is_drill() {
+    let is_expected = volume.policy().auto_failover.is_some() && !view.is_single_host();
+    if !is_expected || status.services.is_empty() || view.is_drill() {
         return Vec::new();
     }
     let problem = |suffix: &str, why: FailoverFault| {

@@ -60,7 +60,7 @@ pub(super) fn problems(
         all.extend(faults.map(|it| members::explain_delay(view, observed, volume, it)));
         all.extend(status.lacks_backup().then(|| no_backup(volume)));
         all.extend(no_schedule(view, observed, status));
-        all.extend(no_standby(view, observed, status));
+        all.extend(no_second_node(view, status).or_else(|| no_standby(view, observed, status)));
         all.extend(failovers::problems(view, status, observed.now));
     }
     all
@@ -125,6 +125,18 @@ fn no_schedule(view: &Snapshot, observed: &Observations, status: &VolumeStatus) 
     let advice =
         format!("run `swarm volume update --label-add swarm.backup.schedule='0 3 * * *' {name}`");
     Some(Problem { text, advice, ..no_backup(volume) })
+}
+
+/// It has the key of [`no_standby`], which may follow it.
+fn no_second_node(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
+    let fault = status.missing_second_node.as_ref()?;
+    if status.services.is_empty() || view.is_drill() {
+        return None;
+    }
+    let volume = &*status.volume;
+    let key = format!("{}/no_standby", key(volume));
+    let waiting = of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "");
+    Some(Problem { severity: Severity::Warning, ..waiting.with_fault(fault) })
 }
 
 fn no_standby(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -> Option<Problem> {

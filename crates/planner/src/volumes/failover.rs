@@ -21,7 +21,7 @@ use swarm_types::{ClusterTime, Node, NodeId, Service, ServiceId, Volume};
 
 use super::group::{VolumeGroup, tasks_of};
 use super::locate::locate;
-use super::standby::standby_problem;
+use super::standby::{missing_second_node, standby_problem};
 use super::target::check_target;
 use crate::fencing::FENCE_MARGIN;
 use crate::node_names::hostname;
@@ -223,8 +223,8 @@ pub(super) const fn is_automatic(operation: &Operation) -> bool {
     operation.is_scheduled && matches!(operation.kind, Failover)
 }
 
-/// What the label costs, and the settings that defeat it. `users` mount the volume, and `group` has the
-/// volumes that fail over with it.
+/// What the labels for a standby copy and a failover cost, and the settings that defeat them. `users`
+/// mount the volume, and `group` has the volumes that fail over with it.
 pub(crate) fn warnings(
     view: &Snapshot,
     name: &str,
@@ -232,15 +232,15 @@ pub(crate) fn warnings(
     users: &[&ServiceSpec],
     group: &[(&str, &VolumePolicy)],
 ) -> Notices {
-    let Some((max_loss, interval)) = policy.auto_failover.zip(policy.standby) else {
-        return Notices::default();
-    };
+    let mut all = Notices::default();
+    all.extend(missing_second_node(view, name, policy).map(|it| it.with_advice()));
+    let Some((max_loss, interval)) = policy.auto_failover.zip(policy.standby) else { return all };
     let implied = VolumeLease::duration_for(heartbeat_period(view));
     let lease = users.iter().filter_map(|it| it.task.lease(Some(implied))).max().unwrap_or(implied);
-    let mut all = Notices::default();
+    let when = if view.is_single_host() { "with a second node, " } else { "" };
     all.push(Notice::about(name, |name| format!(
-        "volume {name} fails over by itself, and may then lose {} of writes: its tasks stop within {} \
-         whenever the managers have no quorum or their node's daemon does not run",
+        "{when}volume {name} fails over by itself, and may then lose {} of writes: its tasks stop \
+         within {} whenever the managers have no quorum or their node's daemon does not run",
         format_duration(max_loss),
         format_duration(lease)
     )));
@@ -277,8 +277,8 @@ pub(crate) fn warnings(
     all
 }
 
-/// The risk of a cluster whose quorum depends on one host.
+/// The risk of a cluster whose quorum depends on one host. A single host has no leases to lose.
 pub(crate) fn few_managers(view: &Snapshot) -> Option<FailoverFault> {
     let managers = view.nodes().filter(|it| it.role == NodeRole::Manager).count();
-    (managers < MIN_MANAGERS).then_some(FailoverFault::FewManagers)
+    (managers < MIN_MANAGERS && !view.is_single_host()).then_some(FailoverFault::FewManagers)
 }

@@ -7,17 +7,36 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::FailoverFault;
+use swarm_types::fault::{FailoverFault, ProtectionFault, Remedy};
 use swarm_types::object::volume_operation::StandbyCopy;
+use swarm_types::spec::node::Availability;
+use swarm_types::volume_policy::VolumePolicy;
 use swarm_types::{ClusterTime, Volume, VolumeId};
 
 use super::group::VolumeGroup;
-use crate::node_names::node_name;
+use crate::node_names::{activation, node_name};
 
 /// How long the tasks of a new volume must be healthy before its first round, unless its interval is shorter.
 const INIT_PERIOD: Duration = Duration::from_secs(30);
 /// Age of a volume at which its first round no longer waits for healthy tasks.
 pub(crate) const MAX_FIRST_DELAY: Duration = Duration::from_secs(600);
+
+/// A warning if the policy asks for a standby copy on a single host.
+pub(crate) fn missing_second_node(
+    view: &Snapshot,
+    name: &str,
+    policy: &VolumePolicy,
+) -> Option<ProtectionFault> {
+    if policy.standby.is_none() || !view.is_single_host() {
+        return None;
+    }
+    let mut unused = view.nodes().filter(|it| it.status.activated_at.is_none());
+    let remedy = match unused.find(|it| it.spec.availability == Availability::Pause) {
+        Some(paused) => activation(view, paused),
+        None => "add one with `swarm node add ssh://root@HOST`".to_owned(),
+    };
+    Some(ProtectionFault::NoSecondNode { volume: name.to_owned(), remedy: Remedy(remedy) })
+}
 
 /// The time after `now` before which a new volume gets no first round; `None` if nothing delays it.
 ///

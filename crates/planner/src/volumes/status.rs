@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::{FailoverFault, Remedy, VolumeFault};
+use swarm_types::fault::{FailoverFault, ProtectionFault, Remedy, VolumeFault};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::OperationKind;
@@ -16,7 +16,7 @@ use super::folders::check_move;
 use super::group::VolumeGroup;
 use super::locate::{locate, ways_out};
 use super::recovery::{Recovery, replacement};
-use super::standby::standby_problem;
+use super::standby::{missing_second_node, standby_problem};
 use crate::constraint;
 use crate::fit::services::best_node_for;
 use crate::mounts::users_of;
@@ -80,6 +80,8 @@ pub struct VolumeStatus {
     pub copies: Vec<NodeId>,
     /// Why a failover cannot use its standby copy; `None` if it can, or if it has none.
     pub standby_problem: Option<FailoverFault>,
+    /// The warning that its standby rounds wait for a second node. It replaces their faults.
+    pub missing_second_node: Option<ProtectionFault>,
     /// Its backups need a task, and wait because the stack is stopped.
     pub is_backup_suspended: bool,
 }
@@ -141,6 +143,7 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
         };
         let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
         let standby_problem = standby_problem(view, volume);
+        let missing_second_node = missing_second_node(view, volume.name(), volume.policy());
         let volume = Arc::clone(volume);
         let is_backup_suspended = backup_hook::is_suspended(view, &volume);
         VolumeStatus {
@@ -151,6 +154,7 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
             services,
             copies,
             standby_problem,
+            missing_second_node,
             is_backup_suspended,
         }
     };

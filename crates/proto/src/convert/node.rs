@@ -92,6 +92,7 @@ mirror!(NodeStatus {
     stopped_at_ns = stopped_at: maybe_time,
     down_at_ns = down_at: maybe_time,
     returned_at_ns = returned_at: maybe_time,
+    activated_at_ns = activated_at: maybe_time,
 });
 mirror!(NodeSession { id: id, manager: id, boot_id: same }
     as { opened_at_ns = opened_at: time });

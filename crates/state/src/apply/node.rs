@@ -26,7 +26,23 @@ impl Txn {
             return invalid("attempting to demote the last manager of the swarm");
         }
         let node = Node { spec: spec.clone(), ..(**node).clone() };
-        self.update(node, Writer::User)
+        self.update_and_activate(node, Writer::User)
+    }
+
+    /// Stores a node, and records when it first takes tasks. The second such node starts the leases
+    /// of volumes.
+    pub(super) fn update_and_activate(
+        &mut self,
+        mut node: Node,
+        writer: Writer,
+    ) -> Result<(), Refusal> {
+        if node.status.activated_at.is_some() || !node.takes_tasks() {
+            return self.update(node, writer);
+        }
+        let was_single_host = self.tables.is_single_host();
+        node.status.activated_at = Some(self.at);
+        self.update(node, writer)?;
+        if was_single_host { self.start_or_end_leases() } else { Ok(()) }
     }
 
     pub(super) fn set_node_role(&mut self, id: NodeId, role: NodeRole) -> Result<(), Refusal> {
@@ -89,6 +105,9 @@ impl Txn {
         self.orphan_tasks(id)?;
         self.mark_volumes_lost(id, &hostname)?;
         self.remove::<Node>(id)?;
+        if self.tables.is_single_host() {
+            self.start_or_end_leases()?;
+        }
         self.pass_on_hostname(&hostname)
     }
 

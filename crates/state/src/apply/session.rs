@@ -36,6 +36,7 @@ impl Txn {
         let returns = (was_away || has_rebooted) && self.level > 1;
         let status = NodeStatus {
             returned_at: returns.then_some(self.at).or(node.status.returned_at),
+            activated_at: node.status.activated_at,
             addr: open.addr.clone(),
             hostname_taken: self.is_hostname_taken(&node, open)?,
             ..before
@@ -43,7 +44,8 @@ impl Txn {
         let before = node.description;
         let description = (*open.description).clone();
         let is_renamed = !before.hostname.eq_ignore_ascii_case(&description.hostname);
-        self.update(Node { session: Some(session), status, description, ..node }, Writer::Report)?;
+        let node = Node { session: Some(session), status, description, ..node };
+        self.update_and_activate(node, Writer::Report)?;
         if is_renamed { self.pass_on_hostname(&before.hostname) } else { Ok(()) }
     }
 
@@ -51,8 +53,12 @@ impl Txn {
     pub(crate) fn forget_sessions(&mut self) -> Result<(), Refusal> {
         let nodes = self.tables.nodes.into_iter().map(|(_, node)| Node::clone(node));
         for node in nodes.collect::<Vec<_>>() {
-            let addr = node.status.addr.clone();
-            let status = NodeStatus { addr, hostname_taken: true, ..NodeStatus::default() };
+            let status = NodeStatus {
+                addr: node.status.addr.clone(),
+                hostname_taken: true,
+                activated_at: node.status.activated_at,
+                ..NodeStatus::default()
+            };
             let node = Node { session: None, status, unreported_since: self.index, ..node };
             self.update(node, Writer::Planner)?;
         }

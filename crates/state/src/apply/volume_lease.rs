@@ -1,4 +1,7 @@
 //! Every task on a volume with automatic failover has a lease, however the label or the task was created.
+//!
+//! A single host has nothing to fail over to, so its tasks get no lease. Safety doesn't depend on that
+//! rule: a failover waits for a lease that the node has confirmed, or doesn't start.
 
 use std::time::Duration;
 
@@ -13,7 +16,8 @@ impl Txn {
     pub(super) fn volume_lease(&self, volume: &Volume) -> Option<Duration> {
         let cluster = self.tables.cluster.as_ref();
         let period = cluster.map_or(HEARTBEAT_PERIOD, |it| it.spec.heartbeat_period);
-        volume.policy().auto_failover.map(|_| VolumeLease::duration_for(period))
+        let is_leased = volume.policy().auto_failover.is_some() && !self.tables.is_single_host();
+        is_leased.then(|| VolumeLease::duration_for(period))
     }
 
     /// Gives the present lease of a volume to the tasks on its current copy. None of them restarts.
@@ -34,6 +38,15 @@ impl Txn {
             }
         }
         Ok(())
+    }
+
+    /// Follows a change between one host and several. A node that is down gets its leases too, and
+    /// confirms them when it returns.
+    pub(super) fn start_or_end_leases(&mut self) -> Result<(), Refusal> {
+        let volumes = self.tables.volumes.into_iter().map(|(_, volume)| volume);
+        let leased: Vec<_> =
+            volumes.filter(|it| it.policy().auto_failover.is_some()).cloned().collect();
+        leased.iter().try_for_each(|volume| self.update_leases(volume))
     }
 
     /// The length of a lease depends on the period of heartbeats. A node that is down cannot confirm a new

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::copy::SET_REPOSITORY;
 use super::table::faults;
 use super::words::{in_words, unless_advised};
-use super::{CopyFault, FailoverFault, OperationFault, OperationWarning};
+use super::{CopyFault, FailoverFault, OperationFault, OperationWarning, Remedy};
 
 faults! {
     /// What is wrong with a volume's backups or its standby copy.
@@ -35,6 +35,9 @@ faults! {
         NoRepository "backup_without_repository" { volume: String }
             => format!("volume {volume} gets no backups yet, because the cluster has no backup repository"),
             SET_REPOSITORY;
+        /// The volume asks for a standby copy, but the cluster has a single host.
+        NoSecondNode "standby_without_second_node" { volume: String, remedy: Remedy }
+            => format!("volume {volume} gets no standby copy until a second node takes tasks");
         /// The standby copies of the volume's group are unusable until the next round.
         StandbyIncomplete "standby_incomplete" { volume: String, cause: Box<FailoverFault> }
             => format!("volume {volume} cannot fail over until its next standby round");

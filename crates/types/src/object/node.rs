@@ -284,6 +284,9 @@ pub struct NodeStatus {
     pub down_at: Option<ClusterTime>,
     /// When the node last returned after it was down or rebooted.
     pub returned_at: Option<ClusterTime>,
+    /// When the node first [took tasks](Node::takes_tasks). `swarm node add` keeps a new node paused
+    /// for a while, so this can be long after its creation.
+    pub activated_at: Option<ClusterTime>,
 }
 
 /// Announcement of a node before it stops. Managers never infer a planned stop from silence.

@@ -197,7 +197,13 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
     let cleanup = cleanup.map(|at| failed_at(Cleanup).map_or(at, |it| at.max(it.after(HOUR))));
     // An automatic failover needs a recent copy on a node that is up.
     let is_urgent = policy.auto_failover.is_some();
-    let standby = policy.standby.map(|interval| match (failed_at(Standby), &activity.standby) {
+    // A new node may be the target that the failed round lacked.
+    let is_current = |at: &ClusterTime| {
+        builder.view.nodes().all(|node| node.status.activated_at.is_none_or(|it| it <= *at))
+    };
+    let round_failed_at = failed_at(Standby).filter(is_current);
+    let interval = policy.standby.filter(|_| !builder.view.is_single_host());
+    let standby = interval.map(|interval| match (round_failed_at, &activity.standby) {
         (Some(at), _) if is_urgent => at.after(interval.clamp(BUSY_RETRY, STANDBY_RETRY)),
         (None, Some(standby)) if is_urgent && builder.is_down(standby.node) => {
             ClusterTime::default()
@@ -304,7 +310,8 @@ impl VolumeStatus {
     pub fn standby_faults(&self, now: ClusterTime) -> Vec<ProtectionFault> {
         let volume = &self.volume;
         let name = || volume.name().to_owned();
-        let Some(interval) = policy(volume).standby.filter(|_| self.is_used()) else {
+        let has_rounds = self.is_used() && self.missing_second_node.is_none();
+        let Some(interval) = policy(volume).standby.filter(|_| has_rounds) else {
             return Vec::new();
         };
         let incomplete = self

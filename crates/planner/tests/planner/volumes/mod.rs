@@ -20,6 +20,7 @@ mod repository;
 mod restores;
 mod review;
 mod sidecars;
+mod single_host;
 mod slots;
 mod standby;
 

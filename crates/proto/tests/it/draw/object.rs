@@ -91,7 +91,9 @@ fields! {
     CdiDevice { kind, name, units }
     Plugin { kind, name }
     TlsInfo { trust_root, issuer_subject, issuer_public_key }
-    NodeStatus { state, fault, addr, hostname_taken, stopped_at, host_stops, down_at, returned_at }
+    NodeStatus {
+        state, fault, addr, hostname_taken, stopped_at, host_stops, down_at, returned_at, activated_at
+    }
     NodeSession { id, manager, boot_id, opened_at }
     NodeAttachment { network, address }
     Service {
