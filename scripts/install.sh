@@ -165,7 +165,7 @@ install_tarball() {
         # Never a restart of swarm-tasks.service: its stop ends all tasks.
         systemctl start swarm.service swarm-tasks.service || :
     ' sh "$work/tree"
-    for tool in rsync restic bwrap; do
+    for tool in rsync restic; do
         has $tool || say "$tool is missing: install it to move and back up volumes"
     done
 }

@@ -48,8 +48,7 @@ pub async fn export(
     changes::check_attributes(folder, Path::new("")).await?;
     let mut command = Sandbox::default().read(folder, "/data").command("tar")?;
     command.args(OPTIONS).args(["--create", "--format=posix", "--sparse", "."]);
-    command.stdout(Stdio::piped());
-    let mut process = Process::spawn("tar", command)?;
+    let mut process = Process::spawn("tar", command).await?;
     let stdout = process.child.stdout.take();
     let copy = async {
         let Some(mut stdout) = stdout else { return Ok(()) };
@@ -86,8 +85,8 @@ pub async fn import(folder: &Path, mut input: impl AsyncRead + Send + Unpin) -> 
     let mut command = Sandbox::default().write(folder, "/data").command("tar")?;
     command.args(OPTIONS).args(["--extract", "--same-owner", "--same-permissions"]);
     command.args(["--block-number", "--warning=no-timestamp"]).args(compression);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut process = Process::spawn("tar", command)?;
+    command.stdin(Stdio::piped());
+    let mut process = Process::spawn("tar", command).await?;
     let stdin = process.child.stdin.take();
     let stdout = process.child.stdout.take();
 

@@ -14,7 +14,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -99,8 +98,7 @@ async fn walk(source: &Path, part: &Path, filter: Option<Filter>) -> Result<Chan
     let mut command = Sandbox::default().read(source, "/volume").command("find")?;
     command.arg(Path::new("/volume").join(part));
     command.args(["-ignore_readdir_race", "-printf", r"%y %d %i %s %b %C@ %T@ ./%P\0"]);
-    command.stdout(Stdio::piped());
-    let mut process = Process::spawn("find", command)?;
+    let mut process = Process::spawn("find", command).await?;
     let stdout = process.child.stdout.take().ok_or(io::ErrorKind::BrokenPipe.into());
     let output = stdout.and_then(|pipe| pipe.into_owned_fd()).map_err(Error::io(ACTION))?;
     let source = source.join(part);

@@ -2,22 +2,28 @@
 
 use std::io;
 use std::ops::ControlFlow;
-use std::process::{ExitStatus, Stdio};
+use std::pin::pin;
+use std::process::ExitStatus;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 use crate::Error;
 use crate::lines::{self, Excerpt, MAX_LINE};
+use crate::sandbox::{Command, Started};
 
 /// Deadline for work on a local disk, such as a sync or a walk over all files.
 pub(crate) const DISK_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Deadline for the start of a sandbox. A mount hangs if the NFS server of its folder is gone.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A program that runs in `bwrap`. Dropping it kills the whole sandbox.
+/// A program that runs in a sandbox. Dropping it kills the whole sandbox.
 pub(crate) struct Process {
     program: &'static str,
     pub(crate) child: Child,
+    /// See [`Started::init`].
+    init: Child,
 }
 
 /// How a program ended.
@@ -29,10 +35,13 @@ pub(crate) struct Exit {
 
 impl Process {
     /// Consumes the command, so that only the child holds the descriptors that were passed to it.
-    pub(crate) fn spawn(program: &'static str, mut command: Command) -> Result<Self, Error> {
-        command.stderr(Stdio::piped()).process_group(0);
-        let child = command.spawn().map_err(Error::io("start a program"))?;
-        Ok(Self { program, child })
+    pub(crate) async fn spawn(program: &'static str, command: Command) -> Result<Self, Error> {
+        const ACTION: &str = "start the sandbox";
+        let waiting = Arc::new(());
+        let caller = Arc::downgrade(&waiting);
+        let started = within(START_TIMEOUT, ACTION, blocking(ACTION, || command.start(caller)));
+        let Started { init, child } = started.await?;
+        Ok(Self { program, child, init })
     }
 
     pub(crate) async fn wait(self) -> Result<Exit, Error> {
@@ -61,27 +70,24 @@ impl Process {
         mut self,
         on_line: impl FnMut(&str) -> ControlFlow<()>,
     ) -> io::Result<ExitStatus> {
-        if lines::for_each(self.child.stderr.take(), MAX_LINE, on_line).await?.is_break() {
-            self.kill();
-        }
-        self.child.wait().await
-    }
-
-    /// `--die-with-parent` is not enough: if `bwrap` is killed in its first milliseconds, its child
-    /// blocks forever or goes on to run the program.
-    fn kill(&self) {
-        let Some(bwrap) = self.child.id() else { return };
-        let pid = |id: u32| Pid::from_raw(id.try_into().ok()?);
-        // The child is pid 1 of the sandbox, and leaves the group once it has set up the mounts.
-        // Both calls fail only if the processes have ended.
-        let _ = first_child(bwrap).and_then(pid).map(|init| kill_process(init, Signal::KILL));
-        let _ = pid(bwrap).map(|group| kill_process_group(group, Signal::KILL));
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
+        let mut messages = pin!(lines::for_each(self.child.stderr.take(), MAX_LINE, on_line));
+        let status = tokio::select! {
+            status = self.child.wait() => {
+                // The program may have left children, which keep the pipe open.
+                self.init.start_kill()?;
+                let _ = messages.await?;
+                status?
+            }
+            flow = &mut messages => {
+                if flow?.is_break() {
+                    self.init.start_kill()?;
+                }
+                self.child.wait().await?
+            }
+        };
+        // Pid 1 exits last, so no process writes to the folders after this.
+        self.init.kill().await?;
+        Ok(status)
     }
 }
 
@@ -116,38 +122,4 @@ pub(crate) async fn blocking<T: Send + 'static>(
     let thread = tokio::task::spawn_blocking(work);
     let result = async { thread.await.map_err(|cause| Error::io(action)(cause.into()))? };
     within(DISK_TIMEOUT, action, result).await
-}
-
-pub(crate) fn first_child(pid: u32) -> Option<u32> {
-    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
-    children.split_whitespace().next()?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Instant;
-
-    use tokio::io::AsyncReadExt;
-
-    use super::*;
-    use crate::sandbox::Sandbox;
-
-    #[tokio::test]
-    #[ignore = "needs root and bubblewrap"]
-    async fn drop_during_start_leaves_no_process() {
-        for step in 0..40 {
-            let mut command = Sandbox::default().command("sleep").unwrap();
-            command.arg("60").stdout(Stdio::piped());
-            let mut process = Process::spawn("sleep", command).unwrap();
-            let mut stdout = process.child.stdout.take().unwrap();
-            let start = Instant::now();
-            while start.elapsed() < Duration::from_micros(200) * step {}
-
-            drop(process);
-
-            // The pipe closes when the last process of the sandbox ends.
-            let closed = tokio::time::timeout(Duration::from_secs(20), stdout.read_u8()).await;
-            assert!(closed.is_ok(), "step {step}");
-        }
-    }
 }

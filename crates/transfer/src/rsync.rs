@@ -13,10 +13,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, DuplexStream};
-use tokio::process::Command;
 
 use crate::process::{DISK_TIMEOUT, Exit, Process, within};
-use crate::sandbox::Sandbox;
+use crate::sandbox::{Command, Sandbox};
 use crate::{Error, Progress};
 
 /// A pass fails if the peer is silent for this long. rsync sends keepalives while it works.
@@ -161,7 +160,7 @@ pub async fn receive(folder: &Path, pass: Pass, stream: DuplexStream) -> Result<
     let (socket, child_socket) = socket_pair()?;
     command.stdin(child_socket.try_clone().map_err(Error::io("create a socket"))?);
     command.stdout(child_socket);
-    let exit = relay(Process::spawn("rsync", command)?.wait(), socket, stream);
+    let exit = relay(Process::spawn("rsync", command).await?.wait(), socket, stream);
     let exit =
         if is_unlink { within(DISK_TIMEOUT, "remove hard links", exit).await } else { exit.await };
     exit?.check(pass.accepted_codes()).map(drop)
@@ -194,7 +193,7 @@ impl Sender {
         let (socket, child_socket) = socket_pair()?;
         command.args(["/volume/", "peer:/volume/"]).stdout(child_socket);
         let mut reported = 0;
-        let exit = Process::spawn("rsync", command)?.wait_filtered(move |line| {
+        let exit = Process::spawn("rsync", command).await?.wait_filtered(move |line| {
             let Some(bytes) = parse_progress(line) else { return true };
             self.progress.add(bytes.saturating_sub(reported));
             reported = reported.max(bytes);

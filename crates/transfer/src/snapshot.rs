@@ -123,8 +123,8 @@ async fn clone(source: &Path, target: &Path) -> Result<(), Error> {
     let mut command = sandbox.command("cp")?;
     // With `--archive` alone, `cp` ignores attributes that it fails to copy.
     command.args(["--archive", "--preserve=xattr", "--reflink=always", "/source/.", "/target"]);
-    let exit = within(DISK_TIMEOUT, "clone the volume", Process::spawn("cp", command)?.wait());
-    exit.await?.check(&[]).map(drop)
+    let process = Process::spawn("cp", command).await?;
+    within(DISK_TIMEOUT, "clone the volume", process.wait()).await?.check(&[]).map(drop)
 }
 
 struct Pause<'a> {

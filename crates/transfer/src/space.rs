@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::process::Stdio;
 
 use swarm_disk::{RESERVE, Space};
 use tokio::io::AsyncReadExt;
@@ -42,8 +41,8 @@ pub(crate) async fn bytes_of(folder: &Path, part: &str) -> Result<u64, Error> {
 
 async fn du(folder: &Path, part: &str, unit: &str) -> Result<u64, Error> {
     let mut command = Sandbox::default().read(folder, "/volume").command("du")?;
-    command.args(["--summarize", unit]).arg(format!("/volume/{part}")).stdout(Stdio::piped());
-    let mut process = Process::spawn("du", command)?;
+    command.args(["--summarize", unit]).arg(format!("/volume/{part}"));
+    let mut process = Process::spawn("du", command).await?;
     let stdout = process.child.stdout.take();
     let exit = process.wait().await?;
     let mut output = String::new();

@@ -1,6 +1,6 @@
 //! The variables of a backup secret.
 //!
-//! They also reach `bwrap`, which runs as root outside of the sandbox. So only known names pass.
+//! Only known names pass, because others, such as `LD_PRELOAD`, would let the secret's author run code as root.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -3,19 +3,17 @@
 use std::ffi::OsStr;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::process::Command;
 use tokio::time::Instant;
 
 use super::messages::Messages;
 use super::{Repository, address};
 use crate::Error;
 use crate::lines;
-use crate::process::{Process, first_child};
-use crate::sandbox::Sandbox;
+use crate::process::Process;
+use crate::sandbox::{Command, Sandbox};
 
 /// Limit for a command that reads or writes only a few small files of the repository.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -78,11 +76,13 @@ impl Repository {
         // A link in a live volume could lead restic to its own keys in `/proc/self/environ`.
         let mut command =
             sandbox.without_proc().scratch("/tmp").with_low_priority().command("restic")?;
-        command.args(options).envs(self.environment.iter());
+        command.args(options);
+        for (name, value) in self.environment.iter() {
+            command.env(name, value);
+        }
         let address = self.folder().map_or(self.address.as_str(), |_| "/repository");
         command.env("RESTIC_REPOSITORY", self.environment.add_login(address).as_str());
         command.env("TMPDIR", temporary).env("HOME", "/tmp");
-        command.stdout(Stdio::piped());
         Ok(Run { repository: self, command, timeout: None })
     }
 
@@ -125,7 +125,7 @@ impl Run<'_> {
 
     /// Runs the command to its end, and passes each line of its output to `on_line`.
     pub(super) async fn lines(self, mut on_line: impl FnMut(&str)) -> Result<(), Error> {
-        let mut process = Process::spawn("restic", self.command)?;
+        let mut process = Process::spawn("restic", self.command).await?;
         let pid = process.child.id();
         let stdout = process.child.stdout.take();
         let mut messages = Messages::new(self.repository);
@@ -176,9 +176,8 @@ async fn expired(timeout: Option<Duration>, moved_bytes: impl Fn() -> Option<u64
     }
 }
 
-/// Bytes that restic has read and written, in files and sockets. It is the grandchild of `bwrap`.
-fn io_bytes(bwrap: u32) -> Option<u64> {
-    let restic = first_child(first_child(bwrap)?)?;
+/// Bytes that restic has read and written, in files and sockets.
+fn io_bytes(restic: u32) -> Option<u64> {
     let counters = std::fs::read_to_string(format!("/proc/{restic}/io")).ok()?;
     let counters = counters.lines().filter_map(|line| line.split_once("char: "));
     counters.map(|(_, bytes)| bytes.parse::<u64>().ok()).sum()

@@ -1,0 +1,116 @@
+//! The file system of a sandbox.
+
+use std::ffi::CString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use nix::libc;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sys::stat::{Mode, SFlag, mknod};
+use nix::unistd::{chdir, pivot_root};
+
+/// Where the root is assembled. Every host has this folder, and no source of a mount is below it.
+const STAGE: &str = "/sys";
+/// Folders of programs and libraries. With a merged `/usr`, all but the first are links.
+const SYSTEM: [&str; 6] = ["/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ld.so.cache"];
+/// The program may create devices and setuid files, but they must have no effect.
+const INERT: u64 = libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOSUID;
+const NONE: Option<&str> = None;
+
+/// What the program sees at a path.
+#[derive(Debug)]
+pub(super) enum Mount {
+    /// A folder or file of the host, read-only.
+    Read(PathBuf),
+    /// A folder of the host.
+    Write(PathBuf),
+    /// An empty folder in memory.
+    Scratch,
+}
+
+/// Assembles a read-only root with these mounts, and makes it the working directory. The calling
+/// thread must have a mount namespace of its own.
+pub(super) fn assemble(mounts: &[(PathBuf, Mount)]) -> io::Result<()> {
+    // No mount may reach the host. The host's mounts still arrive, in case a source is automounted.
+    mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE)?;
+    let stage = Path::new(STAGE);
+    tmpfs(stage)?;
+    fs::create_dir(stage.join("proc"))?;
+    for path in SYSTEM.map(Path::new).into_iter().filter(|path| path.exists()) {
+        add(path, &Mount::Read(path.to_owned()))?;
+    }
+    for (target, mount) in mounts {
+        add(target, mount)?;
+    }
+    chdir(stage)?;
+    let read_only = MsFlags::MS_RDONLY | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
+    Ok(mount(NONE, ".", NONE, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | read_only, NONE)?)
+}
+
+/// Mounts the `/proc` of the caller's pid namespace in the assembled root. Does not allocate.
+pub(super) fn mount_proc() -> io::Result<()> {
+    // Root needs no capability to write to `/proc/sys`.
+    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC;
+    Ok(mount(Some(c"proc"), c"proc", Some(c"proc"), flags, NONE)?)
+}
+
+/// Replaces the host's root by the assembled one, for the whole namespace. Does not allocate.
+pub(super) fn enter() -> io::Result<()> {
+    // This stacks the old root on top of the new one: see pivot_root(2).
+    pivot_root(c".", c".")?;
+    umount2(c".", MntFlags::MNT_DETACH)?;
+    Ok(chdir(c"/")?)
+}
+
+fn add(target: &Path, mount: &Mount) -> io::Result<()> {
+    let point = &Path::new(STAGE).join(target.strip_prefix("/").unwrap_or(target));
+    let (source, attributes) = match mount {
+        Mount::Read(source) => (source, INERT | libc::MOUNT_ATTR_RDONLY),
+        Mount::Write(source) => (source, INERT),
+        Mount::Scratch => return fs::create_dir_all(point).and_then(|()| tmpfs(point)),
+    };
+    bind(source, point, attributes)
+        .map_err(|cause| io::Error::new(cause.kind(), format!("{}: {cause}", source.display())))
+}
+
+fn tmpfs(point: &Path) -> io::Result<()> {
+    let flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
+    Ok(mount(Some("tmpfs"), point, Some("tmpfs"), flags, Some("mode=755"))?)
+}
+
+fn bind(source: &Path, point: &Path, attributes: u64) -> io::Result<()> {
+    if fs::metadata(source)?.is_dir() {
+        fs::create_dir_all(point)?;
+    } else {
+        point.parent().map_or(Ok(()), fs::create_dir_all)?;
+        // Not `open`: a fork on another thread could inherit the descriptor, and the root could not
+        // become read-only while it is open.
+        mknod(point, SFlag::S_IFREG, Mode::S_IRUSR, 0)?;
+    }
+    mount(Some(source), point, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
+    // A mount that the host adds later would lack the attributes.
+    mount(NONE, point, NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE)?;
+    restrict(point, attributes)
+}
+
+/// Sets attributes on a mount and on all mounts below it. Needs Linux 5.12.
+fn restrict(point: &Path, attr_set: u64) -> io::Result<()> {
+    let point = CString::new(point.as_os_str().as_bytes())?;
+    let change = libc::mount_attr { attr_set, attr_clr: 0, propagation: 0, userns_fd: 0 };
+    // SAFETY: both pointers are valid during the call, and the size is that of `change`.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            libc::AT_FDCWD,
+            point.as_ptr(),
+            libc::AT_RECURSIVE,
+            &raw const change,
+            size_of_val(&change),
+        )
+    };
+    match nix::Error::result(result) {
+        Err(nix::Error::ENOSYS) => Err(io::Error::other("the sandbox needs Linux 5.12 or later")),
+        result => Ok(result.map(drop)?),
+    }
+}
