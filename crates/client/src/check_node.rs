@@ -10,6 +10,8 @@ use crate::{Client, ClientError};
 
 /// How long a check may take. The managers give up earlier.
 const CHECK_DEADLINE: Duration = Duration::from_secs(10);
+/// The node gives up after 5 minutes.
+const TRIALS_DEADLINE: Duration = Duration::from_secs(330);
 
 /// What a node found.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -64,6 +66,20 @@ impl Client {
                 v1::CheckNodeRequest { node, encryption: Some(probe), ..Default::default() };
             let mut tasks = self.task_service();
             self.call_once(tasks.check_node(request), CHECK_DEADLINE).await
+        })
+    }
+
+    /// Lets the node behind the socket check itself, and do its work once: run a container, copy a volume,
+    /// and ask the registry.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`] if the daemon does not answer in time.
+    pub fn try_out_node(&self) -> BoxFuture<'_, Result<v1::CheckNodeResponse, ClientError>> {
+        Box::pin(async move {
+            let request = v1::CheckNodeRequest { runs_trials: true, ..Default::default() };
+            let mut tasks = self.task_service();
+            self.call_once(tasks.check_node(request), TRIALS_DEADLINE).await
         })
     }
 }

@@ -46,6 +46,7 @@ pub use crate::error::NodeError;
 pub use crate::host::check::{Finding, check};
 pub use crate::host::purge::{Purge, purge};
 pub use crate::host::stop_tasks::{HOST_STOPS, stop_tasks};
+pub use crate::host::trial::trials;
 pub use crate::options::{ContainerPolicy, DOCKER_SOCKET, Options, PageAddr};
 use api::socket;
 use command::Handle;

@@ -26,6 +26,7 @@
 //! - `disk_space`: the free space that all writers leave on the disk.
 //! - `events`: the stream of the node's events.
 //! - [`lease_watchdog`]: a process that kills tasks at the end of their leases.
+//! - `trial`: runs a container once, to check the host.
 //! - `purge`: removes everything.
 
 pub mod apparmor;
@@ -62,6 +63,7 @@ mod runtime;
 mod signal;
 pub mod sockets;
 mod stats;
+mod trial;
 mod volumes;
 
 #[cfg(feature = "fuzzing")]
@@ -99,6 +101,7 @@ pub use registry::{Auth, BuilderRegistries, RegistryError};
 pub use runtime::Runtime;
 pub use signal::{Signal, UnknownSignal};
 pub use stats::{BlockCounter, Counters, HostLoad, InterfaceCounters, Stats, Traffic};
+pub use trial::{FirstProcess, TrialError};
 pub use volumes::activity::FreezeTurn;
 pub use volumes::clear::remove as remove_tree;
 pub use volumes::{NewVolume, StagingDir, Volume, VolumeSize};

@@ -3,7 +3,7 @@
 //!
 //! This crate knows only folders, process ids and byte streams. The agent decides what is copied
 //! where. Containers and peers control the files, so each program that opens them is confined by
-//! `sandbox.rs`, and is started and killed by `process.rs`.
+//! `sandbox/`, and is started and killed by `process.rs`.
 //!
 //! Start reading at [`Mirror`] for moves, [`replicate`] and [`snapshot()`] for copies of volumes
 //! in use, [`frozen`] for the pause, [`restic`] for backups, and [`archive`] for exports.
@@ -24,6 +24,7 @@ mod rsync;
 mod sandbox;
 mod snapshot;
 mod space;
+mod trial;
 
 pub use cgroup::Writers;
 pub use changes::Checkpoint;
@@ -34,3 +35,4 @@ pub use progress::Progress;
 pub use rsync::{Destination, Folder, Pass, receive};
 pub use snapshot::{has_reflinks, replicate, snapshot};
 pub use space::{Usage, check_space, sync, usage};
+pub use trial::{Tool, try_sandbox};

@@ -1,4 +1,5 @@
-//! Checks whether this host can run a node. Read-only.
+//! Checks whether this host can run a node. Fast and read-only, so `doctor` runs it too. The
+//! [trials](super::trial) follow it.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -26,14 +27,6 @@ const RUNC_HOLES: [(&str, [Release; 2]); 2] = [
 ];
 /// How long `runc --version` may take.
 const RUNC_TIMEOUT: Duration = Duration::from_secs(10);
-/// The programs that copy volumes: name, Debian's package, and what fails without the program.
-const PROGRAMS: [(&str, &str, &str); 3] = [
-    ("rsync", "rsync", "volumes cannot be moved or backed up"),
-    ("restic", "restic", "volumes cannot be backed up or restored"),
-    ("bwrap", "bubblewrap", "volumes cannot be moved, backed up or restored"),
-];
-/// The folders in which `swarm-transfer` looks for those programs.
-const PROGRAM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The result of one check.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,6 +50,14 @@ pub enum Finding {
         /// How to fix it.
         fix: String,
     },
+}
+
+impl Finding {
+    /// Whether the host cannot run a node like this.
+    #[must_use]
+    pub const fn is_lack(&self) -> bool {
+        matches!(self, Self::Lack { .. })
+    }
 }
 
 /// Checks whether this host has everything that a node with these options needs.
@@ -83,8 +84,8 @@ pub async fn check(options: &Options) -> Vec<Finding> {
     let firewall = swarm_net::check_firewall(&options.net()).await;
     found.extend(firewall.into_iter().map(|it| Finding::Hint { what: it.what, fix: it.fix }));
     found.extend(apparmor(swarm_runtime::apparmor::check().await));
-    found.push(init());
-    found.extend(programs(PROGRAM_PATH));
+    found.extend(sandbox().await);
+    found.extend(init());
     found
 }
 
@@ -199,27 +200,17 @@ fn apparmor(checked: Result<(), LoadError>) -> Option<Finding> {
     Some(Finding::Hint { what, fix: fix.to_owned() })
 }
 
-fn init() -> Finding {
-    let init = swarm_runtime::Options::default().init;
-    if init.exists() {
-        return fine(format!("init {}", init.display()));
-    }
-    Finding::Hint {
-        what: format!("{} is missing: services with --init do not start here", init.display()),
-        fix: "install Debian's package tini".to_owned(),
-    }
+async fn sandbox() -> Option<Finding> {
+    let why = swarm_transfer::try_sandbox().await.err()?;
+    let fix = "run the daemon as root on Linux 5.12 or later, without RestrictNamespaces or the like in its unit";
+    Some(lack(format!("volumes cannot be copied: {why}"), fix))
 }
 
-fn programs(search_path: &str) -> [Finding; 3] {
-    PROGRAMS.map(|(name, package, effect)| {
-        let mut paths = search_path.split(':').map(|folder| Path::new(folder).join(name));
-        match paths.find(|path| path.is_file()) {
-            Some(path) => fine(format!("{name} {}", path.display())),
-            None => Finding::Hint {
-                what: format!("{name} is missing: {effect} here"),
-                fix: format!("install Debian's package {package}"),
-            },
-        }
+fn init() -> Option<Finding> {
+    let init = swarm_runtime::Options::default().init;
+    (!init.exists()).then(|| Finding::Hint {
+        what: format!("{} is missing: services with --init do not start here", init.display()),
+        fix: "install Debian's package tini".to_owned(),
     })
 }
 
@@ -253,17 +244,6 @@ mod tests {
 
         assert!(matches!(&found, Some(Finding::Hint { fix, .. }) if fix.ends_with("apparmor")));
         assert_eq!(apparmor(Err(LoadError::Disabled)), None);
-    }
-
-    #[test]
-    fn missing_program_is_hint_with_package() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("rsync"), "").unwrap();
-
-        let [rsync, _, bwrap] = programs(&format!("/nowhere:{}", dir.path().display()));
-
-        assert!(matches!(rsync, Finding::Fine { .. }), "{rsync:?}");
-        assert!(matches!(&bwrap, Finding::Hint { fix, .. } if fix.ends_with("bubblewrap")));
     }
 
     #[test]

@@ -9,3 +9,4 @@ pub(crate) mod log_writer;
 pub(crate) mod node_check;
 pub(crate) mod purge;
 pub(crate) mod stop_tasks;
+pub(crate) mod trial;

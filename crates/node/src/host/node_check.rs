@@ -11,9 +11,11 @@ use swarm_proto::v1;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use v1::check_node_response::{HostFinding, NodePath, Silent};
 
 use super::check::{Finding, check};
+use super::trial::trials;
 use crate::daemon::Daemon;
 use crate::peer_port;
 
@@ -52,8 +54,19 @@ async fn run(daemon: Arc<Daemon>, request: v1::CheckNodeRequest) -> v1::CheckNod
     findings.extend(lacks);
     findings.extend(closed_port(&daemon.peer_port_error, peer_port::FIX));
     findings.extend(closed_port(&daemon.page_port_error, crate::api::page::FIX));
+    let mut warnings = Vec::new();
+    if request.runs_trials && findings.is_empty() {
+        for finding in run_trials(daemon).await {
+            match finding {
+                Finding::Lack { what, fix } => findings.push(HostFinding { what, fix }),
+                Finding::Hint { what, fix } => warnings.push(HostFinding { what, fix }),
+                Finding::Fine { .. } => {}
+            }
+        }
+    }
     v1::CheckNodeResponse {
         findings,
+        warnings,
         decrypted_from: Vec::new(),
         paths,
         silent_managers: managers.into_iter().flatten().collect(),
@@ -62,6 +75,17 @@ async fn run(daemon: Arc<Daemon>, request: v1::CheckNodeRequest) -> v1::CheckNod
         now_ns: now(),
         took_ns: u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX),
     }
+}
+
+/// If the caller hangs up, the trials stop early, but their task still removes their traces.
+async fn run_trials(daemon: Arc<Daemon>) -> Vec<Finding> {
+    let cancel = CancellationToken::new();
+    let _guard = cancel.clone().drop_guard();
+    let task = tokio::spawn(async move { trials(&daemon.options, &cancel).await });
+    task.await.unwrap_or_else(|why| {
+        let fix = "see `journalctl --unit swarm` on it".to_owned();
+        vec![Finding::Lack { what: format!("the trials failed: {why}"), fix }]
+    })
 }
 
 /// Runs a check. If it fails or takes too long, that is a finding too.

@@ -15,6 +15,7 @@ use swarm_net::Net;
 use swarm_runtime::{Purged, Runtime, lease_watchdog, sockets};
 
 use super::instance_lock::InstanceLock;
+use super::trial;
 use crate::api::docker;
 use crate::daemon::runtime_options;
 use crate::options::SOCKET;
@@ -50,7 +51,10 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
     if UnixStream::connect(&path).is_ok() {
         return Err(NodeError::Taken { first: format!("a daemon answers at {}", path.display()) });
     }
-    contained(options, &mut report).await?;
+    let runtime = runtime_options(options)?;
+    // A killed check may have left its container.
+    contained(runtime.for_trial(&options.state_dir.join(trial::FOLDER)), &mut report).await?;
+    contained(runtime, &mut report).await?;
     networks(options, &mut report).await?;
 
     let mut state = OF_CLUSTER.to_vec();
@@ -64,6 +68,7 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
         "containers",
         "container-files",
         "networks",
+        trial::FOLDER,
     ]);
     state.extend(node_config::FILES);
     let volumes = options.state_dir.join(VOLUMES);
@@ -109,16 +114,19 @@ fn has_volumes(dir: &Path) -> io::Result<bool> {
 }
 
 /// Removes the node's objects in containerd, and its anonymous volumes.
-async fn contained(options: &Options, report: &mut impl FnMut(Purge)) -> Result<(), NodeError> {
-    let source = |source| NodeError::Containerd { socket: options.containerd.clone(), source };
-    let runtime = Runtime::open(runtime_options(options)?).await.map_err(source)?;
+async fn contained(
+    options: swarm_runtime::Options,
+    report: &mut impl FnMut(Purge),
+) -> Result<(), NodeError> {
+    let source = |source| NodeError::Containerd { socket: options.socket.clone(), source };
+    let runtime = Runtime::open(options.clone()).await.map_err(source)?;
     let mut purged = Purged::default();
     let outcome = runtime.purge(&mut purged).await;
     let Purged { containers, volumes, images, namespace } = purged;
     for (kind, names) in [("container", containers), ("volume", volumes), ("image", images)] {
         names.into_iter().for_each(|name| report(Purge::Removed(format!("{kind} {name}"))));
     }
-    let of = || options.containerd_namespace.clone();
+    let of = || options.namespace.clone();
     outcome.map_err(|source| NodeError::Purge { namespace: of(), source })?;
     if let Some(namespace) = namespace {
         report(Purge::Removed(format!("containerd's namespace {namespace}")));

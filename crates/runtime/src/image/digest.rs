@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{DIGEST, pull};
 use crate::registry::Remote;
+use crate::registry::error::no_answer;
 use crate::{Auth, Error, RegistryError, Runtime, reference, registry};
 
 /// Limit for all requests to a registry and its mirrors together.
@@ -214,9 +215,4 @@ impl Runtime {
             Ok(Some(Resolved { digest, platforms, manifests, media_type, size }))
         })
     }
-}
-
-fn no_answer(host: &str, limit: Duration) -> RegistryError {
-    let why = format!("no answer within {} s", limit.as_secs());
-    RegistryError::Unreachable { host: host.to_owned(), why }
 }

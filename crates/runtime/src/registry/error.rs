@@ -149,3 +149,8 @@ impl RegistryError {
         }
     }
 }
+
+pub(crate) fn no_answer(host: &str, limit: Duration) -> RegistryError {
+    let why = format!("no answer within {} s", limit.as_secs());
+    RegistryError::Unreachable { host: host.to_owned(), why }
+}

@@ -151,10 +151,14 @@ impl Remote {
     /// The digest of a tag by one HEAD. `None` if the registry refuses or names no digest: a GET then finds
     /// the digest or the reason, since a HEAD response has no body.
     pub(crate) async fn digest(&self, tag: &str) -> Option<String> {
-        let path = format!("{}/manifests/{tag}", self.repository);
-        let response = self.ask(Method::HEAD, &path, true, 0).await.ok()?;
+        let response = self.head(tag).await.ok()?;
         let digest = response.headers().get("docker-content-digest")?.to_str().ok()?;
         crate::archive::hex(digest).is_ok().then(|| digest.to_owned())
+    }
+
+    /// One HEAD request for the manifest or index of a tag or digest.
+    pub(crate) async fn head(&self, which: &str) -> Result<Response, RegistryError> {
+        self.ask(Method::HEAD, &format!("{}/manifests/{which}", self.repository), true, 0).await
     }
 
     /// A small blob, whole.

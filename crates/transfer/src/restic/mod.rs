@@ -17,6 +17,7 @@ mod owner;
 mod retention;
 mod run;
 mod snapshot;
+pub(crate) mod trial;
 
 use std::path::Path;
 

@@ -52,6 +52,7 @@ mod storms;
 mod story;
 mod stuck;
 mod tasks;
+mod trials;
 mod upgrade;
 mod uplink;
 mod users;

@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep};
 
 use super::plan::Facts;
 use super::ssh::Session;
-use crate::cmd::all_done;
 use crate::output::Printer;
 
 /// How long a daemon may take to finish the join of an interrupted run.
@@ -73,12 +72,6 @@ impl Host {
     /// The host's node before this command, in any cluster.
     pub(super) fn node(&self) -> Option<NodeId> {
         self.info.as_ref()?.node
-    }
-
-    /// Fails if the host lacks something that a node needs.
-    pub(super) async fn check(&self) -> anyhow::Result<()> {
-        let lacks = self.client.check_node(None, &[]).await?.found.findings;
-        all_done(&Vec::from_iter(lacks.iter().map(|it| format!("{}; {}", it.what, it.fix))))
     }
 
     /// The address from which the host probably calls `peer`.

@@ -6,6 +6,7 @@
 //! [`plan`] decides. [`ssh`] carries scripts, and the calls to each host's daemon.
 
 mod address;
+mod check;
 mod cluster;
 mod context;
 mod encrypt;
@@ -33,7 +34,6 @@ use crate::output::Printer;
 use crate::prompt;
 use host::Host;
 use release::Release;
-use report::each_host;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
@@ -101,7 +101,7 @@ pub(super) async fn run(args: Add, global: &Global, out: &mut Printer) -> anyhow
 
     release.install(&hosts, out).await?;
     let new = hosts.iter().filter(|host| host.node().is_none());
-    each_host(new, "checking the host", out, Host::check).await?;
+    check::hosts(new, out).await?;
     if !exists {
         cluster::create(first, &hosts, out).await?;
     }
