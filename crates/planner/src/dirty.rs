@@ -20,7 +20,7 @@ use crate::fit::node_info::NodeSet;
 use crate::mounts::Mounter;
 use crate::plan_builder::task_of;
 use crate::scale_up_cursor::ScaleUpCursor;
-use crate::schedule::{Failures, Goal, SchedulerContext};
+use crate::schedule::{Failures, Goal, SchedulerContext, arrival};
 use crate::verdicts::VerdictQueue;
 
 /// Part of the cluster to plan.
@@ -78,8 +78,8 @@ pub struct Dirty {
     deployment_wake: Option<ClusterTime>,
     // Stacks with a new deployment, which may release their cancelled jobs.
     stacks: BTreeSet<String>,
-    // A node has returned, which may switch the comparisons on.
-    has_return: bool,
+    // A node has joined or returned, which may switch the comparisons on.
+    has_arrival: bool,
     pub(crate) comparison: Comparison,
     pub(crate) verdicts: VerdictQueue,
     node_set: Option<NodeSet>,
@@ -300,7 +300,7 @@ impl Dirty {
             || !self.unaddressed.is_empty()
             || self.wakes.values().any(|at| *at <= now)
             || self.all_volumes
-            || self.has_return
+            || self.has_arrival
             || self.deployments
             || self.deployment_wake.is_some_and(|at| at <= now)
             || !self.volumes.is_empty()
@@ -388,7 +388,7 @@ impl Dirty {
     }
 
     fn node_changed(&mut self, old: &Node, new: &Node) {
-        self.has_return |= old.status.returned_at != new.status.returned_at;
+        self.has_arrival |= arrival(old) != arrival(new);
         if fitness(old) != fitness(new) {
             self.mark(Scope::Node(new.id));
         }
@@ -441,7 +441,7 @@ impl Dirty {
             work.volumes.extend((*at <= now).then_some(*volume));
             !work.volumes.contains(volume)
         });
-        if std::mem::take(&mut self.has_return) || self.all {
+        if std::mem::take(&mut self.has_arrival) || self.all {
             self.comparison.set(Goal::of(view, now).is_some(), now);
         }
         work.balance = self.comparison.begin(now);

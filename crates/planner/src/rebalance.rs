@@ -5,8 +5,8 @@ use crate::plan_builder::PlanBuilder;
 use crate::schedule::{Balance, Goal};
 use crate::{Dirty, orchestrate};
 
-/// Number of moves at the same time after the return of a node.
-const MOVES_ON_RETURN: u32 = 2;
+/// Number of moves at the same time after a node has joined or returned.
+const MOVES_ON_ARRIVAL: u32 = 2;
 
 /// Starts as many moves as the cluster allows at the same time. If the round already has other decisions,
 /// which can change the numbers, the next round tries again.
@@ -19,7 +19,7 @@ pub(crate) fn rebalance(builder: &mut PlanBuilder<'_>, dirty: &mut Dirty) {
     };
     let budget = match goal {
         Goal::Even => builder.view.cluster().map_or(0, |cluster| cluster.spec.rebalance),
-        Goal::Refill(_) => MOVES_ON_RETURN,
+        Goal::Refill(_) => MOVES_ON_ARRIVAL,
     };
     let (context, counted) = dirty.scheduler_context(builder.view);
     let mut balance = Balance::of(builder.view, context.node_set.clone(), goal, Some(builder.now));

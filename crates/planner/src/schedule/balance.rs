@@ -31,18 +31,18 @@ const MIN_UPTIME: Duration = Duration::from_secs(60);
 /// If a task fails within this time after a move, its service stays where it is until its next update.
 const MOVE_MONITOR: Duration = Duration::from_secs(300);
 
-/// How long a node must be back before tasks move to it. So a node that flaps gets none.
-const RETURN_DELAY: Duration = Duration::from_secs(30);
+/// Time after the [`arrival`] of a node before tasks move to it. So a node that flaps gets none.
+const ARRIVAL_DELAY: Duration = Duration::from_secs(30);
 
-/// Time after the return of a node in which tasks move to it.
-const RETURN_WINDOW: Duration = Duration::from_secs(900);
+/// Time after the [`arrival`] of a node in which tasks move to it.
+const ARRIVAL_WINDOW: Duration = Duration::from_secs(900);
 
 /// What the moves are for.
 pub(crate) enum Goal {
     /// All nodes have equal numbers of tasks. Clusters have to ask for it.
     Even,
-    /// Spreads replicas that share a node onto the nodes that returned at these times. Only tasks from before
-    /// the return move, so each slot moves once.
+    /// Spreads replicas that share a node onto the nodes that joined or returned at these times. Only tasks
+    /// from before the last of them move, so each slot moves once.
     Refill(BTreeMap<NodeId, ClusterTime>),
 }
 
@@ -53,16 +53,19 @@ impl Goal {
         if spec.rebalance > 0 {
             return Some(Self::Even);
         }
-        let returns = view.nodes().filter_map(|node| Some((node.id, node.status.returned_at?)));
-        let recent: BTreeMap<_, _> =
-            returns.filter(|(_, at)| now.since(*at) < RETURN_WINDOW).collect();
+        let arrivals = view.nodes().filter_map(|node| Some((node.id, arrival(node)?)));
+        let mut recent: BTreeMap<_, _> =
+            arrivals.filter(|(_, at)| now.since(*at) < ARRIVAL_WINDOW).collect();
+        // The scheduler has already spread the services that came after a node.
+        let oldest = view.services().map(|service| service.meta.created_at).min()?;
+        recent.retain(|_, at| oldest < *at);
         (!spec.no_rebalance_on_return && !recent.is_empty()).then_some(Self::Refill(recent))
     }
 
-    fn last_return(&self) -> Option<ClusterTime> {
+    fn last_arrival(&self) -> Option<ClusterTime> {
         match self {
             Self::Even => None,
-            Self::Refill(returns) => returns.values().max().copied(),
+            Self::Refill(arrivals) => arrivals.values().max().copied(),
         }
     }
 
@@ -70,11 +73,16 @@ impl Goal {
     fn allows(&self, placed: &Placed<'_>, from: NodeId, to: NodeId) -> bool {
         match self {
             Self::Even => true,
-            Self::Refill(returns) => {
-                returns.contains_key(&to) && placed.on(from) > placed.on(to) + 1
+            Self::Refill(arrivals) => {
+                arrivals.contains_key(&to) && placed.on(from) > placed.on(to) + 1
             }
         }
     }
+}
+
+/// When the node began to take tasks after its join, or last returned.
+pub(crate) fn arrival(node: &Node) -> Option<ClusterTime> {
+    node.status.activated_at.max(node.status.returned_at)
 }
 
 /// A task that another node should run.
@@ -215,7 +223,7 @@ impl<'v> Balance<'v> {
             && !spec.has_fixed_address()
             && takes
             && restarts
-            && self.goal.last_return().is_none_or(|at| task.meta.created_at <= at)
+            && self.goal.last_arrival().is_none_or(|at| task.meta.created_at <= at)
             && mounts.iter().all(|mount| mount.kind == MountKind::Tmpfs)
             && task.volumes.is_empty()
             && task.ephemeral_paths().is_empty()
@@ -226,7 +234,7 @@ impl<'v> Balance<'v> {
     /// Whether the task has run for long enough. Otherwise remembers when that will be so.
     fn is_steady(&mut self, task: &Task) -> bool {
         let at = task.ran_at.after(MIN_UPTIME);
-        let at = self.goal.last_return().map_or(at, |it| at.max(it.after(RETURN_DELAY)));
+        let at = self.goal.last_arrival().map_or(at, |it| at.max(it.after(ARRIVAL_DELAY)));
         let is_steady = self.now.is_none_or(|now| at <= now);
         if !is_steady {
             self.steady_at = Some(self.steady_at.map_or(at, |other| other.min(at)));

@@ -21,7 +21,7 @@ use swarm_types::fault::{Filter, Refusals, TaskFault};
 use swarm_types::spec::task::GenericResource;
 use swarm_types::{Node, NodeId, ServiceId, Task, TaskId, TaskState, Template};
 
-pub(crate) use balance::{Balance, Goal};
+pub(crate) use balance::{Balance, Goal, arrival};
 pub use balance::{Evens, Move, moves};
 pub use explain::{NodeVerdict, Verdict, explain};
 pub(crate) use failures::Failures;

@@ -10,10 +10,11 @@ use swarm_types::object::task::ContainerStatus;
 use swarm_types::spec::cluster::ClusterSpec;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::mount::Mount;
-use swarm_types::spec::node::Availability;
+use swarm_types::spec::node::{Availability, NodeRole};
 use swarm_types::spec::service::{ServiceSpec, UpdateConfig};
 use swarm_types::spec::task::{PlacementPreference, RestartCondition, TaskRuntime};
-use swarm_types::{NodeId, ServiceId, TaskState};
+use swarm_types::{Change, IdSource, NodeId, ServiceId, TaskState};
+use testkit::objects;
 
 use crate::world::{World, host_port};
 
@@ -288,12 +289,10 @@ fn returning_node_gets_crowded_replicas_without_data_once() {
         wait(&mut world);
 
         world.up(late);
-        let joined = world.node();
         wait(&mut world);
 
         let expected = if no_rebalance_on_return { [0; 5] } else { [4, 1, 0, 0, 0] };
         assert_eq!(services.map(|it| world.count_on(it, late)), expected);
-        assert_eq!(world.count_on(web, joined), 0);
 
         world.set_availability(late, Availability::Drain);
         (0..3).for_each(|_| wait(&mut world));
@@ -301,4 +300,55 @@ fn returning_node_gets_crowded_replicas_without_data_once() {
         wait(&mut world);
         assert_eq!(world.count_on(web, late), 0, "the return is over");
     }
+}
+
+#[test]
+fn replicas_without_data_spread_after_joins_and_keep_serving() {
+    // Seconds between the joins: both before the first move, between two moves, and after all.
+    for gap in [0, 20, 31, 45, 1200] {
+        let mut world = world(1, 0);
+        let first = world.view().nodes().next().expect("it has one").id;
+        let web = world.service(6);
+        let pair = world.service(2);
+        let single = world.service(1);
+        let with_data = world.service_of(2, |spec| {
+            crate::deployments::container(spec).mounts = vec![Mount::default()];
+        });
+        wait(&mut world);
+        let pass = |world: &mut World, seconds: u32| {
+            for _ in 0..seconds {
+                world.settle();
+                assert!(serving(world, web) >= 6 && serving(world, pair) >= 2, "{gap}");
+                world.run_agents();
+                world.pass(SECOND);
+            }
+        };
+
+        let second = world.node();
+        pass(&mut world, gap);
+        let third = world.node();
+        pass(&mut world, 300);
+
+        let counts = |service| [first, second, third].map(|node| world.count_on(service, node));
+        assert_eq!(counts(web), [2, 2, 2], "{gap}");
+        assert_eq!(counts(pair).iter().max(), Some(&1), "{gap}");
+        assert_eq!([counts(single), counts(with_data)], [[1, 0, 0], [2, 0, 0]], "{gap}");
+    }
+}
+
+#[test]
+fn node_that_joins_paused_gets_replicas_after_its_activation() {
+    let mut world = world(1, 0);
+    let web = world.service(2);
+    let mut node = objects::node(IdSource::seeded(9).draw(), NodeRole::Worker);
+    node.spec.availability = Availability::Pause;
+    let id = node.id;
+    world.change(Change::CreateNode(Box::new(node)));
+    world.up(id);
+    (0..4).for_each(|_| wait(&mut world));
+
+    world.set_availability(id, Availability::Active);
+    wait(&mut world);
+
+    assert_eq!(world.count_on(web, id), 1);
 }

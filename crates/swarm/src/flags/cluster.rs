@@ -29,7 +29,7 @@ pub(crate) struct ClusterFlags {
     /// Number of tasks that may move at the same time to nodes with fewer tasks; 0 turns that off
     #[arg(long, value_name = "N", value_parser = grammar::count::<u32>)]
     rebalance: Option<u32>,
-    /// Spread replicas without data once when a node returns; on by default
+    /// Spread replicas without data once when a node joins or returns; on by default
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     rebalance_on_return: Option<bool>,
     /// Limit of each stack for deployers, such as tasks=5000; `swarm info` lists the limits

@@ -31,7 +31,7 @@ pub struct ClusterSpec {
     /// Number of running tasks that may move at the same time, so that nodes have equal numbers of
     /// tasks; 0 turns that off.
     pub rebalance: u32,
-    /// Keeps replicas from moving to a node that returns, while `rebalance` is 0.
+    /// Keeps replicas from moving to a node that joins or returns, while `rebalance` is 0.
     pub no_rebalance_on_return: bool,
     /// Settings of the certificate authority.
     pub ca: CaConfig,
