@@ -101,7 +101,7 @@ fn host_facts(identity: &Identity) -> HostFacts {
     });
     // A node renews its certificate before four fifths of its life are over.
     let certificate = identity.credentials.as_ref().and_then(Credentials::certificate);
-    let unrenewed = certificate.filter(|it| {
+    let is_renewal_overdue = certificate.is_some_and(|it| {
         it.not_after.since(Timestamp::now()) < it.not_after.since(it.signed_at()) / 10
     });
     let memory = identity.runtime.as_ref().map(Runtime::memory_report).unwrap_or_default();
@@ -110,7 +110,8 @@ fn host_facts(identity: &Identity) -> HostFacts {
         oom_kills: memory.oom_kills,
         crashing_containers: identity.containers.iter().flat_map(|it| it.crashing()).collect(),
         nearly_full_disks: disks.filter(|it| it.percent_used >= NEARLY_FULL_PERCENT).collect(),
-        unrenewed_certificate: unrenewed.map(|it| it.not_after),
+        certificate_expires_at: certificate.map(|it| it.not_after),
+        is_renewal_overdue,
         ..identity.held_ports.add_to(identity.net.as_ref().map(Net::facts).unwrap_or_default())
     }
 }

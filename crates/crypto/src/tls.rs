@@ -34,7 +34,7 @@ pub use client::{
 pub use credentials::{Credentials, CredentialsError, once_valid};
 pub use peer::{Connection, Peer, peer};
 pub use server::{DockerCertificate, serve, serve_peers, serve_with_docker};
-pub use verify::is_untrusted;
+pub use verify::{has_invalid_dates, is_untrusted};
 
 use std::time::Duration;
 

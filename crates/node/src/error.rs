@@ -85,6 +85,18 @@ pub enum NodeError {
         "a join token is needed: give --token; `swarm join-token worker` on a manager prints it"
     )]
     NoToken,
+    /// A member joins without a token, although it can no longer renew its certificate by itself.
+    #[error(
+        "this node's certificate has expired, and its renewal needs a join token: give --token; \
+         `swarm join-token worker` on a manager prints it"
+    )]
+    Expired,
+    /// The cluster has removed this node.
+    #[error(
+        "this node was removed from its cluster: run `swarm leave --force`, and join as a new node; \
+         its volumes stay on this host, but services use them again only after `swarm volume adopt`"
+    )]
+    Removed,
     /// A member joins again with an availability, which only the managers can change.
     #[error(
         "a node that has already joined keeps its availability: leave out --availability, and \

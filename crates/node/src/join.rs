@@ -100,12 +100,17 @@ impl Joining {
         for handshake in join_all(handshakes).await {
             match handshake {
                 Ok(remote) => return Ok(remote),
-                // TLS reports a manager of another cluster as malformed data. Without a token, the
-                // user wants no other cluster, and must not get the advice to leave this one.
-                Err(error)
-                    if error.kind() == std::io::ErrorKind::InvalidData && self.token.is_some() =>
-                {
+                // Without a token, the user wants no other cluster, and must not get the advice to
+                // leave this one.
+                Err(error) if tls::is_untrusted(&error) && self.token.is_some() => {
                     return Err(NodeError::Member);
+                }
+                Err(error) if tls::has_invalid_dates(&error) => {
+                    return Err(NodeError::NotAdmitted {
+                        remote: self.remotes.join(", "),
+                        why: error.to_string(),
+                        code: Code::FailedPrecondition,
+                    });
                 }
                 Err(error) => why = error.to_string(),
             }
@@ -197,7 +202,7 @@ async fn ask(
 }
 
 /// Whether a later attempt may succeed.
-fn is_passing(status: &Status) -> bool {
+pub(crate) fn is_passing(status: &Status) -> bool {
     let passing = [Code::Unavailable, Code::DeadlineExceeded, Code::ResourceExhausted];
     passing.contains(&status.code()) && !is_distrusted(status)
 }

@@ -57,12 +57,13 @@ impl Lifecycle {
         daemon: Arc<Daemon>,
     ) -> Result<(Handle, LocalNode, JoinHandle<()>), NodeError> {
         let (membership, present) = watch::channel(Membership::Changing);
+        let view = watch::Sender::new(None);
         let containers = LocalNode {
             runtime: daemon.runtime.clone(),
             containers: daemon.containers.clone(),
             builders: daemon.builders(present.clone()),
             membership: present,
-            host_check: node_check::of(&daemon),
+            host_check: node_check::of(&daemon, view.subscribe()),
             tracker: daemon.tracker.clone(),
             stopping: daemon.stopping.clone(),
             usage: UsageHistory::default(),
@@ -76,7 +77,7 @@ impl Lifecycle {
             events: mpsc::channel(1).1,
             keys: None,
             role_attempts: 0,
-            view: watch::Sender::new(None),
+            view,
             membership,
         };
         if let Some(config) = NodeConfig::load(daemon.dir.path())? {
@@ -182,7 +183,7 @@ impl Lifecycle {
 
     async fn join(&mut self, joining: &Joining) -> Result<(), NodeError> {
         if let Some(member) = self.parts.as_ref().map(|parts| parts.view.clone()) {
-            let config = rejoin::config(&self.daemon, member, joining);
+            let config = rejoin::prepare(&self.daemon, member, joining);
             self.daemon.unless_stopping(config).await??.save(self.daemon.dir.path())?;
             self.restart(Vec::new()).await;
             return self.ready().await;

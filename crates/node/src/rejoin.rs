@@ -1,9 +1,12 @@
-//! `Join` on a worker that has lost its managers, as when the only one has another address.
+//! `Join` on a worker that has lost its managers: the only one has another address, or the worker's
+//! certificate has expired.
 //!
-//! The worker keeps its id, its certificate and its tasks. Only `node.toml` changes.
+//! The worker keeps its id, its key, its volumes and its tasks.
 
 use swarm_agent::AgentState;
 use swarm_crypto::tls::{Credentials, ManagerStream};
+use swarm_types::Timestamp;
+use swarm_types::defaults::EXPIRED_CERT_GRACE;
 use swarm_types::spec::node::Availability;
 
 use crate::daemon::Daemon;
@@ -12,30 +15,27 @@ use crate::identity::NodeIdentity;
 use crate::join::Joining;
 use crate::node_config::{NodeConfig, Part};
 use crate::view::MemberView;
-use crate::{NodeError, advertise};
+use crate::{NodeError, advertise, renewal};
 
-/// The worker's configuration with the addresses of the request. Any other member is refused.
-pub(crate) async fn config(
+/// Renews an expired certificate, and returns the configuration with the addresses of the request. A
+/// member that has its managers is refused.
+pub(crate) async fn prepare(
     daemon: &Daemon,
     member: MemberView,
     joining: &Joining,
 ) -> Result<NodeConfig, NodeError> {
     let before = NodeConfig::load(daemon.dir.path())?.ok_or(NodeError::NoMember)?;
-    let Part::Worker { advertise, .. } = before.part else { return Err(NodeError::Member) };
-    // The handshakes show no certificate: it may have expired since the manager moved.
-    let root = NodeIdentity::load(&daemon.dir.certificates())?.root_pem;
-    let own = Credentials::anonymous(before.cluster, &root).map_err(NodeError::certificates)?;
-    let agent = member.agent.borrow().clone();
-    let has_lost_managers = match agent {
-        AgentState::Searching { .. } => true,
-        // A session outlasts the manager's address until a heartbeat times out.
-        AgentState::Connected { manager, .. } => {
-            ManagerStream::connect(&manager, &own).await.is_err()
-        }
-        AgentState::Removed { .. } | AgentState::Failed { .. } | AgentState::Stopped => false,
-    };
-    if !has_lost_managers {
-        return Err(NodeError::Member);
+    // A manager without a store runs as a worker, and cannot sign its own certificate.
+    let Part::Worker { advertise, .. } = member.config.part else { return Err(NodeError::Member) };
+    let identity = NodeIdentity::load(&daemon.dir.certificates())?;
+    let now = Timestamp::now();
+    let expires_at = identity.credentials.certificate().map(|it| it.not_after);
+    let expired_for = expires_at.filter(|at| *at < now).map(|at| now.since(at));
+    // The handshakes show no certificate: it may have expired.
+    let own = Credentials::anonymous(before.cluster, &identity.root_pem);
+    let own = own.map_err(NodeError::certificates)?;
+    if expired_for.is_none() {
+        check_lost_managers(&member, &own).await?;
     }
     let addresses = &joining.addresses;
     let interfaces = advertise::interfaces();
@@ -45,7 +45,6 @@ pub(crate) async fn config(
     };
     let listened = listen.unwrap_or(daemon.options.listen_addr);
     joining.check(listened)?;
-    let managers = vec![joining.find_manager(&own).await?];
     if joining.availability != Availability::Active {
         return Err(NodeError::KeepsAvailability);
     }
@@ -54,5 +53,28 @@ pub(crate) async fn config(
         requested => Some(advertise::choose(requested, listened, &interfaces)?),
     };
     let data_path = DataPath::choose(&addresses.data_path, &interfaces)?.or(before.data_path);
-    Ok(NodeConfig { part: Part::Worker { advertise, managers }, data_path, listen, ..before })
+    let manager = match joining.token.as_ref().filter(|_| expired_for.is_some()) {
+        Some(token) => renewal::renew_with_token(&joining.remotes, token, &identity.files).await?,
+        None => joining.find_manager(&own).await?,
+    };
+    // Only after the handshake, which would have failed if this host's clock were wrong.
+    if joining.token.is_none() && expired_for.is_some_and(|age| age > EXPIRED_CERT_GRACE) {
+        return Err(NodeError::Expired);
+    }
+    let part = Part::Worker { advertise, managers: vec![manager] };
+    Ok(NodeConfig { part, data_path, listen, ..before })
+}
+
+async fn check_lost_managers(member: &MemberView, own: &Credentials) -> Result<(), NodeError> {
+    let agent = member.agent.borrow().clone();
+    let has_lost_managers = match agent {
+        AgentState::Searching { .. } => true,
+        // A session outlasts the manager's address until a heartbeat times out.
+        AgentState::Connected { manager, .. } => {
+            ManagerStream::connect(&manager, own).await.is_err()
+        }
+        AgentState::Removed { .. } => return Err(NodeError::Removed),
+        AgentState::Failed { .. } | AgentState::Stopped => false,
+    };
+    if has_lost_managers { Ok(()) } else { Err(NodeError::Member) }
 }

@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use self::expired::renew_by;
+pub(crate) use self::expired::renew_with_token;
 pub(crate) use self::root::{RootRotation, is_same_issuer};
 
 /// Minimum and maximum percentage of a certificate's lifetime after which it is renewed.

@@ -54,6 +54,8 @@ pub const NODE_STOP_GRACE: Duration = Duration::from_secs(120);
 pub const NETWORK_KEY_PERIOD: Duration = Duration::from_secs(12 * 3600);
 /// Default expiry of a node's certificate: 90 days.
 pub const NODE_CERT_EXPIRY: Duration = Duration::from_secs(90 * 24 * 3600);
+/// How long after its expiry a worker renews its certificate by itself. Later it needs a join token.
+pub const EXPIRED_CERT_GRACE: Duration = Duration::from_secs(30 * 24 * 3600);
 /// TCP port at which other nodes and users call a node.
 pub const PEER_PORT: u16 = 2377;
 /// UDP port of VXLAN.

@@ -9,7 +9,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::AttributeTypeAndValue;
 
-use super::Fingerprint;
+use super::{Fingerprint, from_pem};
 
 /// Identity in a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -110,6 +110,12 @@ impl Certificate {
             not_before: from_seconds(validity.not_before.timestamp()),
             not_after: from_seconds(validity.not_after.timestamp()),
         })
+    }
+
+    /// Reads the first certificate of a chain in PEM. It checks no signature.
+    #[must_use]
+    pub fn from_chain(chain: &str) -> Option<Self> {
+        Self::from_der(from_pem(chain)?.first()?).ok()
     }
 
     /// When it was signed, by the signing manager's clock.

@@ -45,8 +45,13 @@ struct InvalidDates(&'static str);
 /// Whether a handshake failed because of the peer's identity, and not because of a wrong clock or the network.
 #[must_use]
 pub fn is_untrusted(error: &io::Error) -> bool {
-    let has_invalid_dates = error.get_ref().is_some_and(|inner| inner.is::<InvalidDates>());
-    error.kind() == io::ErrorKind::InvalidData && !has_invalid_dates
+    error.kind() == io::ErrorKind::InvalidData && !has_invalid_dates(error)
+}
+
+/// Whether a handshake failed because the peer's certificate is invalid by this host's clock.
+#[must_use]
+pub fn has_invalid_dates(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<InvalidDates>())
 }
 
 impl From<Refused> for Error {

@@ -21,7 +21,7 @@ use super::{Ca, sign};
 use crate::errors;
 
 /// How long a call may take, including its waits for a quorum.
-const DEADLINE: Duration = Duration::from_secs(5);
+pub(super) const DEADLINE: Duration = Duration::from_secs(5);
 /// Maximum number of attempts if the cluster changes during a join.
 const MAX_ATTEMPTS: usize = 5;
 
@@ -41,6 +41,7 @@ impl Ca {
             let cluster = cluster(&snapshot)?;
             let role = role(&token, cluster)?;
             if let Some(node) = of_key(&snapshot, key) {
+                check_token_role(role, node)?;
                 return self.answer(cluster, node, &request.csr);
             }
             let node = node(role, availability, key);
@@ -73,8 +74,20 @@ impl Ca {
     }
 }
 
+/// Refuses a worker's token for a manager. A worker's certificate would be no safer, because its
+/// renewal gets the node's role.
+pub(super) fn check_token_role(role: NodeRole, node: &Node) -> Result<(), Status> {
+    if node.is_manager() && role != NodeRole::Manager {
+        return Err(Status::permission_denied(format!(
+            "node {} is a manager, and needs the token that `swarm join-token manager` prints",
+            node.id
+        )));
+    }
+    Ok(())
+}
+
 /// The role that a token gives.
-fn role(token: &JoinToken, cluster: &Cluster) -> Result<NodeRole, Status> {
+pub(super) fn role(token: &JoinToken, cluster: &Cluster) -> Result<NodeRole, Status> {
     let is = |stored: &swarm_types::Sensitive| {
         let stored =
             std::str::from_utf8(stored.expose()).ok().and_then(|it| JoinToken::parse(it).ok());
@@ -91,12 +104,12 @@ fn role(token: &JoinToken, cluster: &Cluster) -> Result<NodeRole, Status> {
     }
 }
 
-fn token(given: Option<&v1::Sensitive>) -> Result<JoinToken, Status> {
+pub(super) fn token(given: Option<&v1::Sensitive>) -> Result<JoinToken, Status> {
     let text = given.and_then(|token| std::str::from_utf8(&token.value).ok()).unwrap_or_default();
     JoinToken::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-fn cluster(snapshot: &Snapshot) -> Result<&Cluster, Status> {
+pub(super) fn cluster(snapshot: &Snapshot) -> Result<&Cluster, Status> {
     let cluster =
         snapshot.cluster().ok_or_else(|| Status::unavailable("there is no cluster yet"))?;
     Ok(cluster)

@@ -126,7 +126,15 @@ impl v1::ca_server::Ca for Ca {
         &self,
         request: Request<v1::RenewExpiredRequest>,
     ) -> Result<Response<v1::RenewNodeCertificateResponse>, Status> {
-        Self::renew_expired(self, peer(&request)?, request.get_ref()).map(Response::new)
+        let peer = peer(&request)?;
+        let request = request.get_ref();
+        if request.token.is_none() {
+            return self.renew_within_grace(peer, request).map(Response::new);
+        }
+        let caller = Ok(Caller::Stranger(peer.ip()));
+        let key = requested_key(&request.csr).map_err(|error| unsigned(&error));
+        let audit = Audit::new("RenewExpired", &caller, &key, &Ok("key of a node"));
+        audit.end(self.renew_with_token(peer, request)).await
     }
 }
 

@@ -102,6 +102,18 @@ async fn the_managers_token_makes_a_manager() {
 }
 
 #[tokio::test]
+async fn repeated_join_with_the_worker_token_gets_no_manager_certificate() {
+    let world = World::new().await;
+    let [worker, manager] = tokens(&world).await;
+    let joiner = Joiner::new();
+    joiner.join(&world, &manager).await.unwrap();
+
+    let refused = joiner.join(&world, &worker).await.unwrap_err();
+
+    assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
+}
+
+#[tokio::test]
 async fn tokens_that_do_not_let_in_change_nothing() {
     let mut world = World::new().await;
     let [token, _] = tokens(&world).await;

@@ -518,6 +518,7 @@ fn status_of(error: &NodeError) -> Status {
     match error {
         NodeError::Member
         | NodeError::NoMember
+        | NodeError::Removed
         | NodeError::NoManager
         | NodeError::HasQuorum
         | NodeError::Locked
@@ -531,6 +532,7 @@ fn status_of(error: &NodeError) -> Status {
         | NodeError::DataPath { .. }
         | NodeError::Backup(_)
         | NodeError::NoToken
+        | NodeError::Expired
         | NodeError::KeepsAvailability
         | NodeError::Remote { .. } => Status::invalid_argument(text),
         NodeError::NotAdmitted { code, .. } => Status::new(*code, text),

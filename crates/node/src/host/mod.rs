@@ -2,6 +2,7 @@
 //! `--stop-tasks`. A lock on the host allows one daemon at a time. [`node_check`] is for `swarm doctor`, while the
 //! node runs.
 
+mod admission_check;
 pub(crate) mod check;
 mod encryption_probe;
 pub(crate) mod instance_lock;

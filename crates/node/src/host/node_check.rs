@@ -14,10 +14,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use v1::check_node_response::{HostFinding, NodePath, Silent};
 
+use super::admission_check;
 use super::check::{Finding, check};
 use super::trial::trials;
 use crate::daemon::Daemon;
 use crate::peer_port;
+use crate::view::View;
 
 /// How long a manager or name server may take to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,25 +32,30 @@ const DNS: u16 = 53;
 const QUESTION: [u8; 17] = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
 
 /// The check of a daemon.
-pub(crate) fn of(daemon: &Arc<Daemon>) -> HostCheck {
+pub(crate) fn of(daemon: &Arc<Daemon>, view: watch::Receiver<Option<View>>) -> HostCheck {
     let daemon = Arc::clone(daemon);
-    HostCheck::new(move |request| run(Arc::clone(&daemon), request))
+    HostCheck::new(move |request| run(Arc::clone(&daemon), view.borrow().clone(), request))
 }
 
-async fn run(daemon: Arc<Daemon>, request: v1::CheckNodeRequest) -> v1::CheckNodeResponse {
+async fn run(
+    daemon: Arc<Daemon>,
+    view: Option<View>,
+    request: v1::CheckNodeRequest,
+) -> v1::CheckNodeResponse {
     if let Some(probe) = request.encryption {
         return super::encryption_probe::run(&daemon, probe).await;
     }
     let begun = Instant::now();
     let managers = request.managers.into_iter().take(MAX_MANAGERS).map(connect);
     let servers = swarm_agent::host_servers().into_iter().map(|server| ask(server, DNS));
-    let (host, paths, managers, servers) = tokio::join!(
+    let (admission, host, paths, managers, servers) = tokio::join!(
+        admission_check::finding(&daemon, view),
         in_time("the check of the host", host(&daemon)),
         in_time("the test of the ways to other nodes", paths(&daemon)),
         join_all(managers),
         join_all(servers),
     );
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(admission);
     let paths = found(paths, &mut findings);
     let lacks = found(host, &mut findings);
     findings.extend(lacks);

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::constraint::WAIVER_LABEL;
+use swarm_types::defaults::EXPIRED_CERT_GRACE;
 use swarm_types::fault::{Fault, HostFault, NodeFault};
 use swarm_types::object::host_facts::{CrashingContainer, ExposedPort};
 use swarm_types::object::node::NodeState;
@@ -91,10 +93,14 @@ fn of_reported(node: &Node, suffix: &str, kind: ProblemKind, fault: Fault) -> Pr
 /// `volumes` are the names of those whose data is on the node.
 fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str]) -> Problem {
     let status = &node.status;
-    let text = match &status.fault {
+    let mut text = match &status.fault {
         None => format!(" is {}", status.state.as_str()),
         Some(fault) => format!(" is {} ({fault})", status.state.as_str()),
     };
+    let expired_for = expired_for(node, observed);
+    if let Some(age) = expired_for {
+        text = format!("{text}, and its certificate expired {} ago", in_words(age));
+    }
     let is_failing_over = |name: &&str| {
         view.volume_by_name(name).is_some_and(|it| is_pending(view, it, observed.now))
     };
@@ -106,12 +112,33 @@ fn down(view: &Snapshot, observed: &Observations, node: &Node, volumes: &[&str])
     } else {
         let if_lost =
             recovery_advice(view, node.id).unwrap_or_else(|| removal(view, node, volumes));
-        let if_moved = new_address(view, node).map(|it| format!("; {it}")).unwrap_or_default();
-        format!("{}; {if_lost}{if_moved}", revival(node))
+        // A manager signs its own certificate when it starts.
+        if !node.is_manager() && expired_for.is_some_and(|age| age > EXPIRED_CERT_GRACE) {
+            format!("{}; {if_lost}", renewal(node))
+        } else {
+            let if_moved = new_address(view, node).map(|it| format!("; {it}")).unwrap_or_default();
+            format!("{}; {if_lost}{if_moved}", revival(node))
+        }
     };
     let since = status.down_at.or(status.stopped_at).map(|at| observed.wall(at));
     let fault = status.fault.as_ref().map(Fault::from);
     Problem { since, fault, ..of_node(node, "", ProblemKind::NodeDown, &text, &advice) }
+}
+
+/// How long ago the last certificate that the node reported has expired; `None` while it is valid.
+fn expired_for(node: &Node, observed: &Observations) -> Option<Duration> {
+    let now = observed.wall_now();
+    let expired_at = node.description.host.certificate_expires_at.filter(|at| *at < now)?;
+    Some(now.since(expired_at))
+}
+
+/// How to bring back a worker that can no longer renew its certificate by itself.
+fn renewal(node: &Node) -> String {
+    format!(
+        "start {}, and run `swarm join --token TOKEN ADDRESS` on it, as `swarm join-token worker` \
+         prints it; the node keeps its id and volumes",
+        hostname(node)
+    )
 }
 
 /// How to bring the node back, which loses no data.
@@ -256,7 +283,9 @@ fn disk(node: &Node) -> Option<Problem> {
 }
 
 fn certificate(node: &Node, observed: &Observations) -> Option<Problem> {
-    let left = node.description.host.unrenewed_certificate?.since(observed.wall_now());
+    let host = &node.description.host;
+    let expires_at = host.certificate_expires_at.filter(|_| host.is_renewal_overdue)?;
+    let left = expires_at.since(observed.wall_now());
     let text = format!(" has not renewed its certificate, which expires in {}", in_words(left));
     let late = of_node(node, "/certificate", ProblemKind::NodeCertificate, &text, SEE_JOURNAL);
     Some(Problem { severity: Severity::Warning, ..late })

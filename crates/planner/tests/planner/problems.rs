@@ -10,6 +10,7 @@ use swarm_types::object::node::NodeDescription;
 use swarm_types::problem::ProblemKind::{self, *};
 use swarm_types::problem::Severity::{self, Fault, Warning};
 use swarm_types::schedule::SCHEDULE_LABEL;
+use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::service::{Dependency, DependencyCondition, ServiceMode, ServiceSpec};
 use swarm_types::spec::task::RestartCondition;
 use swarm_types::{Change, NodeId, ServiceId, StopNotice, TaskState, TaskStatus};
@@ -380,7 +381,10 @@ fn nodes_and_the_cluster_have_problems() {
         (
             |world, node, observed| {
                 let end = observed.now.after(72 * HOUR);
-                describe(world, node, |it| it.host.unrenewed_certificate = Some(end.latest_wall()));
+                describe(world, node, |it| {
+                    it.host.certificate_expires_at = Some(end.latest_wall());
+                    it.host.is_renewal_overdue = true;
+                });
             },
             (NodeCertificate, Warning, "expires in 3 days"),
         ),
@@ -472,4 +476,29 @@ fn host_problem_keeps_its_key_when_a_similar_one_ends() {
     assert_eq!(both[1..], second);
     assert_eq!(second[0].fault, Some(shadowed(80).to_fault()));
     assert_eq!(second[0].advice, "move one of them to another port");
+}
+
+#[test]
+fn down_node_is_listed_with_its_expired_certificate_and_the_cure() {
+    // Days off; whether the text names the certificate, and whether the advice is a join.
+    for (role, days, expected) in [
+        (NodeRole::Worker, 89, (false, false)),
+        (NodeRole::Worker, 119, (true, false)),
+        (NodeRole::Worker, 130, (true, true)),
+        (NodeRole::Manager, 130, (true, false)),
+    ] {
+        let mut world = World::new(1);
+        let node = world.node();
+        world.change(Change::SetNodeRole(node, role));
+        let end = world.now.latest_wall().after(90 * 24 * HOUR);
+        world.up_as(node, |it| it.host.certificate_expires_at = Some(end));
+        assert_eq!(world.problems(), []);
+
+        world.down(node);
+        world.pass(days * 24 * HOUR);
+
+        let problem = world.problems().remove(0);
+        let names_it = problem.text.contains("its certificate expired");
+        assert_eq!((names_it, problem.advice.contains("swarm join --token")), expected, "{days}");
+    }
 }

@@ -75,7 +75,8 @@ mirror!(HostFacts {
     oom_kills: list,
     exposed_ports: list,
     crashing_containers: list,
-} as { unrenewed_certificate_ns = unrenewed_certificate: maybe_time });
+    is_renewal_overdue: same,
+} as { certificate_expires_at_ns = certificate_expires_at: maybe_time });
 mirror!(CrashingContainer { name: same });
 mirror!(OomKill { container: id, cause: word });
 mirror!(ExposedPort { port: small, protocol: word, is_ipv6: same });

@@ -45,8 +45,10 @@ pub struct HostFacts {
     /// The disks that have reached [`NEARLY_FULL_PERCENT`]. The use of other disks changes too often for
     /// the replicated state.
     pub nearly_full_disks: Vec<DiskUse>,
-    /// When the node's certificate expires, if its renewal is overdue.
-    pub unrenewed_certificate: Option<Timestamp>,
+    /// When the node's certificate expires.
+    pub certificate_expires_at: Option<Timestamp>,
+    /// Whether the node should have renewed that certificate by now.
+    pub is_renewal_overdue: bool,
     /// Whether the host has been short of memory for a minute.
     pub has_memory_pressure: bool,
     /// Running containers that have lost a process to the OOM killer within the last hour.

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use swarm_crypto::Credentials;
+use swarm_crypto::tls::once_valid;
 use swarm_proto::v1::ca_client::CaClient;
 use swarm_state::Snapshot;
+use swarm_types::{IdSource, Sensitive};
 use testkit::eventually;
 use tonic::transport::Channel;
 
@@ -34,14 +36,24 @@ async fn word(ca: &mut CaClient<Channel>) -> String {
     ca.challenge(v1::ChallengeRequest {}).await.unwrap().into_inner().word
 }
 
-/// Renews a certificate, with a challenge of the same connection.
 async fn renew(
     ca: &mut CaClient<Channel>,
     chain: &str,
     key: &NodeKey,
 ) -> Result<v1::RenewNodeCertificateResponse, Status> {
+    renew_with(ca, chain, key, None).await
+}
+
+/// Renews a certificate, with a challenge of the same connection.
+async fn renew_with(
+    ca: &mut CaClient<Channel>,
+    chain: &str,
+    key: &NodeKey,
+    token: Option<&Sensitive>,
+) -> Result<v1::RenewNodeCertificateResponse, Status> {
     let csr = key.csr_with(&word(ca).await).unwrap();
-    let request = v1::RenewExpiredRequest { chain: chain.to_owned(), csr };
+    let request =
+        v1::RenewExpiredRequest { chain: chain.to_owned(), csr, token: token.map(Into::into) };
     ca.renew_expired(request).await.map(tonic::Response::into_inner)
 }
 
@@ -127,15 +139,86 @@ async fn a_request_without_a_word_of_its_connection_is_refused() {
     let mut other = stranger(&many, seat);
     let seen = node.key.csr_with(&word(&mut one).await).unwrap();
     let invented = node.key.csr_with(&"0".repeat(48)).unwrap();
-    let mut ask = async |csr: Vec<u8>| {
-        let request = v1::RenewExpiredRequest { chain: node.chain.clone(), csr };
-        other.renew_expired(request).await.unwrap_err().code()
-    };
 
-    assert_eq!(ask(seen).await, Code::FailedPrecondition, "replayed");
-    assert_eq!(ask(node.key.csr().unwrap()).await, Code::FailedPrecondition, "no word");
-    assert_eq!(ask(invented).await, Code::FailedPrecondition);
-    assert_eq!(ask(Vec::new()).await, Code::InvalidArgument);
-    assert_eq!(ask(vec![0x30; 9]).await, Code::InvalidArgument);
+    for token in [None, Some(v1::Sensitive::from(&many.authority.worker_token))] {
+        let mut ask = async |csr: Vec<u8>| {
+            let token = token.clone();
+            let request = v1::RenewExpiredRequest { chain: node.chain.clone(), csr, token };
+            other.renew_expired(request).await.unwrap_err().code()
+        };
+
+        assert_eq!(ask(seen.clone()).await, Code::FailedPrecondition, "replayed");
+        assert_eq!(ask(node.key.csr().unwrap()).await, Code::FailedPrecondition, "no word");
+        assert_eq!(ask(invented.clone()).await, Code::FailedPrecondition);
+        assert_eq!(ask(Vec::new()).await, Code::InvalidArgument);
+        assert_eq!(ask(vec![0x30; 9]).await, Code::InvalidArgument);
+    }
+    many.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn token_and_old_key_renew_a_long_expired_certificate_with_the_role_of_the_node() {
+    let mut many = Many::of(1).await;
+    let old = worker(&mut many, ago(400 * DAY)).await;
+    let seat = many.leader().await;
+    let mut ca = stranger(&many, seat);
+
+    for token in [&many.authority.worker_token, &many.authority.manager_token] {
+        let answer = renew_with(&mut ca, &old.chain, &old.key, Some(token)).await.unwrap();
+
+        let new = once_valid(&answer.chain, &many.authority.cert, many.cluster).unwrap();
+        assert_eq!(new.identity, old.certificate.identity);
+        assert_eq!(new.fingerprint, old.certificate.fingerprint);
+        assert_eq!(new.flaw(Timestamp::now()), None);
+    }
+    assert_eq!(seat.snapshot().nodes().count(), 2);
+    many.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renewal_with_a_token_needs_a_valid_token_and_the_key_of_a_present_node() {
+    let mut many = Many::of(1).await;
+    let good = worker(&mut many, ago(40 * DAY)).await;
+    let promoted = worker(&mut many, ago(40 * DAY)).await;
+    let node = promoted.certificate.identity.node;
+    let mut spec = many.seats[0].snapshot().node(&node).unwrap().spec.clone();
+    spec.role = NodeRole::Manager;
+    many.change(Change::UpdateNode(node, spec)).await;
+    let removed = worker(&mut many, ago(40 * DAY)).await;
+    let node = removed.certificate.identity.node;
+    many.change(Change::RemoveNode { node, refuse_until: ago(DAY) }).await;
+    let root = RootCa::generate(ago(DAY)).unwrap();
+    let forge = |key: &NodeKey, identity: Identity| {
+        root.issue(&key.csr().unwrap(), &identity, DAY, ago(2 * DAY)).unwrap()
+    };
+    let thief = NodeKey::generate().unwrap();
+    let forged = forge(&thief, good.certificate.identity);
+    let of_former_root = forge(&removed.key, removed.certificate.identity);
+    let cluster = IdSource::system().draw();
+    let foreign = forge(&good.key, Identity { cluster, ..good.certificate.identity });
+    let token = &many.authority.worker_token;
+    let invented = &JoinToken::generate(&many.authority.digest).unwrap().text();
+    let seat = many.leader().await;
+    let mut ca = stranger(&many, seat);
+
+    for (chain, key, token, says) in [
+        (&good.chain, &good.key, invented, "valid join token"),
+        (&removed.chain, &removed.key, invented, "valid join token"),
+        (&good.chain, &thief, token, "not signed with the certificate's key"),
+        (&forged, &thief, token, "not signed by a key of node"),
+        (&foreign, &good.key, token, "part of another cluster"),
+        (&promoted.chain, &promoted.key, token, "swarm join-token manager"),
+        (&removed.chain, &removed.key, token, "was removed"),
+        (&of_former_root, &removed.key, token, "was removed"),
+    ] {
+        let refused = renew_with(&mut ca, chain, key, Some(token)).await.unwrap_err();
+
+        let code = if says == "was removed" { Code::NotFound } else { Code::PermissionDenied };
+        assert_eq!(refused.code(), code, "{refused}");
+        assert!(refused.message().contains(says), "{says:?} in {refused}");
+    }
+    let token = Some(&many.authority.manager_token);
+    renew_with(&mut ca, &promoted.chain, &promoted.key, token).await.unwrap();
+    assert_eq!(seat.snapshot().nodes().count(), 3);
     many.end().await;
 }

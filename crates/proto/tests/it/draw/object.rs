@@ -82,7 +82,8 @@ fields! {
     }
     HostFacts {
         tcp_ports, udp_ports, subnets, drops_forwarded, encrypts, worn_key, nearly_full_disks,
-        unrenewed_certificate, has_memory_pressure, oom_kills, exposed_ports, crashing_containers
+        certificate_expires_at, is_renewal_overdue,
+        has_memory_pressure, oom_kills, exposed_ports, crashing_containers
     }
     CrashingContainer { name }
     OomKill { container, cause }

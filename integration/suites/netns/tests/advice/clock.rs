@@ -17,8 +17,8 @@ fn advice_brings_back_a_node_whose_certificate_expired_long_ago() {
     wire((manager.netns(), "10.77.0.1/24"), (worker.netns(), "10.77.0.2/24"));
     let _ = on(&manager, "init --cert-expiry 1h").ok();
     let token = on(&manager, "join-token -q worker");
-    let join = format!("join --token {} 10.77.0.1:2377", token.ok());
-    let _ = on(&worker, &join).ok();
+    let join = format!("join -q --token {} 10.77.0.1:2377", token.ok());
+    let id = on(&worker, &join).ok().to_owned();
     let _ = worker.stop_daemon();
     restart(&manager, 40 * DAY);
     worker.set_clock(40 * DAY);
@@ -30,11 +30,12 @@ fn advice_brings_back_a_node_whose_certificate_expired_long_ago() {
     };
     let refused = repeat(log, |ran| ran.stderr.contains("expired more than 30 days ago"));
 
-    let _ = on(&worker, &advised(&refused, "leave", &[])).ok();
-    let _ = on(&worker, &join).ok();
+    let values = [("TOKEN", token.ok()), ("ADDRESS", "10.77.0.1:2377")];
+    let _ = on(&worker, &advised(&refused, "join --token", &values)).ok();
 
     let states = || on(&manager, "node ls --format {{.Status}}");
     repeat(states, |ran| ran.stdout.matches("Ready").count() == 2);
+    assert_eq!(on(&worker, "info --format {{.Swarm.NodeID}}").ok(), id);
 }
 
 /// The repository is away when the backups are due, so the leader cannot catch up by itself.

@@ -110,8 +110,8 @@ fn certificates_are_renewed_and_the_first_ones_expire_while_all_runs_on() {
     assert_eq!(joined.ok(), "This node joined a swarm as a worker.");
 }
 
-/// Stops both, and starts them with a clock so far ahead.
-fn back_after(nodes: [&Node; 2], ahead: Duration) {
+/// Stops the daemons, and starts them with a clock so far ahead.
+pub(crate) fn back_after<const N: usize>(nodes: [&Node; N], ahead: Duration) {
     for node in nodes {
         let _ = node.stop_daemon();
         node.set_clock(ahead);
@@ -119,7 +119,7 @@ fn back_after(nodes: [&Node; 2], ahead: Duration) {
     nodes.into_iter().for_each(Node::start_daemon);
 }
 
-fn id(node: &Node) -> String {
+pub(crate) fn id(node: &Node) -> String {
     node.swarm(&["info", "--format", "{{.Swarm.NodeID}}"]).ok().to_owned()
 }
 

@@ -13,6 +13,7 @@ mod containers;
 mod crashes;
 mod damage;
 mod digests;
+mod expired;
 mod figures;
 mod firewall;
 mod floods;

@@ -14,6 +14,7 @@ mod firewall;
 mod host;
 mod plan;
 mod reach;
+mod rejoin;
 mod release;
 mod report;
 mod ssh;
@@ -112,6 +113,7 @@ pub(super) async fn run(args: Add, global: &Global, out: &mut Printer) -> anyhow
     if let Some(email) = args.acme_email {
         cluster::set_acme_email(email, client, out).await?;
     }
+    rejoin::reconnect(&hosts, client, out).await?;
     let members = cluster::join(&hosts, client, out).await?;
     encrypt::set_up(args.encrypt_networks, &members, client, out).await?;
     out.note("Testing the connections between the nodes");
@@ -154,8 +156,8 @@ async fn confirm(
     for host in hosts {
         if host.node().is_some() && node_of(host).is_none() {
             refusals.push(format!(
-                "{host}: the host is in another cluster: leave it out, or run `swarm leave` on it, \
-                 which ends its tasks"
+                "{host}: the host is in another cluster, or was removed from this one: leave it out, \
+                 or run `swarm leave --force` on it, which ends its tasks and keeps its volumes"
             ));
         }
         if !hostnames.insert(&host.facts.hostname) {
