@@ -19,6 +19,7 @@ mod firewall;
 mod floods;
 mod formats;
 mod full;
+mod growth;
 mod host;
 mod identity;
 mod images;
