@@ -104,7 +104,7 @@ pub(crate) struct DesiredHost<'a> {
 pub(crate) const FORWARD: &str = "net/ipv4/ip_forward";
 /// Setting that applies the rules for routed packets to bridged frames too. A packet from a task to
 /// a published port of its own node would then be translated on the bridge, and the isolation of
-/// the ports would drop it.
+/// the ports would drop it. [`crate::hairpin`] handles hosts where the setting stays on.
 pub(crate) const BRIDGE_RULES: &str = "net/bridge/bridge-nf-call-iptables";
 
 /// The settings of the whole host that the gateway bridge needs.
@@ -188,7 +188,7 @@ fn port(link: &Link, bridge: u32, address: Option<(Ipv4Addr, Mac)>) -> Vec<Op> {
     if !enslaved {
         ops.push(Op::Enslave(link.name.clone()));
     }
-    if !enslaved || !link.isolated || link.open || !link.up {
+    if !enslaved || !(link.isolated || link.hairpin) || link.open || !link.up {
         ops.push(Op::Isolate(link.name.clone()));
         ops.extend(address.map(|(ip, mac)| Op::Pin(link.name.clone(), ip, mac)));
     }

@@ -31,8 +31,8 @@ use crate::networks::state::Networks;
 use crate::observe::{self, Kernel};
 use crate::retired::Retired;
 use crate::{
-    datagrams, firewall, host_settings, ipv6, isolation, names, netns, ports, reset, ruleset,
-    subnet,
+    datagrams, firewall, hairpin, host_settings, ipv6, isolation, names, netns, ports, reset,
+    ruleset, subnet,
 };
 
 #[derive(Debug)]
@@ -48,6 +48,8 @@ pub(crate) struct HostNetwork {
     pub(crate) is_isolated: AtomicBool,
     /// Whether the chain `DOCKER-USER` has rules.
     pub(crate) has_user_rules: AtomicBool,
+    /// Why the last change of the hairpin ports failed. It is locked during a change.
+    pub(crate) hairpin: Mutex<Option<HostFault>>,
     pub(crate) balancer: Balancer,
     leases: Mutex<Ipam>,
     pub(crate) networks: Networks,
@@ -105,6 +107,7 @@ impl HostNetwork {
             manager_port,
             is_isolated: AtomicBool::new(options.is_isolated),
             has_user_rules: AtomicBool::new(false),
+            hairpin: Mutex::default(),
             balancer,
             leases,
             networks,
@@ -155,6 +158,7 @@ impl HostNetwork {
     /// Restores the objects that all tasks share.
     pub(crate) fn repair(&self) -> Result<(), NetError> {
         let repaired = self.with(|kernel| self.repair_with(kernel));
+        self.sync_hairpin();
         // This comes last, so that the kernel removes their links in one batch.
         self.retired.release(&self.namespaces);
         repaired
@@ -282,6 +286,9 @@ impl HostNetwork {
             crate::macvlan::route_task(kernel, &lease, way_out)?;
             datagrams::redirect(kernel, &datagrams::receivers([&lease]))
         })?;
+        if !lease.ports.is_empty() && hairpin::is_needed() {
+            self.sync_hairpin();
+        }
         if !links.is_empty() {
             self.networks.distrust(id);
             self.sync_task(id, &lease)?;

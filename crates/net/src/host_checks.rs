@@ -85,6 +85,7 @@ fn see(host: &HostNetwork) -> Result<Seen, NetError> {
     warnings.extend(uplinks.iter().filter_map(|uplink| mesh::address_clash(uplink.address)));
     facts.exposed_ports = host.exposed_ports(&uplinks)?;
     warnings.extend(legacy::warnings(bridge));
+    warnings.extend(host.hairpin_fault());
     let closed = host.closed()?;
     facts.drops_forwarded = !closed.is_empty();
     warnings.extend(closed);

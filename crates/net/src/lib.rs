@@ -21,6 +21,7 @@
 //! - `local`: the host's links to networks of this node; `datagrams`: UDP clients of host ports.
 //! - `ipv6`: the addresses of networks with IPv6, and their way out.
 //! - `external`: containers of other programs on cluster networks.
+//! - `hairpin`: lets containers reach their own host's ports beside Docker.
 //! - `isolation`: keeps the containers of a drill from reaching anything outside the cluster.
 //! - `kill_switch`: blocks the traffic of sidecars when their primary has ended.
 //! - `host_facts`: facts about this host for the managers; `host_settings`: its sysctls.
@@ -41,6 +42,7 @@ mod encryption;
 mod error;
 mod external;
 mod firewall;
+mod hairpin;
 mod host;
 mod host_checks;
 mod host_facts;

@@ -24,7 +24,7 @@ use crate::mesh::{self, GatewayLink, HostSide, Mesh, TaskSide};
 use crate::netlink::route::{self, RouteSocket};
 use crate::netlink::{Socket, nft};
 use crate::scope::{Named, Scope, without_reused};
-use crate::{diff, host_settings, ipv6, names, netns, peers, sysctl, virtual_ip};
+use crate::{hairpin, host_settings, ipv6, names, netns, peers, virtual_ip};
 
 /// The subnets of a task except the ingress network, each with the task's address.
 fn users(networks: &[Arc<ClusterNetwork>], lease: &Lease) -> Vec<(Ipv4Network, Ipv4Addr)> {
@@ -95,8 +95,7 @@ impl HostNetwork {
             balancer: self.balancer,
             // If Docker runs on the host, rules for routed packets may apply to bridged frames.
             // Rules in `DOCKER-USER` must see the published port, on whichever node the task runs.
-            isolated: sysctl::read(diff::BRIDGE_RULES).as_deref() == Some("1")
-                || self.has_user_rules.load(Ordering::Relaxed),
+            isolated: hairpin::is_needed() || self.has_user_rules.load(Ordering::Relaxed),
             ipv6: mesh::ipv6::is_on(&network),
         };
         let mesh = Mesh::of(&network, &host)?;

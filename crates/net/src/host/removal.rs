@@ -18,8 +18,8 @@ use crate::local::guard::keep_only;
 use crate::netlink::{Socket, route};
 use crate::observe::{self, Kernel};
 use crate::{
-    diff, dns, encryption, firewall, host_settings, ipv6, isolation, mesh, names, netns, overlay,
-    peers, ruleset, virtual_ip,
+    diff, dns, encryption, firewall, hairpin, host_settings, ipv6, isolation, mesh, names, netns,
+    overlay, peers, ruleset, virtual_ip,
 };
 
 /// Removes everything that nodes with these options have created. Leaves all other objects alone.
@@ -39,6 +39,7 @@ pub(crate) fn purge(options: &Options) -> Result<(), NetError> {
     crate::macvlan::remove_vlans(&mut kernel, &[])?;
     ipv6::remove(&mut kernel)?;
     isolation::remove(&mut kernel)?;
+    hairpin::remove(&mut kernel)?;
     let scope = Scope { bridge: &options.bridge, id: "", netns: &namespaces, inside: "" };
     apply(&mut kernel, scope, &diff::purge(&options.bridge, &seen))?;
     firewall::user_chain::remove()?;

@@ -47,6 +47,8 @@ pub(crate) struct Link {
     /// Whether it is an isolated port: it cannot reach other isolated ports, and the bridge learns
     /// no addresses from it.
     pub(crate) isolated: bool,
+    /// Whether it is a port as [`hairpin`] leaves it.
+    pub(crate) hairpin: bool,
     /// Whether it is a port that forwards frames. This starts a moment after both ends are up.
     pub(crate) forwarding: bool,
     /// Whether it is a port from which the bridge learns no addresses, and for which the bridge
@@ -192,7 +194,13 @@ pub(crate) fn enslave(name: &str, master: u32) -> Message {
 pub(crate) fn isolate(name: &str) -> Message {
     let port = LinkMessageBuilder::<LinkBridgePort>::default().name(name);
     let port = port.set_port_kind(InfoPortKind::Bridge).isolated(true).learning(false);
-    link_is(port.locked(true).up().build(), 0)
+    link_is(port.hairpin(false).locked(true).up().build(), 0)
+}
+
+/// Lets an isolated port exchange frames with all ports of its bridge, including itself.
+pub(crate) fn hairpin(name: &str) -> Message {
+    let port = LinkMessageBuilder::<LinkBridgePort>::default().name(name);
+    link_is(port.set_port_kind(InfoPortKind::Bridge).isolated(false).hairpin(true).build(), 0)
 }
 
 /// Prevents an IPv6 address on a link that comes up. Fails if the kernel has no IPv6.
@@ -355,6 +363,7 @@ impl Link {
             LinkInfo::PortData(InfoPortData::BridgePort(port)) => {
                 let still = port.contains(&InfoBridgePort::Learning(false));
                 self.isolated = still && port.contains(&InfoBridgePort::Isolated(true));
+                self.hairpin = still && port.contains(&InfoBridgePort::HairpinMode(true));
                 self.forwarding =
                     port.contains(&InfoBridgePort::State(BridgePortState::Forwarding));
                 self.open = port.contains(&InfoBridgePort::Locked(false));

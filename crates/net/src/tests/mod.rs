@@ -9,6 +9,7 @@ mod dns;
 mod encryption;
 mod external;
 mod firewall;
+mod hairpin;
 mod healing;
 mod host_facts;
 mod ipv6;

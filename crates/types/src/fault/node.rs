@@ -102,6 +102,10 @@ faults! {
                  or container of this host that uses it"
             ),
             "move one of them to another port";
+        /// The host filters bridged frames, as Docker may require, and the node cannot adapt its bridge to that.
+        NoHairpin "hairpin_unavailable" { output: Output }
+            => "containers cannot reach routes and host ports at their own node's addresses",
+            "use a kernel with CONFIG_NF_TABLES_BRIDGE, or set net.bridge.bridge-nf-call-iptables to 0";
         /// A folder with CDI files cannot be read.
         CdiFolder "cdi_folder_unreadable" { path: String, output: Output }
             => format!("CDI folder {path} is not used");
@@ -135,6 +139,7 @@ impl HostFault {
             Self::PortShadowed { port, protocol } => format!("{port}/{protocol}"),
             Self::UnusedImages { .. }
             | Self::MtuTooSmall { .. }
+            | Self::NoHairpin { .. }
             | Self::CannotEncrypt
             | Self::EspPortTaken { .. }
             | Self::Unknown(_) => String::new(),

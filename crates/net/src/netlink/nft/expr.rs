@@ -62,6 +62,8 @@ pub(crate) enum Expr {
     ToThisHost,
     /// Matches ARP. Only for tables of bridges.
     Arp,
+    /// Matches frames that were sent to another hardware address than the bridge's own.
+    NotSentToHost,
     /// Matches IPv4 frames from one of these pairs of addresses. Only for tables of bridges.
     FramesFrom(Vec<(Mac, Ipv4Addr)>),
     /// Matches IPv4 frames to one of these pairs of addresses. Only for tables of bridges.
@@ -247,6 +249,7 @@ impl Expr {
     fn write(&self, list: Message, id: u32) -> Message {
         const NFPROTO: u32 = 15;
         const MARK: u32 = 3;
+        const PACKET_TYPE: u32 = 19;
         const STATUS: u32 = 2;
         const DECRYPTED: u32 = 25;
         const DNATED: u32 = 1 << 5;
@@ -297,6 +300,7 @@ impl Expr {
             Self::Accept => verdict(list, 1),
             Self::Drop => verdict(list, 0),
             Self::Arp => equal(meta(list, PROTOCOL, 0), &ARP),
+            Self::NotSentToHost => compare(meta(list, PACKET_TYPE, 0), 1, &[libc::PACKET_HOST]),
             Self::Reply => equal(ct(list, CT_DIRECTION), &[1]),
             Self::New => compare(bits(ct(list, 0), NEW), 1, &[0; 4]),
             Self::Marked => compare(ct(list, CT_MARK), 1, &[0; 4]),
