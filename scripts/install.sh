@@ -130,7 +130,8 @@ install_package() {
     quietly as_root apt-get update || :
     # A new cloud host holds the lock for its first upgrades.
     quietly as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-remove --allow-downgrades \
-        -o DPkg::Lock::Timeout=300 "$file" || die "apt could not install the package: see its output above"
+        -o DPkg::Lock::Timeout=300 -o DPkg::Use-Pty=0 "$file" ||
+        die "apt could not install the package: see its output above"
 }
 
 install_tarball() {

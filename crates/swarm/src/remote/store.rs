@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use swarm_client::{SshHost, UserContext};
-use swarm_types::Sensitive;
+use swarm_types::{NodeId, Sensitive};
 use zeroize::Zeroizing;
 
 /// The name that stands for the socket of this host.
@@ -186,6 +186,20 @@ impl Store {
             fs::remove_dir_all(&docker).with_context(|| format!("remove {}", docker.display()))?;
         }
         fs::remove_file(&file).map_err(|error| unreadable(name, &file, &error))
+    }
+
+    /// The ssh login that this machine last used for a node. Names of hosts and users differ between machines,
+    /// so the cluster does not store it.
+    pub(crate) fn login(&self, node: NodeId) -> Option<SshHost> {
+        fs::read_to_string(self.login_file(node)).ok()?.trim().parse().ok()
+    }
+
+    pub(crate) fn save_login(&self, node: NodeId, host: &SshHost) -> anyhow::Result<()> {
+        write_private(&self.login_file(node), host.to_string().as_bytes())
+    }
+
+    fn login_file(&self, node: NodeId) -> PathBuf {
+        self.0.join("logins").join(node.to_string())
     }
 
     /// The context of `swarm context use`.

@@ -10,6 +10,7 @@ mod ps;
 mod rm;
 mod role;
 mod update;
+mod upgrade;
 
 use swarm_client::Client;
 use swarm_types::spec::node::NodeRole;
@@ -23,6 +24,9 @@ pub(crate) enum Command {
     /// Install Swarm on hosts by ssh, and create or join a cluster
     #[command(add = Calls::OnItsOwn)]
     Add(With<add::Add, Quiet>),
+    /// Install a newer version of Swarm by ssh, on one node after the other
+    #[command(add = Calls::OnItsOwn)]
+    Upgrade(upgrade::Upgrade),
     /// List the nodes
     #[command(visible_alias = "list")]
     Ls(With<ls::Ls, ListFlags>),
@@ -51,6 +55,7 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     match command {
         Command::Add(args) => add::run(args.apply(out), global, out).await,
+        Command::Upgrade(args) => upgrade::run(args, global, out).await,
         Command::Ls(args) => ls::run(args.apply(out), client, out).await,
         Command::Inspect(args) => inspect::run(args.apply(out), client, out).await,
         Command::Ps(args) => ps::run(args.apply(out), client, out).await,

@@ -13,6 +13,7 @@ use super::report::each_host;
 use super::{context, plan, reach};
 use crate::cmd::edits;
 use crate::output::Printer;
+use crate::remote::store::Store;
 
 /// This file tells a later run that this command has paused the node, and not an admin.
 const PAUSE_MARK: &str = "/etc/swarm/paused-by-node-add";
@@ -20,7 +21,7 @@ const PAUSE_MARK: &str = "/etc/swarm/paused-by-node-add";
 const PROMOTION_DEADLINE: Duration = Duration::from_secs(180);
 
 /// The cluster's name, as a deploy plan shows it.
-pub(super) async fn name(client: &Client) -> anyhow::Result<String> {
+pub(crate) async fn name(client: &Client) -> anyhow::Result<String> {
     let info = client.info().await?;
     let id = info.cluster.map(|it| it.to_string()).unwrap_or_default();
     let chosen_by = client.chosen_by().map(|it| format!(" ({it})")).unwrap_or_default();
@@ -98,6 +99,8 @@ pub(super) async fn join<'h>(
             .await?
             .node
             .with_context(|| format!("{host} has left the cluster"))?;
+        // For `swarm node upgrade`, which otherwise asks for the host.
+        let _ = Store::find().map(|store| store.save_login(node, &host.session.url));
         members.push(Member { host, node });
     }
     Ok(members)

@@ -7,7 +7,7 @@
 
 mod address;
 mod check;
-mod cluster;
+pub(super) mod cluster;
 mod context;
 mod encrypt;
 mod firewall;
@@ -15,9 +15,9 @@ mod host;
 mod plan;
 mod reach;
 mod rejoin;
-mod release;
+pub(super) mod release;
 mod report;
-mod ssh;
+pub(super) mod ssh;
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
@@ -126,16 +126,21 @@ pub(super) async fn run(args: Add, global: &Global, out: &mut Printer) -> anyhow
     doctor::run(as_user.as_ref().unwrap_or(client), out).await
 }
 
-/// Returns the hosts. They are parsed here because the errors of clap would repeat a password.
+/// Returns the hosts.
 fn check_arguments(args: &Add) -> anyhow::Result<Vec<SshHost>> {
     let mut spec = ClusterSpec::default();
     spec.https.acme_email = args.acme_email.clone().unwrap_or_default();
     validate(spec, &mut IdSource::system())?;
+    parse_hosts(&args.hosts)
+}
+
+/// Hosts are parsed here because the errors of clap would repeat a password.
+pub(super) fn parse_hosts(hosts: &[String]) -> anyhow::Result<Vec<SshHost>> {
     let parse = |text: &String| {
         let url = text.parse::<SshHost>().ok().filter(|url| url.socket().is_none());
         url.context("invalid host: expected ssh://[USER@]HOST[:PORT]")
     };
-    args.hosts.iter().map(parse).collect()
+    hosts.iter().map(parse).collect()
 }
 
 /// Refuses hosts and numbers that do not fit the cluster, names the cluster, and asks on a terminal.

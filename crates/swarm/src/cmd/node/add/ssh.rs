@@ -41,8 +41,8 @@ enum Sudo {
 }
 
 /// A login. It ends with this value, or with this process.
-pub(super) struct Session {
-    pub(super) url: SshHost,
+pub(crate) struct Session {
+    pub(crate) url: SshHost,
     /// The address at which sshd has accepted the login.
     pub(super) server_address: Option<String>,
     /// The port at that address.
@@ -54,7 +54,7 @@ pub(super) struct Session {
 
 impl Session {
     /// Logs in. ssh checks the host key, and prints its own questions and errors.
-    pub(super) async fn open(url: &SshHost, out: &mut Printer) -> anyhow::Result<Self> {
+    pub(crate) async fn open(url: &SshHost, out: &mut Printer) -> anyhow::Result<Self> {
         // The TMPDIR of macOS is too long for the path of a socket.
         let control =
             TempDir::with_prefix_in("swarm-ssh-", "/tmp").context("create a folder in /tmp")?;
@@ -131,7 +131,7 @@ impl Session {
     }
 
     /// Returns the stdout of a script. The error of a failed script is its stderr.
-    pub(super) async fn run_with(
+    pub(crate) async fn run_with(
         &self,
         script: &str,
         input: impl AsyncRead + Unpin,
@@ -142,7 +142,7 @@ impl Session {
     }
 
     /// A client of the host's daemon. It connects at its first call.
-    pub(super) fn client(self: &Arc<Self>) -> Client {
+    pub(crate) fn client(self: &Arc<Self>) -> Client {
         let target = format!("the daemon at {}", self.url);
         // The client's task may outlive the command, and must not keep the control folder.
         let session = Arc::downgrade(self);
