@@ -134,6 +134,23 @@ start_dockerd() {
         --exec-opt native.cgroupdriver=cgroupfs "${@:3}" >"$2" 2>&1 &
 }
 
+# Docker Hub
+
+# start_hub ADDRESS [PREFIX...]: serves the model of Docker Hub from `$dir/hub`. PREFIX is such as `ip netns exec NAME`.
+start_hub() {
+    "${@:2}" "$ROOT/integration/tools/hub" serve "$dir/hub" "$1" >"$dir/hub.log" 2>&1 &
+    eventually test -e "$dir/hub/ready"
+}
+
+# hub COMMAND ARGUMENT...: runs another command of integration/tools/hub for that model.
+hub() {
+    if [ "$1" = names ]; then
+        "$ROOT/integration/tools/hub" names
+    else
+        "$ROOT/integration/tools/hub" "$1" "$dir/hub" "${@:2}"
+    fi
+}
+
 # Rust tests
 
 # run_rust_test TARGET NAME: runs one test that needs the script's preparations. Fails if there is no such test.

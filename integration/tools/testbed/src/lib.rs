@@ -5,11 +5,13 @@
 //! the processes its shims left.
 
 mod containerd;
+mod hub;
 mod images;
 mod registry;
 mod tenant;
 
 pub use containerd::{Containerd, unmount_below};
+pub use hub::Hub;
 pub use images::{builder_archive, busybox, busybox_archive, busybox_tree};
 pub use registry::{Front, Registry};
 pub use tenant::Tenant;
