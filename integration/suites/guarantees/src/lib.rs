@@ -124,8 +124,9 @@ pub struct Found {
 /// A message of a witness. All but the first begin with its id.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Report {
-    /// The first message. The witness opens its store only after the reply.
-    Started(Release),
+    /// The first message. The witness opens its store only after the reply. The number is from the file
+    /// `/build`: it tells apart the images that one tag of the registry has had, and is 0 for a loaded image.
+    Started(Release, usize),
     /// It has looked into the volume of its image.
     Initialized(usize, Declared),
     /// It has read its store.

@@ -98,6 +98,11 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "crash {service}",
     "set {service} attempts={1|3}; {deploy}; crash {service}; crash {service}",
     "deployer {swarm|docker} service {rm|rollback --detach|update --detach --force} {other-stack}_db",
+    // The registry.
+    "set {service} registry={public|private}; {deploy}; move-tag {service}; set {service} value={n}; {deploy}; crash {service}",
+    "move-tag {pulled}; {by-up}{deploy} --pull always; swarm stack rollback --progress-deadline 20s STACK",
+    "move-tag {pulled}; swarm service update --timeout 30s --force STACK_{pulled}",
+    "expire-login; set {pulled} image={image}; {deploy}; log-in; {deploy}",
     // Members.
     "{create-members} --label swarm.disruption.max-unavailable={1|2} --update-order {stop-first|start-first} witness:1; swarm service update --timeout 60s --env-add VALUE={n} STACK_members; swarm task restart {|--force} STACK_members.1 STACK_members.2 STACK_members.3",
     "{create-members} witness:1; interrupt=40000ms swarm volume {move|move --force|backup|reset --force} STACK_member-{1|2|3}; swarm service update --timeout 60s --env-add VALUE={n} STACK_members",
@@ -137,6 +142,8 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; {kill-daemon|kill-all|power-off|shutdown|partition|drain} {spare-node}; WORK ONCE; heal",
     "WORK; ALL: swarm volume {move|backup} --detach {volume}; {kill-daemon|kill-containerd|kill-all} {node}; heal",
     "WORK; ALL: set {service} image={image}; ALL: {deploy} --detach; {kill-daemon|kill-all} {node}; heal",
+    "ALL: set {service} registry={public|private}; ALL: {deploy}; WORK; ALL: move-tag {pulled}; ALL: expire-login; power-off {spare-node}; heal; ALL: log-in",
+    "ALL: set {service} registry={public|private}; ALL: {deploy}; ALL: move-tag {pulled}; rate-limit; WORK; {power-off|drain} {spare-node}; heal",
     "WORK; shutdown {each-node}; heal",
     "WORK; kill-all {each-node}; heal",
     "swarm update --rebalance-on-return={true|false}; WORK; shutdown {spare-node}; WORK ONCE; heal",

@@ -63,9 +63,7 @@ impl Checkout {
                 // The cause is more useful than its effects on the release.
                 self.check_data(hosts).and(verdict)
             }
-            StackAction::Crash(_) | StackAction::Visit(_) | StackAction::AwaitAlert => {
-                self.stack(name).act(hosts, action)
-            }
+            _ => self.stack(name).act(hosts, action),
         }
     }
 

@@ -8,6 +8,7 @@ use netns_test::Cluster;
 use node_test::{DEADLINE, Ran};
 
 use crate::hosts::{Hosts, gateway};
+use crate::registry::Registry;
 use crate::script::Fault;
 use crate::violation::{Verdict, Violation};
 use crate::within;
@@ -43,6 +44,7 @@ pub(crate) fn strike(hosts: &mut Hosts, fault: Fault, node: &str) {
 /// Ends all faults, and waits until all nodes are ready.
 pub(crate) fn heal(hosts: &mut Hosts) -> Verdict {
     let _ = hosts.dev("heal").ok();
+    hosts.registry.iter_mut().for_each(Registry::lift_limit);
     let faulty = std::mem::take(&mut hosts.faulty);
     for node in &faulty {
         hosts.returned.insert(hosts.addresses[node], Instant::now());

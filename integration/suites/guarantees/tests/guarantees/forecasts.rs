@@ -116,6 +116,22 @@ fn subjects(hosts: &Hosts, stack: &Stack) -> Vec<Subject> {
     at_rest.collect()
 }
 
+/// Waits for the copies of pulled images that `doctor` promises. One that arrived after the forecast would
+/// change the effects.
+pub(crate) fn await_spare_images(hosts: &Hosts) -> Verdict {
+    if hosts.registry.is_none() {
+        return Ok(());
+    }
+    within(RECOVERY, || {
+        let doctor = hosts.admin("doctor");
+        let report = Vec::from_iter(doctor.stdout.split_whitespace()).join(" ");
+        if report.contains("a second node copies it") {
+            return Err(Violation::new("G6/no-spare-image", doctor));
+        }
+        Ok(())
+    })
+}
+
 /// Waits until the managers have had the time to replace what was on the node.
 pub(crate) fn await_reaction(hosts: &Hosts, loss: &Loss) -> Verdict {
     if loss.keeps_quorum {

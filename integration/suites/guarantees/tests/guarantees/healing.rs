@@ -63,6 +63,9 @@ fn check_stack(hosts: &Hosts, checkout: &mut Checkout, name: &str) -> Verdict {
         };
         let fix =
             fixes.find(|it| !followed.contains(it)).ok_or(Violation { check, ..violation })?;
+        if fix.contains("--with-registry-auth") {
+            checkout.act(hosts, name, &StackAction::LogIn)?;
+        }
         let step = Step::parse(&format!("interrupt=60000ms swarm {fix}"));
         checkout.act(hosts, name, &StackAction::Run(step.command().unwrap().clone()))?;
         followed.push(fix);

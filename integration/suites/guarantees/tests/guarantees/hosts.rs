@@ -21,6 +21,7 @@ use crate::alerts::Webhook;
 use crate::images;
 use crate::isolation::BAIT;
 use crate::project::{Project, exports, folder_of};
+use crate::registry::Registry;
 use crate::script::{Command, Script, Shape};
 use crate::service::Service;
 use crate::witnesses::{Witness, Witnesses};
@@ -42,6 +43,8 @@ const ISOLATE: &str = "mount --make-rprivate / && \
 pub(crate) struct Hosts {
     pub(crate) witnesses: Witnesses,
     pub(crate) webhook: Webhook,
+    /// `None` if the script has no image in a registry.
+    pub(crate) registry: Option<Registry>,
     pub(crate) cluster: Cluster,
     pub(crate) shape: Shape,
     pub(crate) addresses: BTreeMap<String, IpAddr>,
@@ -79,10 +82,13 @@ impl Hosts {
         let addresses = shape.nodes().into_iter().map(address).collect();
         let witnesses = Witnesses::listen(gateway(&cluster));
         let webhook = Webhook::listen(gateway(&cluster));
+        let pulls = script.steps.iter().any(|it| it.line.contains(" registry="));
+        let registry = pulls.then(|| Registry::start(dir.path(), witnesses.address));
         let (faulty, returned, images) = Default::default();
         let mut hosts = Self {
             witnesses,
             webhook,
+            registry,
             cluster,
             shape,
             addresses,
@@ -149,8 +155,9 @@ impl Hosts {
         self.dir.path().join(name).display().to_string()
     }
 
-    /// Writes the files of a project to `/srv/STACK` of the managers and the laptop.
+    /// Writes the files of a project to `/srv/STACK` of the managers and the laptop, and publishes its images.
     pub(crate) fn check_out(&self, project: &Project) {
+        self.registry.iter().for_each(|it| it.supply(project));
         let managers = self.addresses.keys().map(String::as_str).filter(|it| it.starts_with('m'));
         for host in managers.chain([LAPTOP]) {
             for (name, content) in project.files() {
@@ -163,8 +170,12 @@ impl Hosts {
 
     /// Runs a command in the folder of a stack. An interrupted command has no exit code.
     pub(crate) fn run(&self, stack: &str, command: &Command) -> Ran {
-        let variables = exports(stack);
+        let mut variables = exports(stack);
         let stack = folder_of(stack);
+        if let Some(registry) = &self.registry {
+            variables +=
+                &format!("\nexport DOCKER_CONFIG={}", registry.login_folder(stack).display());
+        }
         let manager = &command.manager;
         let words = command.words.join(" ");
         let limit = command.interrupt.unwrap_or(COMMAND_TIMEOUT);

@@ -23,6 +23,12 @@ pub(crate) fn exposes_one_port(image: &str) -> bool {
 
 /// Writes the archive of an image whose witnesses report to `judge`.
 pub(crate) fn write(image: &str, judge: SocketAddr, path: &Path) {
+    let archive = fs::File::create(path).unwrap();
+    build(image, judge, 0).write(Format::DockerArchive, archive).unwrap();
+}
+
+/// An image whose witnesses report to `judge`, and report `serial` as their build.
+pub(crate) fn build(image: &str, judge: SocketAddr, serial: usize) -> Image {
     let program = env!("CARGO_BIN_EXE_witness");
     let config = config(image);
     let mut trees = if is_postgres(image) {
@@ -35,14 +41,14 @@ pub(crate) fn write(image: &str, judge: SocketAddr, path: &Path) {
     common.add_file("judge", 0o644, judge.to_string().into());
     let mut own = Tree::default();
     own.add_file("image", 0o644, number(image).unwrap().to_string().into());
+    own.add_file("build", 0o644, serial.to_string().into());
     for word in tag_words(image) {
         let Some(volume) = ImageVolume::parse(word) else { continue };
         own.add_file("volume", 0o644, word.into());
         own.add_directory(&volume.path()[1..], 0o777);
     }
     trees.extend([common, own]);
-    let built = Image::build(image, &config, trees, Layers::Plain).unwrap();
-    built.write(Format::DockerArchive, fs::File::create(path).unwrap()).unwrap();
+    Image::build(image, &config, trees, Layers::Plain).unwrap()
 }
 
 fn tag_words(image: &str) -> impl Iterator<Item = &str> {

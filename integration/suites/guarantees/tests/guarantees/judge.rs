@@ -12,6 +12,7 @@ use std::time::Instant;
 use crate::checkout::Checkout;
 use crate::forecasts::{self, Loss};
 use crate::hosts::Hosts;
+use crate::registry::Registry;
 use crate::script::{Action, ClusterAction, Fault, Script, StackAction, Step};
 use crate::violation::{Verdict, Violation};
 use crate::{alerts, faults, healing};
@@ -145,6 +146,7 @@ impl Run<'_> {
                 faults::strike(hosts, Fault::KillAll, node);
             }
             ClusterAction::PowerOff(node, expected) => {
+                forecasts::await_spare_images(hosts)?;
                 let running = stacks.iter().filter(|it| !it.has_ended);
                 let foreseen = Loss::foresee(hosts, node, running.flat_map(Checkout::stacks))?;
                 foreseen.check_expected(expected)?;
@@ -167,6 +169,7 @@ impl Run<'_> {
                 }
                 *loss = previous_loss;
             }
+            ClusterAction::RateLimit => hosts.registry.iter_mut().for_each(Registry::limit),
             ClusterAction::SaveState => faults::save_state(hosts),
             ClusterAction::RestoreState => faults::restore_state(hosts)?,
             ClusterAction::Rejoin(node) => faults::rejoin(hosts, node)?,

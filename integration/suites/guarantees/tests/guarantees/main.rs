@@ -1,7 +1,7 @@
 //! The judge of `docs/concepts/guarantees.md`. `README.md` says how to run and extend it.
 //!
 //! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
-//! [`data`], [`writers`], [`releases`], [`plans`], [`outcomes`], [`alerts`], [`forecasts`], [`isolation`]
+//! [`data`], [`writers`], [`releases`], [`pulls`], [`plans`], [`outcomes`], [`alerts`], [`forecasts`], [`isolation`]
 //! and [`healing`]. They read only the output of commands, the alerts and the reports of the [`witnesses`].
 
 #![cfg(test)]
@@ -23,6 +23,8 @@ mod operator;
 mod outcomes;
 mod plans;
 mod project;
+mod pulls;
+mod registry;
 mod releases;
 mod scene;
 mod script;

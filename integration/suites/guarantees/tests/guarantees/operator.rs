@@ -91,7 +91,11 @@ impl Operator {
             &mut user,
             &format!("set web port={{port}} replicas={{1|2}} check={{|10s}} {policy}"),
         );
-        for start in ["{on-host}set db mount=./files", "{on-host}set web build={copy|bind}"] {
+        for start in [
+            "{on-host}set db mount=./files",
+            "{on-host}set web build={copy|bind}",
+            "set {service} registry={public|private}",
+        ] {
             if self.random.random_ratio(1, 3) {
                 self.act(&mut user, start);
             }
@@ -133,6 +137,11 @@ impl Operator {
     fn step(&mut self, user: &mut User, line: &str) {
         let mut stack = user.project.name.clone();
         let mut line = line.to_owned();
+        if user.project.services.values().any(|it| it["registry"] == "private") {
+            for deploy in ["swarm up", "stack deploy"] {
+                line = line.replace(deploy, &format!("{deploy} --with-registry-auth"));
+            }
+        }
         if let Some(command) = line.strip_prefix("STAGING ") {
             stack += STAGING;
             // A deployer has no rights on the second project.
@@ -229,6 +238,7 @@ impl Operator {
             "deploy" if has_build => format!("{} --build", user.deploy),
             "deploy" | "deploy-without-build" => user.deploy.into(),
             "any-deploy" => (*DEPLOYS.choose(&mut self.random)?).into(),
+            "pulled" => service(&|it| !it["registry"].is_empty() && it["build"].is_empty())?,
             "on-host" => {
                 (user.deploy.starts_with("swarm up") && !user.is_deployer).then(String::new)?
             }

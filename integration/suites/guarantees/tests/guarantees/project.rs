@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::images;
 
 /// The keys of `set`, with their defaults.
-const DEFAULTS: [(&str, &str); 24] = [
+const DEFAULTS: [(&str, &str); 25] = [
     ("image", "witness:1"),
     ("mode", "serve"),
     ("value", "1"),
@@ -33,7 +33,11 @@ const DEFAULTS: [(&str, &str); 24] = [
     ("route", ""),
     ("drain", ""),
     ("needs", ""),
+    ("registry", ""),
 ];
+
+/// The name under which nodes find the model of Docker Hub.
+pub(crate) const REGISTRY: &str = "registry.test";
 
 /// All other services wait until the service of this name has completed.
 pub(crate) const MIGRATION: &str = "migrate";
@@ -136,6 +140,18 @@ impl Project {
             store: self.store(&service["mount"], &self.name),
             mode: Mode::parse(&service["mode"]).expect("a mode of the witness"),
         }
+    }
+
+    /// The name of a service's image in the registry; `None` if it is loaded or built, or without the service.
+    pub(crate) fn pulled_image(&self, name: &str) -> Option<String> {
+        let service = self.services.get(name).filter(|it| it["build"].is_empty())?;
+        let prefix = match &*service["registry"] {
+            "" => return None,
+            "private" => "",
+            "public" => "public-",
+            other => panic!("unknown kind of repository: {other}"),
+        };
+        Some(format!("{REGISTRY}/{prefix}{}/{}", self.folder(), service["image"]))
     }
 
     /// The folder or volume behind a value of `mount`, in the project with this name.
@@ -248,7 +264,9 @@ impl Project {
         });
         for (key, value) in service.iter().filter(|(_, value)| !value.is_empty()) {
             match key.as_str() {
-                "image" if service["build"].is_empty() => json["image"] = json!(value),
+                "image" if service["build"].is_empty() => {
+                    json["image"] = json!(self.pulled_image(name).as_ref().unwrap_or(value));
+                }
                 "build" => json["build"] = json!(name),
                 "mount" => json["volumes"] = json!([format!("{value}:/data")]),
                 "port" => json["ports"] = json!([format!("${{PORT_PREFIX:-}}{value}:{PORT}")]),

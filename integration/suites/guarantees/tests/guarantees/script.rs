@@ -44,6 +44,11 @@ pub(crate) enum StackAction {
     Visit(u16),
     /// Waits until the alert about the last release is due.
     AwaitAlert,
+    /// The tag of this service's image gets another build.
+    MoveTag(String),
+    /// The registry refuses the user's login, and those that the cluster has stored for her.
+    ExpireLogin,
+    LogIn,
 }
 
 #[derive(Clone, Debug)]
@@ -53,6 +58,8 @@ pub(crate) enum ClusterAction {
     PowerOff(String, Vec<(String, String)>),
     /// Waits until the alerts about the last `power-off` are due.
     AwaitAlert,
+    /// The registry answers 429 until `heal`.
+    RateLimit,
     Heal,
     SaveState,
     RestoreState,
@@ -216,6 +223,9 @@ fn parse_stack_action(words: &[&str]) -> Option<StackAction> {
         ["rename", old, new] => StackAction::Edit(Edit::Rename(old.into(), new.into())),
         ["remove", service] => StackAction::Edit(Edit::Remove(service.into())),
         ["crash", service] => StackAction::Crash(service.into()),
+        ["move-tag", service] => StackAction::MoveTag(service.into()),
+        ["expire-login"] => StackAction::ExpireLogin,
+        ["log-in"] => StackAction::LogIn,
         ["visit", port] => StackAction::Visit(port.parse().ok()?),
         ["await-alert"] => StackAction::AwaitAlert,
         _ => StackAction::Run(parse_command(words)?),
@@ -232,6 +242,7 @@ fn parse_cluster_action(words: &[&str]) -> Option<ClusterAction> {
             ClusterAction::PowerOff(node.into(), pairs.collect::<Option<_>>()?)
         }
         (["await-alert"], _) => ClusterAction::AwaitAlert,
+        (["rate-limit"], _) => ClusterAction::RateLimit,
         (["heal"], _) => ClusterAction::Heal,
         (["save-state"], _) => ClusterAction::SaveState,
         (["restore-state"], _) => ClusterAction::RestoreState,

@@ -15,7 +15,7 @@ use crate::script::{Command, StackAction};
 use crate::stops::{self, RunState};
 use crate::violation::{Verdict, Violation};
 use crate::witnesses::Witness;
-use crate::{alerts, isolation, members, releases, within};
+use crate::{alerts, isolation, members, pulls, releases, within};
 
 /// Output of a command that has switched a volume or continued a deployment. The history lacks both.
 const SIGNS_OF_WORK: [&str; 3] = [" is now ", " tasks run\n", "\nRevision "];
@@ -203,15 +203,28 @@ impl Stack {
                     alerts::await_release(&hosts.webhook, outcome)?;
                 }
             }
+            StackAction::MoveTag(service) => {
+                hosts.registry.iter().for_each(|it| it.move_tag(&self.project, service));
+            }
+            StackAction::ExpireLogin => {
+                hosts.registry.iter().for_each(|it| it.expire(self.project.folder()));
+            }
+            StackAction::LogIn => {
+                hosts.registry.iter().for_each(|it| it.log_in(self.project.folder()));
+            }
             StackAction::Run(command) => self.run(hosts, command)?,
         }
         Ok(())
     }
 
-    /// Checks the alerts so far, and that nothing has stopped the stack's tasks or failed its visitors.
+    /// Checks the alerts and builds so far, and that nothing has stopped the stack's tasks or failed its visitors.
     pub(crate) fn check(&self, hosts: &Hosts) -> Verdict {
         if let Some(outcome) = &self.outcome {
             alerts::check_release(&hosts.webhook.messages(), outcome, Instant::now())?;
+        }
+        if let Some(registry) = &hosts.registry {
+            let witnesses = hosts.history(&self.project.name);
+            pulls::check_builds(&witnesses, &self.events, &registry.builds())?;
         }
         if let Some(visitors) = &self.visitors {
             node_test::until("visitors get answers", || {
@@ -259,6 +272,7 @@ impl Stack {
             let calm = &self.events[self.calm_since..first];
             releases::check(hosts, event, &self.events[..first], calm)
                 .map_err(|it| it.tag(&event.tag()))?;
+            pulls::check_deploy(hosts, event).map_err(|it| it.tag(&event.tag()))?;
             if !event.is_refused {
                 let outcome = self.check_claims(hosts, event, &self.events[..first]);
                 self.outcome = outcome.map_err(|it| it.tag(&event.tag()))?;

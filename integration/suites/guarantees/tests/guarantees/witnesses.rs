@@ -16,6 +16,8 @@ const MAX_SILENCE: Duration = Duration::from_secs(2);
 pub(crate) struct Witness {
     pub(crate) id: usize,
     pub(crate) release: Release,
+    /// The number of its image in the registry; 0 for a loaded one.
+    pub(crate) build: usize,
     /// The address of its node.
     pub(crate) host: IpAddr,
     pub(crate) started: Instant,
@@ -44,6 +46,7 @@ impl Witness {
             id: earlier.len(),
             earlier_rows: of_store.map(|it| (it.id, it.acknowledged)).collect(),
             release,
+            build: 0,
             host,
             started: Instant::now(),
             found: None,
@@ -118,8 +121,8 @@ fn receive(mut stream: TcpStream, all: &Mutex<Vec<Witness>>) -> io::Result<()> {
 
 fn record(all: &mut Vec<Witness>, report: Report, host: IpAddr) -> Reply {
     let id = match report {
-        Report::Started(release) => {
-            all.push(Witness::new(release, host, all));
+        Report::Started(release, build) => {
+            all.push(Witness { build, ..Witness::new(release, host, all) });
             all.len() - 1
         }
         Report::Initialized(id, declared) => {

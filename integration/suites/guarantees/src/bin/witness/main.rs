@@ -27,7 +27,8 @@ fn main() -> io::Result<ExitCode> {
     let stop = thread::spawn(move || signals.wait());
 
     let release = release()?;
-    let id = match report(&Report::Started(release.clone())) {
+    let build = fs::read_to_string("/build")?.parse().map_err(io::Error::other)?;
+    let id = match report(&Report::Started(release.clone(), build)) {
         // A drill refuses the connection, and its restore waits for the services.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             if release.mode != Mode::Complete {
