@@ -10,6 +10,9 @@ PROGRAM=${SWARM_PROGRAM:-$TARGET/debug/swarm}
 # The image of the builder, after `need_buildkit`. `testbed::builder_archive` has the same path.
 # shellcheck disable=SC2034 # not every script builds
 BUILDER_ARCHIVE=${XDG_CACHE_HOME:-~/.cache}/swarm-tests/buildkit.tar
+# The proxy's default image. Tests load a stand-in under this name.
+# shellcheck disable=SC2034 # not every script has routes
+PROXY_IMAGE=traefik:v3.7.13
 
 say() { printf '\n\033[1m%s\033[0m\n' "$*" >&2; }
 die() { printf '%s\n' "$*" >&2; exit 1; }

@@ -3,9 +3,13 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::future::BoxFuture;
 use swarm_proto::v1::{CheckNodeRequest, CheckNodeResponse};
+use swarm_types::Timestamp;
+
+use crate::{LocalNode, versions};
 
 type Check = dyn Fn(CheckNodeRequest) -> BoxFuture<'static, CheckNodeResponse> + Send + Sync;
 
@@ -21,9 +25,21 @@ impl HostCheck {
     {
         Self(Arc::new(move |request| Box::pin(check(request))))
     }
+}
 
-    pub(crate) async fn run(&self, request: CheckNodeRequest) -> CheckNodeResponse {
-        (self.0)(request).await
+impl LocalNode {
+    /// Checks the host, and the versions of the proxy and the builder.
+    pub(crate) async fn check(&self, request: CheckNodeRequest) -> CheckNodeResponse {
+        let begun = Instant::now();
+        let (mut found, outdated) =
+            tokio::join!((self.host_check.0)(request), Box::pin(versions::check(self)));
+        found.warnings.extend(outdated);
+        CheckNodeResponse {
+            // Both are read last, so that the caller can compare the clocks.
+            now_ns: Timestamp::now().0,
+            took_ns: u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX),
+            ..found
+        }
     }
 }
 

@@ -17,6 +17,7 @@ mod images;
 mod membership;
 mod peers;
 mod tasks;
+mod versions;
 mod volumes;
 
 use std::collections::BTreeSet;
@@ -96,11 +97,13 @@ impl LocalNode {
         });
     }
 
-    /// Stops idle builders and limits their caches, until the daemon stops.
+    /// Updates the builders' image, stops idle builders and limits their caches, until the daemon stops.
     pub fn maintain_builders(&self) {
         let node = self.clone();
         self.tracker.spawn(async move {
-            node.stopping.run_until_cancelled(node.builders.maintain(|| node.stacks())).await;
+            let maintained = node.builders.maintain(|| node.stacks());
+            let both = futures::future::join(Box::pin(node.builders.pull_new_image()), maintained);
+            node.stopping.run_until_cancelled(both).await;
         });
     }
 

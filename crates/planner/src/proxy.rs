@@ -3,10 +3,13 @@
 //! Both are ordinary objects, so the other stages allocate, schedule and update them. The planner is
 //! their only writer: [`check_proxy`] refuses the changes of users. Decision 39 has the reasons.
 
+mod retry;
+
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::component::{TRAEFIK, Version};
 use swarm_types::proxy::{DIAL_TIMEOUT, FOLDER, NAME, RELAY, TARGET_PORTS, is_name};
 use swarm_types::route::{LABEL, PROXY_PORTS};
 use swarm_types::spec::Annotations;
@@ -22,7 +25,10 @@ use swarm_types::{
 };
 
 use crate::plan_builder::PlanBuilder;
+use retry::FailedUpdate;
 
+/// The label with the version of the default image. The proxy lacks it while it has an admin's image.
+const VERSION_LABEL: &str = "org.opencontainers.image.version";
 /// Longest head of a request, in bytes. It bounds a line of the access log, which all stacks share.
 const MAX_HEAD: usize = 32 << 10;
 /// User and group of Traefik: `nobody`.
@@ -48,15 +54,18 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
             (ObjectId::Network(network.id), Change::CreateNetwork(Box::new(network)))
         }
         (true, Some(network), None) => {
-            let service = Service::new(builder.ids().draw(), service_spec(https, network));
+            let service = Service::new(builder.ids().draw(), service_spec(https, network, None));
             (ObjectId::Service(service.id), Change::CreateService(Box::new(service)))
         }
         (true, Some(network), Some(service)) => {
-            let spec = with_restart_of(&service.spec, service_spec(https, network));
-            if spec == service.spec {
-                return;
-            }
-            (ObjectId::Service(service.id), Change::UpdateService(service.id, Box::new(spec)))
+            let spec = with_restart_of(&service.spec, service_spec(https, network, Some(service)));
+            let change = match failed_update(view) {
+                Some(failed) => failed.next_step(builder),
+                None if spec == service.spec => None,
+                None => Some(Change::UpdateService(service.id, Box::new(spec))),
+            };
+            let Some(change) = change else { return };
+            (ObjectId::Service(service.id), change)
         }
         (false, _, Some(service)) => {
             (ObjectId::Service(service.id), Change::RemoveService(service.id))
@@ -75,6 +84,22 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
     }
 }
 
+/// The failed attempts to bring the proxy in line with the settings and with this release.
+pub(crate) fn failed_update(view: &Snapshot) -> Option<FailedUpdate<'_>> {
+    let service = view.proxy()?;
+    let wanted = service_spec(&view.cluster()?.spec.https, view.proxy_network()?.id, Some(service));
+    FailedUpdate::of(service, |spec| with_restart_of(spec, wanted.clone()) == *spec)
+}
+
+/// The version of the default image; `None` if an admin has chosen an image.
+///
+/// It never decreases: during an upgrade, a manager with the previous release can become the leader again.
+fn default_version(https: &HttpsConfig, current: Option<&Service>) -> Option<Version> {
+    let recorded = current.and_then(|it| it.spec.annotations.labels.get(VERSION_LABEL));
+    let recorded = recorded.and_then(|it| Version::parse(it));
+    recorded.max(Some(TRAEFIK.minimum)).filter(|_| https.proxy_image.is_empty())
+}
+
 /// Like the ingress network, it carries the requests of clients between nodes. So it is encrypted if
 /// that network is.
 fn network_spec(view: &Snapshot) -> NetworkSpec {
@@ -86,9 +111,10 @@ fn network_spec(view: &Snapshot) -> NetworkSpec {
     spec
 }
 
-fn service_spec(https: &HttpsConfig, network: NetworkId) -> ServiceSpec {
+fn service_spec(https: &HttpsConfig, network: NetworkId, current: Option<&Service>) -> ServiceSpec {
+    let version = default_version(https, current);
     let mut container = ContainerSpec {
-        image: https.proxy_image().to_owned(),
+        image: version.map_or_else(|| https.proxy_image.clone(), |it| TRAEFIK.image(it)),
         // The shell of an image's entry point would drop variables with `-` in their names.
         command: vec!["traefik".to_owned()],
         env: [static_configuration(), entry_points(https), crate::requests::proxy_variables()]
@@ -114,6 +140,7 @@ fn service_spec(https: &HttpsConfig, network: NetworkId) -> ServiceSpec {
         update: Some(UpdateConfig { delay: https.proxy_drain_delay(), ..UpdateConfig::default() }),
         ..ServiceSpec::default()
     };
+    spec.annotations.labels.extend(version.map(|it| (VERSION_LABEL.to_owned(), it.to_string())));
     spec.endpoint.mode = EndpointMode::DnsRr;
     // A spec has each port once. The agent publishes a port of the proxy at `::` for IPv4 too.
     spec.endpoint.ports = ports(https.proxy_ipv6.then_some(Ipv6Addr::UNSPECIFIED.into()));

@@ -11,6 +11,17 @@ pub(crate) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 /// Time in which a node that returns reports the tasks that ended while it was away, as after a reboot.
 const REPORT_GRACE: Duration = Duration::from_secs(10);
 
+/// The pause after that many failed attempts to replace the proxy: 1, 4 and 16 minutes, then an hour. A
+/// registry's rate limit lasts for hours, and each attempt may close a node's ports for some seconds.
+pub(crate) const fn proxy_backoff(failures: usize) -> Duration {
+    Duration::from_secs(match failures {
+        0 | 1 => 60,
+        2 => 4 * 60,
+        3 => 16 * 60,
+        _ => 3600,
+    })
+}
+
 /// True if the time `at` has passed. `span` is the longest possible distance to it. If `at` is
 /// further ahead, the clock was set back after `at` was computed, and it counts as passed.
 pub(crate) fn is_over(at: ClusterTime, span: Duration, now: ClusterTime) -> bool {

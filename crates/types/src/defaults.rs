@@ -226,8 +226,6 @@ impl Default for ClusterSpec {
 
 /// The ACME directory of Let's Encrypt.
 pub const ACME_SERVER: &str = "https://acme-v02.api.letsencrypt.org/directory";
-/// The image of the proxy.
-pub const PROXY_IMAGE: &str = "traefik:v3.7";
 /// With its defaults, HAProxy needs 6 s to notice a failing health check.
 const PROXY_DRAIN_DELAY: Duration = Duration::from_secs(10);
 /// Traefik has one limit for silent clients and for uploads.
@@ -238,12 +236,6 @@ impl HttpsConfig {
     #[must_use]
     pub fn acme_server(&self) -> &str {
         if self.acme_server.is_empty() { ACME_SERVER } else { &self.acme_server }
-    }
-
-    /// Image of the proxy.
-    #[must_use]
-    pub fn proxy_image(&self) -> &str {
-        if self.proxy_image.is_empty() { PROXY_IMAGE } else { &self.proxy_image }
     }
 
     /// How long a stopping proxy still serves while its health path fails; zero without that path.

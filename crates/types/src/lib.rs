@@ -50,6 +50,7 @@ pub mod archive;
 pub mod backup_snapshot;
 pub mod cdi;
 mod change;
+pub mod component;
 pub mod compose_labels;
 pub mod constraint;
 pub mod container_api;

@@ -41,7 +41,7 @@ make_images() {
         --requirement "$EXAMPLE/requirements.txt" pip
     stand_in python "$(sed -n 's/^FROM //p' "$EXAMPLE/Dockerfile")" --output "$archive/python.tar"
     stand_in postgres "$(sed -n 's/^ *image: //p' "$EXAMPLE/compose.yaml")" --output "$archive/postgres.tar"
-    stand_in traefik traefik:v3.7 --output "$archive/traefik.tar"
+    stand_in traefik "$PROXY_IMAGE" --output "$archive/traefik.tar"
 }
 
 # stand_in TARGET NAME [OPTION...]

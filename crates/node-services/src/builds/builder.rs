@@ -21,10 +21,11 @@ use super::cache::Cache;
 use super::config::{CONTEXT_FILTER, Config, LIFELINE};
 use super::grpc::{self, Peer, Scope};
 use super::memory::MemoryLimit;
-use super::messages::{DiskUsageResponse, PruneRequest, UsageRecord};
+use super::messages::{DiskUsageResponse, InfoResponse, PruneRequest, UsageRecord};
 use super::network::{self, StepNetworks};
 use super::registry::Registry;
 use super::session::{Clients, Exports};
+use super::version::LastBuilder;
 use super::{BuildHost, failed};
 
 /// Prefix of the ids of the builders' containers and network namespaces.
@@ -109,16 +110,24 @@ impl Builder {
         (count == 0).then_some(left_at)
     }
 
-    /// Waits until it answers calls.
+    /// Waits until it answers calls, and records its version.
     pub(super) async fn ready(&self) -> Result<(), Status> {
         let answers = async {
             let url = "http://localhost/moby.buildkit.v1.Control/Info";
-            while self.call::<()>(url, Vec::new()).await.is_err() {
-                sleep(START_INTERVAL).await;
+            loop {
+                match self.call::<InfoResponse>(url, Vec::new()).await {
+                    Ok(mut answers) => return answers.pop().unwrap_or_default(),
+                    Err(_) => sleep(START_INTERVAL).await,
+                }
             }
         };
         match timeout(START_TIMEOUT, self.stopping.run_until_cancelled(answers)).await {
-            Ok(Some(())) => return Ok(()),
+            Ok(Some(info)) => {
+                let image = self.host.settings.image();
+                let digest = self.config.image.clone();
+                LastBuilder { image, digest, version: info.buildkit.version }.save(&self.host);
+                return Ok(());
+            }
             Ok(None) => {}
             Err(_) => self.fail(Status::aborted(format!(
                 "the builder did not answer within {} s: build again",

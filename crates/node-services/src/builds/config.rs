@@ -43,7 +43,7 @@ const MAX_STACK_STEPS: u32 = 8;
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Config {
     /// Digest of its image.
-    image: String,
+    pub(super) image: String,
     /// Whether `buildkitd` has a network of its own. `ADD URL` would otherwise reach the host's loopback.
     pub(super) is_confined: bool,
     pub(super) gateway: Ipv4Addr,

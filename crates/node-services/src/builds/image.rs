@@ -41,7 +41,7 @@ impl BuilderImage {
 
     /// Returns the digest. If the node lacks the image, waits for its pull, and passes lines of progress to `show`.
     pub(super) async fn digest(&self, show: impl Fn(String) + Send) -> Result<String, Status> {
-        let name = &self.host.settings.image;
+        let name = &self.host.settings.image();
         if let Some(image) = self.host.runtime.image(name).await.map_err(|it| refused(&it))? {
             return Ok(image.digest);
         }
@@ -56,6 +56,13 @@ impl BuilderImage {
                 Err(_) => show(format!("  {}\n", pull.borrow().summary())),
             }
         }
+    }
+
+    /// The error of the last pull, if that has failed.
+    pub(super) async fn failure(&self) -> Option<Status> {
+        let pull = self.last_pull.lock().await.clone()?;
+        let (_, result) = pull.borrow().end.clone()?;
+        result.err()
     }
 
     /// The running pull, one that has just failed, or a new one. A pull outlasts its caller: buildx shows
@@ -77,7 +84,7 @@ impl BuilderImage {
 }
 
 async fn run_pull(host: Arc<BuildHost>, pull: watch::Sender<Pull>) {
-    let name = &host.settings.image;
+    let name = &host.settings.image();
     info!(image = name, "pulls the builder's image");
     let record = |layer: &Progress| {
         pull.send_modify(|it| drop(it.layers.insert(layer.digest.clone(), layer.clone())));

@@ -1,6 +1,6 @@
 //! The fields of BuildKit's protocol that the node reads or writes.
 //!
-//! Source: `control.proto`, `policy.proto` and `auth.proto` of BuildKit. The numbers are the same
+//! Source: `control.proto`, `worker.proto`, `policy.proto` and `auth.proto` of BuildKit. The numbers are the same
 //! from version 0.13 to 0.32.
 
 use std::collections::BTreeMap;
@@ -8,6 +8,18 @@ use std::collections::BTreeMap;
 use prost::Message;
 
 pub(super) type Attrs = BTreeMap<String, String>;
+
+#[derive(Message)]
+pub(super) struct InfoResponse {
+    #[prost(message, required, tag = "1")]
+    pub(super) buildkit: BuildkitVersion,
+}
+
+#[derive(Message)]
+pub(super) struct BuildkitVersion {
+    #[prost(string, tag = "2")]
+    pub(super) version: String,
+}
 
 #[derive(Message)]
 pub(super) struct SolveRequest {

@@ -6,6 +6,7 @@
 //!
 //! - `service`: the calls of the node's API. `buildctl` makes the command line for `swarm up` and `POST /build`.
 //! - `pool`: starts builders on demand from their `image`, stops idle ones, and limits their caches (`cache`).
+//!   `version` records which BuildKit has run, and pulls a newer one after an upgrade.
 //! - `builder`: one container, with its `config`, its `memory` limit and the `network` of its steps.
 //! - `proxy`: the calls of a client to the builder. `solve` edits the request for a build, and `bases` adds the
 //!   node's images to it, which `registry` serves.
@@ -27,6 +28,7 @@ mod registry;
 pub(crate) mod service;
 mod session;
 mod solve;
+mod version;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -35,6 +37,7 @@ use swarm_agent::Containers;
 use swarm_buildkit::grpc::{self, Scope, failed};
 use swarm_net::NetOnDemand;
 use swarm_runtime::Runtime;
+use swarm_types::component::BUILDKIT;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -45,21 +48,24 @@ pub use pool::Builders;
 /// The settings of the daemon for builds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BuildSettings {
-    /// Image of the builders, with `buildkitd`, `buildctl`, runc and `sh`.
-    pub image: String,
+    /// An admin's image for the builders, with `buildkitd`, `buildctl`, runc and `sh`. Without one, they
+    /// follow Swarm's releases.
+    pub chosen_image: Option<String>,
     /// Bytes of the caches of all builders together.
     pub cache_limit: u64,
     /// Time without a client after which a builder stops.
     pub idle_timeout: Duration,
 }
 
+impl BuildSettings {
+    fn image(&self) -> String {
+        self.chosen_image.clone().unwrap_or_else(|| BUILDKIT.default_image())
+    }
+}
+
 impl Default for BuildSettings {
     fn default() -> Self {
-        Self {
-            image: "moby/buildkit:v0.32.2".to_owned(),
-            cache_limit: 10 << 30,
-            idle_timeout: Duration::from_secs(600),
-        }
+        Self { chosen_image: None, cache_limit: 10 << 30, idle_timeout: Duration::from_secs(600) }
     }
 }
 

@@ -84,7 +84,7 @@ impl Builders {
 
     /// Whether builders start from the image with this full name.
     pub(crate) fn uses_image(&self, name: &str) -> bool {
-        full_name(&self.0.host.settings.image).is_ok_and(|it| it == name)
+        full_name(&self.0.host.settings.image()).is_ok_and(|it| it == name)
     }
 
     pub(super) fn host(&self) -> &Arc<BuildHost> {

@@ -450,7 +450,7 @@ impl tasks_server::Tasks for Tasks {
         let request = request.into_inner();
         match self.other_node(&request.node).await? {
             Some(node) => Remote::find(&self.local, node).await?.check(request).await,
-            None => Ok(Response::new(self.local.host_check.run(request).await)),
+            None => Ok(Response::new(self.local.check(request).await)),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_node_services::HostCheck;
@@ -45,7 +45,6 @@ async fn run(
     if let Some(probe) = request.encryption {
         return super::encryption_probe::run(&daemon, probe).await;
     }
-    let begun = Instant::now();
     let managers = request.managers.into_iter().take(MAX_MANAGERS).map(connect);
     let servers = swarm_agent::host_servers().into_iter().map(|server| ask(server, DNS));
     let (admission, host, paths, managers, servers) = tokio::join!(
@@ -78,9 +77,7 @@ async fn run(
         paths,
         silent_managers: managers.into_iter().flatten().collect(),
         silent_name_servers: servers.into_iter().flatten().collect(),
-        // Both are read last, so that the caller can compare the clocks.
-        now_ns: now(),
-        took_ns: u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX),
+        ..v1::CheckNodeResponse::default()
     }
 }
 
@@ -178,11 +175,6 @@ async fn ask(server: IpAddr, port: u16) -> Option<Silent> {
         Ok(Err(error)) => Some(silent(server.to_string(), Some(&error))),
         Err(_) => Some(silent(server.to_string(), None)),
     }
-}
-
-fn now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

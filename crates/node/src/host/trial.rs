@@ -194,7 +194,7 @@ async fn copies(dir: &Path, cancel: &CancellationToken) -> Vec<Finding> {
 
 /// Asks for the builder's image. It is on Docker Hub, unless the admin has chosen another registry.
 async fn registry(options: &Options, cancel: &CancellationToken) -> Finding {
-    let image = &options.builds.image;
+    let image = &options.builds.image();
     let runtime = swarm_runtime::Options::default();
     let what = |why: &str| format!("cannot pull images such as {image}: {why}");
     let mirror = "set a mirror in /etc/swarm/registries.d";

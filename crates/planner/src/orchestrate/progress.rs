@@ -19,7 +19,7 @@ use crate::disruption::max_parallelism;
 use crate::plan_builder::PlanBuilder;
 use crate::sidecars::{is_replaced_with_primary, sidecars_of};
 use crate::slots::{Slot, restart};
-use crate::timing::{is_over, report_due};
+use crate::timing::{is_over, proxy_backoff, report_due};
 
 /// How long an update waits for the sidecars of a new task before it goes on to the next slot.
 const SIDECAR_TIMEOUT: Duration = Duration::from_secs(120);
@@ -269,7 +269,11 @@ fn may_try_again(
         it.id != old.task.id && it.ended_by_itself() && is_alike
     };
     let Some(last) = slot.newest().filter(failed) else { return true };
-    let delay = last.spec().restart.delay;
+    let delay = if last.template.is_proxy() {
+        proxy_backoff(slot.tasks.iter().copied().filter(failed).count())
+    } else {
+        last.spec().restart.delay
+    };
     let at = last.status.applied_at.after(delay);
     if !is_over(at, delay, builder.now) {
         builder.wake(desired.service.id, at);

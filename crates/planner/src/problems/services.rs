@@ -15,8 +15,10 @@ use swarm_types::{Deployment, Service, Task, TaskState};
 
 use super::failovers::ended_lease;
 use super::observations::Observations;
-use super::wording::{fault, paused_by, quoting, service_fault, service_key, without_output};
-use super::{nodes, volumes};
+use super::wording::{
+    fault, paused_by, quoting, service_fault, service_key, update_warning, without_output,
+};
+use super::{nodes, proxy, volumes};
 use crate::deployment::jobs::cancellation;
 use crate::node_names::node_name;
 use crate::orchestrate::dependencies::unmet_dependency;
@@ -51,7 +53,10 @@ pub(super) fn add_problems(
             Some(Verdict::Waits(problem)) => waiting.push(problem),
             None => {}
         }
-        all.extend(paused_update(service).or_else(|| stuck_catch_up(view, service)));
+        let update = proxy::failed_update(view, service, observed.now);
+        all.extend(
+            update.or_else(|| paused_update(service)).or_else(|| stuck_catch_up(view, service)),
+        );
         all.extend(route_without_port(view, service));
         all.extend(closed_route(view, service));
     }
@@ -313,17 +318,6 @@ fn stuck_catch_up(view: &Snapshot, service: &Service) -> Option<Problem> {
 fn is_stuck(task: &Task) -> bool {
     let is_unplaced = task.wanted() && task.status.state < TaskState::Assigned;
     task.has_failed() || is_unplaced && task.status.fault.is_some()
-}
-
-fn update_warning(service: &Service, text: &str, advice: String) -> Problem {
-    let fault = service_fault(service, ProblemKind::UpdatePaused, text);
-    Problem {
-        key: format!("{}/update", fault.key),
-        severity: Severity::Warning,
-        advice,
-        cause: Some(service_key(&service.spec.annotations.name)),
-        ..fault
-    }
 }
 
 fn route_without_port(view: &Snapshot, service: &Service) -> Option<Problem> {

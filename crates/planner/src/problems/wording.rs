@@ -62,6 +62,18 @@ pub(super) fn service_fault(service: &Service, kind: ProblemKind, text: &str) ->
     Problem { stack: annotations.stack().to_owned(), ..fault }
 }
 
+/// A warning about a service's update.
+pub(super) fn update_warning(service: &Service, text: &str, advice: String) -> Problem {
+    let fault = service_fault(service, ProblemKind::UpdatePaused, text);
+    Problem {
+        key: format!("{}/update", fault.key),
+        severity: Severity::Warning,
+        advice,
+        cause: Some(service_key(&service.spec.annotations.name)),
+        ..fault
+    }
+}
+
 /// A problem for the first of an object's `faults`; `None` without any. The text also names the others, but
 /// without their causes.
 pub(super) fn of_faults(

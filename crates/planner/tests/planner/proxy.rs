@@ -1,5 +1,7 @@
 //! The service and the network of the proxy.
 
+mod updates;
+
 use swarm_planner::{ProxyRefusal, check_proxy};
 use swarm_types::spec::cluster::HttpsConfig;
 use swarm_types::spec::service::ServiceSpec;

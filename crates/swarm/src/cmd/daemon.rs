@@ -317,7 +317,7 @@ impl Settings {
         let mut builds = BuildSettings::default();
         if let Some(image) = &self.builder_image {
             image.parse::<ImageRef>().with_context(|| format!("--builder-image {image}"))?;
-            builds.image.clone_from(image);
+            builds.chosen_image = Some(image.clone());
         }
         if let Some(text) = &self.builder_idle_timeout {
             builds.idle_timeout = grammar::duration(text).context("--builder-idle-timeout")?;

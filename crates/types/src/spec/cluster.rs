@@ -58,7 +58,7 @@ pub struct HttpsConfig {
     pub acme_ca: String,
     /// Orders certificates without checking first that the name leads to the cluster.
     pub acme_skip_check: bool,
-    /// Image of the proxy; empty for the default. Use [`Self::proxy_image`] to read it.
+    /// The image that an admin chose for the proxy. If empty, the proxy follows Swarm's releases.
     pub proxy_image: String,
     /// Placement constraints of the proxy, such as `node.labels.edge==true`; empty for all nodes.
     pub proxy_constraints: Vec<String>,

@@ -161,7 +161,7 @@ END
     on m1 network create --driver overlay hand >/dev/null
     on m1 --quiet service create --name fast --network hand --label swarm.https=fast.internal "${place[@]}" nginx:1 >/dev/null
     on m1 --quiet service create --name hand --network hand --publish mode=host,published=8443,target=443 "${place[@]}" \
-        --mount "type=bind,source=$dir,target=/hand,readonly" traefik:v3.7 \
+        --mount "type=bind,source=$dir,target=/hand,readonly" "$PROXY_IMAGE" \
         traefik --entrypoints.https.address=:443 --providers.file.filename=/hand/hand.yml >/dev/null
     eventually curl -sSfk --connect-to "::${address[m1]}:443" https://fast.internal/health
     eventually curl -sSfk --connect-to "::${address[m1]}:8443" https://hand.internal/health

@@ -109,6 +109,9 @@ fn of_node(facts: &NodeFacts, check: &NodeCheck, clock: i64, add: Add<'_>) {
     for finding in check.found.findings.iter().filter(|finding| !is_known(&finding.what)) {
         add(true, finding.what.clone(), &finding.fix);
     }
+    for finding in &check.found.warnings {
+        add(false, finding.what.clone(), &finding.fix);
+    }
     let ahead = check.clock_ahead_ms.saturating_sub(clock);
     if ahead.unsigned_abs() > CLOCK_MS {
         let side = if ahead > 0 { "ahead of" } else { "behind" };

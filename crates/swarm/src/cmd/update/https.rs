@@ -29,7 +29,7 @@ pub(super) struct HttpsFlags {
         default_missing_value = "true"
     )]
     acme_skip_check: Option<bool>,
-    /// Image of Traefik 3.7 or later that serves the routes; "" means the default
+    /// Image of Traefik that serves the routes; "" means the default, which upgrades of Swarm keep current
     #[arg(long, value_name = "IMAGE")]
     proxy_image: Option<String>,
     /// Replace the constraints that select the nodes of the proxy; may be repeated; "" means all nodes

@@ -155,7 +155,7 @@ pub(super) const RULES: &[Rule<ClusterSpec>] = &[
         field: "--proxy-image",
         says: "the image reference must be parsable",
         found: |spec| {
-            let image = spec.https.proxy_image();
+            let image = Some(spec.https.proxy_image.as_str()).filter(|it| !it.is_empty())?;
             let why = image.parse::<ImageRef>().err()?;
             Some(format!("{}: {why}", quote_value(image)))
         },

@@ -248,3 +248,18 @@ fn clear_text_is_a_warning_only_between_hosts_with_a_public_address() {
         assert_eq!(named, expected, "{addresses:?}");
     }
 }
+
+#[test]
+fn outdated_program_is_one_warning_for_all_its_nodes() {
+    let mut facts = healthy();
+    for node in [0, 2] {
+        let finding = HostFinding { what: "Traefik is old".to_owned(), fix: "update".to_owned() };
+        facts.nodes[node].check.as_mut().unwrap().found.warnings.push(finding);
+    }
+
+    let found = findings(&facts);
+
+    assert_eq!(found.len(), 1);
+    assert!(!found[0].is_fault);
+    assert_eq!(found[0].nodes, ["n1", "n3"]);
+}

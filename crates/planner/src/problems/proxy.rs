@@ -1,0 +1,36 @@
+//! The problem of a proxy whose update has failed. It lasts through the further attempts.
+
+use swarm_state::Snapshot;
+use swarm_types::fault::{Fault, RolloutFault};
+use swarm_types::problem::Problem;
+use swarm_types::proxy::NAME;
+use swarm_types::{ClusterTime, Service};
+
+use super::wording::{in_words, update_warning};
+
+/// `None` for any other service.
+pub(super) fn failed_update(
+    view: &Snapshot,
+    service: &Service,
+    now: ClusterTime,
+) -> Option<Problem> {
+    view.proxy().filter(|it| it.id == service.id)?;
+    let failed = crate::proxy::failed_update(view)?;
+    let fault = match failed.cause {
+        Some(RolloutFault::NewTaskFailed { cause: Some(cause), .. }) => cause.to_fault(),
+        Some(cause) => cause.to_fault(),
+        None => Fault::note("a new task failed"),
+    };
+    let outcome = if service.spec == *failed.spec { "" } else { " and was rolled back" };
+    let text =
+        format!("the update of the proxy to {} failed{outcome}: {fault}", failed.spec.image());
+    let advice = format!("see `swarm service ps {NAME}`");
+    let mut problem = update_warning(service, &text, advice).with_fault(fault);
+    if let Some(at) = failed.retry_at() {
+        problem.advice += &format!(
+            ". The cluster tries again in {}; `swarm service update --force {NAME}` does so now",
+            in_words(at.since(now))
+        );
+    }
+    Some(problem)
+}

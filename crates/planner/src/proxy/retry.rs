@@ -1,0 +1,85 @@
+//! What follows a failed update of the proxy. An upgrade of Swarm starts such an update, so no user watches it.
+//!
+//! If the new task never started, as after a failed pull, the old one still serves, and the nodes that have the
+//! new proxy keep it. Otherwise a node has no proxy, and the update is rolled back. In both cases it is tried
+//! again after a back-off. Each attempt is a revision, so a new leader continues the count.
+
+use swarm_state::Snapshot;
+use swarm_types::fault::RolloutFault;
+use swarm_types::object::revision::{Revision, RevisionKind};
+use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{Change, ClusterTime, Service, TaskState};
+
+use crate::plan_builder::PlanBuilder;
+use crate::timing::{is_over, proxy_backoff};
+
+/// The failed attempts to give the proxy the spec that it should have.
+pub(crate) struct FailedUpdate<'v> {
+    service: &'v Service,
+    /// The spec of the last attempt, with its registry login.
+    pub(crate) spec: &'v ServiceSpec,
+    /// Why the last attempt failed.
+    pub(crate) cause: Option<&'v RolloutFault>,
+    attempts: usize,
+}
+
+impl<'v> FailedUpdate<'v> {
+    /// `None` if no attempt has failed since the wanted spec changed, or if one has succeeded.
+    pub(super) fn of(
+        service: &'v Service,
+        is_wanted: impl Fn(&ServiceSpec) -> bool,
+    ) -> Option<Self> {
+        // An attempt has no state if it found no task to replace.
+        service.update_state()?;
+        let is_open = |it: &&Revision| {
+            it.kind == RevisionKind::Rollback || is_wanted(&it.spec) && !it.has_completed
+        };
+        let open = service.revisions.iter().rev().take_while(is_open);
+        let mut failed = open.filter_map(|it| {
+            let update = it.update.as_ref().filter(|it| it.state == UpdateState::Paused)?;
+            Some((&*it.spec, update.cause.as_ref()))
+        });
+        let (spec, cause) = failed.next()?;
+        Some(Self { service, spec, cause, attempts: 1 + failed.count() })
+    }
+
+    /// When the next attempt starts; `None` while an attempt or its rollback is running.
+    pub(crate) fn retry_at(&self) -> Option<ClusterTime> {
+        let at = self.service.meta.updated_at.after(proxy_backoff(self.attempts));
+        (!self.service.is_updating()).then_some(at)
+    }
+
+    /// The rollback or the next attempt, if one is due.
+    pub(super) fn next_step(&self, builder: &mut PlanBuilder<'_>) -> Option<Change> {
+        let service = self.service;
+        if service.update_state() == Some(UpdateState::Paused) && has_gap(builder.view, service) {
+            let start = builder.now.max(service.meta.updated_at);
+            let mut status = UpdateStatus::new(UpdateState::RollbackStarted, start);
+            status.cause = self.cause.cloned();
+            return Some(Change::RollbackService(service.id, Box::new(status)));
+        }
+        let at = self.retry_at()?;
+        if !is_over(at, proxy_backoff(self.attempts), builder.now) {
+            builder.wake(service.id, at);
+            return None;
+        }
+        Some(Change::ReviseService(service.id, Box::new(self.spec.clone()), RevisionKind::Release))
+    }
+}
+
+/// Whether a node has a task of the current spec and no proxy that serves, and a rollback would help. A node
+/// that never had a proxy doesn't undo an update that works on others.
+fn has_gap(view: &Snapshot, service: &Service) -> bool {
+    let tasks = view.tasks_of_service(&service.id).filter(|it| it.wanted() && !view.is_lost(it));
+    let new = Vec::from_iter(tasks.filter(|it| it.is_up_to_date(service)));
+    let works_nowhere = !new.iter().any(|it| it.status.is_healthy());
+    let assigned = new.iter().filter(|it| it.status.state >= TaskState::Assigned);
+    assigned.filter_map(|it| it.node).any(|node| {
+        let tasks = || view.tasks_of_service_on_node(&service.id, &node);
+        let serves = tasks().any(|it| it.wanted() && it.status.is_healthy());
+        let had_proxy =
+            tasks().any(|it| !it.is_up_to_date(service) && it.ran_at != ClusterTime::default());
+        !serves && (had_proxy || works_nowhere)
+    })
+}
