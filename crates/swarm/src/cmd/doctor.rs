@@ -6,6 +6,7 @@
 
 mod findings;
 mod images;
+mod own_address;
 mod user_access;
 
 use futures::{StreamExt, stream};
@@ -32,6 +33,7 @@ pub(crate) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()
     let mut found = Vec::from_iter(Incident::group(&facts.problems).iter().map(Entry::of_incident));
     found.extend(findings(&facts).iter().map(Entry::of_finding));
     found.extend(user_access::check(&facts, client).await.iter().map(Entry::of_finding));
+    found.extend(own_address::check(&facts, client).await.iter().map(Entry::of_finding));
     found.sort_by_key(|entry| entry.severity);
     for entry in &found {
         if !out.object(&entry.object)? {
