@@ -145,7 +145,7 @@ impl Client {
                     let services = Vec::from_iter(rows.iter().map(|row| &row.service.spec));
                     match digest_source(spec, &services) {
                         Some(source) => Ok(Some(take_digest(spec, source, &status))),
-                        None => not_resolved(&image, &status).map(Some),
+                        None => not_resolved(spec, &image, &status).map(Some),
                     }
                 }
                 Err(error) => Err(error),
@@ -275,15 +275,29 @@ fn take_digest(spec: &mut ServiceSpec, source: &ServiceSpec, failure: &Status) -
 ///
 /// # Errors
 ///
-/// When the registry has no such image: no node could pull it, and running tasks would be replaced in vain.
-fn not_resolved(image: &ImageRef, status: &Status) -> Result<String, ClientError> {
+/// When the registry has no such image, limits requests for a tag that no node has, or refuses the login that the
+/// nodes would get. The release would then fail halfway, and its tasks would later follow the tag.
+fn not_resolved(
+    spec: &ServiceSpec,
+    image: &ImageRef,
+    status: &Status,
+) -> Result<String, ClientError> {
     let why = status.message();
-    if status.code() == Code::NotFound {
+    let is_tag = image.digest().is_none();
+    let advice = match status.code() {
+        Code::NotFound => Some("no node has it either: check its name, or deploy it"),
+        Code::ResourceExhausted if is_tag => Some("if other nodes can pull it, deploy it"),
+        Code::PermissionDenied if is_tag && spec.has_login() => {
+            Some("check its name, and renew your login with `swarm login`; or deploy it")
+        }
+        _ => None,
+    };
+    if let Some(advice) = advice {
         let why = format!(
-            "image {image}: {why}; no node has it either: check its name, or deploy it without \
-             looking it up (--no-resolve-image, for stacks --resolve-image never)"
+            "image {image}: {why}; {advice} without looking it up (--no-resolve-image, for stacks \
+             --resolve-image never)"
         );
-        return Err(ClientError::Refused(Box::new(Status::not_found(why))));
+        return Err(ClientError::Refused(Box::new(Status::new(status.code(), why))));
     }
     Ok(format!(
         "image {image} could not be accessed on a registry to record its digest. Each node will access \

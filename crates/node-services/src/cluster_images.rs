@@ -97,6 +97,13 @@ async fn unless_in_registry(runtime: &Runtime, copies: v1::ImageCopies) -> Optio
     (!is_served).then_some(copies)
 }
 
+/// Whether this node is a manager, and finds no node that has the image.
+pub(crate) async fn is_on_no_node(local: &LocalNode, reference: &str) -> bool {
+    let Ok(Some(manager)) = local.manager().await else { return false };
+    let Ok(image) = reference.parse::<ImageRef>() else { return false };
+    manager.image_holders(&[image.canonical()]).await.iter().all(Vec::is_empty)
+}
+
 /// Which of these images this node has. Without references: the digests of all of its loaded images.
 pub(crate) async fn here(
     runtime: &Runtime,

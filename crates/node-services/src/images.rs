@@ -135,6 +135,11 @@ impl Images for Store {
         {
             return Ok(Response::new(found));
         }
+        if let Err(Error::Registry(limit @ RegistryError::RateLimited { .. })) = &resolved
+            && cluster_images::is_on_no_node(&self.0, &reference).await
+        {
+            return Err(Status::resource_exhausted(limit.to_string()));
+        }
         let answer = resolved.map_err(|error| refused(&error))?.map(|resolved| {
             let platforms = resolved.platforms.iter().map(Into::into).collect();
             let manifests = resolved.manifests.into_iter().map(|(platform, digest)| {

@@ -52,7 +52,7 @@ impl Client {
                 set(&mut service.spec, image.to_string(), Vec::new());
                 service.tag_lookup = Some(TagLookup::default());
                 if digests.is_empty() {
-                    return not_resolved(&image, &status).map(Some);
+                    return not_resolved(&service.spec, &image, &status).map(Some);
                 }
                 return Ok(Some(format!(
                     "cannot look up image {image}: {}; the stack keeps its current digest",

@@ -48,12 +48,31 @@ fn platforms_are_those_that_nodes_can_be_compared_with() {
 #[test]
 fn pin_rejects_missing_image_but_tolerates_failed_lookup() {
     let image = "app:1.4.O".parse().unwrap();
-    let resolved = |code| not_resolved(&image, &Status::new(code, "why"));
+    let resolved = |code| not_resolved(&ServiceSpec::default(), &image, &Status::new(code, "why"));
 
     let refused = resolved(Code::NotFound).unwrap_err().to_string();
     assert!(refused.contains("app:1.4.O: why; no node has it either: check its name"), "{refused}");
     for code in [Code::Unavailable, Code::Unauthenticated, Code::PermissionDenied] {
         assert!(resolved(code).unwrap().ends_with("(why)"));
+    }
+}
+
+#[test]
+fn pin_rejects_a_tag_that_the_nodes_would_not_get() {
+    let mut with_login = spec("app:1", "app:1");
+    container(&mut with_login).unwrap().pull.registry_auth = Sensitive::new(b"login".to_vec());
+    let exact = format!("app@{DIGEST}");
+    for (image, code, is_refused) in [
+        ("app:1", Code::PermissionDenied, true),
+        ("app:1", Code::ResourceExhausted, true),
+        ("app:1", Code::Unavailable, false),
+        (&exact, Code::PermissionDenied, false),
+        (&exact, Code::ResourceExhausted, false),
+    ] {
+        let result = not_resolved(&with_login, &image.parse().unwrap(), &Status::new(code, "why"));
+
+        assert_eq!(result.is_err(), is_refused, "{image} {code:?}");
+        assert!(result.unwrap_or_else(|it| it.to_string()).contains("why"));
     }
 }
 

@@ -28,9 +28,10 @@ fn advice_about_logins_starts_the_task() {
     // The login is ann:old.
     let outdated = format!(r#"{{"auths":{{"{host}":{{"auth":"YW5uOm9sZA=="}}}}}}"#);
 
-    for (name, config, flag) in
-        [("private", "{}", ""), ("expired", outdated.as_str(), "--with-registry-auth")]
-    {
+    for (name, config, flag) in [
+        ("private", "{}", ""),
+        ("expired", outdated.as_str(), "--with-registry-auth --no-resolve-image"),
+    ] {
         rig.write("docker/config.json", config);
         rig.run(&format!("{CREATE} --name {name} {flag} {host}/{name}:1 sleep 1000000"));
         let ps = format!("service ps --no-trunc --format {{{{.Error}}}} {name}");
