@@ -9,7 +9,7 @@ mod policy;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swarm_runtime::{Runtime, Spare};
+use swarm_runtime::{Runtime, full_name};
 use swarm_types::Timestamp;
 use swarm_types::fault::HostFault;
 use swarm_types::provenance::BUILDER_LABEL;
@@ -17,8 +17,9 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{debug, info};
 
-use self::policy::{Candidate, Pressure};
-use crate::{ImageNeed, PeerImages, image_names};
+use self::policy::Candidate;
+use crate::disk_pressure::Pressure;
+use crate::{ImageNeed, PeerImages, SpareImages, image_names};
 
 /// Interval between two checks of the disk. It is short, so that a running build or pull gets its room.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +35,10 @@ const MAX_IMAGES_PER_REQUEST: usize = 650;
 pub(crate) struct ImageCleanup {
     runtime: Runtime,
     peer_images: PeerImages,
+    spares: SpareImages,
+    /// The full name of the builder's image. A stopped builder has no container, and the node may be unable
+    /// to pull the image again.
+    builder_image: String,
     warning: watch::Sender<Option<HostFault>>,
 }
 
@@ -42,16 +47,19 @@ impl ImageCleanup {
     pub(crate) fn new(
         runtime: Runtime,
         peer_images: PeerImages,
+        spares: SpareImages,
+        builder_image: &str,
     ) -> (Self, watch::Receiver<Option<HostFault>>) {
         let (warning, warnings) = watch::channel(None);
-        (Self { runtime, peer_images, warning }, warnings)
+        let builder_image = full_name(builder_image).unwrap_or_default();
+        (Self { runtime, peer_images, spares, builder_image, warning }, warnings)
     }
 
-    /// Runs as long as the session with the manager. Also keeps the images that no registry has.
+    /// Runs as long as the session with the manager. Also gets the spare copies.
     pub(crate) async fn run(&self) -> Infallible {
         tokio::select! {
             never = self.clean_periodically() => never,
-            never = self.peer_images.keep() => never,
+            never = self.spares.keep() => never,
         }
     }
 
@@ -83,7 +91,10 @@ impl ImageCleanup {
     }
 
     async fn clean(&self) -> Result<(), String> {
-        let disk = self.runtime.image_disk().filter(|it| Pressure::of(*it) > Pressure::None);
+        // Otherwise unused images would settle just below the pressure, and leave no room for spare copies.
+        let least = if self.spares.lacks_room() { Pressure::Low } else { Pressure::None };
+        let pressure = |disk| Pressure::of(disk).max(least);
+        let disk = self.runtime.image_disk().filter(|it| pressure(*it) > Pressure::None);
         let Some(mut disk) = disk else {
             self.warn(None);
             return Ok(());
@@ -91,18 +102,17 @@ impl ImageCleanup {
         let candidates = self.candidates().await?;
         let now = Timestamp::now();
         for (candidate, needed_pressure) in policy::evictions(&candidates, now) {
-            if Pressure::of(disk) < needed_pressure {
+            if pressure(disk) < needed_pressure {
                 continue;
             }
             let image = &candidate.image.name;
-            // The build that fills the disk may have moved the name to its new image by now.
-            let current = self.runtime.image(image).await.ok().flatten();
-            if current.is_none_or(|it| it.digest != candidate.image.digest) {
-                continue;
-            }
-            match self.runtime.remove_image(image, Spare::Startable).await {
+            match self.runtime.evict_image(&candidate.image).await {
+                Ok(removed) if removed.untagged.is_empty() => debug!(image, "the name has moved"),
                 Ok(removed) => {
                     info!(image, bytes = removed.freed, "removed: the disk is nearly full");
+                    if candidate.is_expendable {
+                        self.spares.note_eviction(image, removed.freed);
+                    }
                     // XFS and btrfs report freed blocks later, so measuring again would remove too much.
                     disk.free = disk.free.saturating_add(removed.freed);
                     disk.used = disk.used.saturating_sub(removed.freed);
@@ -117,6 +127,7 @@ impl ImageCleanup {
     /// The oldest images that no container needs.
     async fn candidates(&self) -> Result<Vec<Candidate>, String> {
         let mut unused = self.runtime.unused_images().await.map_err(|error| error.to_string())?;
+        unused.retain(|it| it.name != self.builder_image);
         unused.truncate(MAX_IMAGES_PER_REQUEST);
         let names =
             unused.iter().map(|it| image_names(&it.name, &it.digest, it.repo_digest.as_deref()));
@@ -126,9 +137,11 @@ impl ImageCleanup {
         builds.retain(|it| it.config.labels.get(key).is_some_and(|it| it == value));
         let answer = self.peer_images.used(names.concat()).await;
         let answer = answer.map_err(|status| status.message().to_owned())?;
+        let expendable = self.peer_images.kept().await.unwrap_or_default().expendable;
         let candidates = unused.into_iter().zip(names).map(|(image, names)| Candidate {
             need: ImageNeed::of(&names, &answer),
             is_build: builds.iter().any(|it| it.digest == image.digest),
+            is_expendable: image.is_spare && expendable.contains(&image.name),
             image,
         });
         Ok(candidates.collect())

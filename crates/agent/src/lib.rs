@@ -14,6 +14,7 @@ mod attachments;
 mod backoff;
 mod containers;
 mod description;
+mod disk_pressure;
 mod events;
 mod executor;
 mod image_cleanup;
@@ -30,6 +31,7 @@ mod reporter;
 mod session;
 mod session_client;
 mod shutdown_drain;
+mod spare_images;
 mod standalone;
 mod store;
 mod task;
@@ -71,6 +73,7 @@ use crate::reporter::Reporter;
 pub use crate::session::reverse_tunnel::{Calls, keep_tunnel};
 use crate::session::{End, Sessions};
 pub use crate::shutdown_drain::stop_containers;
+pub use crate::spare_images::SpareImages;
 use crate::standalone::Standalone;
 pub use crate::store::{Attempts, LocalHealth, LocalTask, ProbeRecord, StoreError};
 use crate::store::{LocalTasks, Opened, Store};
@@ -117,6 +120,8 @@ pub struct Options {
     pub run_dir: PathBuf,
     /// Version of the daemon, shown as the node's engine version.
     pub engine_version: String,
+    /// The image of the node's builders, which the cleanup keeps.
+    pub builder_image: String,
     /// Name of the node; empty means the machine's host name.
     pub hostname: String,
     /// Labels of the machine, `engine.labels` to constraints.
@@ -199,6 +204,7 @@ pub struct Agent {
     attachments: Attachments,
     volumes: NodeVolumes,
     peer_images: PeerImages,
+    spare_images: SpareImages,
     end: watch::Sender<Option<End>>,
     host_stops: watch::Sender<bool>,
     sessions: JoinHandle<()>,
@@ -240,6 +246,7 @@ impl Agent {
             state_dir,
             run_dir,
             engine_version,
+            builder_image,
             hostname,
             labels,
             addr,
@@ -254,7 +261,13 @@ impl Agent {
         let present = watch::Sender::default();
         let peer_images =
             PeerImages::new(runtime.clone(), credentials.clone(), present.subscribe());
-        let (images, image_warning) = ImageCleanup::new(runtime.clone(), peer_images.clone());
+        let spare_images = SpareImages::new(runtime.clone(), peer_images.clone());
+        let (images, image_warning) = ImageCleanup::new(
+            runtime.clone(),
+            peer_images.clone(),
+            spare_images.clone(),
+            &builder_image,
+        );
         let held_ports = networks.held_ports();
         let requests = networks.request_feed();
         let containers = containers.map(|it| Arc::new(it) as Arc<dyn Standalone>);
@@ -353,6 +366,7 @@ impl Agent {
             attachments,
             volumes,
             peer_images,
+            spare_images,
             end,
             host_stops,
             sessions,
@@ -389,6 +403,12 @@ impl Agent {
     #[must_use]
     pub fn peer_images(&self) -> PeerImages {
         self.peer_images.clone()
+    }
+
+    /// The spare copies of images on this node.
+    #[must_use]
+    pub fn spare_images(&self) -> SpareImages {
+        self.spare_images.clone()
     }
 
     /// Ends the session and waits a few seconds until the agent has stopped. Containers keep

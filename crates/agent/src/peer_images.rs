@@ -1,10 +1,9 @@
-//! Gets images from other nodes, sends them to other nodes, and keeps those that no registry has.
+//! Gets images from other nodes, and sends them to other nodes.
 //!
 //! The managers name the holders and decide which peer may read an image. Any failure here leads to the
 //! next holder, and then to the registry.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use swarm_crypto::tls::{self, Credentials};
 use swarm_proto::v1::dispatcher_client::DispatcherClient;
 use swarm_proto::v1::peers_client::PeersClient;
 use swarm_proto::{field, v1};
-use swarm_runtime::{Auth, BlobStream, Error, HeldImage, Runtime};
+use swarm_runtime::{Auth, BlobStream, DiskFull, Error, HeldImage, Ownership, Runtime};
 use swarm_types::NodeId;
 use swarm_types::image::ImageRef;
 use swarm_types::text::with_causes;
@@ -36,8 +35,6 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(180);
 const MAX_PULLERS: usize = 2;
 /// Interval in which a waiting node asks again.
 const LOCATE_INTERVAL: Duration = Duration::from_millis(300);
-/// Interval in which a node asks which images it must keep.
-const KEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// This node's part in the exchange of images. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -54,8 +51,18 @@ pub(crate) enum Copied {
     As(String),
     /// No node has offered the image.
     NoHolder,
+    /// The image doesn't fit on the disk.
+    NoRoom(DiskFull),
     /// Why each holder has failed.
     Failed(String),
+}
+
+/// Which holders a copy may come from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Sources {
+    /// Only those whose image is certainly the right one. A tag that a manager has pulled may have moved since.
+    Current,
+    Any,
 }
 
 impl PeerImages {
@@ -107,21 +114,35 @@ impl PeerImages {
         answer(self.manager().await?.used_images(v1::UsedImagesRequest { images })).await
     }
 
-    /// Copies an image from another node. If another node pulls it now, waits for that pull first.
-    pub(crate) fn copy<'a>(&'a self, image: &'a str, auth: &'a Auth) -> BoxFuture<'a, Copied> {
+    /// The images that this node should keep, and those that it may evict.
+    pub(crate) async fn kept(&self) -> Result<v1::KeptImagesResponse, Status> {
+        answer(self.manager().await?.kept_images(v1::KeptImagesRequest {})).await
+    }
+
+    /// Copies an image from another node, for the [owner](Runtime::for_owner) of `runtime`. If another node
+    /// pulls it now, waits for that pull first.
+    pub(crate) fn copy<'a>(
+        &'a self,
+        runtime: &'a Runtime,
+        image: &'a str,
+        auth: &'a Auth,
+        sources: Sources,
+    ) -> BoxFuture<'a, Copied> {
         Box::pin(async move {
-            let holders = self.holders(image).await.unwrap_or_else(|status| {
+            let owner = runtime.image_owner().unwrap_or_default();
+            let mut holders = self.holders(image, owner).await.unwrap_or_else(|status| {
                 debug!(image, why = status.message(), "the managers name no holder");
                 Vec::new()
             });
+            holders.retain(|it| sources == Sources::Any || it.is_loaded || image.contains('@'));
             let mut failures = Vec::new();
             for holder in &holders {
                 if holder.needs_login && !self.has_access(image, auth).await {
                     // The pull that follows reports the registry's error.
                     break;
                 }
-                match self.copy_from(holder, image).await {
-                    Ok(name) => return Copied::As(name),
+                match self.copy_from(runtime, holder, image).await {
+                    Ok(copied) => return copied,
                     Err(why) => {
                         warn!(image, peer = holder.addr, why, "cannot copy an image from a node");
                         failures.push(format!("{}: {why}", holder.addr));
@@ -132,40 +153,19 @@ impl PeerImages {
         })
     }
 
-    /// Keeps the images that the managers want on this node.
-    pub(crate) async fn keep(&self) -> Infallible {
-        loop {
-            sleep(KEEP_INTERVAL).await;
-            let Ok(mut manager) = self.manager().await else { continue };
-            let kept = answer(manager.kept_images(v1::KeptImagesRequest {})).await;
-            for image in kept.unwrap_or_default().images {
-                if let Err(error) = self.keep_one(&image).await {
-                    warn!(image, error = with_causes(&error), "cannot keep an image");
-                }
-            }
-        }
-    }
-
-    async fn keep_one(&self, image: &str) -> Result<(), Error> {
-        if self.runtime.image(image).await?.is_none()
-            && !self.runtime.pin_loaded_image(image).await?
-        {
-            // `copy` logs its failures, and the next round tries again.
-            self.copy(image, &Auth::default()).await;
-        }
-        Ok(())
-    }
-
     async fn has_access(&self, image: &str, auth: &Auth) -> bool {
-        matches!(timeout(CALL_TIMEOUT, self.runtime.check_access(image, auth)).await, Ok(Ok(())))
+        let get = timeout(CALL_TIMEOUT * 2, self.runtime.check_access(image, auth));
+        // Not every registry answers HEAD with the digest.
+        self.runtime.registry_shows(image, auth).await || matches!(get.await, Ok(Ok(())))
     }
 
     /// Empty if this node is to ask the registry.
-    async fn holders(&self, image: &str) -> Result<Vec<v1::ImageHolder>, Status> {
+    async fn holders(&self, image: &str, owner: &str) -> Result<Vec<v1::ImageHolder>, Status> {
         let began = Instant::now();
         let mut pullers = BTreeSet::new();
         loop {
-            let request = v1::LocateImageRequest { image: image.to_owned() };
+            let request =
+                v1::LocateImageRequest { image: image.to_owned(), owner: owner.to_owned() };
             let located = answer(self.manager().await?.locate_image(request)).await?;
             if located.puller.is_empty() {
                 return Ok(located.holders);
@@ -180,8 +180,13 @@ impl PeerImages {
         }
     }
 
-    /// Returns the name of the copy.
-    async fn copy_from(&self, holder: &v1::ImageHolder, image: &str) -> Result<String, String> {
+    /// An error says why this holder has failed; another one may succeed.
+    async fn copy_from(
+        &self,
+        runtime: &Runtime,
+        holder: &v1::ImageHolder,
+        image: &str,
+    ) -> Result<Copied, String> {
         let v1::ImageHolder { addr, keys, digest, is_loaded, is_public, .. } = holder.clone();
         let node: NodeId = field::id(&holder.node, "node").map_err(|error| error.to_string())?;
         let repository = image.parse::<ImageRef>().map_err(|error| error.to_string())?.repository();
@@ -193,12 +198,12 @@ impl PeerImages {
             blob(client.clone(), request)
         };
         info!(image, peer = addr, "copies from a node");
-        let held = HeldImage { digest, is_loaded, is_public };
-        self.runtime
-            .copy_image(image, &held, &source)
-            .await
-            .map_err(|error| with_causes(&error))?;
-        Ok(format!("{repository}@{}", held.digest))
+        let held = HeldImage { digest, is_loaded, is_public, ownership: Ownership::default() };
+        match runtime.copy_image(image, &held, &source).await {
+            Ok(()) => Ok(Copied::As(format!("{repository}@{}", held.digest))),
+            Err(Error::DiskFull(full)) => Ok(Copied::NoRoom(full)),
+            Err(error) => Err(with_causes(&error)),
+        }
     }
 
     /// Waits for a session, because a restarted daemon prepares its tasks before it has one.

@@ -169,7 +169,7 @@ impl Client {
         })
     }
 
-    /// The images of services that no registry serves, and the nodes that have them.
+    /// The images of services that too few nodes have, and why.
     ///
     /// # Errors
     ///

@@ -2,6 +2,7 @@
 //! other managers' nodes.
 
 mod lost;
+mod supply;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -43,8 +44,7 @@ pub trait ImageReader: fmt::Debug + Send + Sync {
         login: &'a Sensitive,
     ) -> BoxFuture<'a, Result<ImageMetadata, String>>;
 
-    /// Asks the registry whether it serves the image to this login, without a request that it counts as a
-    /// pull. The error says why not.
+    /// Asks the registry whether it serves the image to this login. The error says why not.
     fn check_registry<'a>(
         &'a self,
         reference: &'a str,

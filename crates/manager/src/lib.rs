@@ -77,8 +77,8 @@ pub use control::page_session::{PageSessions, PageTokens};
 use image_lookup::ImageLookup;
 /// How a manager reads the metadata of images.
 pub use image_lookup::ImageReader;
-/// The images that specs pin, and the nodes that hold them.
-pub use image_sources::{Holder, pinned_images};
+/// A node that has an image.
+pub use image_sources::Holder;
 /// The leader's decisions, for the simulator.
 pub use leader::control_loop::Driver;
 pub use leader::outcome::Outcome;
@@ -193,6 +193,14 @@ impl ManagerHandle {
     /// For each image, the nodes that have it. Nodes that do not answer within 2 s are left out.
     pub async fn image_holders(&self, images: &[String]) -> Vec<Vec<Holder>> {
         image_sources::survey(&self.core, &self.credentials, images, None).await.holders
+    }
+
+    /// The images of services that too few nodes have. Takes up to 6 s.
+    pub async fn image_shortages(&self) -> Vec<swarm_proto::v1::ImageCopies> {
+        match &self.core.images {
+            Some(lookup) => lookup.shortages(&self.core).await,
+            None => Vec::new(),
+        }
     }
 
     /// Metrics of the cluster, and of this manager since its start, for Prometheus.

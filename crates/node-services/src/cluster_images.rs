@@ -1,9 +1,8 @@
 //! Images that nodes have and registries may lack: their digests and their copies.
 
-use futures::future::join_all;
-use swarm_manager::{Holder, pinned_images};
+use swarm_manager::Holder;
 use swarm_proto::v1;
-use swarm_runtime::{Auth, Error, Platform, RegistryError, Runtime};
+use swarm_runtime::{Error, HeldImage, Ownership, Platform, RegistryError, Runtime};
 use swarm_types::image::ImageRef;
 use tonic::Status;
 
@@ -63,38 +62,12 @@ pub(crate) async fn on_any_node(
     found.into_iter().min_by_key(|(order, _)| *order).map(|(_, answer)| answer)
 }
 
-/// The images of present and previous specs that were loaded, or that neither a node nor a registry has.
+/// The images of services that too few nodes have.
 pub(crate) async fn copies(local: &LocalNode) -> Result<Vec<v1::ImageCopies>, Status> {
     let manager = local.manager().await?;
     let manager =
         manager.ok_or_else(|| Status::failed_precondition("this node is not a manager"))?;
-    let snapshot = manager.raft().snapshot();
-    let images = pinned_images(&snapshot);
-    let holders = manager.image_holders(&Vec::from_iter(images.keys().cloned())).await;
-    let mut checks = Vec::new();
-    for ((image, services), holders) in images.into_iter().zip(holders) {
-        let is_loaded = holders.iter().any(|it| it.image.is_loaded);
-        if !is_loaded && !holders.is_empty() {
-            continue;
-        }
-        let users = snapshot.services().filter(|it| services.contains(&it.spec.annotations.name));
-        let mut logins = users.filter_map(|it| it.spec.task.container());
-        let has_login = logins.any(|it| !it.pull.registry_auth.expose().is_empty());
-        // The registry is asked without a login, so its refusal would say nothing.
-        if is_loaded || !has_login {
-            let nodes = holders.iter().filter_map(|it| snapshot.node(&it.node));
-            let nodes = nodes.map(|it| it.description.hostname.clone()).collect();
-            let copies = v1::ImageCopies { image, services: services.into_iter().collect(), nodes };
-            checks.push(unless_in_registry(&local.runtime, copies));
-        }
-    }
-    Ok(join_all(checks).await.into_iter().flatten().collect())
-}
-
-async fn unless_in_registry(runtime: &Runtime, copies: v1::ImageCopies) -> Option<v1::ImageCopies> {
-    let is_served =
-        copies.nodes.is_empty() && runtime.resolve(&copies.image, &Auth::default()).await.is_ok();
-    (!is_served).then_some(copies)
+    Ok(manager.image_shortages().await)
 }
 
 /// Whether this node is a manager, and finds no node that has the image.
@@ -106,22 +79,35 @@ pub(crate) async fn is_on_no_node(local: &LocalNode, reference: &str) -> bool {
 
 /// Which of these images this node has. Without references: the digests of all of its loaded images.
 pub(crate) async fn here(
-    runtime: &Runtime,
+    local: &LocalNode,
     references: &[String],
 ) -> Result<v1::FindImageResponse, Error> {
+    let runtime = &local.runtime;
     if references.is_empty() {
         let loaded = |digest| v1::HeldImage { digest, is_loaded: true, ..v1::HeldImage::default() };
         let images = runtime.loaded_digests().await?.into_iter().map(loaded).collect();
-        return Ok(v1::FindImageResponse { images });
+        return Ok(v1::FindImageResponse { images, failures: Vec::new() });
     }
     let metadata = match references {
         [only] => runtime.held_metadata(only).await.ok().flatten(),
         _ => None,
     };
     let held = (0..).zip(runtime.held_images(references).await?).filter_map(|(index, held)| {
-        let swarm_runtime::HeldImage { digest, is_loaded, is_public } = held?;
-        let metadata = metadata.as_ref().map(Into::into);
-        Some(v1::HeldImage { index, digest, is_loaded, is_public, metadata })
+        let HeldImage { digest, is_loaded, is_public, ownership } = held?;
+        let Ownership { owners, is_private, is_spare } = ownership;
+        Some(v1::HeldImage {
+            index,
+            digest,
+            is_loaded,
+            is_public,
+            metadata: metadata.as_ref().map(Into::into),
+            owners: owners.into_iter().collect(),
+            is_private,
+            is_spare,
+        })
     });
-    Ok(v1::FindImageResponse { images: held.collect() })
+    let mut failures =
+        local.current_member().map(|it| it.spare_images.failures()).unwrap_or_default();
+    failures.retain(|it| references.contains(&it.image));
+    Ok(v1::FindImageResponse { images: held.collect(), failures })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_agent::{Attachments, LocalTask, NodeVolumes, PeerImages};
+use swarm_agent::{Attachments, LocalTask, NodeVolumes, PeerImages, SpareImages};
 use swarm_manager::ManagerHandle;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::{NodeId, Task, TaskId};
@@ -45,6 +45,8 @@ pub struct Member {
     pub volumes: NodeVolumes,
     /// This node's part in the exchange of images.
     pub images: PeerImages,
+    /// Its spare copies of images.
+    pub spare_images: SpareImages,
     /// The manager on this node; `None` on a worker, and while a manager is locked.
     pub manager: Option<ManagerHandle>,
 }
@@ -66,6 +68,14 @@ impl LocalNode {
     /// The node's part in a cluster; `None` if it is in none. Fails if a change takes long.
     pub(crate) async fn member(&self) -> Result<Option<Arc<Member>>, Status> {
         settled(self.membership.clone()).await
+    }
+
+    /// As [`Self::member`], but `None` at once during a change.
+    pub(crate) fn current_member(&self) -> Option<Arc<Member>> {
+        match &*self.membership.borrow() {
+            Membership::Member(member) => Some(member.clone()),
+            Membership::Changing | Membership::None | Membership::Stopped => None,
+        }
     }
 
     /// True if the node belongs to no cluster. A node whose agent does not run still belongs to one.

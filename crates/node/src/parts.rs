@@ -74,6 +74,7 @@ impl Parts {
             attachments: agent.attachments(),
             volumes: agent.volumes(),
             images: agent.peer_images(),
+            spare_images: agent.spare_images(),
             manager: manager.as_ref().map(|manager| manager.server.handle()),
         };
         let control = manager.as_ref().map(|manager| manager.server.local_control());
@@ -282,6 +283,7 @@ pub(crate) async fn start_agent(
         state_dir: daemon.dir.worker(),
         run_dir: daemon.options.run_dir.clone(),
         engine_version: daemon.options.version.clone(),
+        builder_image: daemon.options.builds.image(),
         hostname: String::new(),
         labels: daemon.options.labels.clone(),
         addr: config.part.advertise().as_ref().map(SocketAddr::ip),

@@ -138,6 +138,7 @@ pub use deployment::{
     service_progress, start_stack, stop_stack, upload_payload,
 };
 pub use deployment::{ImageNeeds, OldImage, image_needs, specs_with_earlier_images};
+pub use deployment::{ImageUse, Urgency, image_uses};
 pub use dirty::{Dirty, Scope};
 pub use disruption::{OverBudget, check_disruption, drain_members};
 pub use forecast::forecast;

@@ -70,6 +70,12 @@ impl DiskSpace {
         Ok(Self { layers, ..Self::default() })
     }
 
+    /// The same disk with another reserve.
+    pub(crate) fn with_reserve(&self, reserve: u64) -> Self {
+        let layers = self.layers.as_ref().map(|it| FreeSpace::of(&it.dir, reserve));
+        Self { layers, ..Self::default() }
+    }
+
     /// Runs `work` for an image. If the image did not fit before, this fails at once, until there
     /// is more free space or ten minutes have passed. Services restart failed tasks every few
     /// seconds, and each attempt would download the image and fill the disk again.

@@ -85,8 +85,8 @@ pub use exec::{
 };
 pub use image::{
     BaseBlob, BaseContent, BaseImage, BlobSource, BlobStream, BuildLease, BuiltImage, Commit,
-    Healthcheck, HeldImage, Image, ImageArchive, ImageConfig, Import, OmittedMember, Origin, Phase,
-    Progress, Pushed, Removed, Resolved, Spare, UnusedImage,
+    Healthcheck, HeldImage, Image, ImageArchive, ImageConfig, Import, OmittedMember, Origin,
+    Ownership, Phase, Progress, Pushed, Removed, Resolved, Spare, UnusedImage,
 };
 pub use logs::{
     Follow, InvalidPattern, JOURNAL, LOG_RETENTION, LOG_WRITER, LogGap, LogLine, LogOrigin,

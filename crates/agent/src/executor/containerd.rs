@@ -62,9 +62,19 @@ pub(crate) struct Containerd {
 }
 
 impl Containerd {
+    /// The runtime through which a task gets its image. Only admins create containers outside the cluster.
+    fn images_for(&self, task: &Task) -> Runtime {
+        if self.peer_images.is_some() {
+            self.runtime.for_owner(&task.template.service_annotations.image_owner())
+        } else {
+            self.runtime.clone()
+        }
+    }
+
     /// Returns the name of the image on this node.
-    async fn fetch(&self, spec: &ContainerSpec) -> Result<String, ExecError> {
-        fetch_image(&self.runtime, self.peer_images.as_ref(), &spec.image, &spec.pull.registry_auth)
+    async fn fetch(&self, task: &Task, spec: &ContainerSpec) -> Result<String, ExecError> {
+        let runtime = self.images_for(task);
+        fetch_image(&runtime, self.peer_images.as_ref(), &spec.image, &spec.pull.registry_auth)
             .await
     }
 
@@ -188,8 +198,9 @@ impl Containerd {
         let field = "TaskTemplate";
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
         self.join_primary(task, &mut config).await?;
-        let outdated = refresh_image(&self.runtime, &spec.image, &spec.pull.registry_auth).await;
-        config.image = self.fetch(spec).await?;
+        let images = self.images_for(task);
+        let outdated = refresh_image(&images, &spec.image, &spec.pull.registry_auth).await;
+        config.image = self.fetch(task, spec).await?;
         let payloads = self.payloads.files(task, &self.node)?;
         // Before the volumes: a folder among these files replaces a `VOLUME` of the image.
         config.files.extend(payloads.iter().cloned());
@@ -207,7 +218,7 @@ impl Containerd {
             config.files.push(networks.proxy_folder()?);
         }
         let attached = connected.map(|it| it.attached);
-        self.create(spec, &config).await?;
+        self.create(task, spec, &config).await?;
         let unkept = self.unkept_data(&config).await?;
         let no_ipv6 = self.networks.as_ref().and_then(|it| it.proxy_warning(task));
         let hidden = self.hidden_files(task).await;
@@ -259,6 +270,7 @@ impl Containerd {
     /// Creates the container. If the image was removed since it was pulled, this pulls it again.
     async fn create(
         &self,
+        task: &Task,
         spec: &ContainerSpec,
         config: &ContainerConfig,
     ) -> Result<(), ExecError> {
@@ -267,7 +279,7 @@ impl Containerd {
             Err(Error::ImageMissing { .. }) => {}
             made => return made.map_err(failed),
         }
-        self.fetch(spec).await?;
+        self.fetch(task, spec).await?;
         self.runtime.create(config).await.map_err(failed)
     }
 }

@@ -8,10 +8,10 @@ use tracing::{info, warn};
 
 use super::errors::read;
 use super::{ExecError, config};
-use crate::peer_images::{Copied, PeerImages};
+use crate::peer_images::{Copied, PeerImages, Sources};
 
-/// Gets an image unless the node has it: from another node, or else from its registry. Returns its name on
-/// this node. `login` has the form of `X-Registry-Auth`.
+/// Gets an image unless the node has it for the [owner](Runtime::for_owner) of `runtime`: from another node, or
+/// else from its registry. Returns its name on this node. `login` has the form of `X-Registry-Auth`.
 ///
 /// The copy of a manager's tag gets only its digest as a name. So the next task resolves the tag again.
 pub(crate) async fn fetch_image(
@@ -21,28 +21,46 @@ pub(crate) async fn fetch_image(
     login: &Sensitive,
 ) -> Result<String, ExecError> {
     let unreadable = |error| read("look for the image of", error);
-    if runtime.image(image).await.map_err(unreadable)?.is_some()
+    if runtime.claim_image(image).await.map_err(unreadable)?
         || runtime.pin_loaded_image(image).await.map_err(unreadable)?
     {
         return Ok(image.to_owned());
     }
     let auth = Auth::from_header(login.expose());
     let auth = auth.map_err(|error| config::wrong("X-Registry-Auth", &error))?;
+    if runtime.claim_with_login(image, &auth).await.map_err(unreadable)? {
+        return Ok(image.to_owned());
+    }
     let copied = match peers {
-        Some(peers) => peers.copy(image, &auth).await,
+        Some(peers) => peers.copy(runtime, image, &auth, Sources::Current).await,
         None => Copied::NoHolder,
     };
-    if let Copied::As(name) = copied {
-        return Ok(if image.contains('@') { image.to_owned() } else { name });
-    }
+    let has_login = !login.expose().is_empty();
+    let copy_failure = match copied {
+        Copied::As(name) => return Ok(if image.contains('@') { image.to_owned() } else { name }),
+        Copied::NoRoom(full) => return Err(unpulled(image, has_login, full.into())),
+        Copied::NoHolder => None,
+        Copied::Failed(why) => Some(why),
+    };
     info!(image, "pulls");
     let Err(error) = runtime.pull(image, &auth, |_| {}).await else { return Ok(image.to_owned()) };
-    Err(match (copied, error) {
-        (Copied::Failed(why), error @ Error::Registry(_)) => {
+    if let Some(peers) = peers.filter(|_| !image.contains('@'))
+        && matches!(error, Error::Registry(_))
+        && let Copied::As(name) = peers.copy(runtime, image, &auth, Sources::Any).await
+    {
+        warn!(
+            image,
+            error = with_causes(&error),
+            "cannot pull a tag; uses a manager's build of it"
+        );
+        return Ok(name);
+    }
+    Err(match (copy_failure, error) {
+        (Some(why), error @ Error::Registry(_)) => {
             let output = Output(format!("{why}; the registry: {}", with_causes(&error)));
             ExecError::Refused(TaskFault::ImageNotCopied { image: image.to_owned(), output })
         }
-        (_, error) => unpulled(image, !login.expose().is_empty(), error),
+        (_, error) => unpulled(image, has_login, error),
     })
 }
 

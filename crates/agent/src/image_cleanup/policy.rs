@@ -1,51 +1,23 @@
 //! Decides which images a filling disk gives up. Pure.
 //!
-//! First go the images that no spec names, then those of old revisions, the oldest first. An image that a
-//! user has loaded or tagged may exist nowhere else, so it goes only as part of an old revision.
+//! First go the images that no spec names, then spare copies, then those of old revisions, the oldest first.
+//! An image that a user has loaded or tagged may exist nowhere else, so it goes only as part of an old revision.
 
 use std::time::Duration;
 
-use swarm_disk::{RESERVE, Space};
+use swarm_disk::Space;
 use swarm_runtime::UnusedImage;
 use swarm_types::Timestamp;
 use swarm_types::fault::HostFault;
 use swarm_types::image::NAMELESS;
 
 use crate::ImageNeed;
+use crate::disk_pressure::{MAX_PERCENT, Pressure};
 
-/// Percentage of the disk that images may fill.
-const MAX_PERCENT: u64 = 80;
-/// With this many free bytes, old revisions keep their images on any disk.
-const AMPLE_BYTES: u64 = 10 << 30;
-/// With fewer free bytes, any disk is short of room. A small disk reaches its reserve before [`MAX_PERCENT`].
-const SCARCE_BYTES: u64 = 2 * RESERVE;
 /// An image that came within this time may be meant for a service that isn't deployed yet.
 const MIN_AGE: Duration = Duration::from_secs(3600);
 /// Images that the warning names.
 const MAX_NAMED: usize = 5;
-
-/// How urgently a disk needs room.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Pressure {
-    None,
-    /// Images that no spec names must go.
-    Low,
-    /// Old revisions must give up their images too.
-    High,
-}
-
-impl Pressure {
-    pub(super) const fn of(disk: Space) -> Self {
-        let is_filled = disk.percent_used() > MAX_PERCENT;
-        if disk.free < SCARCE_BYTES || is_filled && disk.free < AMPLE_BYTES {
-            Self::High
-        } else if is_filled {
-            Self::Low
-        } else {
-            Self::None
-        }
-    }
-}
 
 /// A name of an image that no container needs.
 #[derive(Debug)]
@@ -54,6 +26,8 @@ pub(super) struct Candidate {
     pub(super) need: ImageNeed,
     /// The image has the label of `swarm up`.
     pub(super) is_build: bool,
+    /// It is a spare copy, and another node keeps the image.
+    pub(super) is_expendable: bool,
 }
 
 impl Candidate {
@@ -109,7 +83,11 @@ pub(super) fn evictions(all: &[Candidate], now: Timestamp) -> Vec<(&Candidate, P
         let is_superseded = it.is_release(all) && Some(it.image.since) < newest_old;
         is_superseded.then_some((it, Pressure::High))
     });
-    unnamed.chain(old.into_iter().map(|(_, it)| (it, Pressure::High))).collect()
+    let (stale, recent): (Vec<_>, Vec<_>) =
+        unnamed.partition(|(_, needed)| *needed == Pressure::Low);
+    let spares = all.iter().filter(|it| it.is_expendable).map(|it| (it, Pressure::High));
+    let old = old.into_iter().map(|(_, it)| (it, Pressure::High));
+    stale.into_iter().chain(spares).chain(recent).chain(old).collect()
 }
 
 /// The warning about images that fill the `disk`, and that only a user may remove.
@@ -135,9 +113,10 @@ mod tests {
             name: name.to_owned(),
             digest: name.rsplit([':', '@']).next().unwrap_or_default().to_owned(),
             repo_digest: None,
+            is_spare: false,
             since: NOW.before(MINUTE * minutes),
         };
-        Candidate { image, need: ImageNeed::None, is_build: false }
+        Candidate { image, need: ImageNeed::None, is_build: false, is_expendable: false }
     }
 
     fn pulled(name: &str, minutes: u32) -> Candidate {
@@ -158,20 +137,6 @@ mod tests {
     }
 
     #[test]
-    fn pressure_depends_on_share_and_free_bytes() {
-        for (used_mib, free_mib, expected) in [
-            (8_000, 2_100, Pressure::None),
-            (8_100, 1_900, Pressure::High),
-            (900_000, 100_000, Pressure::Low),
-            (1_000, 1_000, Pressure::High),
-        ] {
-            let disk = Space { used: used_mib << 20, free: free_mib << 20, inodes: None };
-
-            assert_eq!(Pressure::of(disk), expected, "{used_mib} MiB used, {free_mib} MiB free");
-        }
-    }
-
-    #[test]
     fn unnamed_images_go_first_and_then_the_oldest_revisions() {
         let all = [
             Candidate { need: ImageNeed::Required, ..pulled("db:a", 900) },
@@ -185,6 +150,20 @@ mod tests {
 
         assert_eq!(evicted(&all, Pressure::Low), ["cache:d", "web@e"]);
         assert_eq!(evicted(&all, Pressure::High), ["cache:d", "web@e", "web:c", "web@c", "web@b"]);
+    }
+
+    #[test]
+    fn spare_copy_goes_before_any_image_that_is_still_of_use() {
+        let required = |name| Candidate { need: ImageNeed::Required, ..pulled(name, 900) };
+        let all = [
+            required("last@a"),
+            loaded("web@b", 30),
+            of_revision(0, "web@c", 20),
+            Candidate { is_expendable: true, ..required("spare@d") },
+        ];
+
+        assert_eq!(evicted(&all, Pressure::Low), [""; 0]);
+        assert_eq!(evicted(&all, Pressure::High), ["spare@d", "web@b", "web@c"]);
     }
 
     #[test]

@@ -18,7 +18,10 @@ impl Control {
         let id = field::id(&request.node, "node").map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
         let node = snapshot.node(&id).cloned().ok_or_else(|| node::not_found(id))?;
-        let observed = problems::observations(&self.core, &snapshot);
+        let mut observed = problems::observations(&self.core, &snapshot);
+        if let Some(images) = &self.core.images {
+            observed.without_image = images.unsupplied(&self.core, &snapshot, id).await;
+        }
         let turn = FORECAST.lock().await;
         let forecast = tokio::task::spawn_blocking(move || {
             let _turn = turn;

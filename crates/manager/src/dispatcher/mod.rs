@@ -185,7 +185,7 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
         request: Request<v1::LocateImageRequest>,
     ) -> Result<Response<v1::LocateImageResponse>, Status> {
         let (node, _) = self.caller(&request)?;
-        self.images.locate(node, &request.into_inner().image).await.map(Response::new)
+        self.images.locate(node, request.get_ref()).await.map(Response::new)
     }
 
     async fn authorize_image_read(
@@ -203,7 +203,7 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
         request: Request<v1::KeptImagesRequest>,
     ) -> Result<Response<v1::KeptImagesResponse>, Status> {
         let (node, _) = self.caller(&request)?;
-        Ok(Response::new(v1::KeptImagesResponse { images: self.images.kept(node).await }))
+        Ok(Response::new(self.images.kept(node).await))
     }
 
     async fn report_volumes(

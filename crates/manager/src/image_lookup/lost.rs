@@ -16,7 +16,7 @@ use crate::dispatcher::reported_text::clean_text;
 use crate::{Core, image_sources};
 
 /// Limit for all registries together.
-const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long lists reuse the answer of a registry. The web page reads its list every few seconds.
 const ANSWER_MAX_AGE: Duration = Duration::from_secs(60);
 
@@ -57,8 +57,8 @@ impl ImageLookup {
         checks.collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
 
-    /// An image that no node has, with the reason; `None` if its registry serves it.
-    async fn unless_served(
+    /// The spec's image, and why it cannot be pulled; `None` if its registry serves it.
+    pub(super) async fn unless_served(
         &self,
         spec: &ServiceSpec,
         freshness: Freshness,
@@ -69,13 +69,15 @@ impl ImageLookup {
         if spec.build_digest().is_some() && image.parse::<ImageRef>().ok()?.is_bare() {
             return Some((image.clone(), "it is in no registry".to_owned()));
         }
-        let answer = match self.registry_answers.recent(image) {
+        // The answer depends on the login.
+        let key = format!("{} {image}", spec.annotations.image_owner());
+        let answer = match self.registry_answers.recent(&key) {
             Some(answer) if freshness == Freshness::LastMinute => answer,
             _ => {
                 let check = self.reader.check_registry(image, &container.pull.registry_auth);
                 let answer = timeout_at(deadline, check).await;
                 let answer = answer.unwrap_or_else(|_| Err("no answer".to_owned()));
-                self.registry_answers.record(image, answer.clone());
+                self.registry_answers.record(&key, answer.clone());
                 answer
             }
         };
@@ -87,7 +89,7 @@ impl ImageLookup {
 
 type Answer = Result<(), String>;
 
-/// The recent answers of registries, by image.
+/// The recent answers of registries, by owner and image.
 #[derive(Debug, Default)]
 pub(super) struct RegistryAnswers(Mutex<BTreeMap<String, (Instant, Answer)>>);
 

@@ -1,46 +1,64 @@
 //! Which node keeps which image. Every node asks every 10 s, so the answer for all is computed once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swarm_planner::{ImageUse, image_uses};
+use swarm_proto::v1;
 use swarm_state::Snapshot;
 use swarm_types::NodeId;
 use tokio::time::Instant;
 
-use super::{Holder, Survey, decide};
+use super::{Holder, Survey, decide, placement};
 
-/// How long an answer is cached for other nodes.
-const MAX_AGE: Duration = Duration::from_secs(1);
+/// Time between two rounds. It is shorter than the interval of the nodes' calls, so that none is missed.
+const ROUND_PAUSE: Duration = Duration::from_secs(5);
+/// In a large cluster, the pause grows by one step per this many nodes, to bound the calls per second.
+const NODES_PER_PAUSE: usize = 250;
+/// Time between surveys of a pulled image that has all its copies, unless the nodes change.
+const SETTLED_PAUSE: Duration = Duration::from_secs(60);
+
+/// What the last survey of an image has shown.
+#[derive(Debug)]
+struct Placed {
+    due: Instant,
+    holders: Vec<Holder>,
+    wanted: Vec<(NodeId, v1::KeptImage)>,
+    expendable: Vec<NodeId>,
+}
 
 /// What the last surveys have shown.
 #[derive(Debug, Default)]
 pub(super) struct Keepers {
-    /// For each pinned image, when to ask again, and its holders if one of them has loaded it.
-    images: BTreeMap<String, (Instant, Vec<Holder>)>,
-    surveyed_at: Option<Instant>,
+    /// By `REPOSITORY@DIGEST`.
+    images: BTreeMap<String, Placed>,
+    /// The nodes that were up in the last round, and whether they took tasks.
+    nodes: BTreeSet<(NodeId, bool)>,
     decided_at: Option<Instant>,
-    images_by_node: BTreeMap<NodeId, Vec<String>>,
+    answers: BTreeMap<NodeId, v1::KeptImagesResponse>,
 }
 
 impl Keepers {
-    /// The images that the node must keep; `None` if the answer is too old.
-    pub(super) fn recent(&self, node: NodeId, now: Instant) -> Option<Vec<String>> {
-        self.decided_at.filter(|at| now < *at + MAX_AGE).map(|_| self.of(node))
+    /// Whether the next round is due.
+    pub(super) fn is_outdated(&self, now: Instant) -> bool {
+        let steps = u32::try_from(1 + self.nodes.len() / NODES_PER_PAUSE).unwrap_or(u32::MAX);
+        self.decided_at.is_none_or(|at| now >= at + ROUND_PAUSE * steps)
     }
 
-    pub(super) fn of(&self, node: NodeId) -> Vec<String> {
-        self.images_by_node.get(&node).cloned().unwrap_or_default()
+    pub(super) fn of(&self, node: NodeId) -> v1::KeptImagesResponse {
+        self.answers.get(&node).cloned().unwrap_or_default()
     }
 
     /// The images to ask the nodes about now. Forgets those that no spec names.
     pub(super) fn due(&mut self, snapshot: &Snapshot, now: Instant) -> Vec<String> {
-        let pinned = decide::pinned_images(snapshot);
-        self.images.retain(|image, _| pinned.contains_key(image));
-        if self.surveyed_at.is_some_and(|at| now < at + decide::gap(snapshot.nodes().count())) {
-            return Vec::new();
-        }
-        let is_due = |image: &String| self.images.get(image).is_none_or(|(due, _)| *due <= now);
-        pinned.into_keys().filter(is_due).collect()
+        let uses = image_uses(snapshot);
+        self.images.retain(|image, _| uses.contains_key(image));
+        let up = snapshot.nodes().filter(|it| it.is_up());
+        let nodes = up.map(|it| (it.id, it.takes_tasks())).collect();
+        let nodes_changed = std::mem::replace(&mut self.nodes, nodes) != self.nodes;
+        let is_due =
+            |image: &String| nodes_changed || self.images.get(image).is_none_or(|it| it.due <= now);
+        uses.into_keys().filter(|it| it.contains('@')).filter(is_due).collect()
     }
 
     /// Takes the survey of the images that were due, and decides for all nodes.
@@ -48,31 +66,47 @@ impl Keepers {
         &mut self,
         snapshot: &Snapshot,
         images: Vec<String>,
-        survey: Survey,
+        survey: &Survey,
         now: Instant,
     ) {
-        let nodes = snapshot.nodes().count();
-        let is_loaded = |holders: &[Holder]| holders.iter().any(|it| it.image.is_loaded);
+        let uses = image_uses(snapshot);
         let is_late = |node: NodeId| !survey.responsive.contains(&node) && !snapshot.is_down(node);
-        for (image, mut holders) in images.into_iter().zip(survey.holders) {
+        for (image, answered) in images.into_iter().zip(&survey.holders) {
+            let mut holders = answered.clone();
             // A late answer does not mean that the image is gone. If another holder answers, the late
             // node does not count as a copy, because its containerd may be broken.
-            if !is_loaded(&holders)
-                && let Some((_, earlier)) = self.images.remove(&image)
-            {
-                holders.extend(earlier.into_iter().filter(|it| is_late(it.node)));
+            if let Some(earlier) = self.images.remove(&image).filter(|_| holders.is_empty()) {
+                holders.extend(earlier.holders.into_iter().filter(|it| is_late(it.node)));
             }
-            let due = now + decide::pause(&holders, nodes);
-            self.images
-                .insert(image, (due, if is_loaded(&holders) { holders } else { Vec::new() }));
-            self.surveyed_at = Some(now);
+            let uses = uses.get(&image).map_or(&[][..], Vec::as_slice);
+            let is_loaded = holders.iter().any(|it| it.image.is_loaded);
+            let mut wanted = pins(&image, uses, &holders);
+            if is_loaded || decide::is_small(snapshot) {
+                wanted.extend(placement::missing_copies(snapshot, &image, uses, &holders, survey));
+            }
+            let is_settled = wanted.is_empty() && !holders.is_empty();
+            let due = if is_settled { now + SETTLED_PAUSE } else { now };
+            let expendable = placement::expendable(snapshot, &image, answered);
+            self.images.insert(image, Placed { due, holders, wanted, expendable });
         }
-        self.images_by_node.clear();
-        for (image, (_, holders)) in &self.images {
-            for node in decide::must_keep(snapshot, image, holders) {
-                self.images_by_node.entry(node).or_default().push(image.clone());
+        self.answers.clear();
+        for (image, placed) in &self.images {
+            for (node, wanted) in &placed.wanted {
+                self.answers.entry(*node).or_default().images.push(wanted.clone());
+            }
+            for node in &placed.expendable {
+                self.answers.entry(*node).or_default().expendable.push(image.clone());
             }
         }
         self.decided_at = Some(now);
     }
+}
+
+/// The holders of a loaded image name it by its digest, so that it stays when its tag moves.
+fn pins(image: &str, uses: &[ImageUse<'_>], holders: &[Holder]) -> Vec<(NodeId, v1::KeptImage)> {
+    let Some(user) = uses.first() else { return Vec::new() };
+    let pin =
+        v1::KeptImage { image: image.to_owned(), owner: user.owner.clone(), registry_auth: None };
+    let loaded = holders.iter().filter(|it| it.image.is_loaded && !it.image.is_spare);
+    loaded.map(|it| (it.node, pin.clone())).collect()
 }

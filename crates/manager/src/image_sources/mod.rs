@@ -1,10 +1,12 @@
-//! Tells nodes where to get an image, and which peers may read one.
+//! Tells nodes where to get an image, which images to keep, and which peers may read one.
 //!
-//! No manager stores which node has which image: [`survey`] asks the nodes, and [`decide`] derives the
-//! answer from that and the replicated state. So all managers give the same answer.
+//! No manager stores which node has which image: [`survey`] asks the nodes, and [`decide`] and [`placement`]
+//! derive the answer from that and the replicated state. So all managers give the same answer.
 
 mod decide;
 mod keepers;
+mod placement;
+mod shortage;
 #[cfg(test)]
 mod tests;
 
@@ -21,14 +23,17 @@ use swarm_types::image::ImageRef;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Status};
 
+use crate::dispatcher::reported_text::clean_text;
 use crate::{Core, FOR_NODE, relay};
 use decide::Grant;
 pub(crate) use decide::keys;
-pub use decide::pinned_images;
 use keepers::Keepers;
+pub(crate) use shortage::Supply;
 
 /// Nodes that are asked at a time.
 const MAX_CONCURRENT_CALLS: usize = 256;
+/// Failed spare copies that one node can report.
+const MAX_FAILURES: usize = 256;
 /// How long all nodes together may take to answer.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Age up to which a survey serves nodes that wait for an image.
@@ -47,6 +52,14 @@ pub struct Holder {
     pub image: v1::HeldImage,
 }
 
+impl Holder {
+    /// Whether another node may copy the image for this owner without asking the registry.
+    fn serves(&self, owner: &str) -> bool {
+        let image = &self.image;
+        image.is_loaded || image.is_public || image.owners.iter().any(|it| it == owner)
+    }
+}
+
 /// What the nodes have answered about some images.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
@@ -54,6 +67,15 @@ pub(crate) struct Survey {
     pub(crate) responsive: BTreeSet<NodeId>,
     /// For each image, ordered by node.
     pub(crate) holders: Vec<Vec<Holder>>,
+    /// The spare copies that nodes could not get.
+    pub(crate) failures: Vec<(NodeId, v1::SpareFailure)>,
+}
+
+impl Survey {
+    fn failure(&self, node: NodeId, wanted: &v1::KeptImage) -> Option<&v1::SpareFailure> {
+        let mut own = self.failures.iter().filter(|(id, _)| *id == node).map(|(_, it)| it);
+        own.find(|it| it.image == wanted.image && it.owner == wanted.owner)
+    }
 }
 
 /// Which nodes a survey asks.
@@ -90,17 +112,17 @@ impl ImageSources {
     pub(crate) async fn locate(
         &self,
         node: NodeId,
-        image: &str,
+        request: &v1::LocateImageRequest,
     ) -> Result<v1::LocateImageResponse, Status> {
-        let (image, _) = self.granted(node, image).await?;
+        let (image, _) = self.granted(node, &request.image).await?;
         let name = image.lookup_name();
         let mut answer = v1::LocateImageResponse::default();
         // An old survey may miss a finished pull, so only a fresh survey of all nodes sends the node to the
         // registry.
         for (reach, max_age) in [(Reach::Likely, LOCATE_MAX_AGE), (Reach::All, Duration::ZERO)] {
             let snapshot = self.core.raft.snapshot();
-            answer =
-                decide::locate(&snapshot, node, &image, &*self.recent(&name, reach, max_age).await);
+            let survey = self.recent(&name, reach, max_age).await;
+            answer = decide::locate(&snapshot, node, &image, &request.owner, &survey);
             if !answer.holders.is_empty() || !answer.puller.is_empty() {
                 break;
             }
@@ -115,7 +137,7 @@ impl ImageSources {
     ) -> Result<v1::AuthorizeImageReadResponse, Status> {
         let peer: NodeId = field::id(&request.node, "node")
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let saves = decide::saves(&self.core.raft.snapshot(), peer, &request.image);
+        let saves = decide::saves(&self.core.raft.snapshot(), holder, peer, &request.image);
         let grant = if saves { Grant::Saves } else { self.granted(peer, &request.image).await?.1 };
         let snapshot = self.core.raft.snapshot();
         if !snapshot.node(&peer).is_some_and(|it| decide::keys(it).contains(&request.key)) {
@@ -123,20 +145,22 @@ impl ImageSources {
         }
         // Nodes report their own platform. By inventing one, a node could otherwise become the keeper of
         // every image.
-        if grant == Grant::Keeps && !decide::is_alike(&snapshot, holder, peer) {
+        if matches!(grant, Grant::Keeps | Grant::KeepsLoaded)
+            && !placement::is_alike(&snapshot, holder, peer)
+        {
             return Err(Status::permission_denied(format!("node {peer} has another platform")));
         }
-        Ok(v1::AuthorizeImageReadResponse { only_if_loaded: grant != Grant::Runs })
+        let only_if_loaded = matches!(grant, Grant::KeepsLoaded | Grant::Saves);
+        Ok(v1::AuthorizeImageReadResponse { only_if_loaded })
     }
 
-    pub(crate) async fn kept(&self, node: NodeId) -> Vec<String> {
+    pub(crate) async fn kept(&self, node: NodeId) -> v1::KeptImagesResponse {
         let mut keepers = self.keepers.lock().await;
-        if let Some(images) = keepers.recent(node, Instant::now()) {
-            return images;
+        if keepers.is_outdated(Instant::now()) {
+            let images = keepers.due(&self.core.raft.snapshot(), Instant::now());
+            let survey = self.survey_for_keepers(&images).await;
+            keepers.decide(&self.core.raft.snapshot(), images, &survey, Instant::now());
         }
-        let images = keepers.due(&self.core.raft.snapshot(), Instant::now());
-        let survey = self.survey_for_keepers(&images).await;
-        keepers.decide(&self.core.raft.snapshot(), images, survey, Instant::now());
         keepers.of(node)
     }
 
@@ -147,6 +171,8 @@ impl ImageSources {
             return survey(&self.core, &self.credentials, images, None).await;
         }
         let loaded = ask_all(&self.core, &self.credentials, &[], None).await;
+        let loaded: BTreeMap<_, _> =
+            loaded.into_iter().map(|(node, it)| (node, it.images)).collect();
         let (found, nodes) = decide::loaded_among(images, &loaded);
         // A node that is asked twice must answer twice.
         let mut responsive: BTreeSet<NodeId> =
@@ -155,7 +181,7 @@ impl ImageSources {
         responsive.extend(second.responsive);
         let mut by_image: BTreeMap<_, _> = found.into_iter().zip(second.holders).collect();
         let holders = images.iter().map(|it| by_image.remove(it).unwrap_or_default()).collect();
-        Survey { responsive, holders }
+        Survey { responsive, holders, failures: second.failures }
     }
 
     /// The holders of each tag. In a large cluster, only managers are asked.
@@ -224,9 +250,13 @@ pub(crate) async fn survey(
     if images.is_empty() {
         return survey;
     }
-    for (node, held) in ask_all(core, credentials, images, only).await {
+    for (node, answer) in ask_all(core, credentials, images, only).await {
         survey.responsive.insert(node);
-        for image in held {
+        for mut failure in answer.failures.into_iter().take(MAX_FAILURES) {
+            clean_text(&mut failure.error);
+            survey.failures.push((node, failure));
+        }
+        for image in answer.images {
             let holders =
                 usize::try_from(image.index).ok().and_then(|at| survey.holders.get_mut(at));
             // A node counts once, however often it lists the image.
@@ -244,7 +274,7 @@ async fn ask_all(
     credentials: &Credentials,
     images: &[String],
     only: Option<BTreeSet<NodeId>>,
-) -> BTreeMap<NodeId, Vec<v1::HeldImage>> {
+) -> BTreeMap<NodeId, v1::FindImageResponse> {
     let mut calls = Vec::new();
     let references = Arc::<[String]>::from(images);
     let snapshot = core.raft.snapshot();
@@ -264,8 +294,8 @@ async fn ask(
     mut client: TasksClient<tonic::transport::Channel>,
     node: NodeId,
     references: Arc<[String]>,
-) -> Option<(NodeId, Vec<v1::HeldImage>)> {
+) -> Option<(NodeId, v1::FindImageResponse)> {
     let mut request = Request::new(v1::FindImageRequest { references: references.to_vec() });
     request.metadata_mut().insert(FOR_NODE, node.as_str().parse().ok()?);
-    Some((node, client.find_image(request).await.ok()?.into_inner().images))
+    Some((node, client.find_image(request).await.ok()?.into_inner()))
 }

@@ -58,7 +58,9 @@ pub struct BuildSettings {
 }
 
 impl BuildSettings {
-    fn image(&self) -> String {
+    /// The image of the builders.
+    #[must_use]
+    pub fn image(&self) -> String {
         self.chosen_image.clone().unwrap_or_else(|| BUILDKIT.default_image())
     }
 }

@@ -421,8 +421,7 @@ impl tasks_server::Tasks for Tasks {
         &self,
         request: Request<v1::FindImageRequest>,
     ) -> Result<Response<v1::FindImageResponse>, Status> {
-        let found =
-            cluster_images::here(&self.local.runtime, &request.into_inner().references).await;
+        let found = cluster_images::here(&self.local, &request.into_inner().references).await;
         found.map(Response::new).map_err(|error| refused(&error))
     }
 

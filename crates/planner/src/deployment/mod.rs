@@ -17,6 +17,7 @@ pub(crate) mod external_volumes;
 mod folders;
 mod health;
 mod image_needs;
+mod image_uses;
 pub(crate) mod images;
 pub(crate) mod jobs;
 mod later_changes;
@@ -44,6 +45,7 @@ use swarm_types::{Change, Deployment, DeploymentId, Expect, Principal, Refusal, 
 pub use convergence::service_progress;
 pub(crate) use deploy::{DeployDraft, is_revival};
 pub use image_needs::{ImageNeeds, OldImage, image_needs, specs_with_earlier_images};
+pub use image_uses::{ImageUse, Urgency, image_uses};
 pub use objects::upload_payload;
 pub(crate) use replaced_binds::BindRestarts;
 pub use replaced_binds::{ReplacedBinds, binds_to_check};

@@ -9,7 +9,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::FailoverFault;
 use swarm_types::forecast::{Forecast, LossEffect, ServiceForecast};
 use swarm_types::text::human_duration;
-use swarm_types::{ClusterTime, Node, NodeId, Service, ServiceId, Task, Volume};
+use swarm_types::{Node, NodeId, Service, ServiceId, Task, Volume};
 
 use crate::Observations;
 use crate::disruption::broken_slots;
@@ -41,7 +41,7 @@ pub fn forecast(view: &Snapshot, observed: &Observations, node: &Node) -> Foreca
         }
     }
     let failovers =
-        after.as_ref().map(|it| failovers(view, it, node.id, observed.now)).unwrap_or_default();
+        after.as_ref().map(|it| failovers(view, it, node.id, observed)).unwrap_or_default();
     let loss = Loss { before: view, after, observed, node: node.id, volumes, failovers };
     forecast.services.extend(view.services().filter_map(|it| loss.of_service(it)));
     note_dependencies(view, &mut forecast.services);
@@ -66,8 +66,9 @@ fn failovers(
     before: &Snapshot,
     after: &Snapshot,
     node: NodeId,
-    now: ClusterTime,
+    observed: &Observations,
 ) -> BTreeMap<ServiceId, (LossEffect, String)> {
+    let now = observed.now;
     let mut all = BTreeMap::new();
     let mut nodes = NodeSet::of(after);
     for volume in before.volumes_concerning(node).filter(|it| it.node == Some(node)) {
@@ -84,9 +85,26 @@ fn failovers(
             }
             None => (LossEffect::FailsOver, format!("to its standby copy on {host}")),
         };
-        all.extend(services.iter().map(|(service, _)| (service.id, outcome.clone())));
+        for (service, _) in &services {
+            let outcome = match outcome.0 {
+                LossEffect::FailsOver if lacks_image(observed, service, target.id) => {
+                    (LossEffect::Stops, no_image(after, target.id))
+                }
+                _ => outcome.clone(),
+            };
+            all.insert(service.id, outcome);
+        }
     }
     all
+}
+
+fn lacks_image(observed: &Observations, service: &Service, node: NodeId) -> bool {
+    observed.without_image.get(&service.id).is_some_and(|it| it.contains(&node))
+}
+
+fn no_image(view: &Snapshot, node: NodeId) -> String {
+    let host = node_name(view, node);
+    format!("no copy of its image is left, so {host} could only try a registry; see `swarm doctor`")
 }
 
 impl Loss<'_> {
@@ -203,7 +221,10 @@ impl Loss<'_> {
         let count = self.broken_members(service).map_or(count as u64, |broken| {
             service.spec.member_count().saturating_sub(broken.len() as u64)
         });
-        let tasks = self.serving(after, service);
+        let (stuck, tasks): (Vec<&Task>, Vec<&Task>) = self
+            .serving(after, service)
+            .into_iter()
+            .partition(|it| self.waits_for_image(service, it));
         if tasks.len() as u64 >= count.max(1) {
             let new = tasks
                 .iter()
@@ -216,16 +237,9 @@ impl Loss<'_> {
                 (LossEffect::Moves, format!("to {}", Vec::from_iter(hosts).join(", ")))
             };
         }
-        let mut waiting =
-            after.tasks_of_service(&service.id).filter(|it| it.wanted() && !it.may_run());
-        let why = match (self.volumes.get(&service.id).and_then(|it| it.first()), waiting.next()) {
-            _ if service.spec.mode.is_global() => "it is global".to_owned(),
-            (Some(volume), _) => format!("volume {} is there", volume.name()),
-            (None, Some(task)) => {
-                let fault = task.status.fault.iter().map(|it| it.to_fault().without_output());
-                fault.map(|it| it.with_advice()).collect()
-            }
-            (None, None) => "its restart policy starts no other task".to_owned(),
+        let why = match stuck.iter().find_map(|it| it.node) {
+            Some(node) => no_image(after, node),
+            None => self.why_unreplaced(after, service),
         };
         match tasks.len() {
             0 => (LossEffect::Stops, why),
@@ -234,6 +248,26 @@ impl Loss<'_> {
                 format!("only {left} of {} members stay", service.spec.member_count()),
             ),
             left => (LossEffect::Degraded, format!("{left} of {count} tasks stay: {why}")),
+        }
+    }
+
+    /// Whether it is a simulated task whose node may not get the image.
+    fn waits_for_image(&self, service: &Service, task: &Task) -> bool {
+        self.before.task(&task.id).is_none()
+            && task.node.is_some_and(|node| lacks_image(self.observed, service, node))
+    }
+
+    fn why_unreplaced(&self, after: &Snapshot, service: &Service) -> String {
+        let mut waiting =
+            after.tasks_of_service(&service.id).filter(|it| it.wanted() && !it.may_run());
+        match (self.volumes.get(&service.id).and_then(|it| it.first()), waiting.next()) {
+            _ if service.spec.mode.is_global() => "it is global".to_owned(),
+            (Some(volume), _) => format!("volume {} is there", volume.name()),
+            (None, Some(task)) => {
+                let fault = task.status.fault.iter().map(|it| it.to_fault().without_output());
+                fault.map(|it| it.with_advice()).collect()
+            }
+            (None, None) => "its restart policy starts no other task".to_owned(),
         }
     }
 

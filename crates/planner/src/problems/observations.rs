@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_types::{ClusterTime, NodeId, Timestamp};
+use swarm_types::{ClusterTime, NodeId, ServiceId, Timestamp};
 
 use crate::RequestHistory;
 
@@ -27,6 +27,8 @@ pub struct Observations {
     pub root_expires_at: Option<Timestamp>,
     /// The requests that the proxies have reported.
     pub requests: Arc<RequestHistory>,
+    /// For a forecast: the nodes that may not get a service's image without the lost node.
+    pub without_image: BTreeMap<ServiceId, BTreeSet<NodeId>>,
 }
 
 impl Observations {

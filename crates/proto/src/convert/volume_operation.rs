@@ -67,7 +67,7 @@ mirror!(VolumeJob {
     repositories: list,
     repository_fault: maybe_fault,
 });
-mirror!(ImagePull { image: same, registry_auth: need });
+mirror!(ImagePull { image: same, registry_auth: need, owner: same });
 mirror!(BackupRepository {
     address: same,
     env_file: need,

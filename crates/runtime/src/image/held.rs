@@ -10,7 +10,7 @@ use swarm_types::image::ImageRef;
 use swarm_types::image_metadata::ImageMetadata;
 
 use super::store::{Named, Store};
-use super::{DIGEST, pull};
+use super::{DIGEST, Ownership, pull};
 use crate::registry::Remote;
 use crate::{Auth, Error, Runtime, content, lease, reference};
 
@@ -29,6 +29,8 @@ pub struct HeldImage {
     pub is_loaded: bool,
     /// Its registry has served it without a login.
     pub is_public: bool,
+    /// For whom the node has it.
+    pub ownership: Ownership,
 }
 
 /// Label of a manifest that keeps an index from garbage collection.
@@ -73,7 +75,9 @@ impl Runtime {
                     images.push(None);
                     continue;
                 }
-                images.push(Some(HeldImage { digest: digest.to_owned(), is_loaded, is_public }));
+                let digest = digest.to_owned();
+                let ownership = Ownership::of(record);
+                images.push(Some(HeldImage { digest, is_loaded, is_public, ownership }));
             }
             Ok(images)
         })
@@ -126,6 +130,7 @@ impl Runtime {
             let Some(name) = image.pinned_name() else { return Ok(false) };
             let records = self.records().await?;
             let record = find(&records, &image).filter(|it| !it.labels.contains_key(DIGEST));
+            let record = record.filter(|it| self.images.requester.may_use(it));
             let Some(target) = record.and_then(|it| it.target.as_ref()) else { return Ok(false) };
             let lease = lease::take(&self.link, "pin").await?;
             let pinned = async {
@@ -195,7 +200,7 @@ fn manifest_digest(record: &Record) -> &str {
 }
 
 /// A digest counts only within its repository, because a login is valid for a repository. A pulled record
-/// comes before a loaded one.
+/// comes before a loaded one, and then the record with that name, which has the owners.
 fn find<'a>(records: &'a [Record], image: &ImageRef) -> Option<&'a Record> {
     let name = reference::name(image);
     let repository = image.repository();
@@ -208,7 +213,7 @@ fn find<'a>(records: &'a [Record], image: &ImageRef) -> Option<&'a Record> {
             || reference::repository(&record.name) == repository
                 && image.digest().is_some_and(|digest| has_digest(record, digest))
     });
-    matching.min_by_key(|record| !record.labels.contains_key(DIGEST))
+    matching.min_by_key(|record| (!record.labels.contains_key(DIGEST), record.name != name))
 }
 
 #[cfg(test)]

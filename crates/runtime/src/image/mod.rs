@@ -11,6 +11,7 @@
 //! - `pull`: downloads an image from a registry. An interrupted pull keeps its parts for the next
 //!   attempt.
 //! - `held`: finds images for other nodes and reads their blobs. `pull::peer` copies an image from a node.
+//! - `owners`: records which stacks may use a private image.
 //! - `omitted`: completes an archive with layers that the node has.
 //! - `push`: uploads an image to a registry. `compress` compresses its plain layers first.
 //! - `bases`: lists the images for a builder. `pull::built` stores the result of a build.
@@ -29,6 +30,7 @@ pub(crate) mod config;
 mod digest;
 mod held;
 mod omitted;
+mod owners;
 mod pull;
 mod push;
 mod remove;
@@ -62,6 +64,7 @@ pub use config::{Healthcheck, ImageConfig};
 pub use digest::{Origin, Resolved};
 pub use held::{BlobStream, HeldImage};
 pub use omitted::OmittedMember;
+pub use owners::Ownership;
 pub use pull::{BlobSource, BuildLease, BuiltImage, Phase, Progress};
 pub use push::Pushed;
 pub(crate) use remove::Dropped;

@@ -105,7 +105,10 @@ impl Runtime {
         let image = reference::parse(reference)?;
         let name = reference::name(&image);
         let mut turn = self.images.pulls.lock(&name).await;
-        let is_same = |it: &&Pulled| it.auth == *auth && it.platform == *platform;
+        let requester = self.images.requester.clone();
+        let is_same = |it: &&Pulled| {
+            it.auth == *auth && it.platform == *platform && it.requester == requester
+        };
         if let Some(pulled) = turn.as_ref().filter(|it| it.at >= requested_at).filter(is_same) {
             return Ok(pulled.result.clone()?);
         }
@@ -120,7 +123,8 @@ impl Runtime {
         };
         let auth = auth.clone();
         let platform = platform.clone();
-        *turn = result.map(|result| Pulled { at: Instant::now(), auth, platform, result });
+        *turn =
+            result.map(|result| Pulled { at: Instant::now(), auth, requester, platform, result });
         pulled
     }
 

@@ -8,6 +8,7 @@ use swarm_types::image::{NAMELESS, id_prefix_may_select};
 use swarm_types::spec::{SERVICE_ID_LABEL, TASK_ID_LABEL};
 
 use super::store::chain;
+use super::{Ownership, UnusedImage};
 use crate::error::Tolerate;
 use crate::rpc::{RPC_TIMEOUT, rpc};
 use crate::{ContainerState, Error, Runtime, Status, content, full_name, lease};
@@ -64,50 +65,78 @@ impl Runtime {
     ) -> BoxFuture<'a, Result<Removed, Error>> {
         Box::pin(async move {
             let records = self.named(reference, spare).await?;
-            let digest =
-                records.first().and_then(|record| record.target.clone()).unwrap_or_default();
-            let digest = digest.digest;
-            let mut blobs = vec![(digest.clone(), 0)];
-            if let Some(manifest) = self.manifest(&digest).await? {
-                // Count the configuration as part of the manifest, because users never see its digest.
-                blobs[0].1 = manifest.config.size;
-                blobs.extend(manifest.layers.into_iter().map(|layer| (layer.digest, layer.size)));
-            }
-            let layers = self.unpacked_layers(&digest).await?;
-            let spare = self.check_removal(reference, &records, spare).await?;
-            let mut untagged = Vec::new();
-            let labels = self.image_labels(&digest).await;
-            for record in records {
-                if self.drop_name(&record, spare).await? == Dropped::Gone {
-                    self.events.image("untag", &digest, None, &labels);
-                    untagged.push(record.name);
-                }
-            }
-            if spare == Spare::Startable {
-                self.release_layers(&digest).await?;
-            }
-            self.images.facts.forget(&digest);
-            // The end of a lease makes containerd collect all unreferenced content.
-            let lease = lease::take(&self.link, "remove").await?;
-            lease::release(&self.link, &lease).await?;
-            let mut deleted = Vec::new();
-            let mut freed = 0;
-            for (blob, size) in blobs {
-                if !content::holds(&self.link, &blob).await? && !deleted.contains(&blob) {
-                    deleted.push(blob);
-                    freed += size;
-                }
-            }
-            for (layer, size) in layers {
-                if self.layer_size(&layer).await?.is_none() {
-                    freed += size;
-                }
-            }
-            if deleted.contains(&digest) {
-                self.events.image("delete", &digest, None, &Default::default());
-            }
-            Ok(Removed { untagged, deleted, freed })
+            self.remove_records(reference, records, spare).await
         })
+    }
+
+    /// Removes a name that [`Self::unused_images`] has listed. Removes nothing if a build or a pull has moved
+    /// the name to another image since then.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ImageUsed`] when a container needs the image by now.
+    pub fn evict_image<'a>(
+        &'a self,
+        image: &'a UnusedImage,
+    ) -> BoxFuture<'a, Result<Removed, Error>> {
+        Box::pin(async move {
+            match self.record(image.name.clone()).await? {
+                Some(record) if digest(&record) == image.digest => {
+                    self.remove_records(&image.name, vec![record], Spare::Startable).await
+                }
+                _ => Ok(Removed::default()),
+            }
+        })
+    }
+
+    async fn remove_records(
+        &self,
+        reference: &str,
+        records: Vec<Record>,
+        spare: Spare,
+    ) -> Result<Removed, Error> {
+        let digest = records.first().and_then(|record| record.target.clone()).unwrap_or_default();
+        let digest = digest.digest;
+        let mut blobs = vec![(digest.clone(), 0)];
+        if let Some(manifest) = self.manifest(&digest).await? {
+            // Count the configuration as part of the manifest, because users never see its digest.
+            blobs[0].1 = manifest.config.size;
+            blobs.extend(manifest.layers.into_iter().map(|layer| (layer.digest, layer.size)));
+        }
+        let layers = self.unpacked_layers(&digest).await?;
+        let spare = self.check_removal(reference, &records, spare).await?;
+        let mut untagged = Vec::new();
+        let labels = self.image_labels(&digest).await;
+        for record in records {
+            if self.drop_name(&record, spare).await? == Dropped::Gone {
+                self.events.image("untag", &digest, None, &labels);
+                untagged.push(record.name);
+            }
+        }
+        if spare == Spare::Startable {
+            self.release_layers(&digest).await?;
+        }
+        self.images.facts.forget(&digest);
+        // The end of a lease makes containerd collect all unreferenced content.
+        let lease = lease::take(&self.link, "remove").await?;
+        lease::release(&self.link, &lease).await?;
+        let mut deleted = Vec::new();
+        let mut freed = 0;
+        for (blob, size) in blobs {
+            if !content::holds(&self.link, &blob).await? && !deleted.contains(&blob) {
+                deleted.push(blob);
+                freed += size;
+            }
+        }
+        for (layer, size) in layers {
+            if self.layer_size(&layer).await?.is_none() {
+                freed += size;
+            }
+        }
+        if deleted.contains(&digest) {
+            self.events.image("delete", &digest, None, &Default::default());
+        }
+        Ok(Removed { untagged, deleted, freed })
     }
 
     /// Makes stopped tasks release an image that has no name left.
@@ -171,7 +200,8 @@ impl Runtime {
     async fn keep_nameless(&self, record: &Record) -> Result<(), Error> {
         let name = format!("{NAMELESS}@{}", digest(record));
         let target = record.target.clone();
-        let image = Some(Record { name, target, ..Record::default() });
+        let labels = Ownership::of(record).labels();
+        let image = Some(Record { name, target, labels, ..Record::default() });
         let request = CreateImageRequest { image, ..CreateImageRequest::default() };
         rpc("create image", RPC_TIMEOUT, self.link.images().create(request)).await.or_present()?;
         Ok(())

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::time::Instant;
 
+use super::owners::Requester;
 use super::{BaseContent, Image};
 use crate::archive::ImageDocument;
 use crate::disk_space::DiskSpace;
@@ -38,6 +39,8 @@ pub(crate) struct Shared {
     /// A permit per load by digest.
     pub(super) loads_by_digest: Arc<Pool>,
     pub(crate) disk: Arc<DiskSpace>,
+    /// For whom this handle gets images.
+    pub(super) requester: Requester,
 }
 
 impl Shared {
@@ -51,6 +54,7 @@ impl Shared {
             records: Arc::default(),
             loads_by_digest: Arc::new(Pool::new(MAX_LOADS_BY_DIGEST, MAX_LOADS_BY_DIGEST / 4)),
             disk: Arc::new(DiskSpace::find(link, options).await?),
+            requester: Requester::default(),
         })
     }
 }
@@ -96,6 +100,7 @@ impl Known {
 pub(super) struct Pulled {
     pub(super) at: Instant,
     pub(super) auth: Auth,
+    pub(super) requester: Requester,
     pub(super) platform: Platform,
     pub(super) result: Result<Image, RegistryError>,
 }

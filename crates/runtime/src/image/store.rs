@@ -288,15 +288,12 @@ impl<'a> Store<'a> {
             ..Target::default()
         };
         let origin = Some(named.origin).filter(|origin| !origin.is_empty());
-        let labels = origin.map(|origin| (DIGEST.to_owned(), origin.to_owned()));
-        let record = Record {
-            name: named.name.into(),
-            target: Some(target),
-            labels: labels.into_iter().collect(),
-            ..Record::default()
-        };
-        let image = Some(record.clone());
         let _alone = self.shared.records.lock(named.name).await;
+        let mut labels = self.runtime.ownership_for(&named).await?.labels();
+        labels.extend(origin.map(|origin| (DIGEST.to_owned(), origin.to_owned())));
+        let record =
+            Record { name: named.name.into(), target: Some(target), labels, ..Record::default() };
+        let image = Some(record.clone());
         let request = CreateImageRequest { image: image.clone(), ..CreateImageRequest::default() };
         let created = rpc("create image", RPC_TIMEOUT, self.link.images().create(request)).await;
         if created.or_present()?.is_none() {

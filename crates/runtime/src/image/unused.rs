@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use swarm_disk::Space;
 use swarm_types::Timestamp;
 
-use super::DIGEST;
 use super::remove::{digest, is_stopped_task};
+use super::{DIGEST, Ownership};
 use crate::reference::repository;
 use crate::{ContainerState, Error, Runtime};
 
@@ -21,6 +21,8 @@ pub struct UnusedImage {
     pub digest: String,
     /// Name that always means this image in a registry. `None` if it was loaded or built.
     pub repo_digest: Option<String>,
+    /// As [`Ownership::is_spare`].
+    pub is_spare: bool,
     /// When this node got the image under its name.
     pub since: Timestamp,
 }
@@ -65,6 +67,7 @@ fn unused(records: &[Record], containers: &[ContainerState]) -> Vec<UnusedImage>
                 .labels
                 .get(DIGEST)
                 .map(|digest| format!("{}@{digest}", repository(&record.name))),
+            is_spare: Ownership::of(record).is_spare,
             since: since(record),
         })
         .collect();

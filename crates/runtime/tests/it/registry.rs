@@ -240,3 +240,30 @@ async fn recompressed_image_is_not_held_in_a_list_of_any_length() {
     assert_eq!(one, [None]);
     assert!(matches!(both[..], [None, Some(_)]), "{both:?}");
 }
+
+mod long {
+    use testbed::Format;
+
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs root"]
+    async fn eviction_spares_a_tag_that_has_moved_since_it_was_listed() {
+        let world = World::empty().await;
+        let load = async |label| {
+            let mut archive = Vec::new();
+            image(label).write(Format::Oci, &mut archive).unwrap();
+            world.load(&archive).await.unwrap();
+            world.runtime.unused_images().await.unwrap().remove(0)
+        };
+        let old = load("old").await;
+        let new = load("new").await;
+        assert_eq!(old.name, new.name);
+
+        let spared = world.runtime.evict_image(&old).await.unwrap();
+        let evicted = world.runtime.evict_image(&new).await.unwrap();
+
+        assert!(spared.untagged.is_empty(), "{spared:?}");
+        assert_eq!(evicted.untagged, [new.name]);
+    }
+}

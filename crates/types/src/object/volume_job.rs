@@ -34,6 +34,8 @@ pub struct ImagePull {
     pub image: String,
     /// As `X-Registry-Auth`; empty for none.
     pub registry_auth: Sensitive,
+    /// The [owner](crate::spec::Annotations::image_owner) for which the node gets it.
+    pub owner: String,
 }
 
 /// The restic repository of one volume.

@@ -96,6 +96,16 @@ impl Annotations {
     pub fn stack(&self) -> &str {
         &self.fields.stack
     }
+
+    /// The name under which nodes record that a service may use a private image. The services of a stack
+    /// share it.
+    #[must_use]
+    pub fn image_owner(&self) -> String {
+        match self.stack() {
+            "" => format!("service/{}", self.name),
+            stack => format!("stack/{stack}"),
+        }
+    }
 }
 
 /// A named plug-in with options: log, volume, network, IPAM and secret drivers.

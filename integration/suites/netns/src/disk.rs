@@ -1,9 +1,9 @@
-//! A small disk of its own for the volumes of a node.
+//! A small disk of its own for the volumes or the images of a node.
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::symlink;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use node_test::Ran;
@@ -33,6 +33,24 @@ impl Disk {
     /// When the disk cannot be made, or the node has a volume.
     #[must_use]
     pub fn attach(cluster: &Cluster, node: &str, kind: FileSystem, bytes: u64) -> Self {
+        let disk = Self::create(cluster, node, kind, bytes);
+        let _ = cluster.dev(&["kill", node]).ok();
+        disk.take_over(&cluster.volume_dir(node), "volumes");
+        let _ = cluster.dev(&["start", node]).ok();
+        disk
+    }
+
+    /// As [`Self::attach`], for the images of a node without tasks.
+    #[must_use]
+    pub fn for_images(cluster: &Cluster, node: &str, bytes: u64) -> Self {
+        let disk = Self::create(cluster, node, FileSystem::Ext4, bytes);
+        let _ = cluster.dev(&["kill", "--all", node]).ok();
+        disk.take_over(&cluster.dir().join(node).join("containerd"), "containerd");
+        let _ = cluster.dev(&["start", node]).ok();
+        disk
+    }
+
+    fn create(cluster: &Cluster, node: &str, kind: FileSystem, bytes: u64) -> Self {
         // A power cut unmounts everything in the node's folder, so that folder has only a link.
         let mount = cluster.dir().join(format!("{node}-disk"));
         let image = mount.with_extension("img");
@@ -44,14 +62,23 @@ impl Disk {
         };
         run(Command::new(format[0]).args(&format[1..]).arg(&image));
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&mount));
-
-        let _ = cluster.dev(&["kill", node]).ok();
-        let link = cluster.volume_dir(node);
-        let volumes = mount.join("volumes");
-        run(Command::new("mv").arg(&link).arg(&volumes));
-        symlink(&volumes, &link).unwrap_or_else(|why| panic!("link the disk of {node}: {why}"));
-        let _ = cluster.dev(&["start", node]).ok();
         Self { mount }
+    }
+
+    /// Moves a folder to the disk, and leaves a link.
+    fn take_over(&self, folder: &Path, name: &str) {
+        let target = self.mount.join(name);
+        run(Command::new("mv").arg(folder).arg(&target));
+        symlink(&target, folder).unwrap_or_else(|why| panic!("link {folder:?}: {why}"));
+    }
+
+    /// Takes that many bytes.
+    #[must_use]
+    pub fn occupy(&self, bytes: u64) -> Filler {
+        run(Command::new("mountpoint").arg(&self.mount));
+        let path = self.mount.join("filler");
+        run(Command::new("fallocate").arg(format!("--length={bytes}")).arg(&path));
+        Filler(path)
     }
 
     /// Takes all free space.

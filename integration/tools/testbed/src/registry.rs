@@ -35,7 +35,16 @@ impl Registry {
     /// When it does not in time, or `docker-registry` or `htpasswd` is not installed.
     #[must_use]
     pub fn start(dir: &Path, front: &Front) -> Self {
-        let port = free_port();
+        Self::start_on(free_port(), dir, front)
+    }
+
+    /// As [`Self::start`], on a given port.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn start_on(port: u16, dir: &Path, front: &Front) -> Self {
         let config = dir.join(format!("registry-{port}.yml"));
         fs::write(&config, text(dir, port, front)).unwrap_or_else(|why| panic!("{why}"));
         let log = dir.join(format!("registry-{port}.log"));

@@ -280,10 +280,10 @@ async fn an_image_that_goes_after_it_was_found_is_fetched_again() {
     let task = of_image(1, &image, "exit 0");
     let spec = task.spec().container().unwrap();
     let config = config::container(&task, &executor.node).unwrap();
-    executor.fetch(spec).await.unwrap();
+    executor.fetch(&task, spec).await.unwrap();
 
     world.runtime.remove_image(&image, Spare::Used).await.unwrap();
-    executor.create(spec, &config).await.unwrap();
+    executor.create(&task, spec, &config).await.unwrap();
 
     assert!(world.status(&task).await.is_some());
 }

@@ -179,8 +179,9 @@ pub(super) async fn pull_images(
     node: &NodeVolumes,
     images: &[ImagePull],
 ) -> Result<(), CopyFailure> {
-    for ImagePull { image, registry_auth } in images {
-        fetch_image(&node.runtime, Some(&node.jobs.peer_images), image, registry_auth).await?;
+    for ImagePull { image, registry_auth, owner } in images {
+        let runtime = node.runtime.for_owner(owner);
+        fetch_image(&runtime, Some(&node.jobs.peer_images), image, registry_auth).await?;
     }
     Ok(())
 }

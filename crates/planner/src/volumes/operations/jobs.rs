@@ -72,15 +72,18 @@ fn for_job(volume: &Volume, operation: &Operation) -> Volume {
 }
 
 fn images(view: &Snapshot, volume: &Volume) -> Vec<ImagePull> {
-    let services = VolumeGroup::of(view, volume).services.into_iter();
-    let specs =
-        services.filter(|(_, tasks)| *tasks > 0).filter_map(|(it, _)| it.spec.task.container());
-    let images = BTreeMap::from_iter(specs.map(|it| (&it.image, &it.pull.registry_auth)));
-    let pull = |(image, auth): (&String, _)| ImagePull {
-        image: image.clone(),
-        registry_auth: Clone::clone(auth),
-    };
-    images.into_iter().map(pull).collect()
+    let mut images = BTreeMap::new();
+    for (service, tasks) in VolumeGroup::of(view, volume).services {
+        let Some(container) = service.spec.task.container().filter(|_| tasks > 0) else { continue };
+        let owner = service.spec.annotations.image_owner();
+        let pull = ImagePull {
+            image: container.image.clone(),
+            registry_auth: container.pull.registry_auth.clone(),
+            owner: owner.clone(),
+        };
+        images.insert((&container.image, owner), pull);
+    }
+    images.into_values().collect()
 }
 
 /// The volumes whose new copy the node must rename and mark, so that the managers can record it

@@ -1,9 +1,10 @@
 //! The forecast of the loss of a node, and the severity of a real loss.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swarm_planner::{Observations, forecast};
-use swarm_types::forecast::LossEffect::{Degraded, Impaired, Moves, Stops, Unaffected};
+use swarm_planner::{Observations, Urgency, forecast, image_uses};
+use swarm_types::forecast::LossEffect::{Degraded, FailsOver, Impaired, Moves, Stops, Unaffected};
 use swarm_types::forecast::ServiceForecast;
 use swarm_types::problem::{ProblemKind, Severity};
 use swarm_types::spec::service::{UpdateConfig, UpdateOrder};
@@ -199,4 +200,45 @@ fn routed_service_is_impaired_by_the_loss_of_the_only_proxy() {
 
         assert_eq!(without(&rig, 0, 1, "web").effect, expected);
     }
+}
+
+#[test]
+fn service_stops_where_its_image_would_be_missing() {
+    let (mut rig, db) = protected();
+    let home = rig.nodes[rig.nodes_of(db)[0]];
+    let web = rig.service("web", 6, &[], |_| {});
+    rig.run();
+    let view = rig.world.view();
+    let effects = |nodes: &[swarm_types::NodeId]| {
+        let without_image =
+            BTreeMap::from([db, web].map(|id| (id, nodes.iter().copied().collect())));
+        let observed = Observations { voters: 3, without_image, ..rig.world.observations() };
+        let all = forecast(&view, &observed, view.node(&home).expect("a node")).services;
+        ["db", "web"].map(|name| all.iter().find(|it| it.name == name).expect("listed").clone())
+    };
+
+    let with_copies = effects(&[home]);
+    let without_copies = effects(&rig.nodes);
+
+    assert_eq!(with_copies.map(|it| it.effect), [FailsOver, Moves]);
+    without_copies.iter().for_each(|it| assert_has(&it.detail, "no copy of its image"));
+    assert_eq!(without_copies.map(|it| it.effect), [Stops, Degraded]);
+}
+
+#[test]
+fn image_is_needed_on_the_standby_node_and_only_where_constraints_allow() {
+    let (mut rig, db) = protected();
+    rig.service("far", 1, &[], |it| constrain(it, 1));
+    rig.run();
+    let view = rig.world.view();
+
+    let uses = Vec::from_iter(image_uses(&view).into_values().flatten());
+
+    let of = |name: &str| uses.iter().find(|it| it.spec.annotations.name == name).unwrap();
+    let standby = rig.activity("pg").standby.unwrap().node;
+    assert_eq!(of("db").standby_nodes, [standby].into());
+    assert_eq!(of("db").task_nodes, [rig.nodes[rig.nodes_of(db)[0]]].into());
+    assert_eq!(of("db").urgency, Urgency::Active);
+    let eligible = view.nodes().filter(|it| of("far").is_eligible(it)).map(|it| it.id);
+    assert_eq!(Vec::from_iter(eligible), [rig.nodes[1]]);
 }

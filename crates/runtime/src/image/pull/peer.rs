@@ -28,6 +28,7 @@ pub type BlobSource<'a> = &'a (dyn Fn(&str) -> BlobStream + Send + Sync);
 impl Runtime {
     /// Copies the image that a peer holds, and names it `REPOSITORY@DIGEST` with the repository of
     /// `reference`. Layers that this node has are not read. A layer may take a minute, and a second per MiB.
+    /// The caller has checked that this handle's owner may have the image.
     ///
     /// # Errors
     ///
@@ -42,7 +43,7 @@ impl Runtime {
             let repository = reference::parse(reference)?.repository();
             let name = reference::full_name(&format!("{repository}@{}", held.digest))?;
             let _turn = self.images.pulls.lock(&name).await;
-            if self.image(&name).await?.is_some() {
+            if self.add_owner(&name, |_| true).await? {
                 return Ok(());
             }
             let platform = Platform::here();

@@ -35,7 +35,8 @@ impl Runtime {
         Ok(digest.filter(|digest| records.iter().any(|it| it.labels.get(DIGEST) == Some(digest))))
     }
 
-    /// Makes a record of that name for the image with that digest; `None` when it is not here.
+    /// Makes a record of that name for the image with that digest; `None` when it is not here. A digest
+    /// proves no access, so the private images of other owners don't count.
     pub(super) async fn present(
         &self,
         digest: &str,
@@ -43,7 +44,9 @@ impl Runtime {
         name: &str,
         lease: &str,
     ) -> Result<Option<Record>, Error> {
-        let targets = self.records().await?.into_iter().filter_map(|record| {
+        let mut records = self.records().await?;
+        records.retain(|it| self.images.requester.may_use(it));
+        let targets = records.into_iter().filter_map(|record| {
             let target = record.target?;
             let is_same =
                 target.digest == digest || record.labels.get(DIGEST).is_some_and(|it| it == digest);

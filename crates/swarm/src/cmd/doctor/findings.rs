@@ -69,8 +69,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     }
     found.extend(between(facts));
     found.extend(clear_text(facts));
-    found
-        .extend(facts.images.iter().filter_map(|it| super::images::finding(it, facts.nodes.len())));
+    found.extend(facts.images.iter().map(super::images::finding));
     let mut found = merged(found);
     found.sort_by_key(|finding| !finding.is_fault);
     found

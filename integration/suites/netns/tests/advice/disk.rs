@@ -1,10 +1,12 @@
 //! Advice about a full disk.
 
 use std::process::Command;
+use std::time::Duration;
 
 use mkimage::{Config, Format, Image, Layers, Tree};
 use nix::sys::statvfs::statvfs;
 use node_test::{Node, Ran};
+use testbed::{Front, Registry, busybox};
 
 use crate::{advised, on, output, repeat};
 
@@ -18,7 +20,7 @@ const ROOT: &str = "c/root";
 #[test]
 #[ignore = "needs root"]
 fn advice_about_a_full_disk_makes_room() {
-    let node = node_with_disk();
+    let node = node_with_disk(&[]);
 
     fill(&node, |size| size * 11 / 100);
     let is_named =
@@ -42,9 +44,36 @@ fn advice_about_a_full_disk_makes_room() {
     repeat(|| on(&node, &load), |ran| ran.code == Some(0));
 }
 
+#[test]
+#[ignore = "needs root"]
+fn filling_disk_keeps_the_image_of_the_builder() {
+    let node = node_with_disk(&["--builder-image", "127.0.0.1:5000/builder:1"]);
+    let dir = tempfile::tempdir().unwrap();
+    let registry = node.netns().run(|| {
+        let registry = Registry::start_on(5000, dir.path(), &Front::default());
+        for name in ["builder", "other"] {
+            let config = Config { env: vec![format!("NAME={name}")], ..Config::default() };
+            busybox("web:1", &config, Layers::Gzip).push(&registry.host(), name, "1").unwrap();
+        }
+        registry
+    });
+    // The cleanup takes the oldest image first.
+    for name in ["builder", "other"] {
+        let _ = on(&node, &format!("image pull {}/{name}:1", registry.host())).ok();
+    }
+    assert!(node.stop_daemon().success(), "{}", node.log());
+    node.set_clock(Duration::from_secs(2 * 3600));
+    node.start_daemon();
+
+    fill(&node, |size| size * 11 / 100);
+
+    repeat(|| on(&node, "image inspect 127.0.0.1:5000/other:1"), |ran| ran.code != Some(0));
+    let _ = on(&node, "image inspect 127.0.0.1:5000/builder:1").ok();
+}
+
 /// A manager whose images are on a sparse file system. A tenth of that is more than the reserve.
-fn node_with_disk() -> Node {
-    let node = Node::start();
+fn node_with_disk(arguments: &[&str]) -> Node {
+    let node = Node::start_with(arguments);
     assert!(node.stop_daemon().success(), "{}", node.log());
     // The end of containerd unmounts it.
     shell(

@@ -17,4 +17,5 @@ mod partitions;
 mod reach;
 mod roles;
 mod rotation;
+mod spare_images;
 mod story;

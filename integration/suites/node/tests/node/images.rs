@@ -6,6 +6,8 @@ use std::process::Command;
 use node_test::{Node, until};
 use testbed::{Config, Format, Front, Layers, Registry, busybox};
 
+use crate::workers::joined;
+
 #[test]
 #[ignore = "needs root"]
 fn an_image_is_pulled_with_the_login_of_docker_and_removed() {
@@ -159,4 +161,31 @@ fn credential_helper_supplies_login() {
 
     assert_eq!(pulled.ok(), name);
     assert_eq!(std::fs::read_to_string(docker.join("asked")).unwrap(), strict.host());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn prune_without_an_agent_removes_only_pulled_images() {
+    let (manager, worker, id) = joined();
+    let dir = tempfile::tempdir().unwrap();
+    let registry = worker.netns().run(|| {
+        let registry = Registry::start(dir.path(), &Front::default());
+        let image = busybox("web:1", &Config::default(), Layers::Gzip);
+        image.push(&registry.host(), "web", "1").unwrap();
+        registry
+    });
+    let _ = worker.swarm(&["image", "pull", &format!("{}/web:1", registry.host())]).ok();
+    let _ = manager.swarm(&["node", "rm", "--force", &id]).ok();
+    until("the agent has stopped", || {
+        let info = worker.swarm(&["info"]);
+        if info.stdout.contains("Swarm: error") { Ok(()) } else { Err(info.to_string()) }
+    });
+    let prune = || {
+        let _ = worker.swarm(&["image", "prune", "--all", "--force"]).ok();
+        worker.swarm(&["image", "ls", "--format", "{{.Repository}}"]).ok().to_owned()
+    };
+
+    assert_eq!(prune(), "busybox");
+    let _ = worker.swarm(&["leave"]).ok();
+    assert_eq!(prune(), "");
 }
