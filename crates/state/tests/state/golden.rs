@@ -11,8 +11,8 @@ use crate::kit::*;
 
 /// By level, from 1.
 const HASHES: [&str; LEVEL as usize] = [
-    "6ecf9acd1669d534ae1e8e2f515f2bd631d25dc84914c6c610d8a029f17d970e",
-    "4cf227838535319fbcc529cbf88072a6e809b6e3e144c800fc15afc098d844ce",
+    "f21fb581047f2500cd278b2652cd4a782b06c8816a3efb031aee92c5ea6490e4",
+    "d0424237734b816adbce26c2f9ee9148e23d209d026ffd3d052ca15c92bf3da4",
 ];
 
 /// Returns an id that depends only on this number.
