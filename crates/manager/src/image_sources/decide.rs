@@ -62,12 +62,12 @@ pub(super) fn saves(snapshot: &Snapshot, holder: NodeId, node: NodeId, image: &s
         _ => false,
     };
     snapshot.cluster().is_some_and(|it| it.spec.backup.is_some())
-        && snapshot.node(&node).is_some_and(|it| it.is_manager() && it.revoked_at.is_none())
+        && snapshot.node(&node).is_some_and(|it| it.is_manager())
         && !image.parse::<ImageRef>().is_ok_and(reads)
 }
 
 pub(super) fn grant(snapshot: &Snapshot, node: NodeId, image: &ImageRef) -> Option<Grant> {
-    let reader = snapshot.node(&node).filter(|it| it.revoked_at.is_none())?;
+    let reader = snapshot.node(&node)?;
     let is_pinned = image.digest().is_some();
     let image = image.lookup_name();
     let follows_volume = || {

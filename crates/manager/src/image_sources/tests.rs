@@ -111,6 +111,17 @@ async fn image_with_one_holder_gets_one_more_that_may_read_it() {
 }
 
 #[tokio::test]
+async fn manager_with_a_key_of_its_own_may_read_an_image() {
+    let (mut world, nodes) = cluster_with(|it| constrain(it, "node.hostname==n0"), |_, _| {}).await;
+
+    // Autolock does this.
+    world.change(Change::SetManagerKey(nodes[0], vec![1])).await;
+
+    let holders = [private(nodes[1], OWNER)];
+    assert_eq!(told(&world, &holders, &answered(&nodes)), [(nodes[0], false)]);
+}
+
+#[tokio::test]
 async fn only_a_loaded_image_goes_to_a_node_that_cannot_run_it() {
     let (world, nodes) = cluster_with(|it| constrain(it, "node.hostname==n1"), |_, _| {}).await;
     let snapshot = world.core.raft.snapshot();
