@@ -8,7 +8,7 @@ use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::node::Availability;
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, STANDBY_LABEL};
-use swarm_types::{Change, ServiceId, TaskState};
+use swarm_types::{Change, ServiceId, Task, TaskState};
 
 use super::operations::{HOUR, WEEK};
 use super::{Rig, compose_rules};
@@ -161,38 +161,57 @@ proptest! {
     fn operations_end_and_lose_no_write(
         events in prop::collection::vec((0..40u8, 0..420usize), 0..120),
     ) {
-        let mut rig = Rig::with_repository(NODES);
-        for kind in [1, 3] {
-            happen(&mut rig, 0, kind);
-        }
-        rig.run();
-        for (event, number) in events {
-            operate(&mut rig, event, number);
-        }
-        for node in 0..NODES {
-            rig.up(node);
-            rig.world.set_availability(rig.nodes[node], Availability::Active);
-        }
-        for _ in 0..8 {
-            rig.world.pass(Duration::from_secs(40));
-            rig.finish();
-        }
-
-        let view = rig.world.view();
-        for volume in view.volumes() {
-            prop_assert_eq!(volume.operation(), None);
-            rig.check_writes(volume.name());
-        }
-        for task in view.tasks().filter(|it| it.wanted() && it.status.state != TaskState::Running) {
-            // A restore can take one volume of a group to another node, or fail on a new volume.
-            let reasons = ["one node must have both", "has no data, because its restore failed"];
-            let error = task.status.error();
-            prop_assert!(reasons.iter().any(|it| error.contains(it)), "{:?}", task.status);
-        }
-        for service in view.services() {
-            let is_stopped = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
-            prop_assert_eq!(rig.world.wanted(service.id).is_empty(), is_stopped);
-        }
-        check_marks(&mut rig);
+        check_operations(&events);
     }
+}
+
+#[test]
+fn update_waits_for_a_member_whose_restore_failed() {
+    // Scale to 2, restore the new member's volume without a snapshot, and force an update.
+    check_operations(&[(2, 80), (1, 49), (16, 160), (22, 406), (3, 216)]);
+}
+
+fn check_operations(events: &[(u8, usize)]) {
+    let mut rig = Rig::with_repository(NODES);
+    for kind in [1, 3] {
+        happen(&mut rig, 0, kind);
+    }
+    rig.run();
+    for (event, number) in events.iter().copied() {
+        operate(&mut rig, event, number);
+    }
+    for node in 0..NODES {
+        rig.up(node);
+        rig.world.set_availability(rig.nodes[node], Availability::Active);
+    }
+    for _ in 0..8 {
+        rig.world.pass(Duration::from_secs(40));
+        rig.finish();
+    }
+
+    let view = rig.world.view();
+    for volume in view.volumes() {
+        assert_eq!(volume.operation(), None);
+        rig.check_writes(volume.name());
+    }
+    // A restore can take one volume of a group to another node, or fail on a new volume.
+    let reasons = ["one node must have both", "has no data, because its restore failed"];
+    let is_blocked = |task: &Task| reasons.iter().any(|it| task.status.error().contains(it));
+    // The disruption budget then holds back the update of the other members.
+    let waits_for_a_member = |task: &Task| {
+        let service = task.service().and_then(|it| view.service(&it));
+        let mut others =
+            view.tasks().filter(|it| it.service() == task.service() && it.slot != task.slot);
+        task.desired == TaskState::Ready
+            && service.is_some_and(|it| it.spec.has_members())
+            && others.any(|it| it.wanted() && is_blocked(it))
+    };
+    for task in view.tasks().filter(|it| it.wanted() && it.status.state != TaskState::Running) {
+        assert!(is_blocked(task) || waits_for_a_member(task), "{:?}", task.status);
+    }
+    for service in view.services() {
+        let is_stopped = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
+        assert_eq!(rig.world.wanted(service.id).is_empty(), is_stopped);
+    }
+    check_marks(&mut rig);
 }
