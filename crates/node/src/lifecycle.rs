@@ -154,7 +154,9 @@ impl Lifecycle {
         let is_drill = matches!(&new.content, Content::Backup { state, .. } if state.is_drill());
         if let Some(config) = NodeConfig::load(dir.path())? {
             let is_backup = matches!(new.content, Content::Backup { .. });
-            if is_backup && config.cluster != new.cluster || config.is_drill != is_drill {
+            // Each attempt of a drill draws another id.
+            let is_other_cluster = is_backup && !is_drill && config.cluster != new.cluster;
+            if is_other_cluster || config.is_drill != is_drill {
                 return Err(NodeError::Member);
             }
             self.start_parts(config, StoreSource::Disk).await?;

@@ -224,7 +224,8 @@ pub(crate) fn bootstrap_objects(
     })
 }
 
-fn first_cluster(
+/// The cluster object with new tokens, and a new unlock key if `spec` needs one.
+pub(crate) fn first_cluster(
     id: ClusterId,
     spec: ClusterSpec,
     networks: &NetworkSettings,

@@ -96,6 +96,15 @@ impl History {
         self.next += 1;
     }
 
+    /// The changes of all other objects.
+    pub(crate) fn without(&self, object: ObjectId) -> Self {
+        let mut rest = Self::default();
+        for change in self.iter().filter(|change| change.object != object) {
+            rest.insert(PastChange::clone(change));
+        }
+        rest
+    }
+
     fn forget(&mut self, now: Timestamp) {
         loop {
             let oldest = self.changes.into_iter().next().map(|(key, change)| (*key, change.at));

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use swarm_types::{
-    ClusterTime, Object, ObjectId, Record, Refusal, RememberedRequest, RequestId, SnapshotHeader,
-    Task, TaskId, Template, known_level,
+    Cluster, ClusterTime, Object, ObjectId, Record, Refusal, RememberedRequest, RequestId,
+    SnapshotHeader, Task, TaskId, Template, known_level,
 };
 
 use crate::apply::{Txn, exists};
@@ -122,18 +122,21 @@ impl State {
         self.edit(Txn::forget_sessions)
     }
 
-    /// Makes the cluster a drill, and deletes all nodes. Without their addresses and keys, the drill
-    /// can neither call nor admit them.
+    /// Replaces the cluster by `drill`, which has its own id and keys. Deletes all nodes, the keys and
+    /// tokens of users, and the certificates of the former internal root.
     ///
     /// # Errors
     ///
     /// [`Refusal`] without a cluster. The state is unchanged then.
-    pub fn begin_drill(&mut self) -> Result<(), Refusal> {
-        self.edit(Txn::begin_drill)
+    pub fn begin_drill(&mut self, drill: Cluster) -> Result<(), Refusal> {
+        self.edit(|txn| txn.begin_drill(drill))
     }
 
     /// Changes a state that is not replicated yet.
-    fn edit(&mut self, change: fn(&mut Txn) -> Result<(), Refusal>) -> Result<(), Refusal> {
+    fn edit(
+        &mut self,
+        change: impl FnOnce(&mut Txn) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
         let mut txn = Txn::new(self.tables.clone(), self.applied + 1, self.at, known_level());
         change(&mut txn)?;
         let Txn { mut tables, events, index, .. } = txn;

@@ -363,7 +363,7 @@ impl NodeService {
         let availability = availability(settings.availability())?;
         self.refuse_member().await?;
         let mut state = backup::receive(parts).await?;
-        let prepared = crate::drill::prepare(&mut state, settings.is_drill);
+        let prepared = crate::drill::prepare(&mut state, settings.is_drill, Timestamp::now());
         prepared.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let new = backup::restored_cluster(state, &settings, availability, Timestamp::now());
         let new = Box::new(new.map_err(|error| refused(&error))?);

@@ -14,7 +14,7 @@ use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::task::{
     NetworkAttachmentConfig, NetworkTarget, RestartCondition, TaskRuntime,
 };
-use swarm_types::{Change, Cluster, ServiceId, TaskState};
+use swarm_types::{Change, Cluster, ClusterId, ServiceId, TaskState};
 
 use crate::world::{World, host_port};
 
@@ -35,7 +35,9 @@ fn original() -> World {
 
 fn begin_drill(world: &mut World) {
     world.run();
-    world.state.begin_drill().expect("there is a cluster");
+    let original = Cluster::clone(world.view().cluster().expect("there is a cluster"));
+    let drill = Cluster { id: ClusterId::MIN, ..original };
+    world.state.begin_drill(drill).expect("there is a cluster");
     swarm_state::State::restore(world.view().records()).expect("a manager can load the state");
     world.dirty = Dirty::default();
     world.dirty.mark(Scope::All);

@@ -2,25 +2,48 @@
 
 use std::collections::BTreeSet;
 
+use swarm_types::object::certificate::{CertificateSource, Issued};
 use swarm_types::object::job::JobStatus;
-use swarm_types::{Cluster, ClusterTime, Node, Reason, Refusal, TaskState};
+use swarm_types::{Cluster, ClusterTime, Node, ObjectId, Reason, Refusal, TaskState, User};
 
 use super::cluster::NO_CLUSTER;
-use super::{Txn, Writer, invalid};
+use super::{Txn, invalid};
 
 impl Txn {
-    pub(crate) fn begin_drill(&mut self) -> Result<(), Refusal> {
-        let Some(cluster) = &self.tables.cluster else { return invalid(NO_CLUSTER) };
-        let cluster = Cluster::clone(cluster);
+    pub(crate) fn begin_drill(&mut self, drill: Cluster) -> Result<(), Refusal> {
+        let Some(original) = self.tables.cluster.clone() else { return invalid(NO_CLUSTER) };
         let nodes: Vec<Node> =
             self.tables.nodes.into_iter().map(|(_, node)| Node::clone(node)).collect();
         let unmanaged = nodes.iter().flat_map(|node| &node.volumes).filter(|it| it.is_unmanaged);
-        let names = unmanaged.map(|it| &it.name).chain(&cluster.former_unmanaged_volumes);
+        let names = unmanaged.map(|it| &it.name).chain(&original.former_unmanaged_volumes);
         let former_unmanaged_volumes = Vec::from_iter(names.cloned().collect::<BTreeSet<_>>());
-        let cluster = Cluster { is_drill: true, former_unmanaged_volumes, ..cluster };
-        self.update(cluster, Writer::Planner)?;
+        self.remove::<Cluster>(original.id)?;
+        // Otherwise the last change of its settings would read as the removal of the cluster.
+        self.tables.history = self.tables.history.without(ObjectId::Cluster(original.id));
+        self.create(Cluster { is_drill: true, former_unmanaged_volumes, ..drill })?;
         nodes.iter().try_for_each(|node| self.forget_node(node))?;
+        self.forget_user_credentials()?;
+        self.forget_internal_certificates()?;
         self.forget_scheduled_runs()
+    }
+
+    /// A registered key or an unused token would get a certificate from the drill's root.
+    fn forget_user_credentials(&mut self) -> Result<(), Refusal> {
+        let users: Vec<User> =
+            self.tables.users.into_iter().map(|(_, user)| User::clone(user)).collect();
+        users
+            .into_iter()
+            .try_for_each(|user| self.set_user(&User { token: None, keys: Vec::new(), ..user }))
+    }
+
+    /// The leader issues them again with the drill's internal root. Other certificates stay, because a
+    /// drill orders none.
+    fn forget_internal_certificates(&mut self) -> Result<(), Refusal> {
+        let is_internal = |issued: &Issued| issued.source == CertificateSource::Internal;
+        let certificates = self.tables.certificates.into_iter();
+        let internal = certificates.filter(|(_, it)| it.issued.as_ref().is_some_and(is_internal));
+        let ids: Vec<_> = internal.map(|(id, _)| *id).collect();
+        ids.into_iter().try_for_each(|id| self.remove_certificate(id))
     }
 
     /// The node gets no entry in `removed_nodes`. It may still serve the original cluster, and would

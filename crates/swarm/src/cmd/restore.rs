@@ -232,13 +232,20 @@ async fn restore_state(
         availability: args.availability,
         is_drill: args.drill,
     };
-    let node = client.restore(&settings, next).await.context("cannot restore the swarm")?.node;
+    let founded = client.restore(&settings, next).await.context("cannot restore the swarm")?;
+    let node = founded.node;
+    // After a failed start, the daemon continues with the state of that attempt.
+    let point = client.cluster().await?.restored;
+    let point = point.filter(|it| it.backup == backup).context(IN_A_SWARM)?;
     if out.quiet() {
         out.line(node)?
     } else {
         out.line(format_args!("Swarm restored: current node ({node}) is now its only manager."))?;
     }
-    client.cluster().await?.restored.context(IN_A_SWARM)
+    if args.drill {
+        drill::print_unlock_key(&founded.unlock_key, out)?;
+    }
+    Ok(point)
 }
 
 /// Refuses a backup that differs from the one the earlier restore used.

@@ -7,6 +7,7 @@ mod commands;
 mod crashes;
 mod doctor;
 mod drill;
+mod drill_keys;
 mod failover;
 mod forced;
 mod images;
