@@ -38,14 +38,14 @@ jobs:
       volumes: [/tmp, /var/tmp, /var/lib/swarm-dev, "/dev:/dev", "/lib/modules:/lib/modules:ro"]
     steps:
       - &checkout
-        uses: actions/checkout@v4
+        uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with: {persist-credentials: false}
       # The image lacks them, and rustup ignores the components of a rust-toolchain.toml that is overridden.
       - &components
         run: rustup component add clippy rustfmt
       # Traefik and other programs come from conda-forge.
       - &micromamba
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
         with: {init-shell: none, generate-run-shell: false}
       - run: .ci/run
 
@@ -66,7 +66,7 @@ jobs:
       - *components
       - *micromamba
       - &download
-        uses: actions/download-artifact@v4
+        uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with: {name: release, path: target/artifacts}
       # These tests run the program that a tag publishes.
       - run: dpkg-deb --extract target/artifacts/*_amd64.deb target/package
@@ -82,16 +82,16 @@ jobs:
     steps:
       - *checkout
       - run: scripts/release
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with: {name: release, path: target/artifacts, if-no-files-found: error}
       - run: scripts/demo --save-images target/images
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with: {name: images, path: target/images, if-no-files-found: error}
       - run: scripts/site
         env:
           REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
           SITE_URL: ${{ vars.SITE_URL }}
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@7b1f4a764d45c48632c6b24a0339c27f5614fb0b # v4.0.0
         with: {path: target/site}
 
   # The only tests on a real Ubuntu, on ARM hardware and against Docker Hub.
@@ -110,7 +110,7 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes containerd
       - run: sudo sh target/artifacts/install.sh --url "file://$PWD/target/artifacts"
       - run: sudo integration/suites/installed/test
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with: {name: images, path: target/images}
       # The images are for amd64.
       - if: runner.arch == 'X64'
@@ -138,7 +138,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with: {name: release}
       - run: >-
           gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes
@@ -158,4 +158,4 @@ jobs:
       url: ${{ steps.deploy.outputs.page_url }}
     steps:
       - id: deploy
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@d6db90164ac5ed86f2b6aed7e0febac5b3c0c03e # v4.0.5
