@@ -1,18 +1,27 @@
 #!/bin/sh
-# usage: install.sh [--url ADDRESS] [--dry-run] [--tarball | --client [--bin-dir DIR]]
+# usage: install.sh [--url ADDRESS] [--version VERSION] [--dry-run | --download DIR] [--tarball | --client [--bin-dir DIR]]
 # Installs or upgrades Swarm on this host, and starts the daemon. Containers keep running during an upgrade.
 #
-#   --url ADDRESS   where the files of the release are; also SWARM_INSTALL_URL
-#   --dry-run       only check this host, and print the name of the file that it needs
-#   --tarball       unpack into /usr/local; the default on hosts without apt
-#   --client        only the client; the default on macOS
-#   --bin-dir DIR   the folder for the client, by default /usr/local/bin
+#   --url ADDRESS       where the files of the release are; also SWARM_INSTALL_URL
+#   --version VERSION   refuse any other version; by default that of an address like .../v1.2.3, or else this script's
+#   --dry-run           only check this host, and print the name of the file that it needs
+#   --download DIR      only verify that file, and put it into the folder
+#   --tarball           unpack into /usr/local; the default on hosts without apt
+#   --client            only the client; the default on macOS
+#   --bin-dir DIR       the folder for the client, by default /usr/local/bin
+#
+# A download must be signed with a key of RELEASE_KEYS, or of SWARM_RELEASE_PUBLIC_KEY if that is set. A local folder,
+# given as file:///FOLDER, needs no signature.
 #
 # The last line calls main, so a script that arrives incomplete through a pipe does nothing.
 set -eu
 
-# scripts/release fills this in.
+# The public keys that may sign a release, one a line, as in a .pub file of ssh-keygen. `swarm node add`,
+# `swarm node upgrade` and the playbooks run this script, and have no key of their own.
+RELEASE_KEYS=''
+# scripts/release fills these in.
 RELEASE_URL=''
+RELEASE_VERSION=''
 
 say() { printf '%s\n' "$*"; }
 die() { printf 'install.sh: %s\n' "$*" >&2; exit 1; }
@@ -23,19 +32,33 @@ need_root() { is_root || has sudo || die "this needs root, and sudo is missing: 
 as_root() { if is_root; then "$@"; else sudo "$@"; fi; }
 
 read_options() {
-    url=${SWARM_INSTALL_URL:-$RELEASE_URL} kind='' bin_dir='' dry_run=''
+    url=${SWARM_INSTALL_URL:-$RELEASE_URL} kind='' bin_dir='' dry_run='' download_dir='' expected=''
     while [ $# -gt 0 ]; do
         case $1 in
             --url) url=${2:?--url needs an address}; shift ;;
             --bin-dir) bin_dir=${2:?--bin-dir needs a folder}; shift ;;
+            --version) expected=${2:?--version needs a version}; shift ;;
+            --download) download_dir=${2:?--download needs a folder}; shift ;;
             --dry-run) dry_run=1 ;;
             --tarball | --client) kind=${1#--} ;;
-            *) die "no option $1; usage: install.sh [--url ADDRESS] [--dry-run] [--tarball | --client [--bin-dir DIR]]" ;;
+            *) die "no option $1; there are: --url --version --dry-run --download --tarball --client --bin-dir" ;;
         esac
         shift
     done
     url=${url%/}
     [ -n "$url" ] || die "no address to download from: give --url, the address of the files that scripts/release makes"
+    [ -n "$expected" ] || is_local || find_expected_version
+}
+
+is_local() { [ "$url" != "${url#file://}" ]; }
+
+# An old release keeps its valid signature, so the server must have no say in which version is installed.
+find_expected_version() {
+    case ${url##*/} in
+        v[0-9]*.[0-9]*.[0-9]*) expected=${url##*/v} ;;
+        *) expected=$RELEASE_VERSION ;;
+    esac
+    [ -n "$expected" ] || die "cannot tell which version to expect at $url: give --version"
 }
 
 # find_host: sets `kind`, and `pattern` for the name of the file that this host needs.
@@ -77,9 +100,13 @@ check_glibc() {
     esac
 }
 
-# download NAME: into the folder $work. A transfer that stalls for a minute fails.
-download() {
-    if [ "$url" != "${url#file://}" ]; then
+# download NAME [ADVICE]: into the folder $work. A transfer that stalls for a minute fails.
+download() (
+    # Nothing is verified yet, and a server must not fill the disk. In blocks of 512 bytes: 1 MiB and 1 GiB.
+    case $1 in SHA256SUMS*) blocks=2048 ;; *) blocks=2097152 ;; esac
+    ulimit -f $blocks 2>/dev/null || :
+    trap '' XFSZ
+    if is_local; then
         cp "${url#file://}/$1" "$work/$1"
     elif has curl; then
         curl --fail --silent --show-error --location --retry 2 --connect-timeout 20 --speed-limit 1 --speed-time 60 \
@@ -91,7 +118,22 @@ download() {
         quietly /usr/lib/apt/apt-helper -o Acquire::http::Timeout=60 download-file "$url/$1" "$work/$1"
     else
         die "curl is missing: install curl or wget, then run this again"
-    fi || die "cannot download $url/$1: check the address, or give another with --url"
+    fi || die "cannot download $url/$1: ${2:-check the address, or give another with --url}"
+)
+
+# download_signed_sums: SHA256SUMS names each file with its version and checksum, so its signature covers the release.
+download_signed_sums() {
+    keys=${SWARM_RELEASE_PUBLIC_KEY:-$RELEASE_KEYS}
+    [ -n "$keys" ] || die "no key to verify the release at $url: set SWARM_RELEASE_PUBLIC_KEY to its publisher's" \
+        "public key, or install from a folder that you built with scripts/release"
+    has ssh-keygen || die "ssh-keygen is missing, which verifies the release: install the OpenSSH client, then run this again"
+    printf '%s\n' "$keys" | ssh-keygen -l -f - >/dev/null 2>&1 ||
+        die "invalid public key: set SWARM_RELEASE_PUBLIC_KEY to the text of a .pub file, as in 'ssh-ed25519 AAAA...'"
+    printf '%s\n' "$keys" | sed 's/^/swarm /' >"$work/signers"
+    download SHA256SUMS
+    download SHA256SUMS.sig "a release must be signed; its publisher does that with scripts/sign"
+    quietly ssh-keygen -Y verify -f "$work/signers" -I swarm -n swarm-release -s "$work/SHA256SUMS.sig" <"$work/SHA256SUMS" ||
+        die "wrong signature at $url: the release was changed, or signed with another key; nothing was installed"
 }
 
 # checksum_line PATTERN: prints the first line of SHA256SUMS whose file name matches, or nothing.
@@ -99,12 +141,16 @@ checksum_line() { grep -E "^[0-9a-f]{64}  $1\$" "$work/SHA256SUMS" | grep -v / |
 
 # find_file: sets `name` to the file that this host needs, and `line` to its line in SHA256SUMS.
 find_file() {
-    download SHA256SUMS
+    if is_local; then download SHA256SUMS; else download_signed_sums; fi
     line=$(checksum_line "$pattern")
     # A release may have only the files for hosts, whose program is the client too.
     [ -n "$line" ] || [ "$kind" != client ] || line=$(checksum_line "$tarball_pattern")
     [ -n "$line" ] || die "the release at $url has no $kind for $system on $arch: see its SHA256SUMS"
     name=${line#*  }
+    found=$(printf '%s\n' "$name" | cut -d _ -f 2)
+    [ "$found" = "${expected:-$found}" ] ||
+        die "the release at $url has version $found, not $expected: check the address; for another version," \
+            "give an address that ends with /vVERSION"
 }
 
 # download_release: sets `file` to the path of the download, whose checksum is right.
@@ -114,7 +160,7 @@ download_release() {
     download "$name"
     sum=$(if has sha256sum; then sha256sum; else shasum -a 256; fi <"$file")
     [ "${sum%% *}" = "${line%% *}" ] ||
-        die "wrong checksum of $name: the download is damaged, and nothing was installed; run this again"
+        die "wrong checksum of $name: the download is damaged or was changed, and nothing was installed; try again"
 }
 
 # quietly COMMAND...: shows the output only if the command fails.
@@ -211,13 +257,14 @@ print_next_command() {
 main() {
     read_options "$@"
     find_host
-    [ "$kind" = client ] || need_root
+    [ "$kind" = client ] || [ -n "$download_dir" ] || need_root
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT
     trap 'exit 1' HUP INT TERM
     find_file
     [ -z "$dry_run" ] || { say "$name"; return; }
     download_release
+    [ -z "$download_dir" ] || { cp "$file" "$download_dir/$name"; return; }
     "install_$kind"
     [ "$kind" = client ] || print_next_command
 }

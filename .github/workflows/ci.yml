@@ -137,12 +137,19 @@ jobs:
     timeout-minutes: 15
     permissions:
       contents: write
+    # Only this job gets the key, and it runs nothing that was built.
+    environment: release
     steps:
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
-        with: {name: release}
+      - *checkout
+      - *download
+      - run: |
+          (umask 077 && echo "${KEY:?add the secret RELEASE_SIGNING_KEY; see CONTRIBUTING.md}" >"$RUNNER_TEMP/key")
+          scripts/sign "$RUNNER_TEMP/key"
+        env:
+          KEY: ${{ secrets.RELEASE_SIGNING_KEY }}
       - run: >-
           gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes
-          --prerelease=${{ contains(github.ref_name, '-') }} ./*
+          --prerelease=${{ contains(github.ref_name, '-') }} target/artifacts/*
         env:
           GH_TOKEN: ${{ github.token }}
 

@@ -37,12 +37,14 @@
       changed_when: false
       check_mode: false
 
-    - name: Download the package
-      ansible.builtin.get_url:
-        url: "{{ swarm_release.rstrip('/') }}/{{ swarm_file }}"
-        checksum: "sha256:{{ swarm_release.rstrip('/') }}/SHA256SUMS"
-        dest: /var/cache/apt/archives/{{ swarm_file }}
-        mode: "0644"
+    - name: Download the package and verify its signature
+      ansible.builtin.script:
+        cmd: >-
+          {{ (role_path ~ '/../../../install.sh') | quote }} --url {{ swarm_release | quote }}
+          --version {{ swarm_version | quote }} --download /var/cache/apt/archives
+        executable: /bin/sh
+      environment:
+        SWARM_RELEASE_PUBLIC_KEY: "{{ lookup('ansible.builtin.env', 'SWARM_RELEASE_PUBLIC_KEY') }}"
       when: "'://' in swarm_release"
 
     - name: Copy the package

@@ -1,4 +1,7 @@
 //! Installs a release with `scripts/install.sh`, which is part of this program.
+//!
+//! The script verifies each download on the host. It comes from here, with its public keys, so the server
+//! of a release is not trusted.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,6 +17,8 @@ use crate::output::Printer;
 const INSTALL_SH: &str = include_str!("../../../../../../scripts/install.sh");
 /// `scripts/release` sets it.
 const OWN_RELEASE: Option<&str> = option_env!("SWARM_RELEASE_URL");
+/// The variable that replaces the script's public keys. The hosts get this machine's value.
+const KEY_VARIABLE: &str = "SWARM_RELEASE_PUBLIC_KEY";
 /// How long an installation may take, with its downloads and the wait for the lock of apt.
 pub(crate) const INSTALL_DEADLINE: Duration = Duration::from_secs(1800);
 
@@ -30,15 +35,17 @@ pub(crate) enum Form {
 pub(crate) enum Release {
     /// Enough for hosts that have Swarm.
     Unknown,
-    /// Each host downloads its file.
-    Url(String),
-    /// The command uploads the file of each host.
+    /// Each host downloads its file, and verifies the signature. An empty `key` stands for the script's own.
+    Url { url: String, key: String },
+    /// The command uploads the file of each host. It needs no signature.
     Folder { path: PathBuf, sums: String },
 }
 
 impl Release {
     pub(crate) fn find(given: Option<&str>) -> anyhow::Result<Self> {
-        match given.or(OWN_RELEASE).unwrap_or_default() {
+        let given = given.or(OWN_RELEASE).unwrap_or_default();
+        // As an address, it would name a folder of each host, which the script installs unverified.
+        match given.strip_prefix("file://").unwrap_or(given) {
             "" => Ok(Self::Unknown),
             url if url.contains("://") => {
                 // The address is an argument of curl, and a part of the errors of install.sh.
@@ -47,7 +54,12 @@ impl Release {
                     "invalid --release: the password in the URL would be visible on the hosts; \
                      download the files, and name their folder"
                 );
-                Ok(Self::Url(url.to_owned()))
+                let key = std::env::var(KEY_VARIABLE).unwrap_or_default();
+                ensure!(
+                    !key.contains("PRIVATE KEY"),
+                    "{KEY_VARIABLE} has a private key: set it to the text of the .pub file"
+                );
+                Ok(Self::Url { url: url.to_owned(), key })
             }
             folder => {
                 let path = PathBuf::from(folder);
@@ -117,7 +129,9 @@ impl Release {
         self.require()?;
         let source = match self {
             Self::Unknown => String::new(),
-            Self::Url(url) => format!("release={}", quoted(url)),
+            Self::Url { url, key } => {
+                format!("release={}\n{KEY_VARIABLE}={}", quoted(url), quoted(key))
+            }
             Self::Folder { sums, .. } => format!(
                 "upload=$(mktemp -d)\ntrap 'rm -r \"$upload\"' EXIT\n\
                  printf %s {} >\"$upload/SHA256SUMS\"\nrelease=file://$upload",
@@ -125,8 +139,10 @@ impl Release {
             ),
         };
         let form = if form == Form::Tarball { "--tarball" } else { "" };
+        let version = concat!("RELEASE_VERSION='", env!("CARGO_PKG_VERSION"), "'");
+        let script = INSTALL_SH.replacen("RELEASE_VERSION=''", version, 1);
         Ok(format!(
-            "{source}\ninstall_release() (set -- --url \"$release\" {form} \"$@\"\n{INSTALL_SH})"
+            "{source}\ninstall_release() (set -- --url \"$release\" {form} \"$@\"\n{script})"
         ))
     }
 }
@@ -144,5 +160,30 @@ mod tests {
     fn address_with_a_password_is_refused() {
         assert!(Release::find(Some("https://ann:hunter2@example.com/v1")).is_err());
         assert!(Release::find(Some("https://example.com/swarm@1")).is_ok());
+    }
+
+    #[test]
+    fn file_address_names_a_folder_of_this_machine() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("SHA256SUMS"), "").unwrap();
+
+        let release = Release::find(Some(&format!("file://{}", folder.path().display())));
+
+        assert!(matches!(release, Ok(Release::Folder { .. })));
+    }
+
+    #[test]
+    fn host_gets_the_key_and_expects_the_clients_version() {
+        let key = "ssh-ed25519 AAAA ann's key";
+        let release = Release::Url { url: "https://example.com/swarm".into(), key: key.into() };
+        let report = format!("read_options \"$@\"; echo \"$expected ${KEY_VARIABLE}\"");
+        let script = release.prelude(Form::Usual).unwrap().replace("main \"$@\"", &report);
+        assert!(script.contains(&report), "the script would install Swarm on this machine");
+
+        let mut shell = std::process::Command::new("sh");
+        let output = shell.arg("-c").arg(format!("{script}\ninstall_release")).output().unwrap();
+
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(printed, format!("{} {key}\n", env!("CARGO_PKG_VERSION")));
     }
 }
