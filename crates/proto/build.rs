@@ -76,6 +76,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut specs = protox::Compiler::new(["../../proto"])?;
     specs.include_imports(true).open_file("resources.proto")?;
     std::fs::write(out.join("specs.binpb"), specs.encode_file_descriptor_set())?;
+    let mut all = protox::Compiler::new(["../../proto"])?;
+    all.include_imports(true).open_files(FILES)?;
+    std::fs::write(out.join("all.binpb"), all.encode_file_descriptor_set())?;
     std::fs::write(out.join("schema.txt"), schema(&files))?;
     let mut build =
         tonic_prost_build::configure().btree_map(".").skip_debug([".swarm.v1.Sensitive"]);
@@ -86,7 +89,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     for part in ["endpoints", "services"] {
         build = build.bytes(format!(".swarm.v1.NetworkUpdate.{part}"));
     }
-    build.bytes(".swarm.v1.BuilderBytes.data").compile_fds(files)?;
+    let mut config = tonic_prost_build::Config::new();
+    config.enable_type_names();
+    build.bytes(".swarm.v1.BuilderBytes.data").compile_fds_with_config(files, config)?;
     use_native_async(&out.join("swarm.v1.rs"))
 }
 

@@ -1,19 +1,19 @@
 //! Filters answers by the caller's rights.
 //!
 //! Lists omit the objects of other stacks, and a request for one such object is denied. A deployer gets
-//! the objects of its stacks unredacted. [`redact`] handles all other visible objects.
+//! the objects of its stacks whole. [`visible`] has the fields of all other objects.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use swarm_proto::records::{decode_object, encode_object};
+use prost::Name;
+use swarm_proto::records::decode_object;
 use swarm_proto::{field, v1};
 use swarm_types::problem::{ProblemKind, Subject};
 use swarm_types::spec::task::NetworkTarget;
-use swarm_types::{Config, Object, Service};
+use swarm_types::{Object, Role};
 
 use crate::ownership::deploys;
-use crate::{Action, Context, Denied, redact};
+use crate::{Action, Context, Denied, visible};
 
 type Checked = Result<(), Denied>;
 
@@ -21,13 +21,16 @@ fn stack(annotations: Option<&v1::Annotations>) -> String {
     annotations.and_then(|it| it.fields.as_ref()).map(|it| it.stack.clone()).unwrap_or_default()
 }
 
-/// Refuses an object of a stack that the caller may not read, and redacts it for a viewer.
-fn show<T>(cx: &Context<'_>, stack: &str, object: &mut T, redact: impl FnOnce(&mut T)) -> Checked {
+/// Refuses an object of a stack that the caller may not read. Only a deployer of the stack gets all of it.
+pub(crate) fn show<T: Name + Default>(cx: &Context<'_>, stack: &str, object: &mut T) -> Checked {
     cx.authorize(Action::Read(stack))?;
-    if !deploys(cx.caller, stack) {
-        redact(object);
-    }
-    Ok(())
+    if deploys(cx.caller, stack) { Ok(()) } else { foreign(cx, object) }
+}
+
+/// Leaves a deployer what a viewer sees of an object. For a viewer, `Call::pass_answer` reduces the whole
+/// answer afterwards.
+pub(crate) fn foreign<T: Name + Default>(cx: &Context<'_>, object: &mut T) -> Checked {
+    if cx.caller.rights.role == Role::Viewer { Ok(()) } else { visible::reduce(cx.caller, object) }
 }
 
 /// Keeps the objects that `filter` accepts.
@@ -50,7 +53,7 @@ pub(crate) fn one<T>(
 
 pub(crate) fn service(cx: &Context<'_>, it: &mut v1::Service) -> Checked {
     let stack = stack(it.spec.as_ref().and_then(|it| it.annotations.as_ref()));
-    show(cx, &stack, it, redact::service)
+    show(cx, &stack, it)
 }
 
 fn stack_of_listed(it: &v1::ListedService) -> String {
@@ -59,13 +62,12 @@ fn stack_of_listed(it: &v1::ListedService) -> String {
 }
 
 pub(crate) fn listed_service(cx: &Context<'_>, it: &mut v1::ListedService) -> Checked {
-    show(cx, &stack_of_listed(it), it, |it| it.service.iter_mut().for_each(redact::service))
+    show(cx, &stack_of_listed(it), it)
 }
 
 pub(crate) fn service_with_progress(cx: &Context<'_>, it: &mut v1::GetServiceResponse) -> Checked {
-    one(cx, &mut it.service, listed_service)?;
     let stack = it.service.as_ref().map(stack_of_listed).unwrap_or_default();
-    show(cx, &stack, it, redact::progress)
+    show(cx, &stack, it)
 }
 
 fn stack_of_template(template: &v1::Template) -> String {
@@ -77,7 +79,7 @@ pub(crate) fn task(cx: &Context<'_>, it: &mut v1::Task) -> Checked {
         Some(v1::task::Template::Own(template)) => stack_of_template(template),
         _ => String::new(),
     };
-    show(cx, &stack, it, redact::task)
+    show(cx, &stack, it)
 }
 
 pub(crate) fn tasks(cx: &Context<'_>, answer: &mut v1::ListTasksResponse) {
@@ -86,7 +88,7 @@ pub(crate) fn tasks(cx: &Context<'_>, answer: &mut v1::ListTasksResponse) {
     let mut positions = Vec::new();
     answer.templates.retain_mut(|template| {
         let stack = stack_of_template(template);
-        let is_visible = show(cx, &stack, template, redact::template).is_ok();
+        let is_visible = show(cx, &stack, template).is_ok();
         positions.push(is_visible.then_some((visible, stack)));
         visible += u32::from(is_visible);
         is_visible
@@ -97,15 +99,13 @@ pub(crate) fn tasks(cx: &Context<'_>, answer: &mut v1::ListTasksResponse) {
         };
         let Some(Some((new, stack))) = positions.get(old as usize) else { return false };
         it.template = Some(v1::task::Template::Shared(*new));
-        show(cx, stack, it, redact::task).is_ok()
+        show(cx, stack, it).is_ok()
     });
 }
 
 pub(crate) fn local_tasks(cx: &Context<'_>, answer: &mut v1::ListLocalTasksResponse) {
     list(cx, &mut answer.tasks, task);
-    answer
-        .health
-        .retain_mut(|it| show(cx, &cx.stack_of_task(&it.task), it, redact::health).is_ok());
+    answer.health.retain_mut(|it| show(cx, &cx.stack_of_task(&it.task), it).is_ok());
 }
 
 pub(crate) fn stored_logs(cx: &Context<'_>, answer: &mut v1::ListLogsResponse) {
@@ -113,17 +113,14 @@ pub(crate) fn stored_logs(cx: &Context<'_>, answer: &mut v1::ListLogsResponse) {
     answer.gaps.retain(|gap| cx.reads(&gap.stack));
 }
 
-pub(crate) fn plain_container(cx: &Context<'_>, it: &mut v1::LocalContainer) -> Checked {
-    show(cx, "", it, redact::plain_container)
-}
-
 pub(crate) fn secret(cx: &Context<'_>, it: &mut v1::Secret) -> Checked {
-    cx.authorize(Action::Read(&stack(it.spec.as_ref().and_then(|it| it.annotations.as_ref()))))
+    let stack = stack(it.spec.as_ref().and_then(|it| it.annotations.as_ref()));
+    show(cx, &stack, it)
 }
 
 pub(crate) fn config(cx: &Context<'_>, it: &mut v1::Config) -> Checked {
     let stack = stack(it.spec.as_ref().and_then(|it| it.annotations.as_ref()));
-    show(cx, &stack, it, |it| it.spec.iter_mut().for_each(|spec| spec.data.clear()))
+    show(cx, &stack, it)
 }
 
 /// The caller sees the networks of its stacks, the ingress and proxy networks, granted networks, and networks
@@ -139,30 +136,40 @@ pub(crate) fn network(cx: &Context<'_>, it: &mut v1::Network) -> Checked {
         let own = services.filter(|it| cx.reads(it.spec.annotations.stack()));
         own.flat_map(|it| &it.spec.task.networks).any(|it| Some(it.target) == target)
     };
-    let read = cx.authorize(Action::Read(&stack(annotations)));
-    read.or_else(|denied| (is_granted || is_implicit || is_joined()).then_some(()).ok_or(denied))
+    let stack = stack(annotations);
+    if !cx.reads(&stack) && (is_granted || is_implicit || is_joined()) {
+        return foreign(cx, it);
+    }
+    show(cx, &stack, it)
 }
 
 pub(crate) fn volume(cx: &Context<'_>, it: &mut v1::ListedVolume) -> Checked {
     let stack = it.volume.as_ref().map(|it| it.stack.clone()).unwrap_or_default();
-    show(cx, &stack, it, redact::volume)
+    show(cx, &stack, it)
 }
 
 pub(crate) fn route(cx: &Context<'_>, it: &mut v1::RouteStatus) -> Checked {
-    show(cx, &it.stack.clone(), it, |it| redact::fault(&mut it.faults))
+    show(cx, &it.stack.clone(), it)
 }
 
 pub(crate) fn snapshot(cx: &Context<'_>, it: &mut v1::VolumeSnapshot) -> Checked {
     cx.authorize(Action::Read(&it.stack))
 }
 
+/// An admin may have created the volume, so not even the stack's deployer sees its options.
 pub(crate) fn local_volume(cx: &Context<'_>, it: &mut v1::LocalVolume) -> Checked {
-    redact::option_values(&mut it.options);
-    cx.authorize(Action::Read(cx.stack_of_volume(&it.name)))
+    let stack = cx.stack_of_volume(&it.name);
+    cx.authorize(Action::Read(stack))?;
+    let labels = it.labels.clone();
+    foreign(cx, it)?;
+    if deploys(cx.caller, stack) {
+        it.labels = labels;
+    }
+    Ok(())
 }
 
 pub(crate) fn deployment(cx: &Context<'_>, it: &mut v1::DeploymentView) -> Checked {
-    show(cx, &it.stack.clone(), it, redact::deployment)
+    show(cx, &it.stack.clone(), it)
 }
 
 /// Every caller sees the problems of nodes and of the cluster, without the advice, which names volumes of
@@ -171,13 +178,12 @@ pub(crate) fn problems(cx: &Context<'_>, answer: &mut v1::ListProblemsResponse) 
     answer.problems.retain_mut(|it| match field::word::<ProblemKind>(it.kind, "kind") {
         Ok(ProblemKind::ClusterBackup) | Err(_) => false,
         // Plain containers belong to no stack.
-        Ok(ProblemKind::ContainerCrashLoop) => cx.reads(""),
+        Ok(ProblemKind::ContainerCrashLoop) => show(cx, "", it).is_ok(),
         Ok(kind) if matches!(kind.subject(), Subject::Cluster | Subject::Node) => {
             it.advice.clear();
-            redact::problem(it);
-            true
+            foreign(cx, it).is_ok()
         }
-        Ok(_) => show(cx, &it.stack.clone(), it, redact::problem).is_ok(),
+        Ok(_) => show(cx, &it.stack.clone(), it).is_ok(),
     });
     let visible: BTreeSet<String> = answer.problems.iter().map(|it| it.key.clone()).collect();
     for problem in &mut answer.problems {
@@ -192,13 +198,12 @@ pub(crate) fn forecast(cx: &Context<'_>, answer: &mut v1::ForecastLossResponse) 
 }
 
 /// Every caller sees the nodes, because they are part of its tasks' status.
-pub(crate) fn node(cx: &Context<'_>, it: &mut v1::Node) {
+pub(crate) fn node(cx: &Context<'_>, it: &mut v1::Node) -> Checked {
     it.volumes.retain(|volume| cx.reads(cx.stack_of_volume(&volume.name)));
-    redact::fault(it.status.iter_mut().flat_map(|it| &mut it.fault));
-    redact::fault(it.description.iter_mut().flat_map(|it| &mut it.warnings));
     if let Some(host) = it.description.as_mut().and_then(|it| it.host.as_mut()) {
         host.crashing_containers.retain(|_| cx.reads(""));
     }
+    foreign(cx, it)
 }
 
 /// Returns false if the message had events, and none is left. An empty message means that the watch began.
@@ -206,10 +211,9 @@ pub(crate) fn events(cx: &Context<'_>, answer: &mut v1::WatchResponse) -> bool {
     use v1::ObjectKind as Kind;
     let was_empty = answer.events.is_empty();
     answer.events.retain_mut(|event| match event.kind() {
-        Kind::Node => true,
+        Kind::Node => foreign(cx, event).is_ok(),
         Kind::Service | Kind::Task | Kind::Network | Kind::Secret | Kind::Config => {
-            let redact = |it: &mut v1::ObjectEvent| redact::fault(&mut it.fault);
-            show(cx, &event.stack.clone(), event, redact).is_ok()
+            show(cx, &event.stack.clone(), event).is_ok()
         }
         _ => false,
     });
@@ -219,38 +223,31 @@ pub(crate) fn events(cx: &Context<'_>, answer: &mut v1::WatchResponse) -> bool {
 /// Returns false if the message had events, and none is left.
 pub(crate) fn local_events(cx: &Context<'_>, answer: &mut v1::ListLocalEventsResponse) -> bool {
     let was_empty = answer.events.is_empty();
-    answer.events.retain(|event| event.stack.as_deref().is_some_and(|stack| cx.reads(stack)));
+    answer
+        .events
+        .retain_mut(|it| it.stack.clone().is_some_and(|stack| show(cx, &stack, it).is_ok()));
     was_empty || !answer.events.is_empty()
 }
 
 /// An entry is visible if its object is visible both before and after the change.
 pub(crate) fn history_entry(cx: &Context<'_>, entry: &mut v1::HistoryEntry) -> Checked {
-    let before = entry.change.as_mut().map(|it| &mut it.before);
-    for encoded in before.into_iter().chain([&mut entry.after]).filter(|it| !it.is_empty()) {
+    let before = entry.change.as_ref().map(|it| &it.before);
+    let mut is_deployed = true;
+    for encoded in before.into_iter().chain([&entry.after]).filter(|it| !it.is_empty()) {
         let object = decode_object(encoded).map_err(Denied::unreadable)?;
-        *encoded = encode_object(&past_object(cx, object)?);
+        cx.authorize(Action::Read(object.stack()))?;
+        match object {
+            // The history has no data of secrets.
+            Object::Service(_)
+            | Object::Config(_)
+            | Object::Secret(_)
+            | Object::Network(_)
+            | Object::Volume(_)
+            | Object::Node(_) => is_deployed &= deploys(cx.caller, object.stack()),
+            _ => return Err(Denied::unreadable("only admins see this kind of object")),
+        }
     }
-    Ok(())
-}
-
-fn past_object(cx: &Context<'_>, object: Object) -> Result<Object, Denied> {
-    cx.authorize(Action::Read(object.stack()))?;
-    let object = match &object {
-        Object::Service(it) => {
-            let mut it = v1::Service::from(it.as_ref());
-            service(cx, &mut it)?;
-            Service::try_from(it).map(Arc::new).map(Object::Service)
-        }
-        Object::Config(it) => {
-            let mut it = v1::Config::from(it.as_ref());
-            config(cx, &mut it)?;
-            Config::try_from(it).map(Arc::new).map(Object::Config)
-        }
-        // The history has no data of secrets.
-        Object::Secret(_) | Object::Network(_) | Object::Volume(_) | Object::Node(_) => Ok(object),
-        _ => return Err(Denied::unreadable("only admins see this kind of object")),
-    };
-    object.map_err(Denied::unreadable)
+    if is_deployed { Ok(()) } else { foreign(cx, entry) }
 }
 
 /// Keeps the entries whose task the caller may read. Entries without a task are about a whole node.

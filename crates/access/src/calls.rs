@@ -10,7 +10,7 @@ use swarm_state::Snapshot;
 use swarm_types::{Role, TaskId, Template};
 
 use crate::denied::Grant;
-use crate::{Action, Caller, Denied, authorize, ownership};
+use crate::{Action, Caller, Denied, authorize, ownership, visible};
 pub use table::CALLS;
 
 /// Checks one encoded message. Returns the message to forward, or `None` to drop it.
@@ -25,13 +25,36 @@ pub struct Call {
     pub role: Role,
     /// Checks the first message of the request.
     pub request: Option<Filter>,
-    /// Filters each message of the answer.
+    /// Filters the objects in each message of the answer. [`Self::pass_answer`] applies it.
     pub answer: Option<Filter>,
     /// Advice in the refusal: another command that needs no higher role.
     pub alternative: Option<&'static str>,
 }
 
 impl Call {
+    /// Whether the caller's answers must go through [`Self::pass_answer`].
+    #[must_use]
+    pub fn filters_answers(&self, caller: &Caller) -> bool {
+        caller.rights.role == Role::Viewer || (self.answer.is_some() && !caller.is_admin())
+    }
+
+    /// One message of the answer as the caller gets it, or `None` to drop it. A viewer gets only the
+    /// fields that `visible/list.txt` lists, whatever the call.
+    ///
+    /// # Errors
+    ///
+    /// The message is about an object that the caller may not read, or cannot be decoded.
+    pub fn pass_answer(&self, cx: &Context<'_>, message: &[u8]) -> Result<Option<Vec<u8>>, Denied> {
+        let passed = match self.answer {
+            Some(filter) => filter(cx, message)?,
+            None => Some(message.to_vec()),
+        };
+        if cx.caller.rights.role > Role::Viewer {
+            return Ok(passed);
+        }
+        passed.map(|it| visible::answer(cx.caller, self.name, &it)).transpose()
+    }
+
     const fn new(name: &'static str, role: Role) -> Self {
         Self { name, role, request: None, answer: None, alternative: None }
     }

@@ -3,7 +3,7 @@
 //! [`authorize`] decides every [`Action`], and denies by default. It has two callers:
 //!
 //! - The node's gate finds each gRPC call with [`call`]. It then checks the request (`requests`), and
-//!   filters the answers (`answers`, `redact`).
+//!   filters the objects of the answers (`answers`) and their fields (`visible`).
 //! - Admission checks each write by its effect on the state (`write`). So all calls have the same rules.
 //!
 //! `ownership` decides which objects belong to a deployer. `service` has the rules for service specs.
@@ -16,10 +16,10 @@ mod caller;
 mod calls;
 mod denied;
 mod ownership;
-mod redact;
 mod registry;
 mod requests;
 mod service;
+mod visible;
 mod write;
 
 use swarm_state::{Event, Snapshot};

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use swarm_proto::{field, v1};
+use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::{EXTERNAL_LABEL, NAMESPACE_LABEL};
 use swarm_types::{Object, Stacks};
 
@@ -23,7 +24,7 @@ pub(crate) fn read_task(cx: &Context<'_>, id: &[u8]) -> Checked {
     cx.authorize(Action::Read(&cx.stack_of_task(id)))
 }
 
-/// The output of a `swarm debug` session may show the secrets of its target, so it needs the right to `exec`.
+/// A session of `swarm debug` or `swarm run --like` may print secrets, so its output needs the right to `exec`.
 /// A request for several tasks loses only those sessions.
 pub(crate) fn logs(cx: &Context<'_>, request: &mut v1::LogsRequest) -> Checked {
     // The node compares the stack of an address with the stack that is stored with the log.
@@ -34,10 +35,9 @@ pub(crate) fn logs(cx: &Context<'_>, request: &mut v1::LogsRequest) -> Checked {
         .iter()
         .filter(|id| !addressed.contains(id))
         .try_for_each(|id| read_task(cx, id))?;
+    let is_session = |it: &ContainerSpec| it.attached || it.target_task.is_some();
     let check = |id: &Vec<u8>| match cx.template(id) {
-        Some(task) if task.spec.container().is_some_and(|it| it.target_task.is_some()) => {
-            enter(cx, id)
-        }
+        Some(task) if task.spec.container().is_some_and(is_session) => enter(cx, id),
         _ => Ok(()),
     };
     if request.tasks.iter().all(|id| check(id).is_err()) {

@@ -44,6 +44,9 @@ pub const CALLS: &[&str] = include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 /// The messages of all specs, as an encoded `google.protobuf.FileDescriptorSet`.
 pub const SPEC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/specs.binpb"));
 
+/// All messages and services, in the same form. Far larger, so only a node with viewers decodes them.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/all.binpb"));
+
 /// Generated from `/proto`: messages, clients and servers.
 #[allow(clippy::large_enum_variant, clippy::missing_errors_doc)]
 pub mod v1 {

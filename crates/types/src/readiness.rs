@@ -20,7 +20,7 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The readiness check of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadinessCheck {
-    /// The argument of `/bin/sh -c`; empty for viewers.
+    /// The argument of `/bin/sh -c`.
     pub command: String,
     /// Time from the end of one run to the start of the next.
     pub interval: Duration,

@@ -8,7 +8,7 @@ use swarm_types::Role::{Admin, Deployer, Viewer};
 use super::{Call, filter};
 use crate::Action::{Build, Change, Read, UseImage};
 use crate::answers::{self, list, of_tasks, one};
-use crate::{redact, requests};
+use crate::requests;
 
 /// Every call of a node's API.
 #[rustfmt::skip]
@@ -179,7 +179,8 @@ pub static CALLS: &[Call] = &[
             it.open_bridge = false;
         }))
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListLocalNetworksResponse| {
-            list(cx, &mut it.networks, answers::network); it.local.retain(|_| cx.reads(""));
+            list(cx, &mut it.networks, answers::network);
+            list(cx, &mut it.local, |cx, it| answers::show(cx, "", it));
         })),
     Call::new("NodeLocal/CreateNetwork", Admin),
     Call::new("NodeLocal/RemoveNetwork", Admin),
@@ -271,7 +272,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Files/Commit", Admin),
     Call::new("Containers/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListContainersResponse| {
-            list(cx, &mut it.containers, answers::plain_container)
+            list(cx, &mut it.containers, |cx, it| answers::show(cx, "", it))
         })),
     Call::new("Containers/Wait", Viewer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::WaitRequest| requests::read_task(cx, &it.container))),
@@ -293,12 +294,11 @@ pub static CALLS: &[Call] = &[
     // Images. Nodes start the image that has a tag, so only admins give tags.
     Call::new("Images/List", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListImagesResponse| {
-            it.images.retain(|_| cx.reads("") || cx.caller.rights.role == Deployer)
+            it.images.retain(|_| cx.reads("") || cx.caller.rights.role == Deployer);
+            answers::foreign(cx, it)
         })),
     Call::new("Images/Inspect", Viewer)
-        .answer(|_, bytes| filter(bytes, |it: &mut v1::InspectImageResponse| {
-            redact::image_document(&mut it.document)
-        })),
+        .answer(|cx, bytes| filter(bytes, |it: &mut v1::InspectImageResponse| answers::foreign(cx, it))),
     Call::new("Images/Resolve", Deployer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::ResolveRequest| {
             cx.authorize(UseImage(&it.reference))
@@ -328,20 +328,20 @@ pub static CALLS: &[Call] = &[
     // Nodes and the cluster.
     Call::new("Control/ListNodes", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListNodesResponse| {
-            it.nodes.iter_mut().for_each(|it| answers::node(cx, it))
+            list(cx, &mut it.nodes, answers::node)
         })),
     Call::new("Control/GetNode", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::GetNodeResponse| {
-            it.node.iter_mut().for_each(|it| answers::node(cx, it))
+            one(cx, &mut it.node, answers::node)
         })),
     Call::new("Control/GetCluster", Viewer)
-        .answer(|_, bytes| filter(bytes, |it: &mut v1::GetClusterResponse| {
-            it.cluster.iter_mut().for_each(redact::cluster)
+        .answer(|cx, bytes| filter(bytes, |it: &mut v1::GetClusterResponse| {
+            one(cx, &mut it.cluster, answers::foreign)
         })),
     Call::new("NodeLocal/Info", Viewer)
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::InfoResponse| {
             it.denies_host_access = !cx.caller.is_admin();
-            it.cluster.iter_mut().for_each(redact::cluster)
+            one(cx, &mut it.cluster, answers::foreign)
         })),
     Call::new("NodeLocal/Version", Viewer),
     Call::new("NodeLocal/Metrics", Viewer)

@@ -19,8 +19,9 @@ act only through these calls. A test writes this page from `crates/access/src/ca
 [Security](../guides/security.md#roles) has the rules for objects.
 
 - **checked**: only for objects of the caller's stacks. Managers also check each write as a whole.
-- **filtered**: the answer lacks other stacks. For a viewer it also lacks environment values, config data,
-  options of drivers, the output of health checks, and the `output` of [faults](faults.md).
+- **filtered**: the answer lacks other stacks.
+
+In every answer, a viewer gets only [listed fields](permissions.md#what-a-viewer-sees).
 
 | call | viewer | deployer | admin |
 |---|---|---|---|

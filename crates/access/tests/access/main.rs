@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod calls;
+mod canary;
 mod data;
 mod host_access;
 mod messages;

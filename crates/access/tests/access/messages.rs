@@ -8,6 +8,7 @@ use swarm_proto::{field, v1};
 use swarm_types::fault::{Output, RolloutFault, TaskFault, TaskWarning};
 use swarm_types::object::deployment::DeploymentFailure;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::{Driver, NAMESPACE_LABEL};
 use swarm_types::{Object, Role};
 
@@ -37,7 +38,8 @@ fn answer(
     name: &str,
     message: &[u8],
 ) -> Result<Option<Vec<u8>>, Denied> {
-    apply(world, caller, call(&format!("/swarm.v1.{name}")).answer, message)
+    let cx = Context { caller, state: Some(&world.0), local_task: &|_| None };
+    call(&format!("/swarm.v1.{name}")).pass_answer(&cx, message)
 }
 
 fn exec(task: Vec<u8>, privileged: bool) -> Vec<u8> {
@@ -96,11 +98,20 @@ fn deployer_gets_only_new_events_of_its_containers() {
 
 #[test]
 fn viewer_gets_no_output_of_a_debug_session() {
+    viewer_gets_no_output_of(|session, target| session.target_task = Some(target));
+}
+
+#[test]
+fn viewer_gets_no_output_of_run_like() {
+    viewer_gets_no_output_of(|session, _| session.attached = true);
+}
+
+fn viewer_gets_no_output_of(make_session: fn(&mut ContainerSpec, swarm_types::TaskId)) {
     let world = World::new();
     let web = world.task("shop_web");
     let mut session = (*web.template).clone();
     if let swarm_types::spec::task::TaskRuntime::Container(it) = &mut session.spec.runtime {
-        it.target_task = Some(web.id);
+        make_session(it, web.id);
     }
     let session = std::sync::Arc::new(session);
     let session_id = id();
@@ -438,6 +449,9 @@ fn answers_show_own_stacks_and_hide_values_from_viewers() {
 
             let passed = answer(&world, &caller, name, &message).ok().flatten().unwrap_or_default();
 
+            // The list has no fields for the answers of calls that a viewer may not make.
+            let may_call = caller.rights.role >= call(&format!("/swarm.v1.{name}")).role;
+            let expected = if may_call { expected } else { (false, false) };
             let found = (contains(&passed, stack), contains(&passed, PASSWORD));
             assert_eq!(found, expected, "{name} about {stack} for {:?}", caller.rights);
         }

@@ -32,12 +32,12 @@ fn problems_lack_other_stacks_and_for_viewers_the_output_of_health_checks() {
     "with the volume blog_data".clone_into(&mut problems[0].advice);
     problems[2].cause = Some("blog".to_owned());
     let whole = v1::ListProblemsResponse { problems }.encode_to_vec();
-    let filter = call("/swarm.v1.Control/ListProblems").answer.unwrap();
+    let call = call("/swarm.v1.Control/ListProblems");
 
     for (role, outputs) in [(Role::Viewer, 0), (Role::Deployer, 4)] {
         let caller = user(role, &["shop"]);
         let context = Context { caller: &caller, state: None, local_task: &|_| None };
-        let passed = filter(&context, &whole).unwrap().unwrap();
+        let passed = call.pass_answer(&context, &whole).unwrap().unwrap();
 
         let left = v1::ListProblemsResponse::decode(passed.as_slice()).unwrap().problems;
         assert_eq!(
@@ -53,8 +53,8 @@ fn problems_lack_other_stacks_and_for_viewers_the_output_of_health_checks() {
 fn answer<T: Message + Default>(name: &str, role: Role, whole: &T) -> T {
     let caller = user(role, &["shop"]);
     let context = Context { caller: &caller, state: None, local_task: &|_| None };
-    let filter = call(&format!("/swarm.v1.Control/{name}")).answer.expect("it is filtered");
-    let passed = filter(&context, &whole.encode_to_vec()).expect("it is allowed");
+    let call = call(&format!("/swarm.v1.Control/{name}"));
+    let passed = call.pass_answer(&context, &whole.encode_to_vec()).expect("it is allowed");
     T::decode(passed.expect("it is passed on").as_slice()).expect("it is valid")
 }
 

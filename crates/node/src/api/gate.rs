@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use swarm_access::{Action, Call, Caller, Denied, Filter, authorize};
+use swarm_access::{Action, Call, Caller, Denied, authorize};
 use swarm_client::{Client, Handler};
 use swarm_manager::{Ending, ManagerHandle};
 use swarm_types::Principal;
@@ -185,12 +185,13 @@ impl Gate {
             Some(name) => swarm_manager::for_user(name, answer).await,
             None => answer.await,
         };
-        Ok(match call.answer.filter(|_| !caller.is_admin()) {
-            None => response,
-            Some(filter) => response.map(|body| {
-                Filtered::body(body, move |message| self.apply(&caller, call, filter, message))
-            }),
-        })
+        if !call.filters_answers(&caller) {
+            return Ok(response);
+        }
+        let filter = move |message: &[u8]| {
+            self.apply(&caller, call, |cx, it| call.pass_answer(cx, it), message)
+        };
+        Ok(response.map(|body| Filtered::body(body, filter)))
     }
 
     /// Returns the request, if the caller may make the call with these objects.
@@ -213,7 +214,7 @@ impl Gate {
         &self,
         caller: &Caller,
         call: &Call,
-        filter: Filter,
+        filter: impl Fn(&swarm_access::Context<'_>, &[u8]) -> Result<Option<Vec<u8>>, Denied>,
         message: &[u8],
     ) -> Result<Option<Vec<u8>>, Status> {
         let state = self.manager().map(|manager| manager.raft().snapshot());

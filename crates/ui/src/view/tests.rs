@@ -255,7 +255,7 @@ async fn equal_errors_are_one_row_and_solved_ones_are_folded() {
 }
 
 #[tokio::test]
-async fn viewer_gets_no_buttons_and_learns_why_values_are_blank() {
+async fn viewer_gets_no_buttons_and_learns_why_values_are_hidden() {
     let mut cluster = cluster(&[]);
     if let TaskRuntime::Container(container) = &mut cluster.services[0].service.spec.task.runtime {
         container.env = vec!["PASSWORD=".to_owned()];

@@ -9,7 +9,7 @@ const PAGE: &str = "https://127.0.0.1:2378";
 
 /// The headers of a browser.
 #[derive(Clone)]
-struct Browser<'a> {
+pub(crate) struct Browser<'a> {
     node: &'a Node,
     origin: &'a str,
     cookie: String,
@@ -22,7 +22,7 @@ impl<'a> Browser<'a> {
     }
 
     /// Uses a link up, after the preview of a chat has read it.
-    fn log_in(node: &'a Node, link: &str) -> Self {
+    pub(crate) fn log_in(node: &'a Node, link: &str) -> Self {
         let stranger = Self::stranger(node);
         let token = format!("Authorization: Bearer {}", link.split_once('#').unwrap().1);
         let post = || stranger.run(stranger.command("POST /login").args(["--header", &token]));
@@ -61,7 +61,7 @@ impl<'a> Browser<'a> {
     }
 
     #[track_caller]
-    fn gets(&self, request: &str, status: u16) -> String {
+    pub(crate) fn gets(&self, request: &str, status: u16) -> String {
         let answer = self.run(&mut self.command(request));
         assert!(answer.ok().starts_with(&format!("HTTP/2 {status}")), "{answer}");
         answer.stdout

@@ -1,6 +1,7 @@
 //! Users on other machines: contexts, ssh and OIDC, against one cluster of three managers.
 
 mod backups;
+mod canary;
 mod external;
 mod isolation;
 mod logs;
@@ -42,9 +43,13 @@ impl<'a> Laptop<'a> {
 
     /// A laptop whose current context is that of a new user.
     fn of_user(manager: &Node, netns: &'a Netns, name_and_flags: &str) -> Self {
+        Self::of_user_at(manager, netns, name_and_flags, FIRST)
+    }
+
+    fn of_user_at(manager: &Node, netns: &'a Netns, name_and_flags: &str, address: &str) -> Self {
         let laptop = Self::new(netns);
         let token = manager.swarm(&words(&format!("user create -q {name_and_flags}")));
-        let _ = laptop.swarm(&format!("context create prod --token {} {FIRST}", token.ok())).ok();
+        let _ = laptop.swarm(&format!("context create prod --token {} {address}", token.ok())).ok();
         let _ = laptop.swarm("context use prod").ok();
         laptop
     }

@@ -209,6 +209,7 @@ fn viewer_reads_no_values(vic: &Laptop<'_>, web: &str, agent: &str) {
         (vic.swarm("history"), "blog_web"),
         (vic.swarm("logs blog_web"), "started"),
         (docker("service inspect blog_web"), "KEY="),
+        (docker("service inspect blog_agent"), "Healthcheck"),
         (docker(&format!("inspect {web}")), "KEY="),
         (docker(&format!("inspect --format '{{{{json .State.Health}}}}' {agent}")), "ExitCode"),
         (docker(&format!("logs {web}")), "started"),
