@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use swarm_template::{Budget, Expander, Functions};
+use swarm_types::fault::{Output, TaskFault};
 use swarm_types::{Sensitive, Task};
 
 use super::ExecError;
@@ -55,31 +56,24 @@ impl<'a> PayloadTemplate<'a> {
     ///
     /// # Errors
     ///
-    /// [`ExecError::Spec`]. The error has no reason if that could quote a secret.
+    /// [`TaskFault::TemplateFailed`]. The error has no reason if that could quote a secret.
     pub(crate) fn fill(
         &self,
         kind: &'static str,
         name: &str,
         data: &Sensitive,
     ) -> Result<Sensitive, ExecError> {
-        let wrong = |why: &str| ExecError::Spec {
-            field: "Templating",
-            why: format!("the template of {kind} {name} cannot be filled in{why}"),
-        };
-        let text = str::from_utf8(data.expose()).map_err(|_| wrong(": it is not UTF-8"))?;
+        let wrong = |why: &str| failed(&format!("{kind} {name}"), why);
+        let text = str::from_utf8(data.expose()).map_err(|_| wrong("it is not UTF-8"))?;
         let sources = &self.sources;
         let functions = Functions::placeholders()
             .with("secret", |args| sources.payload("secret", args))
             .with("config", |args| sources.payload("config", args))
             .with("env", |args| sources.variable(args));
         let hides = |why: String| {
-            if kind == "secret" || text.contains("secret") {
-                wrong("")
-            } else {
-                wrong(&format!(": {why}"))
-            }
+            if kind == "secret" || text.contains("secret") { wrong("") } else { wrong(&why) }
         };
-        let values = self.placeholders.0.as_ref().ok_or_else(|| wrong(": it has no service"))?;
+        let values = self.placeholders.0.as_ref().ok_or_else(|| wrong("it has no service"))?;
         let filled = values.fill_with(text, &functions).map_err(hides)?;
         Ok(Sensitive::new(filled.into_bytes()))
     }
@@ -121,14 +115,20 @@ impl Placeholders {
     /// The text with its placeholders filled in.
     pub(super) fn fill(&self, field: &'static str, text: &str) -> Result<String, ExecError> {
         let Some(values) = &self.0 else { return Ok(text.to_owned()) };
-        values.fill(text).map_err(|why| ExecError::Spec { field, why })
+        values.fill(text).map_err(|why| failed(field, &why))
     }
 
     /// The same for `KEY=VALUE`. Only the value may have placeholders.
     pub(super) fn fill_value(&self, field: &'static str, pair: &str) -> Result<String, ExecError> {
         let Some(values) = &self.0 else { return Ok(pair.to_owned()) };
-        values.fill_value(pair).map_err(|why| ExecError::Spec { field, why })
+        values.fill_value(pair).map_err(|why| failed(field, &why))
     }
+}
+
+/// The reason is an output, because it may quote a value that viewers must not see.
+fn failed(subject: &str, why: &str) -> ExecError {
+    let output = Output(why.to_owned());
+    ExecError::Refused(TaskFault::TemplateFailed { subject: subject.to_owned(), output })
 }
 
 #[cfg(test)]
@@ -163,6 +163,9 @@ mod tests {
     fn an_unknown_placeholder_is_an_error_and_a_key_is_no_template() {
         assert!(filled("A={{.Service.Nme}}").unwrap_err().in_full().contains("Nme"));
         assert!(filled("A={{").is_err());
+        let for_viewers =
+            filled("A={{.Service.Nme}}").unwrap_err().fault().to_fault().without_output();
+        assert!(!format!("{for_viewers:?}").contains("Nme"), "{for_viewers:?}");
         assert_eq!(filled("{{.Task.ID}}").unwrap(), "{{.Task.ID}}");
     }
 }

@@ -76,6 +76,9 @@ faults! {
             => format!("{conflict}: port is already allocated"), "publish another one";
         /// The node cannot use the value of a setting.
         InvalidSetting "invalid_setting" { field: String, reason: String } => format!("{field}: {reason}");
+        /// A template in a setting, a secret or a config fails. The output says why, and may quote the template.
+        TemplateFailed "template_failed" { subject: String, output: Output }
+            => format!("the template of {subject} cannot be filled in");
         /// The node's version doesn't support a setting of the task.
         Unsupported "unsupported_setting" { field: String } => format!("not supported yet: {field}");
         /// The node cannot decode the task, usually because a newer version created it. Upgrade the node.
