@@ -7,6 +7,7 @@
 //! - Admission checks each write by its effect on the state (`write`). So all calls have the same rules.
 //!
 //! `ownership` decides which objects belong to a deployer. `service` has the rules for service specs.
+//! [`exposure_refusal`] keeps an admin's container from giving host access to a deployer.
 //! `docs/decisions/0030-access.md` has the reasons.
 
 #![warn(missing_docs)]
@@ -15,6 +16,7 @@ mod answers;
 mod caller;
 mod calls;
 mod denied;
+mod exposure;
 mod ownership;
 mod registry;
 mod requests;
@@ -30,6 +32,7 @@ pub use caller::Caller;
 pub use calls::{CALLS, Call, Context, Filter, call};
 pub use denied::Denied;
 use denied::Grant;
+pub use exposure::exposure_refusal;
 use ownership::Ownership;
 
 /// Something that a caller wants to do, with its object.

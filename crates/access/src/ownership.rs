@@ -14,14 +14,11 @@ use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::task::TaskSpec;
-use swarm_types::volume_names::{SLOT, derived_prefix, original};
+use swarm_types::volume_names::{PLACEHOLDER, SLOT, derived_prefix, original, overlap};
 use swarm_types::{Object, ObjectId, Principal, Role, VolumeId};
 
 use crate::denied::{ADMIN, Grant};
 use crate::{Caller, Denied};
-
-/// Begins a placeholder in the name of a volume.
-const PLACEHOLDER: &str = "{{";
 
 /// Whether the caller is a deployer of the stack. Objects without a stack have no deployer.
 pub(crate) fn deploys(caller: &Caller, stack: &str) -> bool {
@@ -83,16 +80,6 @@ fn is_copy_of_former_volume(state: &Snapshot, name: &str) -> bool {
     let mut marks = state.nodes().filter_map(|node| node.volume(name)?.mark);
     state.volume_by_name(name).is_none()
         && marks.any(|it| ![volume.id, VolumeId::MIN].contains(&it.volume))
-}
-
-/// Whether two sources can name the same volume. A placeholder can stand for any text.
-fn overlap(left: &str, right: &str) -> bool {
-    match (left.split_once(PLACEHOLDER), right.split_once(PLACEHOLDER)) {
-        (None, None) => left == right,
-        (Some((prefix, _)), None) => right.starts_with(prefix.trim_end()),
-        (None, Some(_)) => overlap(right, left),
-        (Some((first, _)), Some((second, _))) => overlap(left, second) || overlap(right, first),
-    }
 }
 
 /// The objects of one deployer in one state.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use swarm_proto::{field, v1};
+use swarm_types::host_access::build_host_access;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::{EXTERNAL_LABEL, NAMESPACE_LABEL};
 use swarm_types::{Object, Stacks};
@@ -112,8 +113,10 @@ pub(crate) fn build(cx: &Context<'_>, request: &v1::BuildRequest) -> Checked {
     cx.state()?;
     cx.authorize(Action::Build)?;
     cx.authorize(Action::Change(&options.stack))?;
-    if options.network == "host" {
-        return Err(cx.caller.deny("build in the network of the host", ADMIN));
+    if let Some(access) = build_host_access(&options.network) {
+        return Err(cx
+            .caller
+            .deny(format!("give a build host access ({})", access.setting), ADMIN));
     }
     Ok(())
 }

@@ -55,7 +55,10 @@ use tokio::time::timeout;
 
 pub use crate::attachments::{AttachError, Attachments};
 use crate::backoff::Backoff;
-pub use crate::containers::{ContainerError, ContainerOptions, Containers};
+pub use crate::containers::{
+    ContainerError, ContainerExposure, ContainerOptions, ContainerService, Containers,
+    HostAccessCheck,
+};
 pub use crate::description::boot_id;
 pub use crate::events::container_event;
 use crate::executor::containerd::Containerd;

@@ -12,6 +12,7 @@ mod builds;
 mod cluster_images;
 mod events;
 mod files;
+mod host_access;
 mod host_check;
 mod images;
 mod membership;
@@ -28,6 +29,7 @@ use futures::Stream;
 use swarm_agent::Containers;
 use swarm_crypto::tls::Connection;
 use swarm_proto::v1::attachments_server::AttachmentsServer;
+use swarm_proto::v1::containers_server::ContainersServer;
 use swarm_proto::v1::events_server::EventsServer;
 use swarm_proto::v1::files_server::FilesServer;
 use swarm_proto::v1::images_server::ImagesServer;
@@ -126,6 +128,7 @@ impl LocalNode {
         let readers = Permits::new(tasks::MAX_CONCURRENT_READERS, "readers");
         let images = ImagesServer::new(Store(self.clone())).max_decoding_message_size(MAX_REQUEST);
         to.add_service(images)
+            .add_service(ContainersServer::new(self.container_service()))
             .add_service(TasksServer::new(Tasks::new(self.clone(), Callers::Users)))
             .add_service(VolumesServer::new(Volumes(self.clone())))
             .add_service(EventsServer::new(Events(self.clone(), readers)))

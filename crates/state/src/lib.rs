@@ -70,6 +70,7 @@ mod event;
 mod folders;
 mod hash;
 mod history;
+mod host_access;
 mod index;
 mod kind;
 mod map;

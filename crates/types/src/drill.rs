@@ -1,7 +1,7 @@
 //! A drill is a restored cluster that affects nothing outside of itself. Decision 61 lists its guards.
 
 use crate::host_access::host_access;
-use crate::spec::task::{TaskRuntime, TaskSpec};
+use crate::spec::task::TaskSpec;
 
 /// The restrictions of a drill, for messages.
 pub const LIMITS: &str = "its containers reach nothing outside the cluster, and it saves no backup, \
@@ -29,12 +29,8 @@ impl Breach {
     /// all logs in their files.
     #[must_use]
     pub fn of_spec(spec: &TaskSpec) -> Option<Self> {
-        let mut spec = TaskSpec { log_driver: None, ..spec.clone() };
-        let TaskRuntime::Container(container) = &mut spec.runtime else { return None };
-        // Docker's clients name the default mode of a plain container.
-        if container.ipc == "private" {
-            container.ipc.clear();
-        }
+        spec.container()?;
+        let spec = TaskSpec { log_driver: None, ..spec.clone() };
         host_access(&spec).into_iter().next().map(|it| Self::HostAccess(it.setting))
     }
 }

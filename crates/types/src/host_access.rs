@@ -7,7 +7,7 @@ use crate::spec::mount::{Mount, MountKind};
 use crate::spec::service::{PublishMode, ServiceSpec};
 use crate::spec::sidecar::{SHAREABLE, service_of};
 use crate::spec::task::{NetworkTarget, TaskSpec};
-use crate::{apparmor, cdi, log};
+use crate::{TaskId, apparmor, cdi, log};
 
 /// Capabilities that containers have by default (moby, `oci/caps/defaults.go`).
 const DEFAULT_CAPABILITIES: [&str; 14] = [
@@ -43,6 +43,32 @@ pub struct HostAccess {
     pub effect: &'static str,
     /// Whether the container can take over its node with it. False for mounts: only the node knows their files.
     pub is_escape: bool,
+}
+
+/// What a plain container or a privileged command may do on its host, and what it shares with services.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Exposure {
+    /// Each [`HostAccess::setting`] that it has.
+    pub settings: Vec<String>,
+    /// The names of its volumes.
+    pub volumes: Vec<String>,
+    /// The tasks whose processes it shares.
+    pub tasks: Vec<TaskId>,
+}
+
+impl Exposure {
+    /// Whether no deployer can get host access through it, whatever the state of the cluster is.
+    #[must_use]
+    pub const fn is_harmless(&self) -> bool {
+        let is_confined = self.settings.is_empty();
+        let has_no_volume = self.volumes.is_empty();
+        // It has the host access of a task whose processes it shares.
+        if self.tasks.is_empty() {
+            is_confined || has_no_volume
+        } else {
+            is_confined && has_no_volume
+        }
+    }
 }
 
 fn access(setting: impl Into<String>, effect: &'static str) -> HostAccess {
@@ -98,13 +124,24 @@ pub fn host_access(task: &TaskSpec) -> Vec<HostAccess> {
         settings.push(escape(format!("generic_resources {}", resource.kind()), CDI_EFFECT));
     }
     if networks.iter().any(|it| it.target == NetworkTarget::Host) {
-        settings.push(access("network host", "reaches everything that listens on its node"));
+        settings.push(host_network());
     }
     if let Some(driver) = log_driver.as_ref().filter(|it| !log::needs_no_server(&it.name)) {
         let effect = "writes to its node's log, or connects from its node";
         settings.push(access(format!("logging {}", driver.name), effect));
     }
     settings
+}
+
+/// The host access of a build with this network mode. Builds mount nothing of their node, and no builder grants
+/// `security.insecure`.
+#[must_use]
+pub fn build_host_access(network: &str) -> Option<HostAccess> {
+    (network == "host").then(host_network)
+}
+
+fn host_network() -> HostAccess {
+    access("network host", "reaches everything that listens on its node")
 }
 
 pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostAccess> {
@@ -141,7 +178,9 @@ pub(crate) fn of_container(spec: &ContainerSpec) -> Vec<HostAccess> {
         ("pid", pid, "sees and may end all processes of its node"),
         ("ipc", ipc, "reads and writes the shared memory of its node"),
     ] {
-        let is_confined = mode.is_empty() || mode == SHAREABLE || service_of(mode).is_some();
+        // Docker's clients name the default mode of a plain container.
+        let is_confined =
+            matches!(mode.as_str(), "" | "private" | SHAREABLE) || service_of(mode).is_some();
         settings.extend((!is_confined).then(|| escape(format!("{key} {mode}"), effect)));
     }
     if !userns_mode.is_empty() {

@@ -5,6 +5,9 @@
 use crate::OperationId;
 use crate::object::volume_operation::OperationKind;
 
+/// Begins a placeholder in the name of a volume.
+pub const PLACEHOLDER: &str = "{{";
+
 /// The only placeholder that a deployer may use in the name of a volume. Others could expand to the name of
 /// a reserved volume.
 pub const SLOT: &str = "{{.Task.Slot}}";
@@ -77,6 +80,17 @@ pub fn is_incoming_copy(copy: &str, volume: &str) -> bool {
 pub fn original(copy: &str) -> Option<&str> {
     let (volume, suffix) = copy.rsplit_once('.')?;
     [STALE, INCOMING, STANDBY].iter().any(|role| suffix.starts_with(role)).then_some(volume)
+}
+
+/// Whether two sources of mounts can name the same volume. A placeholder can stand for any text.
+#[must_use]
+pub fn overlap(left: &str, right: &str) -> bool {
+    match (left.split_once(PLACEHOLDER), right.split_once(PLACEHOLDER)) {
+        (None, None) => left == right,
+        (Some((prefix, _)), None) => right.starts_with(prefix.trim_end()),
+        (None, Some(_)) => overlap(right, left),
+        (Some((first, _)), Some((second, _))) => overlap(left, second) || overlap(right, first),
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 mod calls;
 mod canary;
 mod data;
+mod exposure;
 mod host_access;
 mod messages;
 mod problems;

@@ -5,6 +5,7 @@
 //! - [`peers`], [`links`]: what a container needs of other containers.
 //! - [`complete`]: adds the defaults of the image to a new container, and [`validate`] checks it.
 //! - [`events`]: what the owner publishes about a container.
+//! - [`exposure`]: its host access, and what it shares with services.
 //! - [`health`]: probes a running container.
 //! - [`restart`]: decides whether a container that has ended starts again.
 //! - [`records`]: what the next daemon has to know of a container.
@@ -16,6 +17,7 @@
 mod complete;
 mod connect;
 mod events;
+mod exposure;
 mod health;
 mod host_binding;
 mod links;
@@ -51,9 +53,11 @@ use swarm_types::{IdSource, TaskId, Timestamp};
 use tokio::sync::{RwLock, mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
+pub use self::exposure::{ContainerExposure, HostAccessCheck};
 use self::owner::{Command, ContainerView, Live, Owner, Request, Stopping, WrittenBy};
 use self::peers::{Peer, Peers};
 use self::records::Records;
+pub use self::service::ContainerService;
 use crate::events::container_event;
 use crate::executor::containerd::Containerd;
 use crate::executor::template::NodeFacts;
@@ -175,6 +179,9 @@ pub enum ContainerError {
     /// Its name or its address is in use on a network.
     #[error("{0}")]
     EndpointTaken(String),
+    /// A deployer would get its host access, or the node cannot rule that out.
+    #[error("{0}")]
+    HostAccess(String),
     /// The request names something that does not exist.
     #[error("{0}")]
     Invalid(String),
@@ -327,12 +334,14 @@ impl Containers {
         &self,
         mut request: ContainerSettings,
         source_tasks: Vec<swarm_proto::v1::Task>,
+        check: &HostAccessCheck,
     ) -> Result<CreateContainerResponse, ContainerError> {
         let id: TaskId = IdSource::system().draw();
         if request.name.is_empty() {
             request.name = id.short_hex();
         }
         let mut warnings = self.complete(&mut request, source_tasks).await?;
+        check(self.exposure_with(id, Some(&request))).await.map_err(ContainerError::HostAccess)?;
         for network in &mut request.networks {
             *network = self.0.parts.checked(std::mem::take(network))?;
             // `docker network create` 28 does not print warnings, but `docker run` does.

@@ -22,7 +22,7 @@ use tokio::sync::{OwnedRwLockReadGuard, watch};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Command, ContainerError, ContainerView, Containers, Stopping};
+use super::{Command, ContainerError, ContainerView, Containers, HostAccessCheck, Stopping};
 use crate::events::container_event;
 use crate::executor::ExecError;
 
@@ -31,13 +31,22 @@ const START_RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
 
-impl containers_server::Containers for Containers {
+/// Serves the containers of a node to its users.
+pub struct ContainerService {
+    /// The containers.
+    pub containers: Containers,
+    /// Runs before a user creates or starts a container.
+    pub check: HostAccessCheck,
+}
+
+impl containers_server::Containers for ContainerService {
     async fn create(
         &self,
         request: Request<v1::CreateContainerRequest>,
     ) -> Result<Response<v1::CreateContainerResponse>, Status> {
         let v1::CreateContainerRequest { settings, source_tasks } = request.into_inner();
-        self.create(settings.unwrap_or_default(), source_tasks)
+        self.containers
+            .create(settings.unwrap_or_default(), source_tasks, &self.check)
             .await
             .map(Response::new)
             .map_err(refused)
@@ -48,7 +57,8 @@ impl containers_server::Containers for Containers {
         request: Request<v1::ListContainersRequest>,
     ) -> Result<Response<v1::ListContainersResponse>, Status> {
         let name = request.into_inner().name;
-        let containers = if name.is_empty() { self.list() } else { self.named(&name) };
+        let containers =
+            if name.is_empty() { self.containers.list() } else { self.containers.named(&name) };
         Ok(Response::new(v1::ListContainersResponse { containers }))
     }
 
@@ -66,7 +76,7 @@ impl containers_server::Containers for Containers {
             Change::Pause(_) => Command::Pause,
             Change::Resume(_) => Command::Resume,
             Change::Rename(name) => {
-                let reserved = self.reserve(&name, id).map_err(|error| match error {
+                let reserved = self.containers.reserve(&name, id).map_err(|error| match error {
                     // Here Docker shows the name with its slash.
                     ContainerError::BadName(name) => ContainerError::BadName(format!("/{name}")),
                     error => error,
@@ -81,17 +91,27 @@ impl containers_server::Containers for Containers {
                 Command::Remove { force: it.force, keep_volumes: it.keep_volumes }
             }
             Change::Kill(signal) => {
-                self.kill(id, &signal).await.map_err(refused)?;
+                self.containers.kill(id, &signal).await.map_err(refused)?;
                 return Ok(Response::new(v1::ChangeContainerResponse { changed: true }));
             }
             Change::Resize(v1::TerminalSize { rows, columns }) => {
                 let size = TerminalSize { rows, columns };
-                let resized = self.0.parts.executor.runtime.resize(id.as_str(), size).await;
+                let resized =
+                    self.containers.0.parts.executor.runtime.resize(id.as_str(), size).await;
                 resized.map_err(|error| refused(error.into()))?;
                 return Ok(Response::new(v1::ChangeContainerResponse { changed: true }));
             }
         };
-        let changed = self.submit(id, command).await.map_err(refused)?;
+        let starts = match command {
+            Command::Start => !self.containers.is_running(id),
+            _ => matches!(command, Command::Restart(_)),
+        };
+        if starts {
+            // Deployers and their services may have changed since the container was created.
+            let checked = (self.check)(self.containers.exposure(id)).await;
+            checked.map_err(|why| refused(ContainerError::HostAccess(why)))?;
+        }
+        let changed = self.containers.submit(id, command).await.map_err(refused)?;
         Ok(Response::new(v1::ChangeContainerResponse { changed }))
     }
 
@@ -106,7 +126,7 @@ impl containers_server::Containers for Containers {
         let Some(Sent::Start(start)) = first else {
             return Err(Status::invalid_argument("the first message names a container"));
         };
-        let session = self.connect(&start, requests).await.map_err(refused)?;
+        let session = self.containers.connect(&start, requests).await.map_err(refused)?;
         Ok(Response::new(stream::unfold(session, Session::next).boxed()))
     }
 
@@ -118,7 +138,7 @@ impl containers_server::Containers for Containers {
     ) -> Result<Response<Self::WaitStream>, Status> {
         let request = request.into_inner();
         let id = container(&request.container)?;
-        let ended = self.wait(id, request.condition()).map_err(refused)?;
+        let ended = self.containers.wait(id, request.condition()).map_err(refused)?;
         let waits = stream::iter([Ok(v1::WaitResponse::default())]);
         Ok(Response::new(waits.chain(stream::once(ended.map(Ok))).boxed()))
     }
@@ -155,6 +175,10 @@ fn next_start_fails(
 }
 
 impl Containers {
+    fn is_running(&self, id: TaskId) -> bool {
+        self.all().get(&id).is_some_and(|it| it.view.borrow().container.phase() == Phase::Running)
+    }
+
     async fn connect(
         &self,
         start: &v1::attach_request::Start,
@@ -298,7 +322,9 @@ fn refused(error: ContainerError) -> Status {
             Status::invalid_argument(text)
         }
         ContainerError::NameTaken { .. } => Status::already_exists(text),
-        ContainerError::EndpointTaken(_) => Status::permission_denied(text),
+        ContainerError::EndpointTaken(_) | ContainerError::HostAccess(_) => {
+            Status::permission_denied(text)
+        }
         ContainerError::State(_) => Status::failed_precondition(text),
         ContainerError::Record(_) => Status::internal(text),
         ContainerError::Failed(failure) => match failure.0 {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use swarm_proto::{field, v1};
 use swarm_runtime::Runtime;
 use swarm_types::TaskId;
+use swarm_types::host_access::Exposure;
 use swarm_types::object::volume::{MAX_REPORTED, ReportedVolume};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -184,6 +185,19 @@ impl NodeVolumes {
         let tasks = tasks.iter().copied().map(field::put_id).collect();
         let request = v1::CheckDisruptionRequest { session_id, epoch, tasks };
         Ok(answer(client.check_disruption(request)).await?.into_inner().refusal)
+    }
+
+    /// Asks the managers why a container must not share these volumes and tasks; `None` if it may.
+    ///
+    /// # Errors
+    ///
+    /// `UNAVAILABLE` and the like if no manager answers.
+    pub async fn exposure_refusal(&self, exposure: Exposure) -> Result<Option<String>, Status> {
+        let SessionClient { mut client, id: session_id, epoch } = self.session()?;
+        let Exposure { settings, volumes, tasks } = exposure;
+        let tasks = tasks.into_iter().map(field::put_id).collect();
+        let request = v1::CheckHostAccessRequest { session_id, epoch, settings, volumes, tasks };
+        Ok(answer(client.check_host_access(request)).await?.into_inner().refusal)
     }
 
     fn session(&self) -> Result<SessionClient, Status> {

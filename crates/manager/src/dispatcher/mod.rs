@@ -2,13 +2,15 @@
 //! replica. Only new sessions and reports go through Raft.
 //!
 //! [`sessions`] holds the sessions of this manager and queues the changes for each. [`session`],
-//! [`assignments`], [`status`], [`images`], [`attach`], [`volumes`], [`volume_jobs`] and [`stop_notice`] are the calls.
+//! [`assignments`], [`status`], [`images`], [`attach`], [`volumes`], [`volume_jobs`], [`host_access`] and
+//! [`stop_notice`] are the calls.
 //! [`session_check`] rejects outdated replicas and sessions, and [`session_rate_limit`] rejects
 //! nodes that reconnect too often.
 
 pub(crate) mod assignments;
 mod attach;
 mod duplicate_identity;
+mod host_access;
 mod images;
 pub(crate) mod message_body;
 pub(crate) mod network_progress;
@@ -236,6 +238,14 @@ impl v1::dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<v1::CheckDisruptionResponse>, Status> {
         let (node, snapshot) = self.caller(&request)?;
         self.check_budget(node, &snapshot, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn check_host_access(
+        &self,
+        request: Request<v1::CheckHostAccessRequest>,
+    ) -> Result<Response<v1::CheckHostAccessResponse>, Status> {
+        let (node, snapshot) = self.caller(&request)?;
+        self.check_exposure(node, &snapshot, request.into_inner()).map(Response::new)
     }
 
     async fn report_volume_job(

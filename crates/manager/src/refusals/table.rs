@@ -42,6 +42,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "ReportImageVolumes",
             "ReleaseVolume",
             "CheckDisruption",
+            "CheckHostAccess",
             "ReportVolumeJob",
             "ReportRequests",
         ],

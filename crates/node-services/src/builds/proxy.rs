@@ -11,6 +11,7 @@ use swarm_buildkit::messages::Lookup;
 use swarm_manager::Audit;
 use swarm_runtime::BuiltImage;
 use swarm_types::drill::Breach;
+use swarm_types::host_access::build_host_access;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -141,8 +142,10 @@ impl Proxy {
         let builder = &self.builder;
         let runtime = &self.builder.host.runtime;
         // The builder of a drill refuses this too, but its message does not say why.
-        if solve.uses_host_network() && builder.host.net.is_isolated().await {
-            let breach = Breach::HostAccess("network host".to_owned());
+        if let Some(access) = build_host_access(solve.network())
+            && builder.host.net.is_isolated().await
+        {
+            let breach = Breach::HostAccess(access.setting);
             return Err(Status::failed_precondition(breach.to_string()));
         }
         let policy = self.offer_images(&solve).await?;

@@ -64,9 +64,9 @@ impl Solve {
         get(&self.known.frontend_attrs, "image-resolve-mode") == "pull"
     }
 
-    /// Whether the client has set `--network host`.
-    pub(super) fn uses_host_network(&self) -> bool {
-        get(&self.known.frontend_attrs, "force-network-mode") == "host"
+    /// The value of `--network`.
+    pub(super) fn network(&self) -> &str {
+        get(&self.known.frontend_attrs, "force-network-mode")
     }
 
     /// The values of `--platform`, or the node's platform.

@@ -315,6 +315,9 @@ impl tasks_server::Tasks for Tasks {
                 first_process::run(&local, task, start, requests, sender, callers).await
             })));
         }
+        if start.privileged {
+            local.check_privileged_exec(task).await?;
+        }
         let events = ExecEvents::new(&local, task, &start);
         let config = exec::config(start);
         let answers = self.local.answer(|sender| async move {

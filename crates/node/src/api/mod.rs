@@ -14,7 +14,6 @@ pub(crate) mod users;
 use std::sync::Arc;
 
 use swarm_node_services::LocalNode;
-use swarm_proto::v1::containers_server::ContainersServer;
 use swarm_proto::v1::node_local_server::NodeLocalServer;
 use tonic::service::Routes;
 
@@ -41,9 +40,7 @@ pub(crate) async fn serve(
     containers.record_usage(daemon.dir.path().join(crate::state_dir::USAGE));
     containers.maintain_logs();
     containers.maintain_builders();
-    let plain = ContainersServer::new(daemon.containers.clone());
-    let services =
-        containers.add_services(Routes::new(node)).add_service(plain).add_service(control);
+    let services = containers.add_services(Routes::new(node)).add_service(control);
     let api = Api { services, daemon: daemon.clone(), view: lifecycle.view.clone() };
     // Open Docker's API first, so that it is available as soon as the node's own socket answers.
     docker::open(daemon).await?;

@@ -1,20 +1,18 @@
-//! Prevents a deployer's service from gaining host access through a service that it is attached to.
+//! Refuses a write after which a deployer's service reaches a service with host access.
 //!
-//! A sidecar reaches the files, processes or ports of its primary. The gate refuses a deployer that attaches to a
-//! service with host access. This check refuses the other order, and two such requests that race.
+//! The gate refuses a deployer that attaches to such a service, or mounts its volumes. This check refuses the other
+//! order, and two such requests that race.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use swarm_types::host_access::service_host_access;
 use swarm_types::spec::container::ContainerSpec;
-use swarm_types::spec::mount::{Mount, MountKind};
+use swarm_types::spec::mount::Mount;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::service_of;
-use swarm_types::{Object, ObjectId, Refusal, Service};
+use swarm_types::{Object, Refusal, Service};
 
 use super::{Txn, invalid};
-use crate::attributes::possible_primaries;
-use crate::claims::{Claim, NameOf};
+use crate::host_access::{Exposed, name, settings, volumes};
 
 impl Txn {
     /// [`Service::deployer`] after an update. Scaling, a restart and a new login leave it unchanged.
@@ -39,19 +37,28 @@ impl Txn {
                 self.need_no_foreign_sidecar(new)?;
             }
             let joins = old.and_then(joined) != joined(&new.spec);
-            let access = service_host_access(&new.spec);
+            let is_known =
+                |mount: &&Mount| old.is_some_and(|old| volumes(old).any(|it| it == *mount));
+            let added = Vec::from_iter(volumes(&new.spec).filter(|it| !is_known(it)));
+            // The gate has a better message for a deployer's own request.
+            if !new.deployer.is_empty() && self.deployer.is_none() {
+                let mut users =
+                    added.iter().flat_map(|it| self.tables.services_mounting(&it.source));
+                users.try_for_each(|it| self.need_no_deployer(it))?;
+            }
+            let access = settings(&new.spec);
             if !access.is_empty() {
-                let known = old.map(service_host_access).unwrap_or_default();
-                if joins || access.iter().any(|it| !known.contains(it)) {
-                    self.need_no_deployer(new, old.filter(|_| known.is_empty()))?;
+                let known = old.map(settings).unwrap_or_default();
+                if joins || !added.is_empty() || access.iter().any(|it| !known.contains(it)) {
+                    self.need_no_deployer(new)?;
                 }
             } else if !checked.contains(&new.id)
                 && (joins && joined(&new.spec).is_some()
                     || !had_deployer && !new.deployer.is_empty())
             {
-                for other in self.family(new) {
+                for other in self.tables.family(new) {
                     checked.insert(other.id);
-                    self.need_no_deployer(other, None)?;
+                    self.need_no_deployer(other)?;
                 }
             }
         }
@@ -76,57 +83,28 @@ impl Txn {
         ))
     }
 
-    /// Refuses a service with host access that a deployer's service reaches. `confined` is its last spec, if
-    /// that had no host access.
-    fn need_no_deployer(
-        &self,
-        service: &Service,
-        confined: Option<&ServiceSpec>,
-    ) -> Result<(), Refusal> {
+    /// Refuses a service with host access that a deployer's service reaches.
+    fn need_no_deployer(&self, service: &Service) -> Result<(), Refusal> {
         let spec = &service.spec;
-        let all = service_host_access(spec);
-        let Some(access) = all.first() else { return Ok(()) };
-        let family = self.family(service);
-        self.need_no_pruned_sidecar(&family)?;
+        let settings = settings(spec);
+        let Some(setting) = settings.first() else { return Ok(()) };
+        let mut joined = self.tables.family(service);
+        self.need_no_pruned_sidecar(&joined)?;
+        // An admin that names a primary knows its users. Shared processes give them the host anyway.
         let joins_pid = spec.task.container().is_some_and(|it| service_of(&it.pid).is_some());
-        // An admin that names a primary or a volume knows its users. Shared processes give them the host anyway.
-        let is_chosen = |it: &Service| !joins_pid && spec.task.is_sidecar_of(name(it));
-        let is_kept = |mount: &Mount| {
-            let has = |spec: &ServiceSpec| volumes(spec).any(|it| it.source == mount.source);
-            confined.is_some_and(has) && has(spec)
-        };
-        let users = volumes(spec).flat_map(|it| self.tables.services_mounting(&it.source));
-        let related =
-            BTreeMap::from_iter(users.chain(family.iter().copied()).map(|it| (it.id, it)));
-        let mut attached = Vec::new();
-        for other in related.into_values() {
-            let has_all = |own: Vec<_>| all.iter().all(|it| own.contains(it));
-            if other.deployer.is_empty()
-                || other.id == service.id
-                || has_all(service_host_access(&other.spec))
-            {
-                continue;
-            }
-            let how = if family.iter().any(|it| it.id == other.id) && !is_chosen(other) {
-                "shares its namespaces, now or after a rollback".to_owned()
-            } else if let Some(it) = volumes(&other.spec).find(|it| !it.read_only && is_kept(it)) {
-                format!("writes to its volume {}", it.source)
-            } else {
-                continue;
-            };
-            attached.push((name(other), format!("{} (by {}) {how}", name(other), other.deployer)));
-        }
-        attached.sort();
-        let (names, reasons): (Vec<_>, Vec<_>) = attached.into_iter().unzip();
-        if names.is_empty() {
+        joined.retain(|it| joins_pid || !spec.task.is_sidecar_of(name(it)));
+        let volumes = volumes(spec).map(|it| it.source.as_str()).collect();
+        let intruders = self.tables.intruders(&Exposed { settings: &settings, volumes, joined });
+        if intruders.is_empty() {
             return Ok(());
         }
+        let (names, reasons): (Vec<_>, Vec<_>) =
+            intruders.into_iter().map(|it| (it.name, it.reason)).unzip();
         invalid(format!(
-            "a deployer would get the host access of service {} ({}): service {}; run `swarm service rm {}`, \
-             and let an admin create what is still needed",
+            "a deployer would get the host access of service {} ({setting}): {}; leave out that setting, \
+             or run `swarm service rm {}` and let an admin create what is still needed",
             name(service),
-            access.setting,
-            reasons.join(", and service "),
+            reasons.join(", and "),
             names.join(" ")
         ))
     }
@@ -153,33 +131,6 @@ impl Txn {
         }
         Ok(())
     }
-
-    fn service_named(&self, name: &str) -> Option<&Service> {
-        match self.tables.claims.get(&Claim::name(NameOf::Service, name))? {
-            ObjectId::Service(id) => self.tables.services.get(id).map(AsRef::as_ref),
-            _ => None,
-        }
-    }
-
-    /// The services that share namespaces with `service`, also through others, and that service.
-    fn family<'t>(&'t self, service: &'t Service) -> Vec<&'t Service> {
-        let mut members = vec![service];
-        let mut visited = 0;
-        while let Some(&member) = members.get(visited) {
-            visited += 1;
-            let primaries = possible_primaries(member).filter_map(|it| self.service_named(it));
-            for other in primaries.chain(self.tables.possible_sidecars(name(member))) {
-                if members.iter().all(|it| it.id != other.id) {
-                    members.push(other);
-                }
-            }
-        }
-        members
-    }
-}
-
-fn name(service: &Service) -> &str {
-    &service.spec.annotations.name
 }
 
 /// The namespace modes of a sidecar.
@@ -188,13 +139,9 @@ fn joined(spec: &ServiceSpec) -> Option<[&String; 3]> {
     spec.task.container().map(|it| [&it.network_mode, &it.pid, &it.ipc])
 }
 
-fn volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
-    mounts.filter(|it| it.kind == MountKind::Volume && !it.source.is_empty())
-}
-
 #[cfg(test)]
 mod tests {
+    use swarm_types::spec::mount::MountKind;
     use swarm_types::spec::task::TaskRuntime;
     use swarm_types::{Change, IdSource, Origin};
 
@@ -259,7 +206,17 @@ mod tests {
             ("root App, dora spy pid=aPP, root debug pid=app host", true),
             ("root app, dora spy, root app host", false),
             ("dora spy, root vpn net=spy host", false),
-            ("dora spy volume=v, root backup volume=v host", false),
+            ("dora spy volume=v, root backup volume=v host", true),
+            ("dora spy volume=v, root backup host, root backup volume=v host", true),
+            ("dora spy, root backup volume=v host, root spy volume=v", true),
+            ("dora spy volume=v{{.Task.Slot}}, root backup volume=v1 host", true),
+            ("dora spy volume=v1, root backup volume=v{{.Task.Slot}} host", true),
+            ("dora spy volume=v, root backup volume=v.standby-1 host", true),
+            ("dora spy, root backup volume=spy.1.data host", true),
+            ("dora spy volume=v, root backup volume={{.Service.Name}} host", false),
+            ("dora spy volume=v, root backup volume=w host", false),
+            ("dora spy volume=v, root backup volume=v", false),
+            ("dora spy volume=v, root spy volume=v host", false),
         ] {
             let (earlier, last) = steps.rsplit_once(", ").unwrap();
             let start = State::new().snapshot();

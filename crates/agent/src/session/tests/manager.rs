@@ -237,6 +237,13 @@ impl Dispatcher for Desk {
         Err(Status::unimplemented("these tests have no volumes"))
     }
 
+    async fn check_host_access(
+        &self,
+        _: Request<v1::CheckHostAccessRequest>,
+    ) -> Answer<v1::CheckHostAccessResponse> {
+        Err(Status::unimplemented("these tests have no plain containers"))
+    }
+
     async fn report_volume_job(
         &self,
         _: Request<v1::ReportVolumeJobRequest>,

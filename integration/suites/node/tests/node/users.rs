@@ -3,6 +3,7 @@
 mod backups;
 mod canary;
 mod external;
+mod host_access;
 mod isolation;
 mod logs;
 mod mounts;
