@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::component::{TRAEFIK, Version};
-use swarm_types::proxy::{DIAL_TIMEOUT, FOLDER, NAME, RELAY, TARGET_PORTS, is_name};
+use swarm_types::proxy::{DIAL_TIMEOUT, FOLDER, NAME, PLUGIN, RELAY, TARGET_PORTS, is_name};
 use swarm_types::route::{LABEL, PROXY_PORTS};
 use swarm_types::spec::Annotations;
 use swarm_types::spec::cluster::HttpsConfig;
@@ -120,12 +120,16 @@ fn service_spec(https: &HttpsConfig, network: NetworkId, current: Option<&Servic
         env: [static_configuration(), entry_points(https), crate::requests::proxy_variables()]
             .concat(),
         stop_grace_period: https.proxy_drain_delay() + STOP_GRACE,
+        // Traefik looks for plugins below its working directory.
+        dir: "/".to_owned(),
         user: USER.to_owned(),
         read_only: true,
         capability_drop: vec!["ALL".to_owned()],
         sysctls: [
             ("net.ipv4.tcp_retries2".to_owned(), TCP_RETRIES.to_string()),
             ("net.ipv4.tcp_syn_retries".to_owned(), SYN_RETRIES.to_string()),
+            // Traefik closes idle connections early, and bursts must not use up its ports.
+            ("net.ipv4.tcp_tw_reuse".to_owned(), "1".to_owned()),
         ]
         .into(),
         ..ContainerSpec::default()
@@ -194,8 +198,12 @@ fn entry_points(https: &HttpsConfig) -> Vec<String> {
     set("RELAY", "FORWARDEDHEADERS_NOTAPPENDXFORWARDEDFOR", "true");
     set("RELAY", "OBSERVABILITY_METRICS", "false");
     set("RELAY", "OBSERVABILITY_ACCESSLOGS", "false");
-    // The stop signal lets the health path fail at once. The ports stay open for this time.
     for name in ["HTTP", "HTTPS", "RELAY"] {
+        // Traefik never passes `;` in a query. By default it sends `&`, which splits a value in two.
+        set(name, "HTTP_ENCODEQUERYSEMICOLONS", "true");
+        // The agent's configuration refuses dot segments, and merges slashes where routes need it.
+        set(name, "HTTP_SANITIZEPATH", "false");
+        // The stop signal lets the health path fail at once. The ports stay open for this time.
         set(
             name,
             "TRANSPORT_LIFECYCLE_REQUESTACCEPTGRACETIMEOUT",
@@ -209,7 +217,11 @@ fn entry_points(https: &HttpsConfig) -> Vec<String> {
 /// `traefik` on its `PATH`.
 fn static_configuration() -> Vec<String> {
     let dial_timeout = format!("{}ms", DIAL_TIMEOUT.as_millis());
+    let plugin = format!("EXPERIMENTAL_LOCALPLUGINS_{}_MODULENAME", PLUGIN.to_uppercase());
     let settings = [
+        (plugin.as_str(), PLUGIN),
+        // Every route needs the plugin. A proxy that exits is noticed, and its update is rolled back.
+        ("EXPERIMENTAL_ABORTONPLUGINFAILURE", "true"),
         // Only the router of the health path leads to this handler.
         ("PING_MANUALROUTING", "true"),
         ("PROVIDERS_FILE_DIRECTORY", FOLDER),

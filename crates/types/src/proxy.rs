@@ -17,19 +17,25 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the proxy waits by default for the response headers, once a task has the whole request. Long
 /// polls usually take up to 30 s, and many clients give up after 60 s.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(45);
-/// Maximum time that the proxy spends trying to connect to the only task of a service.
-pub const RETRY_TIME: Duration = Duration::from_secs(5);
 /// The address of the entry point `relay`, on the loopback of the proxy's namespace. Traefik sends a
 /// request there to reach the present tasks of a service.
 pub const RELAY: &str = "127.0.0.1:8410";
 /// The address of Traefik's metrics, in the network namespace of the proxy.
 pub const METRICS_ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8465);
 /// The request header from which the access log takes the path without its query.
-pub const PATH_HEADER: &str = "X-Replaced-Path";
+pub const PATH_HEADER: &str = "X-Swarm-Path";
 /// The folder in the proxy's container that has its dynamic configuration.
 pub const FOLDER: &str = "/etc/swarm-proxy";
+/// The name of Swarm's plugin for Traefik, and of its Go package.
+pub const PLUGIN: &str = "swarm";
 /// The path below which every proxy answers HTTP-01 challenges (RFC 8555, section 8.3).
 pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+
+/// Maximum time that the proxy spends trying to connect to a service with this many tasks.
+#[must_use]
+pub const fn retry_time(tasks: u64) -> Duration {
+    Duration::from_secs(if tasks > 1 { 15 } else { 5 })
+}
 
 /// Whether a service or network with this name is the proxy's. Names are unique in lower case.
 #[must_use]

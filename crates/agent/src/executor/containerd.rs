@@ -215,7 +215,7 @@ impl Containerd {
         config.files.retain(|file| payloads.iter().all(|it| it.target != file.target));
         config.files.extend(payloads);
         if let Some(networks) = self.networks.as_ref().filter(|_| task.template.is_proxy()) {
-            config.files.push(networks.proxy_folder()?);
+            config.files.extend(networks.proxy_folders()?);
         }
         let attached = connected.map(|it| it.attached);
         self.create(task, spec, &config).await?;

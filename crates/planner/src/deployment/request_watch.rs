@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::DeployAction;
-use swarm_types::proxy::RETRY_TIME;
+use swarm_types::proxy::retry_time;
 use swarm_types::route::requests::{ErrorLimit, MAX_ERROR_RATE_LABEL, RequestWatch, Tally};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Deployment, Service};
@@ -19,8 +19,8 @@ use crate::slots::ServiceSlots;
 
 /// Polling interval for the request counts, whose changes cause no events.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
-/// How long errors keep arriving after a gap in service: the proxy reloads, ends its retries, and reports.
-const SETTLE_TIME: Duration = RETRY_TIME.saturating_add(Duration::from_secs(5));
+/// How long the proxy needs to reload, and to report its counts.
+const REPORT_TIME: Duration = Duration::from_secs(5);
 /// Shortest time whose requests can fail a release, so that a single report cannot.
 const MIN_WINDOW: Duration = Duration::from_secs(4);
 
@@ -98,6 +98,11 @@ impl Look<'_> {
             .then(|| format!("auth service {} has no running task", auth.spec.annotations.name))
     }
 
+    /// How long errors keep arriving after a gap in service.
+    fn settle_time(&self) -> Duration {
+        retry_time(ServiceSlots::of(self.view, self.service).desired) + REPORT_TIME
+    }
+
     /// Advances a watch that has not ended.
     ///
     /// # Errors
@@ -122,7 +127,7 @@ impl Look<'_> {
                 Phase::RolledOut => true,
             };
             watch.counts_from =
-                watch.counts_from.or(Some(now.after(SETTLE_TIME))).filter(|_| counts);
+                watch.counts_from.or(Some(now.after(self.settle_time()))).filter(|_| counts);
             watch.rolled_out_at = (phase == Phase::RolledOut).then_some(now);
         }
         let Some(from) = watch.counts_from else { return Ok(()) };

@@ -70,14 +70,20 @@ case_hanging_task() {
     on m1 service rm hangs patient >/dev/null
 }
 
-# The proxy has an idle connection to the task when the task's address stops answering.
+# has_connection SERVICE: whether its task has had a connection for longer than an idle one lasts.
+has_connection() { on m1 exec "$1" sh -c 'busybox sleep 1; busybox netstat -tn' | grep ESTABLISHED; }
+
+# The task's address stops answering while the proxy sends it an upload.
 case_vanished_task() {
-    local began
+    local began checks=()
     mirror vanishes --cap-add NET_ADMIN
     eventually shows ^task: https://vanishes.internal/
+    head -c 1M /dev/zero >"$dir/upload"
+    check responds vanishes.internal 70 '^50[24] ' --data-binary "@$dir/upload" --limit-rate 10k
+    eventually has_connection vanishes
     on m1 exec vanishes busybox ip -4 address flush scope global
     began=$SECONDS
-    responds vanishes.internal 45 '^504 Gateway Timeout$' -d body
+    await_checks
     echo "the request failed after $((SECONDS - began)) s" >&2
     on m1 service rm vanishes >/dev/null
 }

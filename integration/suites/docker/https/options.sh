@@ -53,7 +53,8 @@ case_basic_auth() {
     answers 401 $url
     answers 401 $url -u ann:two
     answers 401 $url -H 'Content-Type: application/grpc'
-    answers 401 https://staff.internal/x/..//%61dmin --path-as-is
+    answers 401 https://staff.internal//%61dmin
+    answers 400 https://staff.internal/x/../admin --path-as-is
     # The task has no such page.
     for user in ann:one "$hostile:two" bob:three; do answers 404 $url -u "$user"; done
     refuses "in use by" secret rm staff_users

@@ -126,7 +126,7 @@ case_access_log() {
     eventually grep 'No requests are logged' "$dir/followed"
 
     [ "$(get m3 blog.internal -k --request-target '/?key=hidden' -u hidden:hidden -b hidden=1 -e hidden \
-        -H 'X-Replaced-Path: hidden')" = '/?key=hidden' ] || die "the task does not get the query"
+        -H 'X-Swarm-Path: hidden')" = '/?key=hidden' ] || die "the task does not get the query"
     eventually logged 'm3 / 200'
     router=$(on m1 logs --raw swarm-proxy | grep -o '"RouterName":"[^"]*')
     visit m1 "bank.internal/${router##*\"}" >/dev/null

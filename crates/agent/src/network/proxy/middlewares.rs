@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use swarm_proto::v1;
-use swarm_types::proxy::{PATH_HEADER, RELAY};
+use swarm_types::proxy::{PATH_HEADER, PLUGIN, RELAY};
 
 use super::{gaps, responder};
 
@@ -81,10 +81,10 @@ pub(super) fn retry(tasks: usize) -> Value {
     }
 }
 
-/// Answers every request with 404. Traefik has no middleware for a fixed response, so this one allows only
-/// an address that no client can have.
-pub(super) fn not_found() -> Value {
-    json!({"ipAllowList": {"sourceRange": ["255.255.255.255/32"], "rejectStatusCode": 404}})
+/// Answers every request with the status. Traefik has no middleware for a fixed response, so this one allows
+/// only an address that no client can have.
+pub(super) fn refuse(status: u16) -> Value {
+    json!({"ipAllowList": {"sourceRange": ["255.255.255.255/32"], "rejectStatusCode": status}})
 }
 
 /// Compression would hold back the events of a stream.
@@ -98,11 +98,18 @@ pub(super) fn redirect(host: &str) -> Value {
     json!({"redirectRegex": {"regex": "^[^/]*//[^/]*/?(.*)", "replacement": replacement, "permanent": true}})
 }
 
-/// Traefik logs a path only with its query. A replacement that changes nothing adds the bare path to
-/// a header, and the log has that header. A value from the client is removed first.
-pub(super) fn log_path() -> [Value; 2] {
-    [
-        json!({"headers": {"customRequestHeaders": {PATH_HEADER: ""}}}),
-        json!({"replacePathRegex": {"regex": "^/", "replacement": "/"}}),
-    ]
+/// Traefik logs a path only with its query. The plugin puts the bare path into a header, and the log has
+/// that header. A `replacePathRegex` could do that too, but Traefik 3.7.7 and later then refuse a path with `//`.
+pub(super) fn log_path() -> Value {
+    json!({"plugin": {PLUGIN: {"step": "log-path", "header": PATH_HEADER}}})
+}
+
+/// Answers 499 if the client leaves during a [`retry`]. It must follow [`compress`], which would answer
+/// 200 first.
+pub(super) fn report_abort() -> Value {
+    json!({"plugin": {PLUGIN: {"step": "report-abort"}}})
+}
+
+pub(super) fn merge_slashes() -> Value {
+    json!({"replacePathRegex": {"regex": "//+", "replacement": "/"}})
 }

@@ -3,10 +3,12 @@
 //! Traefik watches a folder with one file, which [`traefik`] renders. The file has private keys, so the
 //! folder is on a ramfs, as secrets are. The ramfs outlives the daemon: Traefik keeps its routes until
 //! a manager sends others. [`responder`] answers challenges, and holds requests in [`gaps`].
+//! A second folder has the plugin with the middlewares that Traefik lacks.
 
 mod counters;
 mod gaps;
 mod middlewares;
+mod paths;
 mod responder;
 mod scraper;
 mod traefik;
@@ -25,7 +27,7 @@ use swarm_net::{ClusterNetwork, HostPort, NetError};
 use swarm_proto::v1;
 use swarm_types::fault::{TaskFault, TaskWarning};
 use swarm_types::object::certificate::KeyPair;
-use swarm_types::proxy::{FOLDER, NAME};
+use swarm_types::proxy::{FOLDER, NAME, PLUGIN};
 use swarm_types::{Task, Timestamp};
 
 use self::responder::Responder;
@@ -44,6 +46,13 @@ pub(crate) const DRAIN: Duration = Duration::from_secs(2);
 const WATCHED: &str = "watched";
 /// The file in it. JSON is YAML too.
 const FILE: &str = "routes.yml";
+/// The folder on the ramfs with the plugin.
+const PLUGIN_FOLDER: &str = "plugin";
+/// The names and contents of the files in it.
+const PLUGIN_FILES: [(&str, &str); 2] = [
+    (".traefik.yml", include_str!("plugin/manifest.yml")),
+    ("swarm.go", include_str!("plugin/swarm.go")),
+];
 
 /// The folder and the responder of this node's proxy.
 pub(super) struct Proxy {
@@ -114,16 +123,27 @@ impl Proxy {
         if self.ramfs.exists() { payloads::unmount(&self.ramfs) } else { Ok(()) }
     }
 
-    /// Replaces the file in one step, unless it has this content: each change makes Traefik reload.
-    fn write(&self, content: &[u8]) -> io::Result<()> {
+    /// Writes the routes last, because the proxy starts when they exist.
+    fn write(&self, routes: &[u8]) -> io::Result<()> {
         let watched = self.ramfs.join(WATCHED);
         if !watched.exists() {
             payloads::unmount(&self.ramfs)?;
             payloads::mount_ramfs(&self.ramfs)?;
             fs::create_dir(&watched)?;
         }
-        let draft = self.ramfs.join(FILE);
-        let file = watched.join(FILE);
+        let plugin = self.ramfs.join(PLUGIN_FOLDER);
+        fs::create_dir_all(&plugin)?;
+        for (name, content) in PLUGIN_FILES {
+            self.replace(&plugin, name, content.as_bytes())?;
+        }
+        self.replace(&watched, FILE, routes)
+    }
+
+    /// Replaces a file in one step, unless it has this content: each change of the routes makes Traefik
+    /// reload.
+    fn replace(&self, folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+        let draft = self.ramfs.join(name);
+        let file = folder.join(name);
         if fs::read(&file).is_ok_and(|present| present == content) {
             return Ok(());
         }
@@ -131,7 +151,7 @@ impl Proxy {
         // Traefik is not root. Other users of the host cannot enter the ramfs.
         fs::set_permissions(&draft, Permissions::from_mode(0o644))?;
         if !file.exists() {
-            fs::set_permissions(&watched, Permissions::from_mode(0o755))?;
+            fs::set_permissions(folder, Permissions::from_mode(0o755))?;
         }
         fs::rename(draft, file)
     }
@@ -143,17 +163,21 @@ impl Networks {
         self.shared.proxy().scrapers.feed.clone()
     }
 
-    /// The folder with the configuration, for the container of the proxy.
+    /// The folders with the configuration and the plugin, for the container of the proxy.
     ///
     /// # Errors
     ///
     /// [`ExecError::Waits`] until a manager has sent the routes.
-    pub(crate) fn proxy_folder(&self) -> Result<swarm_runtime::File, ExecError> {
-        let source = ramfs(&self.shared.run_dir).join(WATCHED);
-        if !source.join(FILE).exists() {
+    pub(crate) fn proxy_folders(&self) -> Result<[swarm_runtime::File; 2], ExecError> {
+        let ramfs = ramfs(&self.shared.run_dir);
+        if !ramfs.join(WATCHED).join(FILE).exists() {
             return Err(ExecError::Waits(TaskFault::AwaitsRoutes));
         }
-        Ok(swarm_runtime::File { source, target: FOLDER.to_owned() })
+        let folder = |name, target| swarm_runtime::File { source: ramfs.join(name), target };
+        Ok([
+            folder(WATCHED, FOLDER.to_owned()),
+            folder(PLUGIN_FOLDER, format!("/plugins-local/src/{PLUGIN}")),
+        ])
     }
 
     /// The spec of the proxy has its ports at `::` if it takes both IPv4 and IPv6. Returns the ports for

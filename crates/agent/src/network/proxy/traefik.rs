@@ -6,7 +6,7 @@
 //! The planner's static configuration defines the entry points `http`, `https` and `relay`. See
 //! <https://doc.traefik.io/traefik/reference/routing-configuration/other-providers/file/>.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::SocketAddrV4;
 use std::str::from_utf8;
@@ -20,7 +20,7 @@ use swarm_types::object::certificate::KeyPair;
 use swarm_types::proxy::{CHALLENGE_PATH, DIAL_TIMEOUT, RELAY, RESPONSE_TIMEOUT};
 
 use super::middlewares::{self, TARGET_HEADER};
-use super::responder;
+use super::{paths, responder};
 
 /// Matches gRPC, but not gRPC-Web, which works over HTTP/1.
 const GRPC: &str = r#"HeaderRegexp("Content-Type", "^application/grpc($|[+;])")"#;
@@ -36,6 +36,9 @@ const RESERVED_PRIORITY: usize = 5_000;
 const EXACT_PRIORITY: usize = 10_000;
 /// Challenges and the health path win against all routes.
 const TOP_PRIORITY: usize = 20_000;
+/// A task may close an idle connection just as a request is sent, and that request must not be repeated.
+/// So the proxy closes first. A busy route still reuses its connections.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The file for Traefik. Equal input gives equal text.
 pub(super) fn render(
@@ -43,7 +46,8 @@ pub(super) fn render(
     network: &ClusterNetwork,
     fallback: &KeyPair,
 ) -> String {
-    let mut http = Http::default();
+    let mut http = Http { shared_hosts: paths::shared_hosts(config), ..Http::default() };
+    http.refuse_ambiguous_paths();
     http.add_own_routers(&config.health_path);
     for (index, host) in config.reserved_hosts.iter().enumerate() {
         http.reserve_host(index, host, &config.trusted_proxies);
@@ -79,7 +83,7 @@ pub(super) fn render(
             http.add_route(route, target, &config.trusted_proxies);
         }
     }
-    let Http { routers, services, middlewares, transports } = http;
+    let Http { routers, services, middlewares, transports, .. } = http;
     let certificates = config
         .certificates
         .iter()
@@ -135,7 +139,7 @@ impl Target<'_> {
         if self.is_awaited() {
             vec![middlewares::relay_target(&self.name(scheme)), middlewares::await_task(&self.id)]
         } else {
-            vec![middlewares::retry(self.tasks.len())]
+            vec![middlewares::report_abort(), middlewares::retry(self.tasks.len())]
         }
     }
 }
@@ -159,6 +163,8 @@ struct Http {
     services: Map<String, Value>,
     middlewares: Map<String, Value>,
     transports: Map<String, Value>,
+    /// See [`paths::shared_hosts`].
+    shared_hosts: BTreeSet<String>,
 }
 
 /// A router of Traefik.
@@ -231,7 +237,11 @@ impl Http {
         let options = &target.options;
         let mut chain = Vec::new();
         if route.has_access_log {
-            chain.extend(self.add_middlewares(middlewares::log_path()));
+            chain.push(self.add_middleware(middlewares::log_path()));
+        }
+        // An auth service may have rules for paths, as routes have.
+        if self.shared_hosts.contains(&route.host) || options.forward_auth.is_some() {
+            chain.push(self.add_middleware(middlewares::merge_slashes()));
         }
         chain.extend(options.headers.clone());
         if !route.redirect_to.is_empty() {
@@ -254,7 +264,7 @@ impl Http {
 
     /// Answers 404 for the paths of `host` that have no route, so that no wildcard gets them.
     fn reserve_host(&mut self, index: usize, host: &str, proxies: &[String]) {
-        let not_found = self.add_middleware(middlewares::not_found());
+        let not_found = self.add_middleware(middlewares::refuse(404));
         let mut add = |entry_point, rule| {
             let router =
                 Router { entry_point, rule, priority: RESERVED_PRIORITY, service: "noop@internal" };
@@ -266,6 +276,17 @@ impl Http {
             add("http", format!("{rule} && {OFFLOADED}"));
         }
         add("https", rule);
+    }
+
+    /// Answers 400 for [`paths::AMBIGUOUS`].
+    fn refuse_ambiguous_paths(&mut self) {
+        let bad_request = self.add_middleware(middlewares::refuse(400));
+        for entry_point in ["http", "https"] {
+            let rule = paths::AMBIGUOUS.to_owned();
+            let priority = TOP_PRIORITY + 1;
+            let router = Router { entry_point, rule, priority, service: "noop@internal" };
+            self.add_router(format!("ambiguous-{entry_point}"), router, vec![bad_request.clone()]);
+        }
     }
 
     fn add_own_routers(&mut self, health_path: &str) {
@@ -302,6 +323,7 @@ impl Http {
             "maxIdleConnsPerHost": 200,
             "forwardingTimeouts": {
                 "dialTimeout": millis(DIAL_TIMEOUT),
+                "idleConnTimeout": millis(IDLE_TIMEOUT),
                 "responseHeaderTimeout": millis(response_timeout),
             },
         });
@@ -410,9 +432,7 @@ fn rule(route: &v1::ProxyRoute) -> String {
     if route.path.is_empty() {
         return host;
     }
-    let exact = quoted(&route.path);
-    let below = quoted(&format!("{}/", route.path));
-    format!("{host} && (Path({exact}) || PathPrefix({below}))")
+    format!("{host} && PathRegexp({})", quoted(&paths::pattern(&route.path)))
 }
 
 /// An argument in a rule. Rules have the syntax of Go, which reads the strings of JSON.

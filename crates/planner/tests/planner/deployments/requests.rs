@@ -80,7 +80,7 @@ fn failing_release_goes_back_each_time_and_a_good_one_stays() {
     let (state, seconds) = release(&mut rig, &stack([web("web:2")]));
 
     assert_eq!((state, warning(&rig).as_str()), (DeploymentState::Completed, ""));
-    assert!((30..60).contains(&seconds), "{seconds}");
+    assert!((40..70).contains(&seconds), "{seconds}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use swarm_types::proxy::{DIAL_TIMEOUT, RETRY_TIME};
+use swarm_types::proxy::{DIAL_TIMEOUT, retry_time};
 
 use super::*;
 
@@ -68,7 +68,7 @@ fn longer_path_wins_also_against_grpc_of_a_shorter_one() {
     let order = ["0-http", "0-h2c", "1-http", "1-h2c"];
     let priorities = order.map(|name| routers[name]["priority"].as_u64().unwrap());
     assert!(priorities.is_sorted_by(|a, b| a < b), "{priorities:?}");
-    let expected = r#"Host("a.example") && (Path("/a") || PathPrefix("/a/"))"#;
+    let expected = r#"Host("a.example") && PathRegexp("^/+a(/|$)")"#;
     assert_eq!(routers["0-http"]["rule"], expected);
 }
 
@@ -83,7 +83,8 @@ fn text_of_a_route_is_neither_a_rule_nor_a_template() {
 
 #[test]
 fn retries_are_limited_by_attempts_and_not_by_a_timeout() {
-    for (tasks, limit) in [(1, RETRY_TIME), (2, Duration::from_secs(15))] {
+    for tasks in [1, 2, 100] {
+        let limit = retry_time(tasks as u64);
         let retry = &middlewares::retry(tasks)["retry"];
 
         let attempts = u32::try_from(retry["attempts"].as_u64().unwrap()).unwrap();

@@ -1,0 +1,5 @@
+displayName: Swarm
+summary: Passes on what the client sent
+type: middleware
+import: swarm
+testData: {}
