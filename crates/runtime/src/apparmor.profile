@@ -9,6 +9,10 @@ profile swarm-default flags=(attach_disconnected,mediate_deleted) {
 
   deny mount,
 
+  # seccomp refuses these families too, but cannot read the arguments of the 32-bit socketcall.
+  deny network alg,
+  deny network vsock,
+
   # runc and the daemon may have profiles of their own, so the sender has no condition.
   signal (receive),
   signal (send) peer=swarm-default,

@@ -4,9 +4,7 @@
 //! as not implemented and programs fall back to `clone`. All `io_uring` calls are refused.
 
 use oci_spec::OciSpecError;
-use oci_spec::runtime::LinuxSeccompOperator::{
-    self, ScmpCmpEq, ScmpCmpGt, ScmpCmpLt, ScmpCmpMaskedEq,
-};
+use oci_spec::runtime::LinuxSeccompOperator::{self, ScmpCmpEq, ScmpCmpLt, ScmpCmpMaskedEq};
 use oci_spec::runtime::{Arch, LinuxSeccompAction};
 
 use super::json::argument;
@@ -116,13 +114,21 @@ const ON: [(&str, &str); 6] = [
 /// and the value.
 ///
 /// For `socket`, two families are forbidden, because they reach beyond the container: `AF_ALG` (38)
-/// uses the kernel's cryptography, and `AF_VSOCK` (40) reaches the hypervisor. For `personality`,
-/// the allowed values change only how the machine describes itself, and do not weaken the
-/// protection.
-const COMPARED: [(&str, LinuxSeccompOperator, u64); 8] = [
+/// uses the kernel's cryptography, and `AF_VSOCK` (40) reaches the hypervisor. The families above
+/// them are listed one by one: the filter compares 64 bits and the kernel reads 32, so "above 40"
+/// would allow `1 << 32 | 38`. The filter cannot read the arguments of `socketcall`, so the
+/// `AppArmor` profile forbids both families too.
+///
+/// For `personality`, the allowed values change only how the machine describes itself, and do not
+/// weaken the protection.
+const COMPARED: [(&str, LinuxSeccompOperator, u64); 12] = [
     ("socket", ScmpCmpLt, 38),
     ("socket", ScmpCmpEq, 39),
-    ("socket", ScmpCmpGt, 40),
+    ("socket", ScmpCmpEq, 41),
+    ("socket", ScmpCmpEq, 42),
+    ("socket", ScmpCmpEq, 43),
+    ("socket", ScmpCmpEq, 44),
+    ("socket", ScmpCmpEq, 45),
     ("personality", ScmpCmpEq, 0),
     ("personality", ScmpCmpEq, 0x8),
     ("personality", ScmpCmpEq, 0x2_0000),

@@ -66,10 +66,13 @@ fn sockets_that_reach_past_the_container_are_refused() {
             }
         })
     };
-    for family in [1, 2, 10, 16, 17, 39, 44] {
+    for family in [1, 2, 10, 16, 17, 39, 41, 44, 45] {
         assert!(allowed(family), "{family}");
     }
-    assert!(!allowed(38) && !allowed(40));
+    // The kernel ignores the upper half of the argument.
+    for family in [38, 40, (1 << 32) | 38, (1 << 32) | 40] {
+        assert!(!allowed(family), "{family}");
+    }
 }
 
 #[test]
