@@ -319,6 +319,15 @@ impl ContainerSender {
         self.0.send(v1::AttachRequest { part }).await.is_ok()
     }
 
+    /// Ends the output as soon as the container has got the input that was sent.
+    pub fn leave(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let part = Some(v1::attach_request::Part::Leave(v1::attach_request::Leave {}));
+            // The container may have ended.
+            let _ = self.0.send(v1::AttachRequest { part }).await;
+        })
+    }
+
     /// Closes the container's stdin, if the container was created with `input_once`.
     pub fn end(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {

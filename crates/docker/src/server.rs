@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use swarm_client::Client;
 use swarm_http::connections;
+use swarm_http::hangup::Hangup;
 use swarm_types::{Principal, Timestamp};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
@@ -89,14 +90,20 @@ impl Server {
 
     /// Serves one connection of `principal`. A connection that `attach` or `exec` has taken over stays
     /// open after this returns, until `closed` is cancelled at the latest.
-    pub async fn serve<C>(&self, stream: C, principal: Principal, closed: CancellationToken)
-    where
+    pub async fn serve<C>(
+        &self,
+        stream: C,
+        hangup: Hangup,
+        principal: Principal,
+        closed: CancellationToken,
+    ) where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let router = self.router.clone();
         let api = self.api(principal, closed.clone());
-        let served =
-            connections::connection(stream, move |it| answer(router.clone(), api.clone(), it));
+        let served = connections::connection(stream, hangup, move |it| {
+            answer(router.clone(), api.clone(), it)
+        });
         closed.run_until_cancelled(served).await;
     }
 

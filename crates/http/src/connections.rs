@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Request;
 use axum::response::Response;
+use futures::TryFutureExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -15,14 +15,11 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
-use tokio_stream::{Stream, StreamExt};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::hangup::Hangup;
 use crate::takeover::Takeover;
 
-/// Connections at a time for each listener; more wait until one ends.
-const MAX_CONNECTIONS: usize = 1024;
 /// How long a caller may take to send the head of a request.
 const HEAD_DEADLINE: Duration = Duration::from_secs(60);
 /// Size of a connection's buffers, and so the limit for the head of a request.
@@ -61,49 +58,28 @@ where
         let permit = room.clone().acquire_owned().await;
         let answer = answer.clone();
         open.push_back(AbortOnDropHandle::new(tokio::spawn(async move {
-            connection(stream, answer).await;
+            // These ports have no streams that wait for events.
+            connection(stream, Hangup::default(), answer).await;
             drop(permit);
         })));
     }
 }
 
-/// Serves the connections of one listener concurrently. Each listener has its own limit, so that a busy
-/// listener blocks only its own clients. A connection comes with the function that answers its
-/// requests, and with a value that is dropped at its end.
-pub async fn serve<C, A, F, P>(
-    connections: impl Stream<Item = (C, A, P)>,
-    running: &TaskTracker,
-    stopping: &CancellationToken,
-) where
-    C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    A: Fn(Request<Incoming>) -> F + Send + 'static,
-    F: Future<Output = Result<Response, Infallible>> + Send + 'static,
-    P: Send + 'static,
-{
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let mut connections = pin!(connections);
-    while let Ok(permit) = room.clone().acquire_owned().await
-        && let Some((stream, answer, place)) = connections.next().await
-    {
-        let stopping = stopping.clone();
-        running.spawn(async move {
-            stopping.run_until_cancelled(connection(stream, answer)).await;
-            drop((permit, place));
-        });
-    }
-}
-
 /// Serves one connection until it ends, or until a handler takes it over.
-pub async fn connection<C, A, F>(stream: C, answer: A)
+///
+/// A handler runs to its end even if its client leaves. A streamed answer ends with the client.
+pub async fn connection<C, A, F>(stream: C, hangup: Hangup, answer: A)
 where
     C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     A: Fn(Request<Incoming>) -> F,
     F: Future<Output = Result<Response, Infallible>> + Send + 'static,
 {
     let (takeovers, mut requested) = mpsc::channel::<Takeover>(1);
+    let for_bodies = hangup.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(takeovers.clone());
-        answer(request)
+        let hangup = for_bodies.clone();
+        answer(request).map_ok(|response| response.map(|body| hangup.guard(body)))
     });
     let mut served = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -124,5 +100,5 @@ where
         }
     };
     let http1::Parts { io, read_buf, .. } = served.into_parts();
-    takeover.complete(io.into_inner(), read_buf).await;
+    takeover.complete(io.into_inner(), read_buf, hangup).await;
 }

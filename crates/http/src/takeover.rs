@@ -9,6 +9,8 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 
+use crate::hangup::Hangup;
+
 /// The bytes from the client.
 pub type Reader = Box<dyn AsyncRead + Send + Unpin>;
 /// The bytes to the client.
@@ -20,6 +22,8 @@ pub struct Connection {
     pub reader: Reader,
     /// Starts after the head of the answer.
     pub writer: Writer,
+    /// Tells when the client has left. The end of `reader` does not.
+    pub hangup: Hangup,
 }
 
 /// A handler's request for its connection.
@@ -32,7 +36,7 @@ pub struct Takeover {
 
 impl Takeover {
     /// Sends the head, and gives the stream to the handler. `unread` are bytes that hyper has read ahead.
-    pub(crate) async fn complete<C>(self, stream: C, unread: Bytes)
+    pub(crate) async fn complete<C>(self, stream: C, unread: Bytes, hangup: Hangup)
     where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -40,7 +44,7 @@ impl Takeover {
         if send(&mut writer, self.head.as_bytes()).await.is_ok() {
             let reader = Box::new(Cursor::new(unread).chain(reader));
             // The handler is gone if the node stops.
-            let _ = self.handler.send(Connection { reader, writer: Box::new(writer) });
+            let _ = self.handler.send(Connection { reader, writer: Box::new(writer), hangup });
         }
     }
 }

@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use swarm_access::Caller;
 use swarm_client::Client;
 use swarm_crypto::tls::{BrowserConnection, serve_browsers};
+use swarm_http::hangup::Hangup;
 use swarm_manager::{ManagerHandle, PageSessions};
 use tokio::net::TcpListener;
 use tokio_stream::StreamExt;
@@ -80,7 +81,8 @@ async fn attend(server: Arc<Server>, connection: BrowserConnection) {
     let answer =
         move |request: Request<Incoming>| router::answer(server.clone(), request.into_parts().0);
     if !is_http2 {
-        return swarm_http::connections::connection(stream, answer).await;
+        let hangup = Hangup::of_tcp(stream.get_ref().0);
+        return swarm_http::connections::connection(stream, hangup, answer).await;
     }
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new()).max_concurrent_streams(MAX_REQUESTS);

@@ -147,7 +147,7 @@ impl containers_server::Containers for ContainerService {
 /// A client that is attached to a container. It ends when it is dropped.
 struct Session {
     attached: Option<Attached>,
-    /// Writes what the client sends. Never ends.
+    /// Writes what the client sends. Ends when the client leaves.
     input: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// Earlier output, which is sent before the live output.
     log: Option<LogReader>,
@@ -217,7 +217,7 @@ impl Containers {
         let once = request.input_once;
         Ok(Session {
             attached: start.follow.then_some(attached),
-            input: Box::pin(pump(requests, input, once).then(|()| futures::future::pending())),
+            input: Box::pin(pump(requests, input, once)),
             log,
             ready: [first].into(),
             start_failed,
@@ -265,26 +265,36 @@ impl Session {
     }
 }
 
-/// Forwards a client's input. If `once`, the end of that input closes the container's stdin.
+/// Forwards a client's input until the client leaves. If `once`, the end of that input closes the container's stdin.
 async fn pump(
     mut requests: Streaming<v1::AttachRequest>,
-    input: Option<ContainerInput>,
+    mut input: Option<ContainerInput>,
     once: bool,
 ) {
-    let Some(mut input) = input else { return };
     // A client that is gone, or only detached, sends no end.
     while let Ok(Some(message)) = requests.message().await {
         match message.part {
-            Some(Sent::Input(data)) if input.write(&data).await.is_err() => return,
+            Some(Sent::Input(data)) => {
+                if let Some(open) = &mut input
+                    && open.write(&data).await.is_err()
+                {
+                    input = None;
+                }
+            }
             Some(Sent::End(_)) if once => {
-                if let Err(error) = input.close().await {
+                if let Some(input) = input.take()
+                    && let Err(error) = input.close().await
+                {
                     tracing::debug!(%error, "cannot close a container's stdin");
                 }
-                return;
             }
+            Some(Sent::Leave(_)) => return,
             _ => {}
         }
     }
+    drop(input);
+    // The client still reads.
+    std::future::pending().await
 }
 
 fn line(line: LogLine) -> v1::AttachResponse {

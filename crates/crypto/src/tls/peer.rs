@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -163,6 +164,12 @@ impl Connection {
 
 fn is_peer(stream: &TlsStream<TcpStream>) -> bool {
     stream.get_ref().1.server_name() == Some(PEER_NAME)
+}
+
+impl AsFd for Connection {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.get_ref().0.as_fd()
+    }
 }
 
 impl Connected for Connection {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use axum::http::header::{SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION};
 use futures::{SinkExt, StreamExt};
+use swarm_http::hangup::Hangup;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::WebSocketStream;
@@ -48,7 +49,10 @@ where
 {
     let (near, far) = tokio::io::duplex(CHUNK);
     let (reader, writer) = tokio::io::split(near);
-    let handled = handler(Connection { reader: Box::new(reader), writer: Box::new(writer) });
+    // `translate` reads all the time, and a WebSocket cannot be half-closed.
+    let hangup = Hangup::default();
+    let handled =
+        handler(Connection { reader: Box::new(reader), writer: Box::new(writer), hangup });
     let closed = CancellationToken::new();
     let handled = async {
         // The handler gets time for the last input. It may wait for output without end.
@@ -135,7 +139,8 @@ mod tests {
     async fn frames_of_a_client_reach_the_handler_and_return() {
         let (mut client, server) = tokio::io::duplex(1024);
         let (reader, writer) = tokio::io::split(server);
-        let connection = Connection { reader: Box::new(reader), writer: Box::new(writer) };
+        let hangup = Hangup::default();
+        let connection = Connection { reader: Box::new(reader), writer: Box::new(writer), hangup };
         let echo = |mut it: Connection| async move {
             let _ = tokio::io::copy(&mut it.reader, &mut it.writer).await;
         };

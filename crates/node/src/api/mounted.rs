@@ -1,17 +1,15 @@
 //! Serves the sockets of [`swarm_runtime::sockets`]: those that containers mount, and the host's socket
 //! of Docker's API. The socket that a client connects to settles its principal.
 
-use std::io;
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_docker::Server;
+use swarm_http::hangup::Hangup;
 use swarm_runtime::sockets::{ApiAccess, Owner, Protocol, Socket, SocketTable, Sockets};
 use swarm_types::{ContainerPrincipal, Principal, Rights, Role, Stacks};
-use tokio::io::Interest;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixListener;
 use tokio::sync::Semaphore;
 use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
@@ -23,8 +21,6 @@ use crate::Options;
 const MAX_CONTAINER_CONNECTIONS: usize = 128;
 /// The same for the host's socket.
 const MAX_HOST_CONNECTIONS: usize = 4096;
-/// How long the call of a container goes on after its client is gone. A stop takes 10 s by default.
-const ABANDONED_GRACE: Duration = Duration::from_secs(15);
 /// Interval at which a holder that was killed is replaced.
 const HOLDER_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -113,8 +109,8 @@ async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) 
     }));
     while let Ok(slot) = slots.clone().acquire_owned().await {
         let stream = socket::accept(&listener).await;
-        let is_scarce = protocol == Protocol::Docker && socket.binding.owner != Owner::Host;
-        let abandoned = abandoned(is_scarce.then(|| duplicate(&stream)).and_then(Result::ok));
+        let hangup =
+            if protocol == Protocol::Docker { Hangup::of(&stream) } else { Hangup::default() };
         // The stream owns its slot, because `exec` and `attach` keep it after HTTP has ended.
         let stream = InspectReader::new(stream, move |_| {
             let _held = &slot;
@@ -127,31 +123,14 @@ async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) 
                 (Protocol::Grpc, _) => {
                     _ = closed.run_until_cancelled(api.serve(stream, principal)).await
                 }
-                (Protocol::Docker, Some(docker)) => tokio::select! {
-                    () = docker.serve(stream, principal, closed) => {}
-                    () = abandoned => {}
-                },
+                (Protocol::Docker, Some(docker)) => {
+                    docker.serve(stream, hangup, principal, closed).await
+                }
                 // The API was turned off after the container had started.
                 (Protocol::Docker, None) => {}
             }
         });
     }
-}
-
-fn duplicate(stream: &UnixStream) -> io::Result<UnixStream> {
-    UnixStream::from_std(stream.as_fd().try_clone_to_owned()?.into())
-}
-
-/// Resolves some time after the client has closed both directions; never without a stream. HTTP/1 only
-/// notices that at its next write, so a silent `/events` would keep its slot.
-async fn abandoned(stream: Option<UnixStream>) {
-    let Some(stream) = stream else { return std::future::pending().await };
-    while stream.ready(Interest::WRITABLE).await.is_ok_and(|it| !it.is_write_closed()) {
-        // Clears the readiness, so that only the next event wakes this task.
-        let _ =
-            stream.try_io(Interest::WRITABLE, || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
-    }
-    tokio::time::sleep(ABANDONED_GRACE).await;
 }
 
 fn principal(owner: &Owner) -> Principal {
@@ -166,24 +145,4 @@ fn principal(owner: &Owner) -> Principal {
         }
     };
     Principal::Container(Box::new(ContainerPrincipal { name: name.clone(), rights }))
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::AsyncWriteExt;
-    use tokio::time::timeout;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_connection_is_abandoned_only_when_both_directions_are_closed() {
-        let (ours, mut client) = UnixStream::pair().unwrap();
-        let mut abandoned = Box::pin(abandoned(duplicate(&ours).ok()));
-
-        client.shutdown().await.unwrap();
-        assert!(timeout(ABANDONED_GRACE * 4, &mut abandoned).await.is_err());
-
-        drop(client);
-        abandoned.await;
-    }
 }

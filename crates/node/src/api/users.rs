@@ -1,6 +1,7 @@
 //! Serves the connections of users, which this node's manager has authenticated.
 
 use swarm_docker::Server;
+use swarm_http::hangup::Hangup;
 use swarm_manager::UserConnection;
 use swarm_types::Principal;
 use tokio::sync::mpsc;
@@ -27,8 +28,9 @@ pub(super) fn serve(
             if !stream.is_docker() {
                 tracker.spawn(api.serve(stream, principal));
             } else if let (Some(docker), Some((_, closed))) = (docker.clone(), stream.user()) {
+                let hangup = Hangup::of_tcp(&stream);
                 // HTTP/1 does not read during an answer, so it would not notice a revoked connection.
-                tracker.spawn(async move { docker.serve(stream, principal, closed).await });
+                tracker.spawn(async move { docker.serve(stream, hangup, principal, closed).await });
             }
         }
     });

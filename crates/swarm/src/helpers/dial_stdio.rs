@@ -12,6 +12,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use rustix::event::{PollFd, PollFlags, poll};
+
 use crate::global_options::DEFAULT_SOCKET;
 
 /// The first argument of `swarm` for this command.
@@ -62,9 +64,18 @@ fn relay(socket: &Path) -> io::Result<()> {
     std::thread::spawn(move || {
         copy(io::stdin(), &requests);
         let _ = requests.shutdown(Shutdown::Write);
+        // The client may still read. If it has left, a quiet daemon would keep this process waiting.
+        if await_hangup(io::stdout()).is_ok() {
+            let _ = requests.shutdown(Shutdown::Both);
+        }
     });
     copy(&daemon, output);
     Ok(())
+}
+
+/// Returns when nothing reads `output` any more. `poll` reports that without being asked.
+fn await_hangup(output: impl AsFd) -> rustix::io::Result<usize> {
+    rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&output, PollFlags::empty())], None))
 }
 
 /// Copies until either side is closed.

@@ -19,8 +19,6 @@ use crate::schema::system::PrunedBuilds;
 
 /// A quiet build shows the end of its output if it fails.
 const MAX_QUIET_LINES: usize = 200;
-/// Time without output after which a build checks that its client is still there.
-const PROBE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
 
 pub(crate) async fn build(
     Extension(api): Shared,
@@ -39,11 +37,7 @@ async fn report(mut running: RunningBuild, query: Query, sender: Sender) {
     let is_quiet = query.flag("q");
     let mut held = std::collections::VecDeque::new();
     let id = loop {
-        let Ok(step) = tokio::time::timeout(PROBE_INTERVAL, running.step()).await else {
-            probe(&sender, &query).await;
-            continue;
-        };
-        match step {
+        match running.step().await {
             Ok(BuildStep::Digest(id)) => break id,
             Ok(BuildStep::Output(line)) if is_quiet => {
                 held.push_back(line);
@@ -72,17 +66,6 @@ async fn report(mut running: RunningBuild, query: Query, sender: Sender) {
     for tag in tags {
         let latest = if tag.tag().is_none() { ":latest" } else { "" };
         print(&sender, &format!("Successfully tagged {tag}{latest}\n")).await;
-    }
-}
-
-/// The server allows half-closed connections, so only a write shows that the client has left. Clients parse
-/// each chunk as JSON, and print a line for an empty text. Docker's output has this code, which resets the color.
-/// The text of a quiet build must be the id alone.
-async fn probe(sender: &Sender, query: &Query) {
-    if query.flag("q") {
-        sender.send(bytes::Bytes::from_static(b" ")).await;
-    } else {
-        print(sender, "\u{1b}[0m").await;
     }
 }
 

@@ -6,11 +6,11 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use swarm_client::{Attaching, ContainerOutput, ContainerSender, LocalTask};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::super::{Api, Shared};
 use super::detach::{Typed, in_effect, read_keys};
-use super::exec::{CHUNK, LINGER, spawn};
+use super::exec::{CHUNK, LAST_INPUT_TIMEOUT, LINGER, spawn};
 use super::{find_local, of_service};
 use crate::http::hijack::{self, Connection, Hijack};
 use crate::http::path::Version;
@@ -104,14 +104,14 @@ async fn connect(
     Ok((wanted, output, input))
 }
 
-/// Passes bytes both ways until the container has ended or the client detaches.
+/// Passes bytes both ways until the container has ended or the client detaches or leaves.
 async fn converse(
     wanted: &AttachOptions,
     connection: Connection,
     mut output: ContainerOutput,
     input: ContainerSender,
 ) {
-    let Connection { mut reader, mut writer } = connection;
+    let Connection { mut reader, mut writer, hangup } = connection;
     let typed = async {
         let mut typed = Typed::new(&wanted.keys);
         let mut chunk = vec![0; CHUNK];
@@ -131,6 +131,9 @@ async fn converse(
         if !wanted.tty {
             input.end().await;
         }
+        hangup.closed().await;
+        // This ends the output, after the container has got all input.
+        input.leave().await;
         std::future::pending().await
     };
     let forward_output = async {
@@ -149,8 +152,13 @@ async fn converse(
         // The client may be gone.
         let _ = writer.shutdown().await;
     };
+    let unread = async {
+        hangup.closed().await;
+        sleep(LAST_INPUT_TIMEOUT).await;
+    };
     tokio::select! {
         () = forward_output => {}
+        () = unread => return,
         () = typed => return,
     }
     // Unread input would reset a TCP connection, and the end of the output would be lost.

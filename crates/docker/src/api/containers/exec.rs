@@ -8,9 +8,10 @@ use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use swarm_client::{Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, TerminalSize};
+use swarm_http::hangup::Hangup;
 use swarm_types::{IdSource, StartFailure, TaskId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::super::{Api, Shared};
 use super::detach::{Typed, in_effect, read_keys};
@@ -30,6 +31,10 @@ use crate::view::json;
 pub(super) const CHUNK: usize = 16 << 10;
 /// How long a client may take to close its connection after the command has ended.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
+/// How long a command outlives its client. It may have to act on the last keys.
+const ABANDONED_GRACE: Duration = Duration::from_secs(2);
+/// How long a process may take to read the input of a client that has left.
+pub(super) const LAST_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Fails unless the caller may run commands in the container.
 pub(super) async fn authorize(api: &Api, task: TaskId) -> Result<(), ApiError> {
@@ -205,9 +210,9 @@ fn await_exit(api: &Arc<Api>, command: Command, mut output: Exec) {
     api.running.spawn(api.stopping.clone().run_until_cancelled_owned(exit));
 }
 
-/// Passes bytes both ways until the command has ended, or its user detaches.
+/// Passes bytes both ways until the command has ended, or its user detaches or leaves.
 async fn converse(api: &Arc<Api>, command: Command, connection: Connection) {
-    let Connection { mut reader, mut writer } = connection;
+    let Connection { mut reader, mut writer, hangup } = connection;
     let (mut output, input) = match begin(api, &command).await {
         Ok(started) => started,
         Err(error) => return refuse(writer, command.is_raw, error.message).await,
@@ -223,6 +228,7 @@ async fn converse(api: &Arc<Api>, command: Command, connection: Connection) {
     };
     let is_detached = tokio::select! {
         () = speak(api, &command, &mut output, &mut writer) => false,
+        () = abandoned(&command, &hangup) => false,
         () = detached => true,
     };
     let _ = writer.shutdown().await;
@@ -233,6 +239,17 @@ async fn converse(api: &Arc<Api>, command: Command, connection: Connection) {
     api.execs.left(&command.id);
     // Unread input would reset a TCP connection, and the end of the output would be lost.
     let _ = timeout(LINGER, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
+}
+
+/// Resolves when the command has to end because its client has left.
+async fn abandoned(command: &Command, hangup: &Hangup) {
+    let ExecCommand { stdin, tty, .. } = command.command;
+    if !(stdin || command.stdout || command.stderr) {
+        // A client without streams has no reason to stay.
+        return std::future::pending().await;
+    }
+    hangup.closed().await;
+    sleep(if stdin && !tty { LAST_INPUT_TIMEOUT } else { ABANDONED_GRACE }).await;
 }
 
 /// Passes input on until it ends. Returns true if the user has detached from the command.

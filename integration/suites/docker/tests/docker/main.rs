@@ -8,6 +8,7 @@ mod commands;
 mod compose;
 mod containers;
 mod cuts;
+mod departures;
 mod devices;
 mod files;
 mod followers;
