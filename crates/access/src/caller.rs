@@ -27,7 +27,7 @@ impl Caller {
     }
 }
 
-/// As in the audit log and the history, such as `user ann`.
+/// As in the history, such as `user ann`.
 impl std::fmt::Display for Caller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.principal {

@@ -9,6 +9,7 @@ use swarm_proto::field;
 use swarm_state::Snapshot;
 use swarm_types::{Role, TaskId, Template};
 
+use crate::audit::{Audit, Describe};
 use crate::denied::Grant;
 use crate::{Action, Caller, Denied, authorize, ownership, visible};
 pub use table::CALLS;
@@ -16,7 +17,7 @@ pub use table::CALLS;
 /// Checks one encoded message. Returns the message to forward, or `None` to drop it.
 pub type Filter = fn(&Context<'_>, &[u8]) -> Result<Option<Vec<u8>>, Denied>;
 
-/// The rules for one call. They only apply to viewers and deployers.
+/// The rules for one call. The checks only apply to viewers and deployers.
 #[derive(Clone, Copy, Debug)]
 pub struct Call {
     /// `SERVICE/METHOD`.
@@ -29,6 +30,8 @@ pub struct Call {
     pub answer: Option<Filter>,
     /// Advice in the refusal: another command that needs no higher role.
     pub alternative: Option<&'static str>,
+    /// Whether the call gets an entry in the audit log. This applies to admins too.
+    pub audit: Audit,
 }
 
 impl Call {
@@ -56,7 +59,22 @@ impl Call {
     }
 
     const fn new(name: &'static str, role: Role) -> Self {
-        Self { name, role, request: None, answer: None, alternative: None }
+        // A call that viewers may not make is logged unless its row says otherwise.
+        let audit = if matches!(role, Role::Viewer) { Audit::IfRefused } else { Audit::Always };
+        Self { name, role, request: None, answer: None, alternative: None, audit }
+    }
+
+    const fn audit(self, describe: Describe) -> Self {
+        Self { audit: Audit::Described(describe), ..self }
+    }
+
+    const fn always_logged(self) -> Self {
+        Self { audit: Audit::Always, ..self }
+    }
+
+    /// For a call that changes nothing, and returns neither secrets nor files.
+    const fn unlogged(self) -> Self {
+        Self { audit: Audit::IfRefused, ..self }
     }
 
     const fn alternative(self, text: &'static str) -> Self {

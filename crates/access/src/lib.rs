@@ -3,7 +3,8 @@
 //! [`authorize`] decides every [`Action`], and denies by default. It has two callers:
 //!
 //! - The node's gate finds each gRPC call with [`call`]. It then checks the request (`requests`), and
-//!   filters the objects of the answers (`answers`) and their fields (`visible`).
+//!   filters the objects of the answers (`answers`) and their fields (`visible`). The same table says
+//!   what the gate writes to the audit log (`audit`).
 //! - Admission checks each write by its effect on the state (`write`). So all calls have the same rules.
 //!
 //! `ownership` decides which objects belong to a deployer. `service` has the rules for service specs.
@@ -13,6 +14,7 @@
 #![warn(missing_docs)]
 
 mod answers;
+mod audit;
 mod caller;
 mod calls;
 mod denied;
@@ -28,6 +30,7 @@ use swarm_state::{Event, Snapshot};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Object, Role, Template};
 
+pub use audit::{Audit, Describe, Names, Subject};
 pub use caller::Caller;
 pub use calls::{CALLS, Call, Context, Filter, call};
 pub use denied::Denied;

@@ -84,7 +84,10 @@ impl Client {
         let chunk = move |bytes| message(Part::Chunk(bytes));
         let mut service = self.file_service();
         let write = |parts| async move {
-            let confirmed = service.write(parts).await?.into_inner().message().await?;
+            let mut answers = service.write(parts).await?.into_inner();
+            let confirmed = answers.message().await?;
+            // The audit log counts a call as interrupted if its client leaves before the status.
+            answers.trailers().await?;
             confirmed
                 .map(drop)
                 .ok_or_else(|| Status::data_loss("the node did not confirm the files"))

@@ -46,6 +46,7 @@
 mod access_log;
 mod alerts;
 mod attachments;
+mod audit_log;
 mod backup;
 mod builds;
 mod check_node;
@@ -106,6 +107,7 @@ use crate::transport::Transport;
 
 pub use access_log::{AccessLog, AccessLogEntry, AccessLogRequest, AccessLogResponse};
 pub use attachments::{AttachedLink, Attachment, NewAttachment};
+pub use audit_log::{AuditEntry, AuditLog};
 pub use backup::{Backup, Restoring};
 pub use builds::{BuildStep, BuilderConnection, RunningBuild};
 pub use check_node::NodeCheck;

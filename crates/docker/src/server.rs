@@ -90,27 +90,29 @@ impl Server {
 
     /// Serves one connection of `principal`. A connection that `attach` or `exec` has taken over stays
     /// open after this returns, until `closed` is cancelled at the latest.
+    ///
+    /// Each connection needs its own `client`, because the node limits the calls of a client.
     pub async fn serve<C>(
         &self,
         stream: C,
         hangup: Hangup,
         principal: Principal,
+        client: Client,
         closed: CancellationToken,
     ) where
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let router = self.router.clone();
-        let api = self.api(principal, closed.clone());
+        let api = self.api(principal, client, closed.clone());
         let served = connections::connection(stream, hangup, move |it| {
             answer(router.clone(), api.clone(), it)
         });
         closed.run_until_cancelled(served).await;
     }
 
-    /// Each connection gets a client of its own, because the node limits the calls of a client.
-    fn api(&self, principal: Principal, closed: CancellationToken) -> Arc<Api> {
+    fn api(&self, principal: Principal, client: Client, closed: CancellationToken) -> Arc<Api> {
         Arc::new(Api {
-            client: self.node.client(principal.clone()),
+            client,
             execs: self.execs.of(&principal),
             principal,
             node: self.node.clone(),

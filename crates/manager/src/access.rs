@@ -30,7 +30,7 @@ pub(crate) enum Access {
     Certificate,
 }
 
-/// A caller, for the audit log and for limits.
+/// A caller, for the history and for limits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Caller {
     /// A user of the node's socket.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use swarm_audit::AuditLog;
 use swarm_proto::{field, v1};
 use swarm_raft::{Leadership, Raft};
 use swarm_types::NodeId;
@@ -45,6 +46,7 @@ pub(crate) struct Core {
     pub(crate) requests: Requests,
     pub(crate) images: Option<ImageLookup>,
     pub(crate) binds: Option<BindCheck>,
+    pub(crate) audit: AuditLog,
     /// Set when the node starts to maintain the file.
     pub(crate) key_file: OnceLock<KeyFileStatus>,
 }
@@ -63,6 +65,7 @@ impl Core {
             last_problems: LastProblems::default(),
             images: None,
             binds: None,
+            audit: AuditLog::default(),
             key_file: OnceLock::new(),
         }
     }

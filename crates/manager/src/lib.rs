@@ -48,6 +48,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use swarm_audit::AuditLog;
 use swarm_crypto::tls::{Connection, Credentials};
 use swarm_proto::v1::control_server::ControlServer;
 use swarm_raft::Raft;
@@ -64,8 +65,7 @@ use tower::Service;
 
 use self::core::Core;
 use access::Access;
-/// The audit log, for changes that a node makes without a manager.
-pub use audit::{Audit, for_user, local_caller};
+pub use audit::actor;
 /// Access to the backup repository.
 pub use backup_repository::{backup_root, disown_repository, volume_repository};
 /// The certificate authority, for the manager's own node.
@@ -83,6 +83,7 @@ pub use image_sources::Holder;
 pub use leader::control_loop::Driver;
 pub use leader::outcome::Outcome;
 pub use manager_channel::{any_manager_channel, manager_channel};
+pub use origin::{account_name, for_user, local_caller};
 pub use relay::{CALL_WINDOW, Ending, FOR_NODE, MAX_CALLS, REMOVE_VOLUME_TIMEOUT};
 pub use users::UserConnection;
 
@@ -118,6 +119,8 @@ pub struct Options {
     pub users: mpsc::Sender<UserConnection>,
     /// Reads images for admission. Without it, the manager plans without their metadata.
     pub images: Option<Arc<dyn ImageReader>>,
+    /// The node's audit log, for joins, logins and other calls that do not pass the node's API.
+    pub audit: AuditLog,
 }
 
 /// The control service for the node's own API. Each request needs an `Arc<swarm_access::Caller>` in its
@@ -231,6 +234,7 @@ impl Manager {
         let mut core = Core::new(options.node, options.raft);
         core.images = options.images.map(|it| ImageLookup::new(it, options.credentials.clone()));
         core.binds = Some(bind_check::BindCheck(options.credentials.clone()));
+        core.audit = options.audit;
         let core = Arc::new(core);
         let mut loops = JoinSet::new();
         loops.spawn(dispatcher::sessions::follow::run(core.clone()));

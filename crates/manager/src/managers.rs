@@ -12,16 +12,14 @@ use std::time::{Duration, Instant};
 use swarm_crypto::ca::Fingerprint;
 use swarm_crypto::{Certificate, Credentials};
 use swarm_proto::{field, v1};
-use swarm_raft::{Leadership, Member, MemberId};
+use swarm_raft::{Leadership, Member};
 use swarm_state::Snapshot;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::{NodeId, SessionId};
 use tonic::{Code, Request, Response, Status};
 
-use crate::access::{self, Caller};
-use crate::audit::Audit;
 use crate::clock::boot_time;
-use crate::{Core, errors};
+use crate::{Core, access, audit, errors};
 
 /// How long it may take to add a member, including the transfer of all data.
 const ADMIT_DEADLINE: Duration = Duration::from_secs(30);
@@ -163,15 +161,12 @@ impl v1::managers_server::Managers for Managers {
         request: Request<v1::AdmitRequest>,
     ) -> Result<Response<v1::AdmitResponse>, Status> {
         let peer_certificate = access::peer_certificate(&request);
-        let node = peer_certificate
-            .as_ref()
-            .map(|peer_certificate| Caller::Node(peer_certificate.identity.node));
-        let node = node.map_err(Clone::clone);
+        let actor = audit::node(&self.core, request.extensions());
         let request = request.into_inner();
-        let number: Result<MemberId, Status> = Ok(request.member);
-        let at: Result<String, Status> = Ok(request.addr.clone());
-        let audit = Audit::new("Admit", &node, &number, &at);
-        audit.end(async { self.let_in(peer_certificate?, request).await }).await
+        let record = self.core.audit.record(actor, "Managers/Admit").object(&request.addr);
+        let admitted = async { self.let_in(peer_certificate?, request).await }.await;
+        record.end(admitted.as_ref().err());
+        admitted.map(Response::new)
     }
 
     async fn get_key_file_status(

@@ -1,6 +1,7 @@
 //! Where the changes of a call come from, for the history of the cluster.
 
 use std::fs;
+use std::sync::Arc;
 
 use swarm_proto::COMMAND;
 use swarm_state::Snapshot;
@@ -9,7 +10,6 @@ use tonic::Request;
 use tonic::transport::server::UdsConnectInfo;
 
 use crate::access::Caller;
-use crate::audit;
 
 /// Maximum number of characters stored from a command's name.
 const MAX_COMMAND_CHARS: usize = 64;
@@ -17,6 +17,25 @@ const MAX_COMMAND_CHARS: usize = 64;
 tokio::task_local! {
     /// The origin of the call that the present task serves.
     static ORIGIN: Origin;
+    /// The user for whom this process calls the node's socket.
+    static USER: Arc<str>;
+}
+
+/// Calls the node's socket for a user whom this process has authenticated. The history then names this
+/// user instead of the socket.
+pub async fn for_user<T>(user: Arc<str>, call: impl Future<Output = T>) -> T {
+    USER.scope(user, call).await
+}
+
+/// The caller of the present call through the node's socket.
+#[must_use]
+pub fn local_caller() -> String {
+    named_user().unwrap_or_else(|| Caller::Local.to_string())
+}
+
+/// The user for whom this process makes the present call; `None` for another process.
+fn named_user() -> Option<String> {
+    USER.try_with(ToString::to_string).ok()
 }
 
 /// Makes a call whose changes come from `origin`.
@@ -48,7 +67,7 @@ pub(crate) fn of<T>(
     };
     let caller = match caller {
         Caller::Local => {
-            let user = audit::named_user().or_else(|| user_of(request));
+            let user = named_user().or_else(|| user_of(request));
             format!("{} on {}", user.unwrap_or_else(|| caller.to_string()), hostname(own))
         }
         Caller::Node(node) => format!("node {}", hostname(node)),
@@ -64,11 +83,17 @@ pub(crate) fn of<T>(
     }
 }
 
-/// The user whose process is connected to the socket. Reads the local users only: a directory service may take
-/// long to answer.
+/// The user whose process is connected to the socket.
 pub(crate) fn user_of<T>(request: &Request<T>) -> Option<String> {
     let peer = request.extensions().get::<UdsConnectInfo>()?.peer_cred?;
-    let id = peer.uid().to_string();
+    Some(account_name(peer.uid()))
+}
+
+/// The name of an account on this host. Reads the local users only: a directory service may take long to
+/// answer.
+#[must_use]
+pub fn account_name(uid: u32) -> String {
+    let id = uid.to_string();
     let users = fs::read_to_string("/etc/passwd");
     let users = users.unwrap_or_default();
     let mut names = users.lines().filter_map(|line| {
@@ -76,5 +101,5 @@ pub(crate) fn user_of<T>(request: &Request<T>) -> Option<String> {
         let name = fields.next()?;
         (fields.nth(1)? == id).then(|| name.to_owned())
     });
-    Some(names.next().unwrap_or_else(|| format!("user {id}")))
+    names.next().unwrap_or_else(|| format!("user {id}"))
 }

@@ -37,12 +37,13 @@ use tower::util::MapRequestLayer;
 use tower::util::MapResponseLayer;
 
 use crate::access::{self, Access};
+use crate::audit::RecordedControl;
 use crate::ca::{Ca, docker_certificate};
 use crate::call_limits::CallLimits;
 use crate::dispatcher::{Dispatcher, message_body};
 use crate::managers::Managers;
 use crate::relay::{ForwardFiles, ForwardTasks, Relay};
-use crate::{Core, UserConnection, control_server};
+use crate::{Core, UserConnection};
 
 /// Largest request of a manager outside of Raft: the heartbeats of all nodes.
 const MAX_HEARTBEATS: usize = 1 << 20;
@@ -203,7 +204,7 @@ fn routes(core: &Arc<Core>, credentials: &Credentials) -> Routes {
     let relay = RelayServer::new(Relay::new(core.clone()));
     let relay = relay.max_decoding_message_size(MAX_PIECE);
     let control = MapRequestLayer::new(swarm_proto::version::strict);
-    let control = control.named_layer(control_server(core, Access::Certificate));
+    let control = control.named_layer(RecordedControl::new(core));
     Routes::new(ca.max_decoding_message_size(MAX_CSR))
         .add_service(InterceptedService::new(control, users))
         .add_service(InterceptedService::new(

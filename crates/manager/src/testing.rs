@@ -1,7 +1,5 @@
 //! Test clusters with real stores in temporary directories: one manager here, several in [`many`].
-//! [`log_capture`] captures the audit log.
 
-pub(crate) mod log_capture;
 pub(crate) mod many;
 
 use std::sync::{Arc, LazyLock};
@@ -36,7 +34,6 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) async fn new() -> Self {
-        log_capture::listen();
         let dir = tempfile::tempdir().unwrap();
         let mut ids = IdSource::seeded(1);
         let cluster = ids.draw();

@@ -21,7 +21,7 @@ use tonic::service::{InterceptorLayer, Routes};
 use tonic::transport::Server;
 use tonic::{Request, Status};
 
-use crate::Core;
+use crate::{Core, audit};
 
 /// How long a quorum may take to confirm the replica.
 const READ_DEADLINE: Duration = Duration::from_secs(4);
@@ -113,6 +113,9 @@ async fn attend(
         return;
     }
     if let Err(refusal) = check(core, &certificate) {
+        let actor = audit::former_key(core, &certificate, &stream);
+        let key = format!("key {}", certificate.fingerprint);
+        core.audit.record(actor, "Connect").detail(&key).end(Some(&refusal));
         let _ = timeout(LINGER, refuse(stream, refusal)).await;
         return;
     }

@@ -1,7 +1,6 @@
 //! `Attachments`: containers of other programs on networks of the cluster, backed by the agent.
 
 use swarm_agent::{AttachError, Attachments};
-use swarm_manager::Audit;
 use swarm_net::NetError;
 use swarm_proto::v1;
 use swarm_proto::v1::attachments_server;
@@ -23,11 +22,10 @@ impl ContainerAttachments {
     /// Does `work` in a task of its own, which completes it if the calling plug-in is killed.
     async fn change<T: Send + 'static>(
         &self,
-        audit: Audit,
         work: impl Future<Output = Result<T, AttachError>> + Send + 'static,
     ) -> Result<Response<T>, Status> {
-        let work = async { work.await.map_err(|error| refused(&error)) };
-        let done = self.0.tracker.spawn(audit.end(work)).await;
+        let work = async { work.await.map(Response::new).map_err(|error| refused(&error)) };
+        let done = self.0.tracker.spawn(work).await;
         done.unwrap_or_else(|_| Err(Status::unavailable("the daemon of this node is stopping")))
     }
 }
@@ -38,13 +36,12 @@ impl attachments_server::Attachments for ContainerAttachments {
         request: Request<v1::AttachContainerRequest>,
     ) -> Result<Response<v1::AttachContainerResponse>, Status> {
         let request = request.into_inner().settings.unwrap_or_default();
-        let audit = Audit::local("AttachContainer", &request.container);
         let attachments = self.present().await?.ok_or_else(|| {
             Status::failed_precondition(
                 "this node is in no swarm: use `swarm init` or `swarm join` first",
             )
         })?;
-        self.change(audit, async move {
+        self.change(async move {
             let attachment = Some(attachments.attach(request).await?);
             Ok(v1::AttachContainerResponse { attachment })
         })
@@ -56,9 +53,8 @@ impl attachments_server::Attachments for ContainerAttachments {
         request: Request<v1::DetachContainerRequest>,
     ) -> Result<Response<v1::DetachContainerResponse>, Status> {
         let v1::DetachContainerRequest { container, interface } = request.into_inner();
-        let audit = Audit::local("DetachContainer", &container);
         let attachments = self.present().await?;
-        self.change(audit, async move {
+        self.change(async move {
             if let Some(attachments) = attachments {
                 attachments.detach(&container, &interface).await?;
             }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use swarm_manager::Audit;
 use swarm_proto::v1::read_files_response::Part;
 use swarm_proto::v1::write_files_request::{Header, Part as Sent};
 use swarm_proto::v1::{self, files_server};
@@ -132,8 +131,6 @@ impl files_server::Files for Files {
         let id = id(&header.container)?;
         let local = self.local.clone();
         let remote = self.remote(id, owner).await?;
-        let audit =
-            (self.callers == Callers::Users).then(|| Audit::local("WriteFiles", &id.to_hex()));
         Ok(Response::new(self.local.answer(|sender| async move {
             let _permit = permit;
             let (answer, mut answered) = tokio::sync::mpsc::channel(1);
@@ -146,10 +143,7 @@ impl files_server::Files for Files {
                     Err(Status::data_loss("the node did not confirm the files"))
                 })
             };
-            let written = match audit {
-                Some(audit) => audit.end(written).await?.into_inner(),
-                None => written.await?,
-            };
+            let written = written.await?;
             // An error means that the caller is gone.
             let _ = sender.send(Ok(written)).await;
             Ok(())
@@ -196,15 +190,11 @@ impl files_server::Files for Files {
         let id = id(&container)?;
         let config = serde_json::from_slice(&config)
             .map_err(|why| Status::invalid_argument(format!("config: {why}")))?;
-        Audit::local("CommitContainer", &id.to_hex())
-            .end(async {
-                let wanted = Commit { name, config, author, comment };
-                let made = self.local.runtime.commit(id.as_str(), &wanted).await;
-                let digest = made.map_err(|error| refused(&error))?;
-                self.local.publish(id, "commit");
-                Ok(v1::CommitResponse { digest })
-            })
-            .await
+        let wanted = Commit { name, config, author, comment };
+        let made = self.local.runtime.commit(id.as_str(), &wanted).await;
+        let digest = made.map_err(|error| refused(&error))?;
+        self.local.publish(id, "commit");
+        Ok(Response::new(v1::CommitResponse { digest }))
     }
 }
 

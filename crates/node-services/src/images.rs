@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use swarm_manager::Audit;
 use swarm_proto::v1::images_server::Images;
 use swarm_proto::{RefusalCode, v1};
 use swarm_runtime::{
@@ -42,13 +41,7 @@ impl Images for Store {
         let owner = crate::tasks::permits::owner(&request);
         let mut parts = request.into_inner();
         let header = header(&mut parts).await?;
-        let mut audit = Audit::local("LoadImages", &header.name);
-        let loaded = load(&self.0.runtime, &header, parts, &owner).await;
-        if let Ok(loaded) = &loaded {
-            let names: Vec<&str> = loaded.images.iter().map(|image| image.name.as_str()).collect();
-            audit.name(&names.join(", "));
-        }
-        audit.end(async { loaded }).await
+        load(&self.0.runtime, &header, parts, &owner).await.map(Response::new)
     }
 
     async fn list(
@@ -83,16 +76,14 @@ impl Images for Store {
         let auth = login(registry_auth.as_ref())?;
         let runtime = self.0.runtime.clone();
         let answer = |what| v1::PullResponse { what: Some(what) };
-        Ok(Response::new(transfer(|sender| {
-            Audit::local("PullImage", &reference).end(async move {
-                let listener = |progress: &Progress| {
-                    // A slow reader misses progress messages, never the result.
-                    let _ = sender.try_send(answer(What::Progress(step(progress))));
-                };
-                let pulled = runtime.pull_for(&platform, &reference, &auth, listener).await;
-                let image = pulled.map_err(|error| refused(&error))?;
-                Ok(answer(What::Image(to_proto(image))))
-            })
+        Ok(Response::new(transfer(|sender| async move {
+            let listener = |progress: &Progress| {
+                // A slow reader misses progress messages, never the result.
+                let _ = sender.try_send(answer(What::Progress(step(progress))));
+            };
+            let pulled = runtime.pull_for(&platform, &reference, &auth, listener).await;
+            let image = pulled.map_err(|error| refused(&error))?;
+            Ok(answer(What::Image(to_proto(image))))
         })))
     }
 
@@ -107,15 +98,13 @@ impl Images for Store {
         let auth = login(registry_auth.as_ref())?;
         let runtime = self.0.runtime.clone();
         let answer = |what| v1::PushResponse { what: Some(what) };
-        Ok(Response::new(transfer(|sender| {
-            Audit::local("PushImage", &reference).end(async move {
-                let listener = |progress: &Progress| {
-                    let _ = sender.try_send(answer(What::Progress(step(progress))));
-                };
-                let pushed = runtime.push(&reference, &auth, listener).await;
-                let Pushed { digest, size } = pushed.map_err(|error| refused(&error))?;
-                Ok(answer(What::Image(v1::PushedImage { digest, size_bytes: size })))
-            })
+        Ok(Response::new(transfer(|sender| async move {
+            let listener = |progress: &Progress| {
+                let _ = sender.try_send(answer(What::Progress(step(progress))));
+            };
+            let pushed = runtime.push(&reference, &auth, listener).await;
+            let Pushed { digest, size } = pushed.map_err(|error| refused(&error))?;
+            Ok(answer(What::Image(v1::PushedImage { digest, size_bytes: size })))
         })))
     }
 
@@ -212,13 +201,9 @@ impl Images for Store {
         request: Request<v1::TagImageRequest>,
     ) -> Result<Response<v1::TagImageResponse>, Status> {
         let v1::TagImageRequest { reference, name } = request.into_inner();
-        Audit::local("TagImage", &name)
-            .end(async {
-                let tagged = self.0.runtime.tag_image(&reference, &name).await;
-                tagged.map_err(|error| refused(&error))?;
-                Ok(v1::TagImageResponse {})
-            })
-            .await
+        let tagged = self.0.runtime.tag_image(&reference, &name).await;
+        tagged.map_err(|error| refused(&error))?;
+        Ok(Response::new(v1::TagImageResponse {}))
     }
 
     async fn login(
@@ -271,13 +256,9 @@ impl Images for Store {
         request: Request<v1::RemoveImageRequest>,
     ) -> Result<Response<v1::RemoveImageResponse>, Status> {
         let request = request.into_inner();
-        Audit::local("RemoveImage", &request.reference)
-            .end(async {
-                let Removed { untagged, deleted, freed } =
-                    remove::remove(&self.0, &request.reference, request.removal()).await?;
-                Ok(v1::RemoveImageResponse { untagged, deleted, freed_bytes: freed })
-            })
-            .await
+        let Removed { untagged, deleted, freed } =
+            remove::remove(&self.0, &request.reference, request.removal()).await?;
+        Ok(Response::new(v1::RemoveImageResponse { untagged, deleted, freed_bytes: freed }))
     }
 }
 
@@ -290,7 +271,7 @@ pub(crate) fn login(header: Option<&v1::Sensitive>) -> Result<Auth, Status> {
 /// A pull or push that goes on as long as its caller reads.
 struct Transfer<T> {
     progress: mpsc::Receiver<T>,
-    end: Option<BoxFuture<'static, Result<Response<T>, Status>>>,
+    end: Option<BoxFuture<'static, Result<T, Status>>>,
 }
 
 /// Streams the progress of a transfer, followed by its result. The stream drives the transfer, so the
@@ -298,7 +279,7 @@ struct Transfer<T> {
 fn transfer<T, F>(begin: impl FnOnce(mpsc::Sender<T>) -> F) -> BoxStream<'static, Result<T, Status>>
 where
     T: Send + 'static,
-    F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
+    F: Future<Output = Result<T, Status>> + Send + 'static,
 {
     let (sender, progress) = mpsc::channel(PROGRESS);
     let transfer = Transfer { progress, end: Some(Box::pin(begin(sender))) };
@@ -309,7 +290,7 @@ where
             Some(progress) = transfer.progress.recv() => Ok(progress),
             ended = end => {
                 transfer.end = None;
-                ended.map(Response::into_inner)
+                ended
             }
         };
         Some((message, transfer))

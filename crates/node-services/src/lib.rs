@@ -27,6 +27,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::Stream;
 use swarm_agent::Containers;
+use swarm_audit::AuditLog;
 use swarm_crypto::tls::Connection;
 use swarm_proto::v1::attachments_server::AttachmentsServer;
 use swarm_proto::v1::containers_server::ContainersServer;
@@ -77,6 +78,8 @@ pub struct LocalNode {
     pub stopping: CancellationToken,
     /// CPU and memory of this node's tasks over the last week.
     pub usage: UsageHistory,
+    /// The audit log, which the services only read.
+    pub audit: AuditLog,
 }
 
 impl LocalNode {

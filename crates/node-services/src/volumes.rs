@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swarm_manager::Audit;
 use swarm_proto::v1;
 use swarm_proto::v1::volumes_server;
 use swarm_runtime::{Error, NewVolume, Volume};
@@ -44,24 +43,15 @@ impl volumes_server::Volumes for Volumes {
             options: options.into_iter().collect(),
         };
         check(Kind::LocalVolume, &wanted.labels).map_err(Status::invalid_argument)?;
-        // Do not log the options: they may contain the password of a share.
-        let mut audit = Audit::local("CreateVolume", &wanted.name);
         let made = self.0.runtime.create_volume(&wanted).await;
-        if let Ok(volume) = &made {
-            audit.name(&volume.name);
-            report(&self.0, volume).await;
-        }
-        audit
-            .end(async {
-                let volume = made.map_err(|error| match &error {
-                    Error::BadVolume { name, why } => {
-                        Status::invalid_argument(format!("create {name}: {why}"))
-                    }
-                    _ => refused(&error),
-                })?;
-                Ok(v1::CreateLocalVolumeResponse { volume: Some(to_proto(volume)) })
-            })
-            .await
+        let volume = made.map_err(|error| match &error {
+            Error::BadVolume { name, why } => {
+                Status::invalid_argument(format!("create {name}: {why}"))
+            }
+            _ => refused(&error),
+        })?;
+        report(&self.0, &volume).await;
+        Ok(Response::new(v1::CreateLocalVolumeResponse { volume: Some(to_proto(volume)) }))
     }
 
     async fn list(
@@ -75,8 +65,7 @@ impl volumes_server::Volumes for Volumes {
         &self,
         request: Request<v1::RemoveLocalVolumeRequest>,
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
-        let request = request.into_inner();
-        Audit::local("RemoveVolume", &request.name).end(remove(&self.0, &request)).await
+        remove(&self.0, request.get_ref()).await.map(Response::new)
     }
 }
 

@@ -9,6 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use swarm_agent::{ContainerOptions, Containers, NetworkOptions, Networks};
+use swarm_audit::AuditLog;
 use swarm_manager::UserConnection;
 use swarm_net::NetOnDemand;
 use swarm_node_services::{BuildHost, Builders, Membership};
@@ -23,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use crate::host::log_writer;
 use crate::node_config::NodeConfig;
 use crate::options::{ENGINE_SOCKET, MEMORY_LIMIT};
-use crate::state_dir::{BUILD, LOGS, SPOOL, StateDir, VOLUMES};
+use crate::state_dir::{AUDIT, BUILD, LOGS, SPOOL, StateDir, VOLUMES};
 use crate::{NodeError, Options};
 
 /// The parts that run in every state.
@@ -31,6 +32,7 @@ use crate::{NodeError, Options};
 pub(crate) struct Daemon {
     pub(crate) options: Options,
     pub(crate) dir: StateDir,
+    pub(crate) audit: AuditLog,
     pub(crate) runtime: Runtime,
     /// The sockets of the APIs that outlive the daemon.
     pub(crate) sockets: Sockets,
@@ -82,6 +84,7 @@ impl Daemon {
             agent_dir: dir.worker(),
         });
         let containers = containers.map_err(unread())?;
+        let audit = AuditLog::open(options.state_dir.join(AUDIT)).map_err(unread())?;
         let tracker = TaskTracker::new();
         let stopping = CancellationToken::new();
         let memory =
@@ -89,6 +92,7 @@ impl Daemon {
         tracker.spawn(stopping.clone().run_until_cancelled_owned(memory));
         Ok(Self {
             dir,
+            audit,
             networks,
             containers,
             options,

@@ -67,6 +67,7 @@ impl Lifecycle {
             tracker: daemon.tracker.clone(),
             stopping: daemon.stopping.clone(),
             usage: UsageHistory::default(),
+            audit: daemon.audit.clone(),
         };
         let mut this = Self {
             daemon: daemon.clone(),

@@ -15,6 +15,7 @@ use crate::node_config::NodeConfig;
 use crate::state::{Files, Store};
 
 /// Directories that exist with and without a cluster.
+pub(crate) const AUDIT: &str = "audit";
 pub(crate) const SPOOL: &str = "spool";
 pub(crate) const BUILD: &str = "build";
 pub(crate) const LOGS: &str = "logs";

@@ -3,6 +3,8 @@
 //! A link has its token after `#`, which browsers do not send. The button of the login page posts it. So the
 //! token is in no log, and the preview of a chat does not use the link up.
 
+use std::net::IpAddr;
+
 use axum::http::header::{AUTHORIZATION, SET_COOKIE};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
@@ -40,9 +42,13 @@ pub(crate) fn page(status: StatusCode, request: &Parts) -> Response {
 }
 
 /// Begins a session. The body of the answer is its CSRF token.
-pub(crate) async fn log_in(sessions: &PageSessions, headers: &HeaderMap) -> Response {
+pub(crate) async fn log_in(
+    sessions: &PageSessions,
+    headers: &HeaderMap,
+    client: Option<IpAddr>,
+) -> Response {
     let link = headers.get(AUTHORIZATION).and_then(|it| it.as_bytes().strip_prefix(b"Bearer "));
-    match sessions.begin(link.unwrap_or_default()).await {
+    match sessions.log_in(link.unwrap_or_default(), client).await {
         Ok(tokens) => {
             let response = response::body(StatusCode::OK, TEXT, tokens.csrf.expose().to_vec());
             with_cookie(response, &String::from_utf8_lossy(tokens.session.expose()))

@@ -13,6 +13,7 @@
 //! | each [`Address`] | GET | a session | [`view::page`] |
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,15 +34,20 @@ use crate::{Visitor, actions, assets, csrf, live, login, logs, stream, view};
 /// How long a handler may take until the head of its answer.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) async fn answer(server: Arc<Server>, request: Parts) -> Result<Response, Infallible> {
-    let response = timeout(HANDLER_TIMEOUT, route(&server, &request)).await.unwrap_or_else(|_| {
-        let text = "The manager did not answer within 60 s. A change may still happen.";
-        refusal(StatusCode::GATEWAY_TIMEOUT, text)
-    });
+pub(crate) async fn answer(
+    server: Arc<Server>,
+    request: Parts,
+    client: Option<IpAddr>,
+) -> Result<Response, Infallible> {
+    let response =
+        timeout(HANDLER_TIMEOUT, route(&server, &request, client)).await.unwrap_or_else(|_| {
+            let text = "The manager did not answer within 60 s. A change may still happen.";
+            refusal(StatusCode::GATEWAY_TIMEOUT, text)
+        });
     Ok(response::secured(response))
 }
 
-async fn route(server: &Server, request: &Parts) -> Response {
+async fn route(server: &Server, request: &Parts, client: Option<IpAddr>) -> Response {
     let path = request.uri.path();
     let headers = &request.headers;
     let is_post = request.method == Method::POST;
@@ -54,7 +60,7 @@ async fn route(server: &Server, request: &Parts) -> Response {
     match (is_post, path, path.strip_prefix("/assets/")) {
         (false, _, Some(name)) => return asset(name, request),
         (false, "/login", _) => return login::page(StatusCode::OK, request),
-        (true, "/login", _) => return login::log_in(&server.sessions, headers).await,
+        (true, "/login", _) => return login::log_in(&server.sessions, headers, client).await,
         _ => {}
     }
     let Some(session) = Session::of(&server.sessions, headers) else {
@@ -72,7 +78,7 @@ async fn route(server: &Server, request: &Parts) -> Response {
         let text = "Too many pages are open. Close some of them, and reload this one.";
         return refusal(StatusCode::TOO_MANY_REQUESTS, text);
     };
-    let visitor = Visitor::new(&session.caller, (server.connect)(&session.caller));
+    let visitor = Visitor::new(&session.caller, (server.connect)(&session.caller, client));
     let query = request.uri.query().unwrap_or_default();
     match (is_post, path.strip_prefix("/actions/")) {
         (true, Some(name)) => actions::run(&visitor, name, query).await,

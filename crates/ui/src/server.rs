@@ -34,8 +34,8 @@ const BODY_WINDOW: u32 = 64 << 10;
 /// Interval of pings on a connection, and the time for their answers.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// Makes a client whose calls are those of the caller.
-pub type Connect = Box<dyn Fn(&Caller) -> Client + Send + Sync>;
+/// Makes a client whose calls are those of the caller, whose browser has that address.
+pub type Connect = Box<dyn Fn(&Caller, Option<IpAddr>) -> Client + Send + Sync>;
 
 /// Settings of the page.
 pub struct Options {
@@ -78,8 +78,10 @@ pub async fn serve(options: Options) {
 
 async fn attend(server: Arc<Server>, connection: BrowserConnection) {
     let BrowserConnection { stream, is_http2, permit: _permit } = connection;
-    let answer =
-        move |request: Request<Incoming>| router::answer(server.clone(), request.into_parts().0);
+    let client = stream.get_ref().0.peer_addr().ok().map(|it| it.ip());
+    let answer = move |request: Request<Incoming>| {
+        router::answer(server.clone(), request.into_parts().0, client)
+    };
     if !is_http2 {
         let hangup = Hangup::of_tcp(stream.get_ref().0);
         return swarm_http::connections::connection(stream, hangup, answer).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
-use swarm_access::{Action, CALLS, authorize, call};
+use swarm_access::{Action, Audit, CALLS, authorize, call};
 use swarm_types::Role;
 
 use crate::world::user;
@@ -23,8 +23,8 @@ act only through these calls. A test writes this page from `crates/access/src/ca
 
 In every answer, a viewer gets only [listed fields](permissions.md#what-a-viewer-sees).
 
-| call | viewer | deployer | admin |
-|---|---|---|---|
+| call | viewer | deployer | admin | [audit log](logs.md#audit-log) |
+|---|---|---|---|---|
 ";
 
 #[test]
@@ -58,7 +58,8 @@ fn the_reference_has_every_call_for_every_role() {
             Ok(()) => "yes",
         };
         let cells = [Role::Viewer, Role::Deployer, Role::Admin].map(cell).join(" | ");
-        writeln!(expected, "| `{}` | {cells} |", call.name).unwrap();
+        let audit = if matches!(call.audit, Audit::IfRefused) { "if refused" } else { "yes" };
+        writeln!(expected, "| `{}` | {cells} | {audit} |", call.name).unwrap();
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/roles.md");
     if std::env::var_os("SWARM_WRITE_DOCS").is_some() {

@@ -395,6 +395,12 @@ impl Containers {
         request.spec?.try_into().ok()
     }
 
+    /// The name of a container; `None` if no container has this id.
+    #[must_use]
+    pub fn name(&self, id: TaskId) -> Option<String> {
+        Some(self.all().get(&id)?.view.borrow().container.settings.as_ref()?.name.clone())
+    }
+
     fn list(&self) -> Vec<LocalContainer> {
         let all = self.all();
         all.iter().map(|(id, entry)| with_health(*id, &entry.view.borrow())).collect()

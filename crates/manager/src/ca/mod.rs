@@ -15,16 +15,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_audit::{Actor, Record};
 use swarm_crypto::Identity;
-use swarm_crypto::ca::{CaError, Challenges, RootCa, requested_key};
+use swarm_crypto::ca::{CaError, Challenges, Fingerprint, RootCa, requested_key};
 use swarm_proto::v1;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::{Cluster, Node, Timestamp};
 use tonic::{Request, Response, Status};
 
 use crate::Core;
-use crate::access::{self, Caller};
-use crate::audit::Audit;
+use crate::access;
 
 pub use authority::Authority;
 pub(crate) use user::docker_certificate;
@@ -47,6 +47,19 @@ impl Ca {
             issuers: oidc::Issuers::default(),
             registering: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// The audit record of a stranger's request for a certificate, and the key in that request.
+    fn record(
+        &self,
+        call: &str,
+        peer: SocketAddr,
+        csr: &[u8],
+    ) -> (Record, Result<Fingerprint, Status>) {
+        let key = requested_key(csr).map_err(|error| unsigned(&error));
+        let detail = key.as_ref().map(|it| format!("key {it}")).unwrap_or_default();
+        let stranger = Actor::stranger(Some(peer.ip()), "cluster");
+        (self.core.audit.record(stranger, call).detail(&detail), key)
     }
 
     /// Signs the key that belongs to the calling node in the state.
@@ -79,16 +92,12 @@ impl v1::ca_server::Ca for Ca {
         &self,
         request: Request<v1::IssueNodeCertificateRequest>,
     ) -> Result<Response<v1::IssueNodeCertificateResponse>, Status> {
-        let caller = peer(&request).map(|peer| Caller::Stranger(peer.ip()));
+        let peer = peer(&request)?;
         let request = request.into_inner();
-        let key = requested_key(&request.csr).map_err(|error| unsigned(&error));
-        let audit = Audit::new("IssueNodeCertificate", &caller, &key, &Ok("new node"));
-        audit
-            .end(async {
-                caller?;
-                self.join(key?, request).await
-            })
-            .await
+        let (record, key) = self.record("Ca/IssueNodeCertificate", peer, &request.csr);
+        let joined = async { self.join(key?, request).await }.await;
+        record.end(joined.as_ref().err());
+        joined.map(Response::new)
     }
 
     async fn renew_node_certificate(
@@ -102,16 +111,15 @@ impl v1::ca_server::Ca for Ca {
         &self,
         request: Request<v1::IssueUserCertificateRequest>,
     ) -> Result<Response<v1::IssueUserCertificateResponse>, Status> {
-        let caller = peer(&request).map(|peer| Caller::Stranger(peer.ip()));
+        let peer = peer(&request)?;
         let request = request.into_inner();
-        let key = requested_key(&request.csr).map_err(|error| unsigned(&error));
-        let audit = Audit::new("IssueUserCertificate", &caller, &key, &Ok("key of a user"));
-        audit
-            .end(async {
-                caller?;
-                self.certify_user(key?, request).await
-            })
-            .await
+        let (mut record, key) = self.record("Ca/IssueUserCertificate", peer, &request.csr);
+        let issued = async { self.certify_user(key?, request).await }.await;
+        if let Ok(issued) = &issued {
+            record = record.object(&issued.name);
+        }
+        record.end(issued.as_ref().err());
+        issued.map(Response::new)
     }
 
     async fn challenge(
@@ -131,10 +139,10 @@ impl v1::ca_server::Ca for Ca {
         if request.token.is_none() {
             return self.renew_within_grace(peer, request).map(Response::new);
         }
-        let caller = Ok(Caller::Stranger(peer.ip()));
-        let key = requested_key(&request.csr).map_err(|error| unsigned(&error));
-        let audit = Audit::new("RenewExpired", &caller, &key, &Ok("key of a node"));
-        audit.end(self.renew_with_token(peer, request)).await
+        let (record, _) = self.record("Ca/RenewExpired", peer, &request.csr);
+        let renewed = self.renew_with_token(peer, request).await;
+        record.end(renewed.as_ref().err());
+        renewed.map(Response::new)
     }
 }
 

@@ -6,8 +6,8 @@
 
 mod admission;
 mod alert;
-mod audited_call;
 mod backup;
+mod change_call;
 mod cluster;
 mod credentials;
 mod deployment;

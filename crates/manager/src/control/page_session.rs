@@ -3,10 +3,12 @@
 //! A session names its user by id and key, and has no rights of its own. So it follows each change of
 //! the user, and a new user of the same name gets no earlier session.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_access::Caller;
+use swarm_audit::Actor;
 use swarm_crypto::ca::{UserSecret, token_hash};
 use swarm_raft::WatchError;
 use swarm_state::Snapshot;
@@ -17,7 +19,7 @@ use tonic::{Request, Status};
 
 use super::Control;
 use crate::access::Access;
-use crate::{Core, ManagerHandle, origin, users};
+use crate::{Core, ManagerHandle, audit, origin, users};
 
 /// Interval of checks for expiry, which follows the wall clock.
 const TICK: Duration = Duration::from_secs(5);
@@ -106,10 +108,26 @@ impl PageSessions {
     /// # Errors
     ///
     /// UNAUTHENTICATED if the link is unknown, used or expired. UNAVAILABLE without a leader.
-    pub async fn begin(&self, link_token: &[u8]) -> Result<PageTokens, Status> {
+    pub async fn log_in(
+        &self,
+        link_token: &[u8],
+        address: Option<IpAddr>,
+    ) -> Result<PageTokens, Status> {
+        let found = find(&self.0.raft.snapshot(), &token_hash(link_token), Timestamp::now());
+        let actor = match found {
+            Some((_, caller)) => audit::actor(&caller, address, "page"),
+            None => Actor::stranger(address, "page"),
+        };
+        let record = self.0.audit.record(actor, "LogIn");
+        let begun = self.begin(link_token).await;
+        record.end(begun.as_ref().err());
+        begun
+    }
+
+    async fn begin(&self, link_token: &[u8]) -> Result<PageTokens, Status> {
         let now = Timestamp::now();
         let found = find(&self.0.raft.snapshot(), &token_hash(link_token), now);
-        let Some((link, caller)) = found.filter(|(link, _)| link.is_link()) else {
+        let Some((link, _)) = found.filter(|(link, _)| link.is_link()) else {
             return Err(Status::unauthenticated(
                 "this link was used or has expired: run `swarm ui` for a new one",
             ));
@@ -123,7 +141,6 @@ impl PageSessions {
             ..link
         };
         self.write(vec![used, Change::AddPageSession(Box::new(begun))]).await?;
-        tracing::info!(target: "swarm::audit", %caller, "logged in to the web page");
         Ok(PageTokens { session, csrf })
     }
 

@@ -1,13 +1,13 @@
-//! The calls of the control API, with their access checks and audit log.
+//! The calls of the control API, with their access checks.
 
 use swarm_proto::v1;
 use swarm_types::{Config, ConfigId, NetworkId, Secret, SecretId, ServiceId, UserId};
 use tonic::{Request, Response, Status};
 
-use super::audited_call::{by_id, created, named, request_id};
+use super::change_call::{by_id, created, named, unnamed};
 use super::removal::removal;
 use super::retry::retry;
-use super::{Control, object_id, token, volume_operation, watch};
+use super::{Control, object_id, watch};
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -16,7 +16,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::CreateServiceRequest>,
     ) -> Answer<v1::CreateServiceResponse> {
-        let call = self.audit("CreateService", request, |it| created::<ServiceId>(&it.request_id));
+        let call = self.call(request, |it| created::<ServiceId>(&it.request_id));
         call.run(|id, _, request| async move {
             self.copies_all_fields(request.like.as_deref()).await?;
             self.create(id, request).await
@@ -28,7 +28,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateServiceRequest>,
     ) -> Answer<v1::UpdateServiceResponse> {
-        let call = self.audit("UpdateService", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, service, request| self.update(id, service, request)).await
     }
 
@@ -36,7 +36,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RollbackServiceRequest>,
     ) -> Answer<v1::UpdateServiceResponse> {
-        let call = self.audit("RollbackService", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         let call = call.with_stored_specs();
         call.run(|id, service, request| self.roll_back(id, service, request)).await
     }
@@ -46,9 +46,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::DeployStackRequest>,
     ) -> Answer<v1::DeployStackResponse> {
         let dry_run = request.get_ref().dry_run;
-        let call = self.audit("DeployStack", request, |it| {
-            named(&it.request_id, it.stack.as_ref().map(|it| it.name.clone()).unwrap_or_default())
-        });
+        let call = self.call(request, |it| unnamed(&it.request_id));
         call.replicated(!dry_run).run(|id, _, request| self.deploy(id, request)).await
     }
 
@@ -57,8 +55,7 @@ impl v1::control_server::Control for Control {
         request: Request<v1::RollbackStackRequest>,
     ) -> Answer<v1::DeployStackResponse> {
         let dry_run = request.get_ref().dry_run;
-        let name = if dry_run { "RollbackStack, dry run" } else { "RollbackStack" };
-        let call = self.audit(name, request, |it| named(&it.request_id, it.stack.clone()));
+        let call = self.call(request, |it| named(&it.request_id, it.stack.clone()));
         let call = call.with_stored_specs().replicated(!dry_run);
         call.run(|id, _, request| self.roll_back_stack(id, request)).await
     }
@@ -75,8 +72,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::ForgetDeploymentsRequest>,
     ) -> Answer<v1::ForgetDeploymentsResponse> {
-        let call =
-            self.audit("ForgetDeployments", request, |it| named(&it.request_id, it.stack.clone()));
+        let call = self.call(request, |it| named(&it.request_id, it.stack.clone()));
         call.run(|id, stack, _| self.forget(id, stack)).await
     }
 
@@ -84,8 +80,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveStackServicesRequest>,
     ) -> Answer<v1::RemoveServiceResponse> {
-        let call = self
-            .audit("RemoveStackServices", request, |it| named(&it.request_id, it.stack.clone()));
+        let call = self.call(request, |it| named(&it.request_id, it.stack.clone()));
         call.run(|id, stack, _| self.remove_services_of(id, stack)).await
     }
 
@@ -93,7 +88,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::StackRunStateRequest>,
     ) -> Answer<v1::StackRunStateResponse> {
-        let call = self.audit("StopStack", request, |it| named(&it.request_id, it.stack.clone()));
+        let call = self.call(request, |it| named(&it.request_id, it.stack.clone()));
         call.run(|id, stack, _| self.stop_services_of(id, stack)).await
     }
 
@@ -101,7 +96,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::StackRunStateRequest>,
     ) -> Answer<v1::StackRunStateResponse> {
-        let call = self.audit("StartStack", request, |it| named(&it.request_id, it.stack.clone()));
+        let call = self.call(request, |it| named(&it.request_id, it.stack.clone()));
         call.run(|id, stack, _| self.start_services_of(id, stack)).await
     }
 
@@ -109,7 +104,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::CreateUserRequest>,
     ) -> Answer<v1::UserResponse> {
-        let call = self.audit("CreateUser", request, |it| created::<UserId>(&it.request_id));
+        let call = self.call(request, |it| created::<UserId>(&it.request_id));
         call.run(|id, user, request| self.create_user(id, user, request)).await
     }
 
@@ -125,7 +120,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateUserRequest>,
     ) -> Answer<v1::UserResponse> {
-        let call = self.audit("UpdateUser", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, user, it| retry(move || self.update_user(id, user, it.clone()))).await
     }
 
@@ -133,7 +128,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveUserRequest>,
     ) -> Answer<v1::RemoveUserResponse> {
-        let call = self.audit("RemoveUser", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, user, _| self.remove_user(id, user)).await
     }
 
@@ -141,7 +136,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RestartTaskRequest>,
     ) -> Answer<v1::RestartTaskResponse> {
-        let call = self.audit("RestartTask", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, task, request| self.restart_task(id, task, request.force)).await
     }
 
@@ -149,7 +144,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveServiceRequest>,
     ) -> Answer<v1::RemoveServiceResponse> {
-        let call = self.audit("RemoveService", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, service, _| self.remove(id, service)).await
     }
 
@@ -199,7 +194,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateNodeRequest>,
     ) -> Answer<v1::UpdateNodeResponse> {
-        let call = self.audit("UpdateNode", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, node, request| self.update_node(id, node, request)).await
     }
 
@@ -207,7 +202,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Answer<v1::RemoveNodeResponse> {
-        let call = self.audit("RemoveNode", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, node, it| retry(move || self.remove_node(id, node, it.force))).await
     }
 
@@ -215,7 +210,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Answer<v1::TransferLeadershipResponse> {
-        let call = self.audit("TransferLeadership", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.replicated(false).run(|_, node, _| self.transfer_leadership(node)).await
     }
 
@@ -278,9 +273,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::CreateAlertRequest>,
     ) -> Answer<v1::CreateAlertResponse> {
-        let call = self.audit("CreateAlert", request, |it| {
-            named(&it.request_id, it.name.escape_debug().to_string())
-        });
+        let call = self.call(request, |it| unnamed(&it.request_id));
         call.run(|id, _, request| self.add_alert(id, request)).await
     }
 
@@ -296,9 +289,8 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveAlertRequest>,
     ) -> Answer<v1::RemoveAlertResponse> {
-        let call = self.audit("RemoveAlert", request, |it| {
-            named(&it.request_id, it.name.escape_debug().to_string())
-        });
+        let call =
+            self.call(request, |it| named(&it.request_id, it.name.escape_debug().to_string()));
         call.run(|id, name, _| self.drop_alert(id, name)).await
     }
 
@@ -322,7 +314,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateClusterRequest>,
     ) -> Answer<v1::UpdateClusterResponse> {
-        let call = self.audit("UpdateCluster", request, |it| named(&it.request_id, "cluster"));
+        let call = self.call(request, |it| unnamed(&it.request_id));
         call.run(|id, _, it| retry(move || self.update_cluster(id, it.clone()))).await
     }
 
@@ -330,15 +322,15 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::GetUnlockKeyRequest>,
     ) -> Answer<v1::UnlockKeyResponse> {
-        let read = self.unlock_key(*request.get_ref());
-        self.audited_read("GetUnlockKey", request, Ok("unlock key"), read).await
+        self.caller(&request)?;
+        self.unlock_key(request.into_inner()).await.map(Response::new)
     }
 
     async fn rotate_unlock_key(
         &self,
         request: Request<v1::RotateUnlockKeyRequest>,
     ) -> Answer<v1::UnlockKeyResponse> {
-        let call = self.audit("RotateUnlockKey", request, |it| named(&it.request_id, "unlock key"));
+        let call = self.call(request, |it| unnamed(&it.request_id));
         call.run(|id, _, _| retry(move || self.rotate_unlock_key(id))).await
     }
 
@@ -346,7 +338,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RequestBackupRequest>,
     ) -> Answer<v1::RequestBackupResponse> {
-        let call = self.audit("RequestBackup", request, |it| named(&it.request_id, "cluster"));
+        let call = self.call(request, |it| unnamed(&it.request_id));
         call.run(|id, _, _| self.count_backup_request(id)).await
     }
 
@@ -354,14 +346,15 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::GetBackupKeyRequest>,
     ) -> Answer<v1::BackupKeyResponse> {
-        self.audited_read("GetBackupKey", request, Ok("backup key"), self.backup_key()).await
+        self.caller(&request)?;
+        self.backup_key().await.map(Response::new)
     }
 
     async fn rotate_backup_key(
         &self,
         request: Request<v1::RotateBackupKeyRequest>,
     ) -> Answer<v1::BackupKeyResponse> {
-        let call = self.audit("RotateBackupKey", request, |it| named(&it.request_id, "backup key"));
+        let call = self.call(request, |it| unnamed(&it.request_id));
         call.run(|id, _, _| retry(move || self.rotate_backup_key(id))).await
     }
 
@@ -369,8 +362,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::TakeOverRepositoryRequest>,
     ) -> Answer<v1::TakeOverRepositoryResponse> {
-        let call = self
-            .audit("TakeOverRepository", request, |it| named(&it.request_id, "backup repository"));
+        let call = self.call(request, |it| unnamed(&it.request_id));
         call.replicated(false).run(|_, _, _| retry(|| self.take_over())).await
     }
 
@@ -378,17 +370,15 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::GetJoinTokenRequest>,
     ) -> Answer<v1::JoinTokenResponse> {
-        let role = request.get_ref().role;
-        self.audited_read("GetJoinToken", request, token::role(role), self.join_token(role)).await
+        self.caller(&request)?;
+        self.join_token(request.get_ref().role).await.map(Response::new)
     }
 
     async fn rotate_join_token(
         &self,
         request: Request<v1::RotateJoinTokenRequest>,
     ) -> Answer<v1::JoinTokenResponse> {
-        let call = self.audit("RotateJoinToken", request, |it| {
-            (request_id(&it.request_id), token::role(it.role))
-        });
+        let call = self.call(request, |it| unnamed(&it.request_id));
         call.run(|id, _, it| retry(move || self.rotate_join_token(id, it.role))).await
     }
 
@@ -396,7 +386,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::CreateConfigRequest>,
     ) -> Answer<v1::CreateConfigResponse> {
-        let call = self.audit("CreateConfig", request, |it| created::<ConfigId>(&it.request_id));
+        let call = self.call(request, |it| created::<ConfigId>(&it.request_id));
         let done = call.run(|id, _, request| self.create_payload::<Config>(id, request.spec));
         Ok(done.await?.map(|it| v1::CreateConfigResponse { config: Some(it) }))
     }
@@ -429,7 +419,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateConfigRequest>,
     ) -> Answer<v1::UpdateConfigResponse> {
-        let call = self.audit("UpdateConfig", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         let done = call.run(|id, config, it| {
             self.update_payload::<Config>(id, config, it.spec_version, it.spec)
         });
@@ -440,7 +430,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RotateConfigRequest>,
     ) -> Answer<v1::RotateConfigResponse> {
-        let call = self.audit("RotateConfig", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         let done =
             call.run(|id, config, request| self.rotate_payload::<Config>(id, config, request.spec));
         Ok(done.await?.map(|it| v1::RotateConfigResponse { config: Some(it) }))
@@ -450,7 +440,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveConfigRequest>,
     ) -> Answer<v1::RemoveConfigResponse> {
-        let call = self.audit("RemoveConfig", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         let done =
             call.run(|id, config, it| self.remove_payload::<Config>(id, config, removal(it.prune)));
         Ok(done.await?.map(|warnings| v1::RemoveConfigResponse { warnings }))
@@ -460,7 +450,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::CreateSecretRequest>,
     ) -> Answer<v1::CreateSecretResponse> {
-        let call = self.audit("CreateSecret", request, |it| created::<SecretId>(&it.request_id));
+        let call = self.call(request, |it| created::<SecretId>(&it.request_id));
         let done = call.run(|id, _, request| self.create_payload::<Secret>(id, request.spec));
         Ok(done.await?.map(|it| v1::CreateSecretResponse { secret: Some(it) }))
     }
@@ -493,7 +483,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateSecretRequest>,
     ) -> Answer<v1::UpdateSecretResponse> {
-        let call = self.audit("UpdateSecret", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         let done = call.run(|id, secret, it| {
             self.update_payload::<Secret>(id, secret, it.spec_version, it.spec)
         });
@@ -504,7 +494,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RotateSecretRequest>,
     ) -> Answer<v1::RotateSecretResponse> {
-        let call = self.audit("RotateSecret", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         let done =
             call.run(|id, secret, request| self.rotate_payload::<Secret>(id, secret, request.spec));
         Ok(done.await?.map(|it| v1::RotateSecretResponse { secret: Some(it) }))
@@ -514,7 +504,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveSecretRequest>,
     ) -> Answer<v1::RemoveSecretResponse> {
-        let call = self.audit("RemoveSecret", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         let done =
             call.run(|id, secret, it| self.remove_payload::<Secret>(id, secret, removal(it.prune)));
         Ok(done.await?.map(|warnings| v1::RemoveSecretResponse { warnings }))
@@ -532,7 +522,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::SetVolumeScopeRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        let call = self.audit("SetVolumeScope", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, volume, request| self.change_scope(id, volume, request.scope)).await
     }
 
@@ -540,7 +530,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::AdoptVolumeRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        let call = self.audit("AdoptVolume", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, volume, request| self.adopt(id, volume, request)).await
     }
 
@@ -548,7 +538,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::ResetVolumeRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        let call = self.audit("ResetVolume", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, volume, request| self.reset(id, volume, request.force)).await
     }
 
@@ -556,7 +546,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveVolumeRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        let call = self.audit("RemoveVolume", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, volume, _| self.forget_volume(id, volume)).await
     }
 
@@ -564,7 +554,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::UpdateVolumeLabelsRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        let call = self.audit("UpdateVolumeLabels", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, volume, request| self.update_labels(id, volume, request)).await
     }
 
@@ -572,9 +562,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::StartVolumeOperationRequest>,
     ) -> Answer<v1::StartVolumeOperationResponse> {
-        let call = self.audit("StartVolumeOperation", request, |it| {
-            named(&it.request_id, volume_operation::describe(it))
-        });
+        let call = self.call(request, |it| unnamed(&it.request_id));
         call.run(|id, _, request| self.start_operation(id, request)).await
     }
 
@@ -582,7 +570,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::CancelVolumeOperationRequest>,
     ) -> Answer<v1::ChangeVolumeResponse> {
-        let call = self.audit("CancelVolumeOperation", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, volume, _| self.cancel_operation(id, volume)).await
     }
 
@@ -590,7 +578,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::CreateNetworkRequest>,
     ) -> Answer<v1::CreateNetworkResponse> {
-        let call = self.audit("CreateNetwork", request, |it| created::<NetworkId>(&it.request_id));
+        let call = self.call(request, |it| created::<NetworkId>(&it.request_id));
         call.run(|id, _, request| self.create_network(id, request.spec)).await
     }
 
@@ -614,7 +602,7 @@ impl v1::control_server::Control for Control {
         &self,
         request: Request<v1::RemoveNetworkRequest>,
     ) -> Answer<v1::RemoveNetworkResponse> {
-        let call = self.audit("RemoveNetwork", request, |it| by_id(&it.request_id, &it.id));
+        let call = self.call(request, |it| by_id(&it.request_id, &it.id));
         call.run(|id, network, it| self.remove_network(id, network, removal(it.prune))).await
     }
 }

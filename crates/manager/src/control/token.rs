@@ -1,8 +1,6 @@
 //! Join tokens: show and rotate. Within the control API, only these calls and those for the unlock
 //! key return secrets.
 
-use std::fmt;
-
 use swarm_crypto::ca::JoinToken;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -17,7 +15,7 @@ use super::{Control, invalid};
 
 impl Control {
     pub(crate) async fn join_token(&self, role: i32) -> Result<v1::JoinTokenResponse, Status> {
-        let Role(role) = self::role(role)?;
+        let role: NodeRole = field::word(role, "role").map_err(invalid)?;
         let view = self.view(false).await?;
         self.token_response(&view.snapshot, role)
     }
@@ -27,7 +25,7 @@ impl Control {
         request: RequestId,
         role: i32,
     ) -> Result<v1::JoinTokenResponse, Status> {
-        let Role(role) = self::role(role)?;
+        let role: NodeRole = field::word(role, "role").map_err(invalid)?;
         let snapshot = self.view(false).await?.snapshot;
         if !was_applied(&snapshot, request)? {
             let cluster = cluster(&snapshot)?;
@@ -60,18 +58,4 @@ impl Control {
             manager_addr: self.core.address_of(self.core.node).unwrap_or_default(),
         })
     }
-}
-
-/// A role with a text for the audit log.
-#[derive(Clone)]
-pub(super) struct Role(NodeRole);
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0.as_str())
-    }
-}
-
-pub(super) fn role(number: i32) -> Result<Role, Status> {
-    field::word(number, "role").map(Role).map_err(invalid)
 }

@@ -14,17 +14,6 @@ use super::outcome::was_applied;
 use super::{Control, invalid, retry};
 use crate::errors;
 
-/// Names an operation for the audit log: `restore of pg`, or `restore of pg as pg-monday`.
-pub(super) fn describe(start: &v1::StartVolumeOperationRequest) -> String {
-    let volume = start.volume.escape_debug();
-    let new_volume = start.new_volume.escape_debug();
-    match field::word(start.kind, "kind") {
-        Ok(OperationKind::RestoreAs) => format!("restore of {volume} as {new_volume}"),
-        Ok(kind) => format!("{} of {volume}", kind.as_str()),
-        Err(_) => volume.to_string(),
-    }
-}
-
 impl Control {
     pub(super) async fn start_operation(
         &self,

@@ -9,14 +9,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use swarm_audit::Actor;
 use swarm_raft::{Lane, Leadership, Members, Watch, WatchError};
 use swarm_state::Snapshot;
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::{Change, Cluster, Expect, Expected, Group, IdSource, Node, NodeId, ObjectId};
 use tokio::time::sleep;
+use tonic::Status;
 
 use super::while_leading;
-use crate::Core;
+use crate::{Core, audit};
 
 /// How long a step may take. A leader that removes itself must transfer leadership within this
 /// time.
@@ -158,10 +160,13 @@ async fn take(core: &Arc<Core>, led: Leadership, step: Step) -> bool {
             ("Expel", node, outcome)
         }
     };
-    let done = outcome.is_ok();
-    let outcome = outcome.map_or_else(|error| error, |()| "done".to_owned());
-    tracing::info!(target: "swarm::audit", call, caller = "leader", object = %node, outcome, "change");
-    done
+    let leader = Actor::node("leader".to_owned(), None);
+    let record = core.audit.record(leader, call).object(&audit::hostname(core, node));
+    if let Err(error) = &outcome {
+        tracing::warn!(call, %node, error, "cannot change the role of a node");
+    }
+    record.end(outcome.as_ref().err().map(Status::unavailable).as_ref());
+    outcome.is_ok()
 }
 
 async fn expel(core: Arc<Core>, node: NodeId, deadline: Instant) -> Result<(), String> {

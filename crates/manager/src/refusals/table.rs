@@ -148,6 +148,7 @@ pub(super) const CALLS: &[(&str, For, &[&str])] = &[
             "ImportVolume",
             "ListSnapshots",
             "AccessLog",
+            "AuditLog",
             "ListVolumes",
             "RemoveVolume",
         ],

@@ -179,6 +179,15 @@ impl Tasks for Fake {
         Err(Status::unimplemented("nothing is measured here"))
     }
 
+    type AuditLogStream = tokio_stream::Empty<Result<v1::AuditLogResponse, Status>>;
+
+    async fn audit_log(
+        &self,
+        _: Request<v1::AuditLogRequest>,
+    ) -> Result<Response<Self::AuditLogStream>, Status> {
+        Err(Status::unimplemented("no user calls here"))
+    }
+
     type AccessLogStream = tokio_stream::Empty<Result<v1::AccessLogResponse, Status>>;
 
     async fn access_log(

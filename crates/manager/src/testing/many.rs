@@ -73,7 +73,6 @@ pub(crate) struct Many {
 
 impl Many {
     pub(crate) async fn of(count: usize) -> Self {
-        super::log_capture::listen();
         let home = tempfile::tempdir().unwrap();
         let mut ids = IdSource::seeded(1);
         let cluster = ids.draw();
@@ -126,6 +125,7 @@ impl Many {
             peers,
             users: tokio::sync::mpsc::channel(1).0,
             images: None,
+            audit: swarm_audit::AuditLog::default(),
         };
         let manager = Manager::start(options).unwrap();
         self.seats.push(Seat { node, raft, manager, credentials });

@@ -8,7 +8,6 @@ use futures::{FutureExt, StreamExt};
 use http_body_util::{BodyStream, StreamBody};
 use prost::Message;
 use swarm_buildkit::messages::Lookup;
-use swarm_manager::Audit;
 use swarm_runtime::BuiltImage;
 use swarm_types::drill::Breach;
 use swarm_types::host_access::build_host_access;
@@ -36,7 +35,7 @@ const MAX_SOLVES: usize = 1024;
 pub(super) struct Proxy {
     pub(super) builders: Builders,
     pub(super) builder: InUse,
-    /// The caller of the node's API, for the audit log.
+    /// The caller of the node's API, whose sessions are kept apart from those of other callers.
     pub(super) caller: Arc<str>,
     /// `None` for a client of Docker's API.
     pub(super) inputs: Option<Inputs>,
@@ -165,12 +164,8 @@ impl Proxy {
             is_pushed: output.is_pushed,
             by_digest: builder.cache.is_of_stack(),
         };
-        let store = async {
-            runtime.store_built(export.lease().await?, image).await.map_err(|it| refused(&it))
-        };
-        let audited =
-            async { Audit::local("StoreImage", &output.tags.join(", ")).end(store).await };
-        let digest = swarm_manager::for_user(self.caller.clone(), audited).await?.into_inner();
+        let stored = runtime.store_built(export.lease().await?, image).await;
+        let digest = stored.map_err(|it| refused(&it))?;
         builder.cache.note_image(&digest);
         // Clients take this field for the id of the image, which on a node is the digest of its manifest.
         answer.attrs.remove("containerimage.config.digest");

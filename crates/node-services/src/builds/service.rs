@@ -11,7 +11,6 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use swarm_access::Caller;
-use swarm_manager::Audit;
 use swarm_proto::v1::build_request::Part;
 use swarm_proto::v1::build_response::What;
 use swarm_proto::{RefusalCode, v1};
@@ -43,8 +42,7 @@ pub(crate) type Answers<T> = BoxStream<'static, Result<T, Status>>;
 type Lines = mpsc::Sender<Result<What, Status>>;
 type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// Receives a tar if there is one, and starts the build. The audit log only gets this part, because the error of a step
-/// may contain build arguments.
+/// Receives a tar if there is one, and starts the build.
 pub(crate) async fn build(
     builders: &Builders,
     request: Request<Streaming<v1::BuildRequest>>,
@@ -55,25 +53,20 @@ pub(crate) async fn build(
     let Some(Part::Options(mut options)) = first(&mut parts).await?.part else {
         return Err(Status::invalid_argument("a build must begin with its options"));
     };
-    Audit::local("BuildImage", &options.tags.join(", "))
-        .end(async {
-            buildctl::check(&options).map_err(Status::invalid_argument)?;
-            let permit = if is_admin {
-                // A deployer can write to the cache of its stack, so an admin's image never comes from there.
-                options.stack.clear();
-                None
-            } else {
-                let permit =
-                    timeout(QUEUE_TIMEOUT, builders.deployer_builds().acquire(&owner)).await;
-                Some(permit.map_err(failed("wait for the end of other builds"))?)
-            };
-            builders.ensure_space().await?;
-            let build = Build::new(builders, options, permit);
-            let mut chunks = parts.map(chunk).boxed();
-            build.receive(&mut chunks).await?;
-            Ok(build.start(chunks))
-        })
-        .await
+    buildctl::check(&options).map_err(Status::invalid_argument)?;
+    let permit = if is_admin {
+        // A deployer can write to the cache of its stack, so an admin's image never comes from there.
+        options.stack.clear();
+        None
+    } else {
+        let permit = timeout(QUEUE_TIMEOUT, builders.deployer_builds().acquire(&owner)).await;
+        Some(permit.map_err(failed("wait for the end of other builds"))?)
+    };
+    builders.ensure_space().await?;
+    let build = Build::new(builders, options, permit);
+    let mut chunks = parts.map(chunk).boxed();
+    build.receive(&mut chunks).await?;
+    Ok(Response::new(build.start(chunks)))
 }
 
 /// Connects a client of Docker's API with the builder of the admins.
@@ -113,8 +106,7 @@ pub(crate) async fn cache(
 ) -> Result<Response<v1::BuildCacheResponse>, Status> {
     let mut answer = v1::BuildCacheResponse::default();
     if request.prune {
-        let pruned = Audit::local("PruneBuilds", "").end(builders.prune(|_| true)).await?;
-        answer.freed_bytes = pruned.into_inner();
+        answer.freed_bytes = builders.prune(|_| true).await?;
     }
     answer.size_bytes = builders.sizes().await?;
     Ok(Response::new(answer))

@@ -4,6 +4,7 @@
 //! it ends when the caller goes away or the node stops.
 
 mod access_log;
+mod audit_log;
 mod disruption;
 mod exec;
 mod first_process;
@@ -26,7 +27,7 @@ use std::io;
 use std::str::FromStr;
 use std::time::Duration;
 
-use swarm_manager::{Audit, CALL_WINDOW, MAX_CALLS};
+use swarm_manager::{CALL_WINDOW, MAX_CALLS};
 use swarm_proto::v1::tasks_server;
 use swarm_proto::{field, v1};
 use swarm_runtime::{Error, Permit, Signal, UnknownSignal};
@@ -159,14 +160,6 @@ impl Tasks {
         Self { local, callers, execs, readers: Permits::new(MAX_CONCURRENT_READERS, "readers") }
     }
 
-    /// Writes a call to the audit log of the node on which the user made it.
-    fn audit(&self, call: &str, object: &dyn std::fmt::Display) {
-        if self.callers == Callers::Users {
-            let caller = swarm_manager::local_caller();
-            tracing::info!(target: "swarm::audit", call, caller, object = %object, "asked");
-        }
-    }
-
     /// Answers a call that runs tar or restic. It counts as a command.
     fn copy<T: Send + 'static, F>(
         &self,
@@ -289,10 +282,6 @@ impl tasks_server::Tasks for Tasks {
         let start = exec::start(&mut requests).await?;
         let task = task_id(&start.task)?;
         let elsewhere = self.elsewhere(task).await?;
-        match start.port {
-            0 => self.audit("Exec", &task),
-            port => self.audit("PortForward", &format_args!("{task}:{port}")),
-        }
         if let Some(node) = elsewhere {
             let mut remote = Remote::find(&self.local, node).await?;
             remote.owner = owner;
@@ -398,7 +387,6 @@ impl tasks_server::Tasks for Tasks {
     ) -> Result<Response<v1::SignalResponse>, Status> {
         let request = request.into_inner();
         let task = task_id(&request.task)?;
-        self.audit("Signal", &task);
         if let Some(node) = self.elsewhere(task).await? {
             return Remote::find(&self.local, node).await?.signal(request).await;
         }
@@ -481,7 +469,6 @@ impl tasks_server::Tasks for Tasks {
         let permit = self.execs.take(&request)?;
         let request = request.into_inner();
         let node = self.other_node(&request.node).await?;
-        self.audit("ExportVolume", &request.name.escape_debug());
         self.copy(permit, |local, sender| volume_data::export(local, node, request, sender))
     }
 
@@ -495,7 +482,6 @@ impl tasks_server::Tasks for Tasks {
         let mut parts = request.into_inner();
         let header = volume_data::header(&mut parts).await?;
         let node = self.other_node(&header.node).await?;
-        self.audit("ImportVolume", &header.name);
         self.copy(permit, |local, sender| volume_data::import(local, node, header, parts, sender))
     }
 
@@ -523,6 +509,15 @@ impl tasks_server::Tasks for Tasks {
         access_log::read(self, request).await.map(Response::new)
     }
 
+    type AuditLogStream = Answers<v1::AuditLogResponse>;
+
+    async fn audit_log(
+        &self,
+        request: Request<v1::AuditLogRequest>,
+    ) -> Result<Response<Self::AuditLogStream>, Status> {
+        audit_log::read(self, request).await.map(Response::new)
+    }
+
     async fn remove_volume(
         &self,
         request: Request<v1::RemoveNodeVolumeRequest>,
@@ -530,16 +525,11 @@ impl tasks_server::Tasks for Tasks {
         let _permit = self.readers.take(&request)?;
         let request = request.into_inner();
         if let Some(node) = self.other_node(&request.node).await? {
-            self.audit("RemoveVolume", &format_args!("{} on node {node}", request.name));
             return Remote::find(&self.local, node).await?.remove_volume(request).await;
         }
         let v1::RemoveNodeVolumeRequest { name, force, .. } = request;
         let request = v1::RemoveLocalVolumeRequest { name, force, prune: false };
-        let removed = volumes::remove(&self.local, &request);
-        match self.callers {
-            Callers::Users => Audit::local("RemoveVolume", &request.name).end(removed).await,
-            Callers::Managers => removed.await.map(Response::new),
-        }
+        volumes::remove(&self.local, &request).await.map(Response::new)
     }
 }
 

@@ -1,8 +1,10 @@
-//! The single entry point to the node's gRPC services. Each call is authorized before its service gets it.
+//! The single entry point to the node's gRPC services. Each call is authorized, and written to the audit
+//! log, before its service gets it.
 //!
 //! The principal of a connection is fixed. The Docker API and the web page are clients of these
 //! services, each in the name of its own caller.
 
+mod audit;
 mod filtered;
 mod first_message;
 mod policy;
@@ -10,6 +12,7 @@ mod user;
 
 use std::convert::Infallible;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -34,6 +37,7 @@ use tower::{Service, ServiceExt};
 use super::MAX_REQUEST;
 use crate::daemon::Daemon;
 use crate::view::View;
+pub(super) use audit::Source;
 use filtered::Filtered;
 use first_message::Opened;
 
@@ -41,8 +45,6 @@ use first_message::Opened;
 const MAX_CALLS: u32 = 256;
 /// Interval of pings on a connection, and the time for their answers.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
-/// Longest refusal in the log. It quotes names from the request.
-const MAX_LOGGED_CHARS: usize = 400;
 
 /// The node's gRPC services. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -53,28 +55,21 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    /// Serves one connection of `principal`, until it is closed or the daemon stops.
-    pub(crate) fn serve<S>(&self, stream: S, principal: Principal) -> BoxFuture<'static, ()>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        self.gate(principal).serve(stream)
-    }
-
     /// A client within this process whose calls are those of `principal`.
     pub(crate) fn client(&self, principal: Principal) -> Client {
         self.gate(principal).client()
     }
 
     /// A client for a session of the web page. The history also names the account of a local admin.
-    pub(super) fn client_for(&self, caller: &Caller) -> Client {
+    pub(super) fn client_for(&self, caller: &Caller, address: Option<IpAddr>) -> Client {
         let account = Some(caller.name.as_str()).filter(|it| !it.is_empty()).map(Arc::from);
-        Gate { account, ..self.gate(caller.principal.clone()) }.client()
+        let source = Source { api: "page", address, uid: None };
+        Gate { account, source, ..self.gate(caller.principal.clone()) }.client()
     }
 
     /// The services as `principal` may use them.
     pub(super) fn gate(&self, principal: Principal) -> Gate {
-        Gate { api: self.clone(), principal, account: None }
+        Gate { api: self.clone(), principal, account: None, source: Source::default() }
     }
 }
 
@@ -85,10 +80,17 @@ pub(super) struct Gate {
     principal: Principal,
     /// For the local admin, its account on the host, if the connection does not tell it.
     account: Option<Arc<str>>,
+    source: Source,
 }
 
 impl Gate {
-    fn serve<S>(self, stream: S) -> BoxFuture<'static, ()>
+    /// The same services for a connection from `source`.
+    pub(super) fn with_source(self, source: Source) -> Self {
+        Self { source, ..self }
+    }
+
+    /// Serves one connection, until it is closed or the daemon stops.
+    pub(super) fn serve<S>(self, stream: S) -> BoxFuture<'static, ()>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -106,7 +108,7 @@ impl Gate {
         })
     }
 
-    fn client(self) -> Client {
+    pub(super) fn client(self) -> Client {
         let gate = self.clone();
         let handler: Handler = Arc::new(move |request| gate.clone().answer(request));
         let connect = move || {
@@ -154,6 +156,7 @@ impl Gate {
     }
 
     async fn pass(self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        // The manager is about to close the connection of a removed user, and logs its next one.
         let caller = Arc::new(self.caller()?);
         let Principal::User(id) = self.principal else {
             return self.pass_as(caller, request).await;
@@ -173,8 +176,15 @@ impl Gate {
         let call = swarm_access::call(request.uri().path());
         // First, because the filters encode the message again.
         let request = swarm_proto::version::strict(request);
-        let request = self.admit(&caller, call, request).await?;
-        let mut request = self.api.daemon.options.containers.admit(request).await?;
+        let (mut record, request) = self.record(&caller, call, request).await;
+        let mut request = match self.admit(&caller, call, request).await {
+            Ok(request) => request,
+            Err(refusal) => {
+                record.end(Some(&refusal));
+                return Err(refusal);
+            }
+        };
+        record.begin().await;
         request.extensions_mut().insert(caller.clone());
         let answer = self.api.services.clone().oneshot(request);
         let name = match caller.principal {
@@ -186,12 +196,11 @@ impl Gate {
             None => answer.await,
         };
         if !call.filters_answers(&caller) {
-            return Ok(response);
+            return Ok(record.follow(response));
         }
-        let filter = move |message: &[u8]| {
-            self.apply(&caller, call, |cx, it| call.pass_answer(cx, it), message)
-        };
-        Ok(response.map(|body| Filtered::body(body, filter)))
+        let filter =
+            move |message: &[u8]| self.apply(&caller, |cx, it| call.pass_answer(cx, it), message);
+        Ok(record.follow(response.map(|body| Filtered::body(body, filter))))
     }
 
     /// Returns the request, if the caller may make the call with these objects.
@@ -199,21 +208,24 @@ impl Gate {
         &self,
         caller: &Caller,
         call: &'static Call,
-        request: Request<Body>,
+        request: Result<Request<Body>, Status>,
     ) -> Result<Request<Body>, Status> {
-        authorize(caller, Action::Call(call)).map_err(|it| refuse(caller, call, &it))?;
-        let Some(filter) = call.request.filter(|_| !caller.is_admin()) else { return Ok(request) };
-        let mut opened = Opened::read(request, MAX_REQUEST).await?;
-        let checked = self.apply(caller, call, filter, &opened.message)?;
-        opened.message = checked.ok_or_else(|| Status::permission_denied("permission denied"))?;
-        Ok(opened.close())
+        authorize(caller, Action::Call(call)).map_err(refuse)?;
+        let mut request = request?;
+        if let Some(filter) = call.request.filter(|_| !caller.is_admin()) {
+            let mut opened = Opened::read(request, MAX_REQUEST).await?;
+            let checked = self.apply(caller, filter, &opened.message)?;
+            opened.message =
+                checked.ok_or_else(|| Status::permission_denied("permission denied"))?;
+            request = opened.close();
+        }
+        self.api.daemon.options.containers.admit(request).await
     }
 
     /// Applies a filter to one message, with the state as it is now.
     fn apply(
         &self,
         caller: &Caller,
-        call: &Call,
         filter: impl Fn(&swarm_access::Context<'_>, &[u8]) -> Result<Option<Vec<u8>>, Denied>,
         message: &[u8],
     ) -> Result<Option<Vec<u8>>, Status> {
@@ -223,14 +235,11 @@ impl Gate {
         let local_task = |id| Some(member.as_ref()?.tasks.borrow().get(&id)?.task.template.clone());
         let context =
             swarm_access::Context { caller, state: state.as_ref(), local_task: &local_task };
-        filter(&context, message).map_err(|it| refuse(caller, call, &it))
+        filter(&context, message).map_err(refuse)
     }
 }
 
-/// Writes a refusal to the audit log.
-fn refuse(caller: &Caller, call: &Call, denied: &Denied) -> Status {
-    let outcome: String = denied.to_string().escape_debug().take(MAX_LOGGED_CHARS).collect();
-    tracing::info!(target: "swarm::audit", call = call.name, %caller, outcome, "refused");
+fn refuse(denied: Denied) -> Status {
     Status::permission_denied(denied.to_string())
 }
 

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 
+use super::gate::Source;
 use super::{Api, socket};
 use crate::Options;
 
@@ -111,6 +112,8 @@ async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) 
         let stream = socket::accept(&listener).await;
         let hangup =
             if protocol == Protocol::Docker { Hangup::of(&stream) } else { Hangup::default() };
+        let uid = stream.peer_cred().ok().map(|it| it.uid());
+        let source = Source { uid, ..Source::default() };
         // The stream owns its slot, because `exec` and `attach` keep it after HTTP has ended.
         let stream = InspectReader::new(stream, move |_| {
             let _held = &slot;
@@ -119,12 +122,14 @@ async fn accept(servers: &Servers, socket: &Socket, closed: &CancellationToken) 
         let principal = principal.clone();
         let closed = closed.clone();
         servers.api.daemon.tracker.spawn(async move {
+            let gate = api.gate(principal.clone());
             match (protocol, docker) {
                 (Protocol::Grpc, _) => {
-                    _ = closed.run_until_cancelled(api.serve(stream, principal)).await
+                    _ = closed.run_until_cancelled(gate.with_source(source).serve(stream)).await
                 }
                 (Protocol::Docker, Some(docker)) => {
-                    docker.serve(stream, hangup, principal, closed).await
+                    let client = gate.with_source(source.docker()).client();
+                    docker.serve(stream, hangup, principal, client, closed).await
                 }
                 // The API was turned off after the container had started.
                 (Protocol::Docker, None) => {}

@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 use swarm_access::Caller;
 use swarm_crypto::UnlockKey;
 use swarm_crypto::ca::JoinToken;
-use swarm_manager::{Audit, ManagerHandle};
+use swarm_manager::ManagerHandle;
 use swarm_proto::v1::node_local_server::NodeLocal;
 use swarm_proto::{DecodeError, RefusalCode, field, v1};
 use swarm_types::spec::cluster::ClusterSpec;
@@ -51,9 +51,9 @@ impl NodeLocal for NodeService {
         let this = self.clone();
         let request = request.into_inner();
         if request.force_new_cluster {
-            return self.change("ForceNewCluster", async move { this.forced(request).await }).await;
+            return self.change(async move { this.forced(request).await }).await;
         }
-        self.change("Init", async move { this.founded(request).await }).await
+        self.change(async move { this.founded(request).await }).await
     }
 
     async fn join(
@@ -62,7 +62,7 @@ impl NodeLocal for NodeService {
     ) -> Result<Response<v1::JoinResponse>, Status> {
         let this = self.clone();
         let request = request.into_inner();
-        self.change("Join", async move {
+        self.change(async move {
             this.command(Command::Join(Box::new(joining(request)?))).await?;
             let MemberView { config, .. } = this.member().await?;
             let net = this.daemon.net.get().await.map_err(|error| refused(&error.into()))?;
@@ -82,7 +82,7 @@ impl NodeLocal for NodeService {
         request: Request<v1::UnlockRequest>,
     ) -> Result<Response<v1::UnlockResponse>, Status> {
         let this = self.clone();
-        self.change("Unlock", async move {
+        self.change(async move {
             let key = field::part(request.into_inner().key, "key").map_err(|error| bad(&error))?;
             let key = UnlockKey::parse(&key).map_err(|error| bad(&error))?;
             this.command(Command::Unlock(key)).await?;
@@ -97,7 +97,7 @@ impl NodeLocal for NodeService {
     ) -> Result<Response<v1::LeaveResponse>, Status> {
         let this = self.clone();
         let force = request.into_inner().force;
-        self.change("Leave", async move {
+        self.change(async move {
             if !force {
                 leave::settle(&this.lifecycle).await;
             }
@@ -113,10 +113,8 @@ impl NodeLocal for NodeService {
         &self,
         _: Request<v1::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
-        let state = Audit::local("Backup", "this swarm").end(async {
-            backup::newest_state(self.view().await?).await.map_err(|it| refused(&it))
-        });
-        Ok(Response::new(backup::send(state.await?.into_inner())))
+        let state = backup::newest_state(self.view().await?).await.map_err(|it| refused(&it))?;
+        Ok(Response::new(backup::send(state)))
     }
 
     async fn restore(
@@ -125,7 +123,7 @@ impl NodeLocal for NodeService {
     ) -> Result<Response<v1::InitResponse>, Status> {
         let this = self.clone();
         let parts = request.into_inner();
-        self.change("Restore", async move { this.restored(parts).await }).await
+        self.change(async move { this.restored(parts).await }).await
     }
 
     async fn networks(
@@ -214,36 +212,30 @@ impl NodeLocal for NodeService {
         &self,
         request: Request<v1::OpenPageRequest>,
     ) -> Result<Response<v1::OpenPageResponse>, Status> {
-        let opened = async {
-            let (manager, config) = self.page_manager().await?;
-            let Some(address) = page::address(&self.daemon.options, &config) else {
-                return Err(Status::failed_precondition(
-                    "the web page of this manager is off: remove `page_addr` from its daemon.toml",
-                ));
-            };
-            if let Some(error) = self.daemon.page_port_error.borrow().clone() {
-                return Err(Status::failed_precondition(format!("{error}; {}", page::FIX)));
-            }
-            let token = manager.page_sessions().create_link(caller(&request)?, &request).await?;
-            Ok(v1::OpenPageResponse {
-                hosts: page::hosts(&manager, &config, address.ip()),
-                port: address.port().into(),
-                token: Some((&token).into()),
-            })
+        let (manager, config) = self.page_manager().await?;
+        let Some(address) = page::address(&self.daemon.options, &config) else {
+            return Err(Status::failed_precondition(
+                "the web page of this manager is off: remove `page_addr` from its daemon.toml",
+            ));
         };
-        Audit::local("OpenPage", "web page").end(opened).await
+        if let Some(error) = self.daemon.page_port_error.borrow().clone() {
+            return Err(Status::failed_precondition(format!("{error}; {}", page::FIX)));
+        }
+        let token = manager.page_sessions().create_link(caller(&request)?, &request).await?;
+        Ok(Response::new(v1::OpenPageResponse {
+            hosts: page::hosts(&manager, &config, address.ip()),
+            port: address.port().into(),
+            token: Some((&token).into()),
+        }))
     }
 
     async fn end_page_sessions(
         &self,
         request: Request<v1::EndPageSessionsRequest>,
     ) -> Result<Response<v1::EndPageSessionsResponse>, Status> {
-        let ended = async {
-            let sessions = self.page_manager().await?.0.page_sessions();
-            let ended = sessions.end_all(caller(&request)?).await?;
-            Ok(v1::EndPageSessionsResponse { ended: ended as u64 })
-        };
-        Audit::local("EndPageSessions", "web page").end(ended).await
+        let sessions = self.page_manager().await?.0.page_sessions();
+        let ended = sessions.end_all(caller(&request)?).await?;
+        Ok(Response::new(v1::EndPageSessionsResponse { ended: ended as u64 }))
     }
 
     async fn version(
@@ -259,16 +251,13 @@ impl NodeLocal for NodeService {
 }
 
 impl NodeService {
-    /// Runs a change in a task of its own, so that the audit log has its outcome even if the caller
-    /// hangs up.
+    /// Runs a change in a task of its own, so that it completes even if the caller hangs up.
     async fn change<T: Send + 'static>(
         &self,
-        call: &'static str,
         change: impl Future<Output = Result<T, Status>> + Send + 'static,
     ) -> Result<Response<T>, Status> {
-        let audit = Audit::local(call, "this node");
-        let changed = self.daemon.tracker.spawn(audit.end(change)).await;
-        changed.unwrap_or_else(|_| Err(refused(&NodeError::Stopping)))
+        let changed = self.daemon.tracker.spawn(change).await;
+        changed.unwrap_or_else(|_| Err(refused(&NodeError::Stopping))).map(Response::new)
     }
 
     async fn command(&self, command: Command) -> Result<String, Status> {

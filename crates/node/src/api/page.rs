@@ -73,7 +73,7 @@ async fn serve_manager(api: &Api, manager: ManagerHandle, config: &NodeConfig) {
         listener,
         manager,
         advertised: advertised(config),
-        connect: Box::new(move |caller| own.client_for(caller)),
+        connect: Box::new(move |caller, address| own.client_for(caller, address)),
         tracker: api.daemon.tracker.clone(),
     })
     .await;

@@ -5,8 +5,10 @@ use swarm_http::hangup::Hangup;
 use swarm_manager::UserConnection;
 use swarm_types::Principal;
 use tokio::sync::mpsc;
+use tonic::transport::server::Connected;
 
 use super::Api;
+use super::gate::Source;
 
 /// Connections that the manager has accepted, and that the API has not taken yet.
 pub(crate) const BACKLOG: usize = 64;
@@ -25,12 +27,18 @@ pub(super) fn serve(
         while let Some(Some(accepted)) = stopping.run_until_cancelled(connections.recv()).await {
             let stream = accepted.stream;
             let principal = Principal::User(accepted.user);
+            let address = Some(stream.connect_info().addr.ip());
+            let source = Source { address, ..Source::default() };
+            let gate = api.gate(principal.clone());
             if !stream.is_docker() {
-                tracker.spawn(api.serve(stream, principal));
+                tracker.spawn(gate.with_source(source).serve(stream));
             } else if let (Some(docker), Some((_, closed))) = (docker.clone(), stream.user()) {
+                let client = gate.with_source(source.docker()).client();
                 let hangup = Hangup::of_tcp(&stream);
                 // HTTP/1 does not read during an answer, so it would not notice a revoked connection.
-                tracker.spawn(async move { docker.serve(stream, hangup, principal, closed).await });
+                tracker.spawn(async move {
+                    docker.serve(stream, hangup, principal, client, closed).await
+                });
             }
         }
     });

@@ -93,6 +93,7 @@ impl ManagerParts {
             peers,
             users: daemon.users.clone(),
             images: Some(Arc::new(RuntimeImages(daemon.runtime.clone()))),
+            audit: daemon.audit.clone(),
         });
         let server = match server {
             Ok(server) => server,

@@ -1,6 +1,7 @@
 //! One file per command, with its usage, its options and then its code.
 
 mod alert;
+mod audit;
 mod backup;
 mod backup_key;
 mod ca;
@@ -62,7 +63,9 @@ use clap::Subcommand;
 use swarm_client::Client;
 
 use crate::global_options::Global;
-use crate::output::{DeployFlags, EntryFormat, ListFlags, ObjectFormat, Printer, Quiet, With};
+use crate::output::{
+    DeployFlags, EntryFormat, ListFlags, ListFormat, ObjectFormat, Printer, Quiet, With,
+};
 use crate::remote::Calls;
 
 /// Commands that work on a node's host. The client alone does not have them.
@@ -174,6 +177,8 @@ pub(crate) enum Command {
     Events(With<events::Events, EntryFormat>),
     /// List who changed what, with the old and new values
     History(With<history::History, EntryFormat>),
+    /// List who called what on each node, such as exec, cp and refused calls
+    Audit(With<audit::Audit, ListFormat>),
     /// Open the web page of this manager in a browser
     Ui(With<ui::Ui, Quiet>),
     /// Show why each node can or cannot run a task, or what the loss of a node would do
@@ -269,6 +274,7 @@ pub(crate) async fn run(
         Command::Cp(command) => cp::run(command.apply(out), &client, out).await,
         Command::Stats(command) => stats::run(command.apply(out), &client, out).await,
         Command::Events(command) => events::run(command.apply(out), &client, out).await,
+        Command::Audit(command) => audit::run(command.apply(out), &client, out).await,
         Command::History(command) => history::run(command.apply(out), &client, out).await,
         Command::Explain(command) => explain::run(command.apply(out), &client, out).await,
         Command::Ui(command) => ui::run(command.apply(out), &client, out).await,

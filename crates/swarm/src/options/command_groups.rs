@@ -13,7 +13,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Diagnostic commands",
-        &["doctor", "explain", "stats", "events", "history", "info", "ui", "alert"],
+        &["doctor", "explain", "stats", "events", "history", "audit", "info", "ui", "alert"],
     ),
     (
         "Cluster commands",

@@ -45,6 +45,7 @@ impl Port {
             peers,
             users: tokio::sync::mpsc::channel(1).0,
             images: None,
+            audit: swarm_audit::AuditLog::default(),
         };
         Self { manager: Manager::start(options).unwrap(), world, root }
     }

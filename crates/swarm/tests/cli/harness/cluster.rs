@@ -272,6 +272,7 @@ async fn start_manager(
         peers: mpsc::channel(1).0,
         users: mpsc::channel(1).0,
         images: Some(Arc::new(registry.clone())),
+        audit: Default::default(),
     });
     (manager.unwrap(), raft)
 }

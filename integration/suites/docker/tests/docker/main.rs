@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod applications;
+mod audit;
 mod build;
 mod commands;
 mod compose;
