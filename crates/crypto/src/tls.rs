@@ -24,6 +24,7 @@ mod client;
 mod connection_limits;
 mod credentials;
 mod peer;
+mod probe;
 mod server;
 mod verify;
 
@@ -33,6 +34,7 @@ pub use client::{
 };
 pub use credentials::{Credentials, CredentialsError, once_valid};
 pub use peer::{Connection, Peer, peer};
+pub use probe::speaks_tls;
 pub use server::{DockerCertificate, serve, serve_peers, serve_with_docker};
 pub use verify::{has_invalid_dates, is_untrusted};
 

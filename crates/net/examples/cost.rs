@@ -85,6 +85,7 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
         running: true,
         awaits_health: false,
         not_ready: false,
+        speaks_tls: false,
         stack: String::new(),
         ports: Vec::new(),
     };

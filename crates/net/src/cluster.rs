@@ -223,6 +223,9 @@ pub struct Endpoint {
     /// During an update, tasks of one service can have different ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<MeshPort>,
+    /// On the proxy's network, whether that port speaks TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub speaks_tls: bool,
     /// The hardware address that a user chose, only on local networks. `None` means 02:42 and the
     /// four bytes of the address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -321,6 +324,7 @@ mod tests {
             running: true,
             awaits_health: false,
             not_ready: false,
+            speaks_tls: false,
             stack: "shop".to_owned(),
             ports: vec![MeshPort { protocol: Protocol::Udp, target: 53, published: 5353 }],
         };

@@ -126,6 +126,7 @@ mod tests {
             running: true,
             awaits_health: false,
             not_ready: false,
+            speaks_tls: false,
             stack: String::new(),
             ports: Vec::new(),
         };

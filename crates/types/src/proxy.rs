@@ -28,6 +28,11 @@ pub const PATH_HEADER: &str = "X-Swarm-Path";
 pub const FOLDER: &str = "/etc/swarm-proxy";
 /// The name of Swarm's plugin for Traefik, and of its Go package.
 pub const PLUGIN: &str = "swarm";
+/// The label in Traefik's metrics that says whether a task is to blame for a request.
+pub const OUTCOME_LABEL: &str = "outcome";
+/// The request header in which the plugin passes that value to the metrics. No client can send a name
+/// with a colon.
+pub const OUTCOME_HEADER: &str = "swarm:outcome";
 /// The path below which every proxy answers HTTP-01 challenges (RFC 8555, section 8.3).
 pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 

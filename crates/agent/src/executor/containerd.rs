@@ -439,6 +439,12 @@ impl Executor for Containerd {
         self.networks.as_ref().ok_or(ExecError::Unsupported { field })?.probe_port(task, port).await
     }
 
+    async fn probe_scheme(&self, task: &Task, port: u16) -> Result<route::Scheme, ExecError> {
+        let field = "TaskTemplate.Networks";
+        let networks = self.networks.as_ref().ok_or(ExecError::Unsupported { field })?;
+        networks.probe_scheme(task, port).await
+    }
+
     async fn stop(&self, task: TaskId, grace: Duration) -> Result<Option<Exit>, ExecError> {
         let ended = self.stop_in_turn(task, grace).await?;
         self.free(task).await?;

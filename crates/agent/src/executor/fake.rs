@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use swarm_net::port_probe::PortState;
 use swarm_types::fault::AccessFault;
+use swarm_types::route::Scheme;
 use swarm_types::spec::container::HealthConfig;
 use swarm_types::{Task, TaskId, Timestamp};
 use tokio::sync::watch;
@@ -42,6 +43,8 @@ pub(crate) struct World {
     pub(crate) readiness: Option<Probed>,
     /// The addresses on which each container listens.
     pub(crate) listeners: BTreeSet<SocketAddr>,
+    /// What these addresses speak.
+    pub(crate) scheme: Scheme,
     /// How long other nodes keep sending new connections to a task that stops.
     pub(crate) drain: Duration,
     /// Tasks with an attached client.
@@ -208,6 +211,11 @@ impl Executor for Fake {
         let listeners = self.0.borrow().listeners.clone();
         let is_open = listeners.iter().any(|it| it.ip().is_unspecified() && it.port() == port);
         Ok(if is_open { PortState::Open } else { PortState::Closed(listeners) })
+    }
+
+    async fn probe_scheme(&self, task: &Task, _: u16) -> Result<Scheme, ExecError> {
+        self.call("probe scheme", task.id)?;
+        Ok(self.0.borrow().scheme)
     }
 
     async fn client_arrived(&self, task: TaskId) {

@@ -32,6 +32,7 @@ use swarm_types::drill::Breach;
 use swarm_types::fault::{AccessFault, Output, TaskFault, TaskWarning};
 use swarm_types::image_metadata::ImageMetadata;
 use swarm_types::object::host_facts::OomCause;
+use swarm_types::route::Scheme;
 use swarm_types::spec::service::PortConfig;
 use swarm_types::text::with_causes;
 use swarm_types::{StartFailure, Task, TaskId, Timestamp};
@@ -97,6 +98,12 @@ pub trait Executor: Send + Sync + 'static {
         task: &Task,
         port: u16,
     ) -> impl Future<Output = Result<PortState, ExecError>> + Send;
+    /// Begins a TLS handshake with that port, and returns the scheme that it speaks.
+    fn probe_scheme(
+        &self,
+        task: &Task,
+        port: u16,
+    ) -> impl Future<Output = Result<Scheme, ExecError>> + Send;
     /// Resolves when a stopping task gets no new connections, its shutdown delay is over, and its
     /// sidecars have ended.
     fn deregistered(&self, task: &Task) -> impl Future<Output = ()> + Send;

@@ -239,6 +239,7 @@ impl LocalNetworks {
             running: true,
             awaits_health: false,
             not_ready: false,
+            speaks_tls: false,
             stack: String::new(),
             ports: Vec::new(),
         };

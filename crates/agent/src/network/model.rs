@@ -146,6 +146,7 @@ fn read_endpoint(endpoint: v1::NetworkEndpoint) -> Result<Endpoint, DecodeError>
         running: endpoint.running,
         awaits_health: endpoint.awaits_health,
         not_ready: endpoint.not_ready,
+        speaks_tls: endpoint.speaks_tls,
         stack: endpoint.stack,
         ports: endpoint.ports.into_iter().map(read_port).collect::<Result<_, _>>()?,
     })

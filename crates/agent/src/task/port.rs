@@ -1,4 +1,5 @@
-//! The port probe: a routed task without a health check stays STARTING until its port accepts connections.
+//! The port probe: a routed task without a health check stays STARTING until its port accepts connections,
+//! with the scheme that the proxy would use.
 //!
 //! The probe has no time limit and stops no task. The managers apply the progress deadline.
 
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use swarm_net::port_probe::PortState;
 use swarm_types::fault::TaskFault;
+use swarm_types::route::Scheme;
 use swarm_types::{Task, TaskState, TaskStatus};
 use tokio::time::sleep;
 
@@ -41,9 +43,9 @@ pub(super) async fn until_changed<E: Executor>(
 ) -> Result<Seen, ExecError> {
     let probing = async {
         loop {
-            let fault = match executor.probe_port(task, port).await {
-                Ok(PortState::Open) => return Seen::Healthy,
-                Ok(PortState::Closed(listeners)) => closed(port, &listeners),
+            let fault = match probe(executor, task, port).await {
+                Ok(None) => return Seen::Healthy,
+                Ok(Some(fault)) => fault,
                 Err(error) => TaskFault::PortNotProbed { port, cause: Box::new(error.fault()) },
             };
             let is_new = status.fault.as_ref() != Some(&fault);
@@ -54,6 +56,26 @@ pub(super) async fn until_changed<E: Executor>(
         }
     };
     first(executor, task, probing).await
+}
+
+/// Returns why the proxy could not use the port.
+async fn probe<E: Executor>(
+    executor: &E,
+    task: &Task,
+    port: u16,
+) -> Result<Option<TaskFault>, ExecError> {
+    if let PortState::Closed(listeners) = executor.probe_port(task, port).await? {
+        return Ok(Some(closed(port, &listeners)));
+    }
+    let label = task.template.service_annotations.fields.routes.first().and_then(|it| it.scheme);
+    let mismatch = match label {
+        Some(Scheme::Https) => TaskFault::PortLacksTls { port },
+        // A plain server logs a handshake as a bad request, so only ports such as 443 and 8443 get one.
+        None if port % 1000 == 443 => TaskFault::PortHasTls { port },
+        None | Some(Scheme::Http) => return Ok(None),
+    };
+    let spoken = executor.probe_scheme(task, port).await?;
+    Ok((spoken != task.template.scheme()).then_some(mismatch))
 }
 
 fn closed(port: u16, listeners: &BTreeSet<SocketAddr>) -> TaskFault {

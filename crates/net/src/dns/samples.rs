@@ -64,6 +64,7 @@ pub(crate) fn add_task(
         running: serving,
         awaits_health: false,
         not_ready: false,
+        speaks_tls: false,
         stack: String::new(),
         ports: Vec::new(),
     };

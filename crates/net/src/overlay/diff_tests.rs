@@ -22,6 +22,7 @@ fn network() -> ClusterNetwork {
         running: false,
         awaits_health: false,
         not_ready: false,
+        speaks_tls: false,
         stack: String::new(),
         ports: Vec::new(),
     };

@@ -250,6 +250,7 @@ pub(super) fn endpoint(node: &Node, task: &str, service: &str) -> Endpoint {
         running: true,
         awaits_health: false,
         not_ready: false,
+        speaks_tls: false,
         stack: String::new(),
         ports: Vec::new(),
     }

@@ -2,7 +2,7 @@
 
 use swarm_types::labels::LabelFields;
 use swarm_types::readiness::ReadinessCheck;
-use swarm_types::route::{ForwardAuth, OwnCertificate, Route, RouteOptions};
+use swarm_types::route::{ForwardAuth, OwnCertificate, Route, RouteOptions, Scheme};
 use swarm_types::schedule::{Overlap, ScheduleSpec};
 use swarm_types::volume_policy::{Retention, VolumePolicy};
 
@@ -10,6 +10,7 @@ use crate::codec::{mirror, words};
 
 words! {
     Overlap { Skip, Queue, Replace }
+    Scheme { Http, Https }
 }
 
 mirror!(LabelFields {
@@ -42,6 +43,7 @@ mirror!(Route {
     host: addr,
     path: same,
     port: maybe_port,
+    scheme: maybe_word,
     certificate: maybe,
     redirect_to: maybe_addr
 });

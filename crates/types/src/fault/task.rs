@@ -9,6 +9,7 @@ use super::{AccessFault, Fault, Output, Refusals, Remedy, Tie};
 use crate::defaults::PEER_PORT;
 use crate::image::distinctive;
 use crate::object::task::Interruption;
+use crate::route::SCHEME_LABEL;
 use crate::spec::service::DependencyCondition;
 use crate::text::binary_size;
 use crate::{StartFailure, TaskId};
@@ -37,6 +38,15 @@ faults! {
         PortClosed "port_closed" { port: u16, listeners: Vec<String>, on_other_address: bool }
             => wording::closed_port(*port, listeners),
             wording::closed_port_advice(*port, listeners, *on_other_address);
+        /// A routed task without a health check is still starting, because its port speaks TLS and the proxy
+        /// would not.
+        PortHasTls "port_has_tls" { port: u16 } => format!("port {port} speaks TLS"),
+            format!("set the label {SCHEME_LABEL}=https");
+        /// A routed task without a health check is still starting, because the proxy would speak TLS and its
+        /// port does not.
+        PortLacksTls "port_lacks_tls" { port: u16 }
+            => format!("waiting for port {port}: it doesn't answer a TLS handshake"),
+            format!("turn on TLS in the task, or remove the label {SCHEME_LABEL}");
         /// The node cannot probe the port of a routed task. The cause says why.
         PortNotProbed "port_not_probed" { port: u16, cause: Box<TaskFault> }
             => format!("waiting for port {port}");

@@ -139,11 +139,20 @@ pub const LABELS: &[Label] = &[
         kinds: &[Service],
         value: "a number from 1 to 65535",
         field: "routes.port",
-        effect: "The tasks serve plain HTTP on this port; the default is the only port of \
-                  the image.",
+        effect: "The tasks get the requests on this port; the default is the only port of the image.",
         set: |it, _, text| {
             let port = text.parse().ok().filter(|port| *port != 0);
             routes(it)?.try_for_each(|it| some(&mut it.port, port))
+        },
+    },
+    Label {
+        key: route::SCHEME_LABEL,
+        kinds: &[Service],
+        value: "http or https",
+        field: "routes.scheme",
+        effect: "With https, the proxy connects to the tasks with TLS, and accepts any certificate.",
+        set: |it, _, text| {
+            routes(it)?.try_for_each(|it| some(&mut it.scheme, route::Scheme::parse(text)))
         },
     },
     Label {

@@ -13,6 +13,7 @@ use crate::fault::{TaskFault, TaskWarning};
 use crate::image_metadata::ImageMetadata;
 use crate::labels::LabelFields;
 use crate::readiness::ReadinessStatus;
+use crate::route::Scheme;
 use crate::spec::Annotations;
 use crate::spec::mount::VolumeOptions;
 use crate::spec::service::{EndpointSpec, PortConfig, ServiceSpec};
@@ -148,7 +149,7 @@ impl Template {
             || self.keeps_unhealthy() != service.spec.keeps_unhealthy()
             || self.service_annotations.fields.readiness
                 != service.spec.annotations.fields.readiness
-            || route_port(&self.service_annotations) != route_port(&service.spec.annotations)
+            || route_target(&self.service_annotations) != route_target(&service.spec.annotations)
         {
             return SpecDiff::More;
         }
@@ -170,10 +171,10 @@ impl Template {
     }
 }
 
-/// The port in the label of the routes; `None` without routes. A node probes that port before a task serves,
-/// so another port needs another task.
-fn route_port(service: &Annotations) -> Option<Option<u16>> {
-    service.fields.routes.first().map(|route| route.port)
+/// Port and scheme in the labels of the routes; `None` without routes. A node probes both before a task
+/// serves, so a change needs another task.
+fn route_target(service: &Annotations) -> Option<(Option<u16>, Option<Scheme>)> {
+    service.fields.routes.first().map(|route| (route.port, route.scheme))
 }
 
 fn without_volume_options(spec: &TaskSpec) -> TaskSpec {

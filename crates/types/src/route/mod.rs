@@ -23,12 +23,14 @@ pub use self::router_name::{router_name, router_prefix};
 use crate::fault::RouteFault;
 use crate::object::certificate::CertificateSource;
 use crate::spec::service::ServiceSpec;
-use crate::{ServiceId, Task, Timestamp};
+use crate::{ServiceId, Task, Template, Timestamp};
 
 /// Label of a service: its addresses, each `HOST` or `HOST/PATH`, separated by commas or blanks.
 pub const LABEL: &str = "swarm.https";
-/// Label of a service: the port on which its tasks serve plain HTTP.
+/// Label of a service: the port on which its tasks serve the requests.
 pub const PORT_LABEL: &str = "swarm.https.port";
+/// Label of a service: whether that port speaks TLS. See [`Scheme`].
+pub const SCHEME_LABEL: &str = "swarm.https.scheme";
 /// Label of a service: the name of the secret with its own certificate chain.
 pub const CERTIFICATE_LABEL: &str = "swarm.https.certificate";
 /// Label of a service: the name of the secret with the key, unless the key is beside the chain.
@@ -53,10 +55,40 @@ pub struct Route {
     pub path: String,
     /// The port in the label. Use [`Self::port_of`] to get the port of a task.
     pub port: Option<u16>,
+    /// The scheme in the label. Use [`Template::scheme`] to get the scheme of a task.
+    pub scheme: Option<Scheme>,
     /// The user's certificate; `None` if the cluster provides one.
     pub certificate: Option<OwnCertificate>,
     /// The host name to which the proxy redirects all requests; `None` if the tasks get them.
     pub redirect_to: Option<HostName>,
+}
+
+/// How the proxy connects to a task.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Scheme {
+    /// Without TLS.
+    #[default]
+    Http,
+    /// With TLS. The proxy accepts any certificate, because a task's address identifies it.
+    Https,
+}
+
+impl Scheme {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        match text {
+            "http" => Some(Self::Http),
+            "https" => Some(Self::Https),
+            _ => None,
+        }
+    }
+}
+
+impl Template {
+    /// How the proxy connects to the tasks. A task keeps the scheme with which it was created.
+    #[must_use]
+    pub fn scheme(&self) -> Scheme {
+        self.service_annotations.fields.routes.first().and_then(|it| it.scheme).unwrap_or_default()
+    }
 }
 
 /// The secrets with a user's certificate, by name. So a route follows their rotation, and no task
@@ -165,6 +197,12 @@ impl RouteStatus {
 }
 
 impl Route {
+    /// A route to the tasks, with the defaults of all other labels.
+    #[must_use]
+    pub const fn new(host: HostName, path: String) -> Self {
+        Self { host, path, port: None, scheme: None, certificate: None, redirect_to: None }
+    }
+
     /// The routes for a value of [`LABEL`], without port and certificate.
     pub(crate) fn parse(list: &str) -> Result<Vec<Self>, InvalidRoute> {
         let addresses: Vec<&str> = items(list).collect();
@@ -174,7 +212,7 @@ impl Route {
         let mut routes = Vec::<Self>::new();
         for address in addresses {
             let (host, path) = parse_address(address)?;
-            let route = Self { host, path, port: None, certificate: None, redirect_to: None };
+            let route = Self::new(host, path);
             if routes.contains(&route) {
                 return Err(InvalidRoute::Twice(route.address()));
             }
@@ -201,9 +239,8 @@ impl Route {
             if routes.iter().any(|it| it.host == host) {
                 return Err(InvalidRoute::Twice(host.to_string()));
             }
-            let path = String::new();
             let redirect_to = Some(target.clone());
-            routes.push(Self { host, path, port: None, certificate: None, redirect_to });
+            routes.push(Self { redirect_to, ..Self::new(host, String::new()) });
         }
         Ok(())
     }
@@ -351,6 +388,8 @@ mod tests {
             (vec![(LABEL, "a.example/*")], "invalid path"),
             (vec![name, (PORT_LABEL, "0")], "1 to 65535"),
             (vec![name, (PORT_LABEL, "http")], "1 to 65535"),
+            (vec![name, (SCHEME_LABEL, "h2c")], "http or https"),
+            (vec![(SCHEME_LABEL, "https")], "without the label swarm.https"),
             (vec![name, ("swarm.https.prot", "80")], "nearest name is swarm.https.port"),
             (vec![name, (KEY_LABEL, "key")], "without the label swarm.https.certificate"),
             (vec![(PORT_LABEL, "80")], "without the label swarm.https"),

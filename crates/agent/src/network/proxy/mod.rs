@@ -22,13 +22,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_crypto::https::generate_fallback;
+use swarm_crypto::tls::speaks_tls;
 use swarm_net::port_probe::{self, PortState};
-use swarm_net::{ClusterNetwork, HostPort, NetError};
+use swarm_net::{ClusterNetwork, HostPort, NetError, netns};
 use swarm_proto::v1;
 use swarm_types::fault::{TaskFault, TaskWarning};
 use swarm_types::object::certificate::KeyPair;
 use swarm_types::proxy::{FOLDER, NAME, PLUGIN};
+use swarm_types::route::Scheme;
 use swarm_types::{Task, Timestamp};
+use tokio::time::timeout;
 
 use self::responder::Responder;
 pub(crate) use self::scraper::RequestFeed;
@@ -42,6 +45,8 @@ use crate::payloads;
 /// needs a fraction of that to read the file, and short requests end in the remaining time.
 pub(crate) const DRAIN: Duration = Duration::from_secs(2);
 
+/// How long a task may take to answer the first message of a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The folder on the ramfs that Traefik sees. It exists only while the ramfs is mounted.
 const WATCHED: &str = "watched";
 /// The file in it. JSON is YAML too.
@@ -212,6 +217,20 @@ impl Networks {
         let Some(address) = self.routed_address(task)? else { return Ok(PortState::Open) };
         let probed = port_probe::probe(self.netns(task.id), SocketAddr::new(address, port)).await;
         probed.map_err(|error| ExecError::Later { verb: "probe", source: Box::new(error) })
+    }
+
+    /// The scheme that an open port of a routed task speaks. A plain server may answer a handshake with an
+    /// error, close the connection, or wait for the end of a line.
+    pub(crate) async fn probe_scheme(&self, task: &Task, port: u16) -> Result<Scheme, ExecError> {
+        let Some(address) = self.routed_address(task)? else { return Ok(task.template.scheme()) };
+        let socket = netns::tcp_socket(&self.netns(task.id))
+            .map_err(|error| ExecError::Later { verb: "probe", source: Box::new(error) })?;
+        let handshake =
+            async { speaks_tls(socket.connect(SocketAddr::new(address, port)).await?).await };
+        match timeout(HANDSHAKE_TIMEOUT, handshake).await {
+            Ok(Ok(true)) => Ok(Scheme::Https),
+            _ => Ok(Scheme::Http),
+        }
     }
 
     /// The task's address on the network of the proxy. A task has none if it was created with an earlier

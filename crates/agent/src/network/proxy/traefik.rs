@@ -7,7 +7,6 @@
 //! <https://doc.traefik.io/traefik/reference/routing-configuration/other-providers/file/>.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::net::SocketAddrV4;
 use std::str::from_utf8;
 use std::time::Duration;
@@ -39,6 +38,8 @@ const TOP_PRIORITY: usize = 20_000;
 /// A task may close an idle connection just as a request is sent, and that request must not be repeated.
 /// So the proxy closes first. A busy route still reuses its connections.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
+/// HTTP/2 announces the end of a connection, so gRPC keeps Traefik's default.
+const GRPC_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The file for Traefik. Equal input gives equal text.
 pub(super) fn render(
@@ -120,7 +121,7 @@ struct Target<'c> {
     response_timeout: Duration,
     options: OptionMiddlewares,
     /// Empty if its routes are closed. Their routers stay, or a shorter path would get the requests.
-    tasks: &'c [SocketAddrV4],
+    tasks: &'c [Backend],
 }
 
 impl Target<'_> {
@@ -141,6 +142,20 @@ impl Target<'_> {
         } else {
             vec![middlewares::report_abort(), middlewares::retry(self.tasks.len())]
         }
+    }
+}
+
+/// A task that gets requests. During an update, the tasks of a service can differ in port and scheme.
+#[derive(Clone, Copy)]
+pub(super) struct Backend {
+    address: SocketAddrV4,
+    speaks_tls: bool,
+}
+
+impl Backend {
+    /// With TLS, the handshake chooses between HTTP/1.1 and HTTP/2.
+    fn url(&self, scheme: &str) -> String {
+        format!("{}://{}", if self.speaks_tls { "https" } else { scheme }, self.address)
     }
 }
 
@@ -295,7 +310,8 @@ impl Http {
         let rule = format!("PathPrefix({})", quoted(CHALLENGE_PATH));
         let challenge = Router { entry_point, rule, priority, service: "challenge" };
         self.add_router("challenge".to_owned(), challenge, Vec::new());
-        self.services.insert("challenge".to_owned(), balancer("http", &[responder::ADDRESS]));
+        self.services
+            .insert("challenge".to_owned(), balancer([format!("http://{}", responder::ADDRESS)]));
 
         // The middleware would pass an offloaded request to `noop`, which answers 418.
         let rule = format!("!{OFFLOADED}");
@@ -316,14 +332,20 @@ impl Http {
 
     /// Adds the settings for connections to tasks, and returns their name. A named transport inherits
     /// nothing from the static configuration, and would keep only two idle connections to a task.
-    fn add_transport(&mut self, response_timeout: Duration) -> String {
+    fn add_transport(&mut self, target: &Target<'_>, scheme: &str) -> String {
+        let is_grpc = scheme == "h2c";
+        // A gRPC stream may send its headers with the first message, at any time.
+        let response_timeout = if is_grpc { Duration::ZERO } else { target.response_timeout };
         let millis = |time: Duration| format!("{}ms", time.as_nanos().div_ceil(1_000_000));
-        let name = format!("timeout-{}", millis(response_timeout));
+        let name = format!("{scheme}-{}", millis(response_timeout));
         let transport = json!({
             "maxIdleConnsPerHost": 200,
+            // No certificate names the address of a task. That address identifies it, with or without TLS.
+            "insecureSkipVerify": true,
+            "disableHTTP2": !is_grpc,
             "forwardingTimeouts": {
                 "dialTimeout": millis(DIAL_TIMEOUT),
-                "idleConnTimeout": millis(IDLE_TIMEOUT),
+                "idleConnTimeout": millis(if is_grpc { GRPC_IDLE_TIMEOUT } else { IDLE_TIMEOUT }),
                 "responseHeaderTimeout": millis(response_timeout),
             },
         });
@@ -335,15 +357,14 @@ impl Http {
     fn add_service(&mut self, target: &Target<'_>) {
         for scheme in SCHEMES {
             let mut service = if target.is_awaited() {
-                balancer(scheme, &[RELAY])
+                balancer([format!("{scheme}://{RELAY}")])
             } else {
-                balancer(scheme, target.tasks)
+                balancer(target.tasks.iter().map(|task| task.url(scheme)))
             };
-            // A gRPC stream may send its headers with the first message, at any time. The hop to the relay
-            // needs no limit, because the next one has it.
-            if scheme == "http" && !target.tasks.is_empty() {
+            // The hop to the relay needs no limit, because the next one has it.
+            if !target.tasks.is_empty() {
                 service["loadBalancer"]["serversTransport"] =
-                    self.add_transport(target.response_timeout).into();
+                    self.add_transport(target, scheme).into();
             }
             if target.is_sticky && !target.tasks.is_empty() {
                 service["loadBalancer"]["sticky"] = json!({"cookie": {
@@ -398,16 +419,17 @@ impl Http {
     }
 }
 
-/// The addresses of the serving tasks, by service, with those of its predecessors. A task whose port is
-/// unknown has none.
+/// The serving tasks, by service, with those of its predecessors. A task whose port is unknown is left out.
 pub(super) fn backends<'a>(
     config: &'a v1::ProxyConfig,
     network: &'a ClusterNetwork,
-) -> BTreeMap<&'a str, Vec<SocketAddrV4>> {
-    let mut backends = BTreeMap::<&str, Vec<SocketAddrV4>>::new();
+) -> BTreeMap<&'a str, Vec<Backend>> {
+    let mut backends = BTreeMap::<&str, Vec<Backend>>::new();
     for (address, endpoint) in network.endpoints.iter().filter(|(_, it)| it.serving) {
         if let Some((service, port)) = endpoint.service.as_deref().zip(endpoint.ports.first()) {
-            backends.entry(service).or_default().push(SocketAddrV4::new(*address, port.target));
+            let address = SocketAddrV4::new(*address, port.target);
+            let backend = Backend { address, speaks_tls: endpoint.speaks_tls };
+            backends.entry(service).or_default().push(backend);
         }
     }
     for (service, predecessor) in successions(config) {
@@ -441,8 +463,8 @@ fn quoted(text: &str) -> String {
 }
 
 /// Without servers, Traefik answers 503.
-fn balancer(scheme: &str, servers: &[impl Display]) -> Value {
-    let servers = servers.iter().map(|address| json!({"url": format!("{scheme}://{address}")}));
+fn balancer(urls: impl IntoIterator<Item = String>) -> Value {
+    let servers = urls.into_iter().map(|url| json!({"url": url}));
     json!({"loadBalancer": {"servers": Value::from_iter(servers)}})
 }
 

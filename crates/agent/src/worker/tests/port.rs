@@ -1,15 +1,18 @@
 //! The port probe of routed tasks.
 
-use swarm_types::route::Route;
+use swarm_types::route::{Route, Scheme};
 
 use super::*;
 
 /// A task whose route leads to port 80.
 fn routed() -> Task {
+    routed_to(80, None)
+}
+
+fn routed_to(port: u16, scheme: Option<Scheme>) -> Task {
     let mut routed = plain(1);
     let host = "shop.internal".parse().unwrap();
-    let route =
-        Route { host, path: String::new(), port: Some(80), certificate: None, redirect_to: None };
+    let route = Route { port: Some(port), scheme, ..Route::new(host, String::new()) };
     Arc::make_mut(&mut routed.template).service_annotations.fields.routes = vec![route];
     routed
 }
@@ -83,4 +86,37 @@ async fn health_check_replaces_the_port_probe() {
 
     bench.reached(&task, TaskState::Running).await;
     assert_eq!(bench.fake.count("probe port", &task), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_waits_until_its_port_speaks_the_scheme_of_the_proxy() {
+    for (port, label, spoken, advice) in [
+        (8443, None, Scheme::Https, "set the label swarm.https.scheme=https"),
+        (80, Some(Scheme::Https), Scheme::Http, "or remove the label swarm.https.scheme"),
+    ] {
+        let mut bench = Bench::new(World { scheme: spoken, ..World::default() });
+        let task = routed_to(port, label);
+        bench.assign(&[&task]).await;
+
+        let waiting = listen(&bench, &task, &[&format!("0.0.0.0:{port}")]).await;
+        bench.fake.change(|world| world.scheme = label.unwrap_or_default());
+
+        assert_eq!(waiting.state, TaskState::Starting);
+        assert!(waiting.error().ends_with(advice), "{waiting:?}");
+        bench.reached(&task, TaskState::Running).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn plain_port_gets_no_handshake() {
+    for (port, label) in [(8080, None), (443, Some(Scheme::Http))] {
+        let listeners = [([0, 0, 0, 0], port).into()].into();
+        let mut bench = Bench::new(World { listeners, ..World::default() });
+        let task = routed_to(port, label);
+
+        bench.assign(&[&task]).await;
+
+        bench.reached(&task, TaskState::Running).await;
+        assert_eq!(bench.fake.count("probe scheme", &task), 0);
+    }
 }

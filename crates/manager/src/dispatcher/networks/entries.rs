@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_template::Placeholders;
+use swarm_types::route::Scheme;
 use swarm_types::spec::service::{PortConfig, PublishMode};
 use swarm_types::spec::task::NetworkTarget;
 use swarm_types::{NetworkId, Node, ObjectId, Service, ServiceId, Task, TaskState};
@@ -99,6 +100,7 @@ fn task_endpoint(
         not_ready,
         stack: task.template.service_annotations.stack().to_owned(),
         ports,
+        speaks_tls: is_behind_proxy && task.template.scheme() == Scheme::Https,
     })
 }
 

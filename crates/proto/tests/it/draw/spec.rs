@@ -6,7 +6,7 @@ use swarm_types::labels::LabelFields;
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::readiness::{ReadinessCheck, ReadinessStatus};
 use swarm_types::route::requests::ErrorLimit;
-use swarm_types::route::{ForwardAuth, HostName, OwnCertificate, Route, RouteOptions};
+use swarm_types::route::{ForwardAuth, HostName, OwnCertificate, Route, RouteOptions, Scheme};
 use swarm_types::schedule::{Overlap, ScheduleSpec};
 use swarm_types::spec::cluster::*;
 use swarm_types::spec::container::*;
@@ -41,7 +41,7 @@ fields! {
         waived_constraints, error_limit, has_access_log, route_options, shared_folders,
         placeholder_binds, macvlan_parents
     }
-    Route { host, path, port, certificate, redirect_to }
+    Route { host, path, port, scheme, certificate, redirect_to }
     RouteOptions { allow, basic_auth, forward_auth, headers, compress, sticky, response_timeout }
     ForwardAuth { service, path, headers }
     OwnCertificate { chain, key }
@@ -131,6 +131,7 @@ fields! {
 cases! {
     HostName [|from| format!("h{}.example", from.byte()).parse().unwrap()]
     Overlap [|_| Overlap::Skip, |_| Overlap::Queue, |_| Overlap::Replace]
+    Scheme [|_| Scheme::Http, |_| Scheme::Https]
     ServiceMode [
         |from| ServiceMode::Replicated { replicas: from.draw() },
         |_| ServiceMode::Global,

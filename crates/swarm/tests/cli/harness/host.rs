@@ -14,6 +14,7 @@ use swarm_net::port_probe::PortState;
 use swarm_proto::{field, v1};
 use swarm_types::fault::{AccessFault, Output, TaskFault, TaskWarning};
 use swarm_types::object::volume::{CurrentCopy, has_compose_rules};
+use swarm_types::route::Scheme;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::{Task, TaskId};
 use tokio::sync::{Mutex, watch};
@@ -247,6 +248,10 @@ impl Executor for Host {
         }
         let listeners = ports.into_iter().map(|port| SocketAddr::from(([0, 0, 0, 0], port)));
         Ok(PortState::Closed(listeners.collect()))
+    }
+
+    async fn probe_scheme(&self, task: &Task, _: u16) -> Result<Scheme, ExecError> {
+        Ok(task.template.scheme())
     }
 
     async fn deregistered(&self, _: &Task) {}

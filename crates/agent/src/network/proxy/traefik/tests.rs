@@ -61,6 +61,25 @@ fn route_leads_to_the_serving_tasks_with_a_known_port() {
 }
 
 #[test]
+fn each_task_gets_requests_with_its_own_scheme() {
+    let mut network = network();
+    network.endpoints.get_mut(&[10, 0, 0, 5].into()).unwrap().speaks_tls = true;
+    let services = vec![v1::ProxyService { id: "web".into(), ..Default::default() }];
+    let config = v1::ProxyConfig { services, ..Default::default() };
+
+    let text = render(&config, &network, &KeyPair::default());
+
+    let file: Value = serde_json::from_str(&text).unwrap();
+    for scheme in SCHEMES {
+        let balancer = &file["http"]["services"][format!("web-{scheme}")]["loadBalancer"];
+        let plain = format!("{scheme}://10.0.0.2:80");
+        assert_eq!(balancer["servers"], json!([{"url": plain}, {"url": "https://10.0.0.5:8080"}]));
+        let transport = balancer["serversTransport"].as_str().unwrap();
+        assert_eq!(file["http"]["serversTransports"][transport]["insecureSkipVerify"], true);
+    }
+}
+
+#[test]
 fn longer_path_wins_also_against_grpc_of_a_shorter_one() {
     let (_, file) = rendered(&[("a.example", "/a", "web"), ("a.example", "/ab", "idle")]);
 
@@ -105,7 +124,10 @@ fn only_plain_requests_to_tasks_have_a_response_timeout() {
         let transport = http["services"][service]["loadBalancer"]["serversTransport"].as_str()?;
         http["serversTransports"][transport]["forwardingTimeouts"]["responseHeaderTimeout"].as_str()
     };
-    assert_eq!(["web-http", "web-h2c", "idle-http"].map(timeout), [Some("45000ms"), None, None]);
+    assert_eq!(
+        ["web-http", "web-h2c", "idle-http"].map(timeout),
+        [Some("45000ms"), Some("0ms"), None]
+    );
 }
 
 #[test]
