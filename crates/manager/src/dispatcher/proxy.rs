@@ -108,6 +108,7 @@ fn proxy_service(
         options: Some(options.into()),
         auth_service: auth.unwrap_or_default().service.map(field::put_id).unwrap_or_default(),
         is_closed,
+        has_error_limit: service.spec.annotations.fields.error_limit.is_some(),
         predecessors: service.predecessors.iter().copied().map(field::put_id).collect(),
     }
 }

@@ -7,7 +7,7 @@ pub(crate) mod error_rate;
 mod history;
 
 pub use history::RequestHistory;
-use swarm_types::proxy::{METRICS_ADDRESS, PATH_HEADER};
+use swarm_types::proxy::{METRICS_ADDRESS, OUTCOME_HEADER, OUTCOME_LABEL, PATH_HEADER};
 use swarm_types::route::requests::LATENCY_BOUNDS_MS;
 
 /// The fields of a line in the access log. `RequestPath` is not among them, because it has the query.
@@ -32,6 +32,7 @@ pub(crate) fn proxy_variables() -> Vec<String> {
         "METRICS_PROMETHEUS_ADDROUTERSLABELS=true",
         "METRICS_PROMETHEUS_ADDSERVICESLABELS=false",
         "METRICS_PROMETHEUS_ADDENTRYPOINTSLABELS=false",
+        &format!("METRICS_PROMETHEUS_HEADERLABELS_{OUTCOME_LABEL}={OUTCOME_HEADER}"),
         // Each router turns the log on for itself, so that needs no restart.
         "ENTRYPOINTS_HTTP_OBSERVABILITY_ACCESSLOGS=false",
         "ENTRYPOINTS_HTTPS_OBSERVABILITY_ACCESSLOGS=false",

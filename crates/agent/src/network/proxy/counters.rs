@@ -3,23 +3,41 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_types::proxy::OUTCOME_LABEL;
 use swarm_types::route::requests::{LATENCY_BOUNDS_MS, RequestCounts, Tally};
 
+use super::outcome;
 use super::traefik::route_name;
 
 /// This histogram also has the number of requests for each status.
 const HISTOGRAM: &str = "traefik_router_request_duration_seconds_";
+/// Only this counter has the outcome of requests.
+const COUNTER: &str = "traefik_router_requests_total";
 /// Traefik's status for a request that the client gave up before its answer began.
 const ABANDONED: u16 = 499;
 /// The bucket within which a client may give up without blaming the service, in seconds.
 const ABANDON_BUCKET: &str = "2.5";
 
+/// How the requests of a route count.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Rules {
+    /// It has a login or an IP allowlist. Its denials are left out: they would hide the errors of its tasks.
+    pub(super) is_protected: bool,
+    /// Its requests count by their [`outcome`], and not only by their status.
+    pub(super) has_outcomes: bool,
+}
+
+/// Router, service, and whether access was denied. Traefik drops a counter when its router or its service
+/// goes.
+type Key = (String, String, bool);
+
 /// One reading.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
-    /// By router, service, and whether access was denied. Traefik drops a counter when its router or its
-    /// service goes.
-    counts: BTreeMap<(String, String, bool), RequestCounts>,
+    /// From the histogram.
+    by_status: BTreeMap<Key, RequestCounts>,
+    /// From the counter, so without latency.
+    by_outcome: BTreeMap<Key, RequestCounts>,
     /// Requests of the present series that were abandoned early. Its buckets precede its count.
     impatient: u64,
 }
@@ -27,7 +45,7 @@ pub(super) struct Counters {
 impl Counters {
     /// Adds a line. Returns `None` for a line about something else.
     pub(super) fn read(&mut self, line: &str) -> Option<()> {
-        let (part, rest) = line.strip_prefix(HISTOGRAM)?.split_once('{')?;
+        let (name, rest) = line.split_once('{')?;
         let (labels, value) = rest.rsplit_once("} ")?;
         // No value has a comma or a quote: Traefik replaces unknown methods.
         let label = |name: &str| {
@@ -35,13 +53,27 @@ impl Counters {
                 .split(',')
                 .find_map(|it| it.strip_prefix(name)?.strip_prefix("=\"")?.strip_suffix('"'))
         };
-        let is_timed = !matches!(label("protocol")?, "websocket" | "sse");
-        let mut counts = RequestCounts::default();
         let code = match label("code")?.parse().ok()? {
             // Traefik writes no status if the client gives up while the proxy still tries to connect.
             0 if label("protocol")? == "http" => ABANDONED,
             code => code,
         };
+        let key = || {
+            Some((
+                label("router")?.to_owned(),
+                label("service")?.to_owned(),
+                matches!(code, 401 | 403),
+            ))
+        };
+        if name == COUNTER {
+            let tally = outcome::tally(label(OUTCOME_LABEL)?, code, count(value)?);
+            let counts = RequestCounts { tally, ..RequestCounts::default() };
+            self.by_outcome.entry(key()?).or_default().merge(&counts);
+            return Some(());
+        }
+        let part = name.strip_prefix(HISTOGRAM)?;
+        let is_timed = !matches!(label("protocol")?, "websocket" | "sse");
+        let mut counts = RequestCounts::default();
         match part {
             "bucket" if code == ABANDONED && label("le")? == ABANDON_BUCKET => {
                 self.impatient = count(value)?
@@ -62,28 +94,47 @@ impl Counters {
             }
             _ => return None,
         }
-        let key =
-            (label("router")?.to_owned(), label("service")?.to_owned(), matches!(code, 401 | 403));
-        self.counts.entry(key).or_default().merge(&counts);
+        self.by_status.entry(key()?).or_default().merge(&counts);
         Some(())
     }
 
-    /// The new requests since an earlier reading, by the name of their route. The denials of a protected
-    /// route are left out: they would hide the errors of its tasks.
+    /// The new requests since an earlier reading, by the name of their route.
     pub(super) fn since(
         &self,
         earlier: &Self,
-        is_protected: impl Fn(&str) -> bool,
+        rules: impl Fn(&str) -> Rules,
     ) -> BTreeMap<&str, RequestCounts> {
         let mut routes = BTreeMap::<&str, RequestCounts>::new();
-        for (key @ (router, _, is_denied), counts) in &self.counts {
-            let new = earlier.counts.get(key).map_or(*counts, |it| counts.since(it));
-            if new.tally.requests > 0 && !(*is_denied && is_protected(route_name(router))) {
-                routes.entry(route_name(router)).or_default().merge(&new);
+        for (route, mut new) in increase(&self.by_status, &earlier.by_status, &rules) {
+            if rules(route).has_outcomes {
+                new.tally = Tally::default();
+            }
+            routes.entry(route).or_default().merge(&new);
+        }
+        for (route, new) in increase(&self.by_outcome, &earlier.by_outcome, &rules) {
+            if rules(route).has_outcomes {
+                routes.entry(route).or_default().merge(&new);
             }
         }
+        routes.retain(|_, new| new.tally.requests > 0);
         routes
     }
+}
+
+/// The increase of each counter, with the name of its route.
+fn increase<'c>(
+    now: &'c BTreeMap<Key, RequestCounts>,
+    earlier: &BTreeMap<Key, RequestCounts>,
+    rules: &impl Fn(&str) -> Rules,
+) -> Vec<(&'c str, RequestCounts)> {
+    let mut increases = Vec::new();
+    for (key @ (router, _, is_denied), counts) in now {
+        let route = route_name(router);
+        if !(*is_denied && rules(route).is_protected) {
+            increases.push((route, earlier.get(key).map_or(*counts, |it| counts.since(it))));
+        }
+    }
+    increases
 }
 
 /// Counts from a million on have an exponent.
@@ -131,10 +182,42 @@ mod tests {
         now.read(&format!(r#"{HISTOGRAM}bucket{{{labels},le="2.5"}} 2"#));
         now.read(&format!("{HISTOGRAM}count{{{labels}}} 9"));
 
-        let new = now.since(&Counters::default(), |route| route == "a");
+        let new = now.since(&Counters::default(), |route| Rules {
+            is_protected: route == "a",
+            ..Rules::default()
+        });
 
         assert_eq!(new["a"].tally, Tally { requests: 7, errors: 7 });
         assert_eq!(new["b"].tally, Tally { requests: 3, errors: 0 });
+    }
+
+    #[test]
+    fn outcomes_replace_statuses_but_not_latency() {
+        let mut now = reading(&[("a-http", "http", 500, "9"), ("b-http", "http", 500, "9")]);
+        for (outcome, code, count) in [
+            ("", 200, 100),
+            ("excused", 207, 10),
+            ("", 500, 1),
+            ("failed", 499, 2),
+            ("failed", 2, 4),
+            ("excused", 500, 1000),
+            ("excused", 2, 1000),
+            ("", 499, 1000),
+            ("", 501, 1000),
+        ] {
+            for router in ["a-http", "b-http"] {
+                now.read(&format!(
+                    r#"{COUNTER}{{code="{code}",outcome="{outcome}",protocol="http",router="{router}@file",service="s@file"}} {count}"#
+                ));
+            }
+        }
+
+        let rules = |route: &str| Rules { has_outcomes: route == "a", ..Rules::default() };
+        let new = now.since(&Counters::default(), rules);
+
+        assert_eq!(new["a"].tally, Tally { requests: 117, errors: 7 });
+        assert_eq!(new["a"].timed(), 9);
+        assert_eq!(new["b"].tally, Tally { requests: 9, errors: 9 });
     }
 
     #[test]
@@ -144,7 +227,7 @@ mod tests {
         now.read(&format!(r#"{HISTOGRAM}bucket{{{labels},le="2.5"}} 2"#));
         now.read(&format!("{HISTOGRAM}count{{{labels}}} 5"));
 
-        let new = now.since(&Counters::default(), |_| false);
+        let new = now.since(&Counters::default(), |_| Rules::default());
 
         assert_eq!(new["a"].tally, Tally { requests: 3, errors: 3 });
     }
@@ -162,7 +245,7 @@ mod tests {
             idle,
         ]);
 
-        let new = later.since(&earlier, |_| false);
+        let new = later.since(&earlier, |_| Rules::default());
 
         assert_eq!(new["a"].tally, Tally { requests: 8, errors: 2 });
         assert_eq!((new["a"].timed(), new["a"].percentile(95).as_str()), (7, "<25ms"));

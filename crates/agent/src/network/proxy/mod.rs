@@ -8,6 +8,7 @@
 mod counters;
 mod gaps;
 mod middlewares;
+mod outcome;
 mod paths;
 mod responder;
 mod scraper;
@@ -54,8 +55,9 @@ const FILE: &str = "routes.yml";
 /// The folder on the ramfs with the plugin.
 const PLUGIN_FOLDER: &str = "plugin";
 /// The names and contents of the files in it.
-const PLUGIN_FILES: [(&str, &str); 2] = [
+const PLUGIN_FILES: [(&str, &str); 3] = [
     (".traefik.yml", include_str!("plugin/manifest.yml")),
+    ("outcome.go", include_str!("plugin/outcome.go")),
     ("swarm.go", include_str!("plugin/swarm.go")),
 ];
 

@@ -2,7 +2,7 @@
 //!
 //! Traefik serves them on the loopback of its own namespace, which no other task reaches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::counters::Counters;
+use super::counters::{Counters, Rules};
 
 /// Pause between two readings.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -34,8 +34,8 @@ pub(crate) type RequestFeed = watch::Sender<Vec<v1::RouteRequests>>;
 #[derive(Default)]
 struct Routes {
     all: Vec<v1::ProxyRoute>,
-    /// Names of the routes with a login or an IP allowlist.
-    protected: BTreeSet<String>,
+    /// How the requests of each route count, by its name.
+    rules: BTreeMap<String, Rules>,
 }
 
 impl Routes {
@@ -43,14 +43,13 @@ impl Routes {
         let protects = |it: &v1::RouteOptions| {
             !it.allow.is_empty() || it.basic_auth.is_some() || it.forward_auth.is_some()
         };
-        let services =
-            config.services.iter().filter(|it| it.options.as_ref().is_some_and(protects));
-        let services = BTreeSet::from_iter(services.map(|it| &it.id));
-        let protected = config.routes.iter().filter(|it| services.contains(&it.service));
-        Self {
-            all: config.routes.clone(),
-            protected: protected.map(|it| it.name.clone()).collect(),
-        }
+        let services = BTreeMap::from_iter(config.services.iter().map(|service| {
+            let is_protected = service.options.as_ref().is_some_and(protects);
+            (&service.id, Rules { is_protected, has_outcomes: service.has_error_limit })
+        }));
+        let rules =
+            |route: &v1::ProxyRoute| Some((route.name.clone(), *services.get(&route.service)?));
+        Self { all: config.routes.clone(), rules: config.routes.iter().filter_map(rules).collect() }
     }
 }
 
@@ -120,7 +119,7 @@ async fn follow(netns: PathBuf, routes: watch::Receiver<Routes>, feed: RequestFe
 }
 
 fn new_requests(routes: &Routes, now: &Counters, earlier: &Counters) -> Vec<v1::RouteRequests> {
-    let new = now.since(earlier, |name| routes.protected.contains(name));
+    let new = now.since(earlier, |name| routes.rules.get(name).copied().unwrap_or_default());
     let reports = routes.all.iter().filter_map(|route| {
         let counts = Some(new.get(route.name.as_str())?.into());
         let address = format!("{}{}", route.host, route.path);

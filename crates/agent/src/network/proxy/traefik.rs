@@ -6,6 +6,8 @@
 //! The planner's static configuration defines the entry points `http`, `https` and `relay`. See
 //! <https://doc.traefik.io/traefik/reference/routing-configuration/other-providers/file/>.
 
+mod own_routers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::str::from_utf8;
@@ -16,10 +18,10 @@ use sha2::{Digest, Sha256};
 use swarm_net::ClusterNetwork;
 use swarm_proto::v1;
 use swarm_types::object::certificate::KeyPair;
-use swarm_types::proxy::{CHALLENGE_PATH, DIAL_TIMEOUT, RELAY, RESPONSE_TIMEOUT};
+use swarm_types::proxy::{DIAL_TIMEOUT, RELAY, RESPONSE_TIMEOUT};
 
 use super::middlewares::{self, TARGET_HEADER};
-use super::{paths, responder};
+use super::{outcome, paths};
 
 /// Matches gRPC, but not gRPC-Web, which works over HTTP/1.
 const GRPC: &str = r#"HeaderRegexp("Content-Type", "^application/grpc($|[+;])")"#;
@@ -48,7 +50,6 @@ pub(super) fn render(
     fallback: &KeyPair,
 ) -> String {
     let mut http = Http { shared_hosts: paths::shared_hosts(config), ..Http::default() };
-    http.refuse_ambiguous_paths();
     http.add_own_routers(&config.health_path);
     for (index, host) in config.reserved_hosts.iter().enumerate() {
         http.reserve_host(index, host, &config.trusted_proxies);
@@ -70,6 +71,7 @@ pub(super) fn render(
             auth_service: String::from_utf8_lossy(&service.auth_service).into_owned(),
             is_closed,
             is_sticky: options.sticky,
+            has_error_limit: service.has_error_limit,
             response_timeout: options
                 .response_timeout_ns
                 .map_or(RESPONSE_TIMEOUT, Duration::from_nanos),
@@ -117,6 +119,7 @@ struct Target<'c> {
     auth_service: String,
     is_closed: bool,
     is_sticky: bool,
+    has_error_limit: bool,
     /// Zero for no limit.
     response_timeout: Duration,
     options: OptionMiddlewares,
@@ -135,12 +138,14 @@ impl Target<'_> {
         self.tasks.is_empty() && !self.is_closed
     }
 
-    /// The last middlewares before the tasks.
-    fn delivery(&self, scheme: &str) -> Vec<Value> {
+    /// The last middlewares before the tasks. `outcome` follows the wait, and spans all attempts.
+    fn delivery(&self, scheme: &str, outcome: Option<Value>) -> Vec<Value> {
         if self.is_awaited() {
-            vec![middlewares::relay_target(&self.name(scheme)), middlewares::await_task(&self.id)]
+            let target = middlewares::relay_target(&self.name(scheme));
+            [target, middlewares::await_task(&self.id)].into_iter().chain(outcome).collect()
         } else {
-            vec![middlewares::report_abort(), middlewares::retry(self.tasks.len())]
+            let attempts = [middlewares::report_abort(), middlewares::retry(self.tasks.len())];
+            outcome.into_iter().chain(attempts).collect()
         }
     }
 }
@@ -273,61 +278,10 @@ impl Http {
             }
         }
         chain.extend(options.compress.clone());
-        chain.extend(self.add_middlewares(target.delivery(scheme)));
+        let outcome = (target.has_error_limit && !target.is_closed)
+            .then(|| outcome::middleware(scheme == "h2c"));
+        chain.extend(self.add_middlewares(target.delivery(scheme, outcome)));
         chain
-    }
-
-    /// Answers 404 for the paths of `host` that have no route, so that no wildcard gets them.
-    fn reserve_host(&mut self, index: usize, host: &str, proxies: &[String]) {
-        let not_found = self.add_middleware(middlewares::refuse(404));
-        let mut add = |entry_point, rule| {
-            let router =
-                Router { entry_point, rule, priority: RESERVED_PRIORITY, service: "noop@internal" };
-            let name = format!("reserved-{index}-{entry_point}");
-            self.add_router(name, router, vec![not_found.clone()]);
-        };
-        let rule = format!("Host({})", quoted(host));
-        if !proxies.is_empty() {
-            add("http", format!("{rule} && {OFFLOADED}"));
-        }
-        add("https", rule);
-    }
-
-    /// Answers 400 for [`paths::AMBIGUOUS`].
-    fn refuse_ambiguous_paths(&mut self) {
-        let bad_request = self.add_middleware(middlewares::refuse(400));
-        for entry_point in ["http", "https"] {
-            let rule = paths::AMBIGUOUS.to_owned();
-            let priority = TOP_PRIORITY + 1;
-            let router = Router { entry_point, rule, priority, service: "noop@internal" };
-            self.add_router(format!("ambiguous-{entry_point}"), router, vec![bad_request.clone()]);
-        }
-    }
-
-    fn add_own_routers(&mut self, health_path: &str) {
-        let entry_point = "http";
-        let priority = TOP_PRIORITY;
-        let rule = format!("PathPrefix({})", quoted(CHALLENGE_PATH));
-        let challenge = Router { entry_point, rule, priority, service: "challenge" };
-        self.add_router("challenge".to_owned(), challenge, Vec::new());
-        self.services
-            .insert("challenge".to_owned(), balancer([format!("http://{}", responder::ADDRESS)]));
-
-        // The middleware would pass an offloaded request to `noop`, which answers 418.
-        let rule = format!("!{OFFLOADED}");
-        let redirect = Router { entry_point, rule, priority: 1, service: "noop@internal" };
-        let to_https =
-            json!({"redirectScheme": {"scheme": "https", "port": "443", "permanent": true}});
-        let chain = self.add_middlewares([to_https]);
-        self.add_router("redirect".to_owned(), redirect, chain);
-
-        if !health_path.is_empty() {
-            for entry_point in ["http", "https"] {
-                let rule = format!("Path({})", quoted(health_path));
-                let health = Router { entry_point, rule, priority, service: "ping@internal" };
-                self.add_router(format!("health-{entry_point}"), health, Vec::new());
-            }
-        }
     }
 
     /// Adds the settings for connections to tasks, and returns their name. A named transport inherits
@@ -375,7 +329,8 @@ impl Http {
             let name = target.name(scheme);
             let rule = format!("Header({}, {})", quoted(TARGET_HEADER), quoted(&name));
             let router = Router { entry_point: "relay", rule, priority: 1, service: &name };
-            let chain = [vec![middlewares::relay_target("")], target.delivery(scheme)].concat();
+            let chain =
+                [vec![middlewares::relay_target("")], target.delivery(scheme, None)].concat();
             let chain = self.add_middlewares(chain);
             self.add_router(format!("relay-{name}"), router, chain);
             self.services.insert(name, service);

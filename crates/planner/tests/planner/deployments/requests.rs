@@ -115,6 +115,28 @@ fn gap_of_the_service_or_its_backend_does_not_count() {
 }
 
 #[test]
+fn errors_count_only_after_the_retries_of_the_proxy_have_ended() {
+    for (replicas, expected) in [(1, DeploymentState::RolledBack), (2, DeploymentState::Completed)]
+    {
+        let files = |image| {
+            let mut web = web(image);
+            web.spec.mode = ServiceMode::Replicated { replicas };
+            stack([web])
+        };
+        let mut rig = deployed(&files("web:1"));
+
+        let (state, _) = release_with(&mut rig, &files("web:2"), |rig, second| {
+            if second == 18 {
+                record(rig, 1000, 1000);
+            }
+            visit(rig);
+        });
+
+        assert_eq!(state, expected, "{replicas} replicas");
+    }
+}
+
+#[test]
 fn broken_backend_goes_back_unless_it_has_written_to_its_volume() {
     for (image, outcome, expected) in [
         ("db:idle-500", DeploymentState::RolledBack, RolloutState::RolledBack),

@@ -19,6 +19,8 @@ type Config struct {
 	Step string
 	// The request header in which the step leaves its result for Traefik.
 	Header string
+	// Whether the requests go to the tasks as gRPC calls.
+	GRPC bool
 }
 
 // CreateConfig returns the defaults.
@@ -31,18 +33,20 @@ func New(ctx context.Context, next http.Handler, config *Config, name string) (h
 	switch config.Step {
 	case "log-path":
 		return logPath(next, config.Header), nil
+	case "record-outcome":
+		return recordOutcome(next, config), nil
 	case "report-abort":
 		return reportAbort(next), nil
 	}
 	return nil, fmt.Errorf("unknown step %q", config.Step)
 }
 
-// The access log reads the header from the original request. The task gets a copy without it.
+// The access log reads the header after the response, so the task doesn't get it. The request must not
+// be copied, because later steps leave headers for Traefik too.
 func logPath(next http.Handler, header string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		forwarded := r.Clone(r.Context())
-		r.Header.Set(header, r.URL.EscapedPath())
-		next.ServeHTTP(w, forwarded)
+		defer r.Header.Set(header, r.URL.EscapedPath())
+		next.ServeHTTP(w, r)
 	})
 }
 

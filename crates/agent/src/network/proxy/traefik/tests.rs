@@ -92,6 +92,19 @@ fn longer_path_wins_also_against_grpc_of_a_shorter_one() {
 }
 
 #[test]
+fn slashes_are_merged_only_on_a_host_with_several_routes() {
+    let routes = [("a.example", "", "web"), ("a.example", "/a", "web"), ("b.example", "/a", "web")];
+    let (_, file) = rendered(&routes);
+
+    let http = &file["http"];
+    let merges = |router: &str| {
+        let mut chain = http["routers"][router]["middlewares"].as_array().unwrap().iter();
+        chain.any(|it| http["middlewares"][it.as_str().unwrap()] == middlewares::merge_slashes())
+    };
+    assert_eq!(["0-http", "1-h2c", "2-http"].map(merges), [true, true, false]);
+}
+
+#[test]
 fn text_of_a_route_is_neither_a_rule_nor_a_template() {
     let (text, file) = rendered(&[(r#"a") || Host("{{{ env }}"#, "", "web")]);
 
