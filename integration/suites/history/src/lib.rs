@@ -15,3 +15,12 @@ pub mod recorder;
 pub use check::{Violation, check};
 pub use client::{Answer, Manager, Read};
 pub use dice::Dice;
+
+/// Starts managers that have the image of the clients' services. Without it, each new service would wait
+/// for Docker Hub, and then for a manager that is cut off, which takes longer than a client waits.
+#[must_use]
+pub fn cluster(managers: u8) -> netns_test::Cluster {
+    let cluster = netns_test::Cluster::of(managers, 0);
+    cluster.load_image();
+    cluster
+}

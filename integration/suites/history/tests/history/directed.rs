@@ -26,7 +26,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        Self { cluster: Cluster::of(3, 0), runtime }
+        Self { cluster: history::cluster(3), runtime }
     }
 
     fn socket(&self, node: &str) -> PathBuf {

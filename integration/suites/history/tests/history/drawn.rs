@@ -4,10 +4,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use history::nemesis::Nemesis;
 use history::recorder::Recorder;
-use netns_test::Cluster;
 
 /// Many: whoever asks a manager that is cut off is held up by it for seconds.
 const CLIENTS: u64 = 12;
+const MAX_SLOWDOWN: u32 = 5;
 
 /// A number from the environment, for who repeats a run or wants a longer one.
 fn setting(name: &str) -> Option<u64> {
@@ -23,13 +23,15 @@ fn history_is_linearizable_under_manager_faults() {
     let length = Duration::from_secs(setting("SWARM_HISTORY_SECONDS").unwrap_or(60));
     let managers = u8::try_from(setting("SWARM_HISTORY_MANAGERS").unwrap_or(3)).unwrap();
     println!("seed {seed}, {} s, {managers} managers", length.as_secs());
-    let cluster = Cluster::of(managers, 0);
+    let cluster = history::cluster(managers);
     let mut nemesis = Nemesis::new(&cluster, managers, seed);
     let socket = |number| cluster.dir().join(format!("m{number}/run/swarm.sock"));
 
     let recorder = Recorder::start(seed, (1..=managers).map(socket).collect(), CLIENTS);
     let began = Instant::now();
-    while began.elapsed() < length {
+    // A run with hardly any writes would prove nothing, so a slow machine gets more time.
+    let has_enough_writes = || recorder.acknowledged() > length.as_secs();
+    while began.elapsed() < if has_enough_writes() { length } else { length * MAX_SLOWDOWN } {
         let fault = nemesis.draw();
         let writes = recorder.acknowledged();
         let gap = recorder.longest_gap().as_millis();
@@ -45,6 +47,5 @@ fn history_is_linearizable_under_manager_faults() {
     if let Err((object, violation)) = history.check() {
         panic!("seed {seed}, {object}: {violation}");
     }
-    // A minute of nothing but refusals would prove nothing.
     assert!(acknowledged > length.as_secs(), "{acknowledged} writes acknowledged");
 }

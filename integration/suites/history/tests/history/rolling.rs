@@ -29,7 +29,7 @@ fn ended(recorder: Recorder) {
 #[test]
 #[ignore = "needs root"]
 fn managers_restart_in_turn_without_a_failed_write() {
-    let cluster = Cluster::of(MANAGERS, 0);
+    let cluster = history::cluster(MANAGERS);
     let mut nemesis = Nemesis::new(&cluster, MANAGERS, 1);
     let recorder = recorder(&cluster);
     // Each round restarts the leader at some point.
@@ -50,7 +50,7 @@ fn managers_restart_in_turn_without_a_failed_write() {
 #[test]
 #[ignore = "needs root"]
 fn managers_become_workers_and_managers_again_without_a_lost_write() {
-    let cluster = Cluster::of(MANAGERS, 0);
+    let cluster = history::cluster(MANAGERS);
     let nemesis = Nemesis::new(&cluster, MANAGERS, 2);
     let recorder = recorder(&cluster);
     for manager in names() {
@@ -77,7 +77,7 @@ fn managers_become_workers_and_managers_again_without_a_lost_write() {
 #[test]
 #[ignore = "needs root"]
 fn a_founder_that_lost_its_log_is_let_in_again() {
-    let cluster = Cluster::of(MANAGERS, 0);
+    let cluster = history::cluster(MANAGERS);
     let mut nemesis = Nemesis::new(&cluster, MANAGERS, 3);
     let recorder = recorder(&cluster);
 
