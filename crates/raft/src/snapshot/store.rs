@@ -28,8 +28,9 @@ use crate::types::{LogId, SnapshotMeta};
 
 /// The next snapshot file is preallocated with 125 % of the current size, plus this many bytes.
 const AHEAD: u64 = 4 << 20;
-/// Niceness of the thread that writes snapshots.
-const NICE: i32 = 10;
+/// Niceness of the thread that writes snapshots. In this crate's tests it would yield to all other tests,
+/// which share its process, and so miss their deadlines.
+const NICE: i32 = if cfg!(test) { 0 } else { 10 };
 
 /// Cheap handle on the snapshots of a store.
 #[derive(Clone, Debug)]
