@@ -13,6 +13,7 @@ use crate::{root, rust_files};
 
 /// The files below `crates/` that may match text, each with the program or the format that it reads.
 const ADAPTERS: &[(&str, &str)] = &[
+    ("access/src/visible.rs", "the output of health checks, to remove it"),
     ("agent/src/network/proxy/counters.rs", "Traefik's metrics"),
     ("agent/src/network/proxy/scraper.rs", "Traefik's HTTP status line"),
     ("agent/src/store/table.rs", "sled's errors"),
@@ -36,6 +37,7 @@ const ADAPTERS: &[(&str, &str)] = &[
     ("runtime/src/memory/policy.rs", "/proc/pressure"),
     ("runtime/src/rpc.rs", "containerd"),
     ("runtime/src/stats/host.rs", "/proc/stat"),
+    ("swarm/src/cmd/node/add/release.rs", "PEM"),
     ("swarm/src/cmd/node/add/ssh.rs", "sudo"),
     ("swarm/src/credentials.rs", "Docker's credential helpers"),
     ("swarm/src/credentials/save.rs", "Docker's credential helpers"),
