@@ -48,7 +48,7 @@ case_failing_task() {
     done
     check responds crashes.internal 15 '^502 Bad Gateway$' -d body
     # This client gives up while the proxy still tries to connect.
-    check responds pair.internal 4 '^000 $' -d body --no-show-error
+    check responds pair.internal 7 '^000 $' -d body --no-show-error
     await_checks
 
     for name in refuses stalls hangs guarded; do eventually counted m1 "$name.internal .* 2 100.0%"; done
