@@ -21,7 +21,17 @@ import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
-from witness import ANSWERS, CHUNKED, KEEP_ALIVE, digest, field, read_body, read_chunk, read_exactly, read_fields
+from witness import (
+    ANSWERS,
+    CHUNKED,
+    KEEP_ALIVE,
+    digest,
+    field,
+    read_body,
+    read_chunk,
+    read_exactly,
+    read_fields,
+)
 
 TARGETS = """
 / /a/ /a//b //a /a/// /a.b/..c/... /.well-known/a /a;b=c /a:b@c,d=e+f&g /a%20b /a%2Fb /a%2F%2Fb /a%25b /a%252e%252e/b
@@ -203,7 +213,7 @@ def load(proxy, stop):
         return exchanges
 
     with ThreadPoolExecutor() as pool:
-        exchanges = sum(pool.map(repeat, range(0, len(cases), 25)), [])
+        exchanges = list(itertools.chain.from_iterable(pool.map(repeat, range(0, len(cases), 25))))
     check_arrivals(exchanges)
     statuses = collections.Counter(it.status for it in exchanges)
     assert statuses[200] > len(cases), f"too few requests have succeeded: {statuses}"
