@@ -185,7 +185,7 @@ fn floods_do_not_exhaust_manager_memory_or_time() {
         (most, writes)
     });
 
-    let lines = node.log().matches("caller=\"stranger at ").count() as u64;
+    let lines = node.log().matches("caller=\"stranger\"").count() as u64;
     // Each worker leaves one more when it joins.
     let most_lines = MAX_LINES * (1 + begun.elapsed().as_secs() / 60) + WORKERS[0] as u64;
     let seen = format!("{most} KiB, {writes} writes, {lines} lines in the log");

@@ -49,9 +49,9 @@ fn an_image_is_pulled_with_the_login_of_docker_and_removed() {
     assert!(lines.contains(&format!("Deleted: {}", image.digest()).as_str()), "{removed}");
     assert!(gone.refusal().contains("no image"), "{gone}");
     assert!(node.swarm(&["image", "ls", "-q"]).ok().is_empty());
-    for call in ["PullImage", "RemoveImage"] {
+    for call in ["Images/Pull", "Images/Remove"] {
         let event =
-            format!("call={call:?} caller=\"local socket\" object={name:?} outcome=\"done\"");
+            format!(r#"done caller="local root" api="swarm" call={call:?} object={name:?}"#);
         assert!(node.log().contains(&event), "{event}");
     }
 }

@@ -105,10 +105,11 @@ fn join_is_logged_after_caller_disconnects() {
     drop(join);
     drop((silent, connection));
 
-    let event = until("the join is told", || {
+    // The daemon may notice either end first.
+    let ends = ["interrupted", "failed"]
+        .map(|it| format!(r#"{it} caller="local root" api="swarm" call="NodeLocal/Join""#));
+    until("the end of the join is logged", || {
         let log = node.log();
-        let event = log.lines().find(|line| line.contains("call=\"Join\"")).map(str::to_owned);
-        event.ok_or(log)
+        if ends.iter().any(|it| log.contains(it)) { Ok(()) } else { Err(log) }
     });
-    assert!(event.contains("join the swarm at 127.0.0.1:9301"), "{event}");
 }

@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     fn seen(&self, trace: Trace) -> u64 {
-        let is_done = |line: &str, call| line.contains(call) && line.ends_with("outcome=\"done\"");
+        let is_done = |line: &str, call| line.contains(call) && line.contains("audit: done ");
         match trace {
             Trace::File(name) => {
                 let file = fs::metadata(self.node.dir().join("state").join(name));

@@ -68,14 +68,8 @@ fn create_and_show(node: &Node) {
     let created = node.swarm(&[&name[..], &line, &command].concat());
 
     assert_eq!(created.ok().len(), ID, "{created}");
-    let log = node.log();
-    let event = log.lines().find(|line| line.contains("call=\"CreateService\"")).unwrap();
-    // A created object has the id of its request.
-    for (field, value) in
-        [("caller", "local socket"), ("request", created.ok()), ("object", created.ok())]
-    {
-        assert!(event.contains(&format!("{field}={value:?}")), "{event}");
-    }
+    let event = r#"done caller="local root" api="swarm" call="Control/CreateService" object="web""#;
+    assert!(node.log().contains(event), "{event}");
     assert!(created.stderr.contains("3 out of 3"), "{created}");
     let services = node.swarm(&["service", "ls"]);
     let [only] = services.rows()[..] else { panic!("{services}") };
