@@ -19,7 +19,7 @@ use super::trial;
 use crate::api::docker;
 use crate::daemon::runtime_options;
 use crate::options::SOCKET;
-use crate::state_dir::{LOGS, OF_CLUSTER, SPOOL, USAGE, VOLUMES};
+use crate::state_dir::{AUDIT, LOGS, OF_CLUSTER, SPOOL, USAGE, VOLUMES};
 use crate::{NodeError, Options, node_config};
 
 const CGROUPS: &str = "/sys/fs/cgroup";
@@ -62,6 +62,7 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
     state.extend([
         "net",
         crate::state_dir::BUILD,
+        AUDIT,
         SPOOL,
         LOGS,
         USAGE,
