@@ -35,6 +35,8 @@ pub struct Options {
     pub exec_dir: PathBuf,
     /// Named volumes: `<volume_dir>/<name>/_data`; made on first use.
     pub volume_dir: PathBuf,
+    /// Mount point of a btrfs disk for the pool. With `None`, the pool is on the disk of `volume_dir`.
+    pub pool_dir: Option<PathBuf>,
     /// Host paths that replace the sources of bind mounts. The keys are the original sources.
     pub bind_aliases: BTreeMap<PathBuf, PathBuf>,
     /// Sources of bind mounts for which a container gets a socket of its own from `sockets`.
@@ -76,6 +78,7 @@ impl Default for Options {
             log_writer: "/usr/bin/swarm-log-writer".into(),
             exec_dir: "/run/swarm/exec".into(),
             volume_dir: "/var/lib/swarm/volumes".into(),
+            pool_dir: None,
             bind_aliases: BTreeMap::new(),
             api_sources: BTreeMap::new(),
             sockets: None,

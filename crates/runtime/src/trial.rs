@@ -59,6 +59,7 @@ impl Options {
             log_dir: dir.join("logs"),
             exec_dir: dir.join("exec"),
             volume_dir: dir.join("volumes"),
+            pool_dir: None,
             spool_dir: dir.to_owned(),
             // The image has a few bytes, and `doctor` reports a full disk.
             disk_reserve: 0,

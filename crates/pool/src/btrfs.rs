@@ -1,0 +1,221 @@
+//! The ioctls of `linux/btrfs.h` that the pool needs, without any policy.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use libc::{_IO, _IOR, _IOW, _IOWR};
+use nix::errno::Errno;
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, statfs};
+
+const MAGIC: u32 = 0x94;
+/// The inode number of each subvolume's root.
+pub(crate) const ROOT_INODE: u64 = 256;
+/// The id of the subvolume that `mkfs.btrfs` creates.
+pub(crate) const TOP_LEVEL: u64 = 5;
+
+/// The flags of a subvolume.
+#[derive(Clone, Copy)]
+pub(crate) enum Access {
+    Writable = 0,
+    ReadOnly = 2,
+}
+
+#[repr(C)]
+struct VolArgs {
+    fd: i64,
+    name: [u8; 4088],
+}
+
+#[repr(C)]
+struct VolArgsV2 {
+    fd: i64,
+    transid: u64,
+    flags: u64,
+    unused: [u64; 4],
+    name: [u8; 4040],
+}
+
+#[repr(C)]
+#[derive(Default)]
+pub(crate) struct SubvolumeInfo {
+    pub(crate) id: u64,
+    name: [u64; 32],
+    parent_id: u64,
+    dirid: u64,
+    /// The last committed transaction that wrote to the tree. Taking a snapshot does that too.
+    pub(crate) generation: u64,
+    flags: u64,
+    pub(crate) uuid: [u8; 16],
+    /// The subvolume of which this is a snapshot.
+    pub(crate) parent_uuid: [u8; 16],
+    received_uuid: [u8; 16],
+    /// The last transaction that changed an inode. It misses what the log restored after a power cut.
+    pub(crate) changed_in: u64,
+    /// The transaction that created the subvolume.
+    pub(crate) created_in: u64,
+    rest: [u64; 18],
+}
+
+#[repr(C)]
+struct RootRefs {
+    min_id: u64,
+    refs: [[u64; 2]; 255],
+    count: u8,
+}
+
+#[repr(C)]
+struct Lookup {
+    dirid: u64,
+    id: u64,
+    name: [u8; 256],
+    path: [u8; 3824],
+}
+
+#[repr(C)]
+struct DevInfo {
+    id: u64,
+    uuid: [u8; 16],
+    allocated: u64,
+    size: u64,
+    unused: [u64; 379],
+    path: [u8; 1024],
+}
+
+#[repr(C)]
+struct FsInfo {
+    devices: [u64; 2],
+    uuid: [u8; 16],
+    rest: [u64; 124],
+}
+
+/// A block device of a file system.
+pub(crate) struct Device {
+    pub(crate) path: PathBuf,
+    /// Bytes that the file system may use.
+    pub(crate) size: u64,
+    /// Bytes that belong to neither a data chunk nor a metadata chunk.
+    pub(crate) unallocated: u64,
+}
+
+fn call<T>(dir: &File, request: libc::Ioctl, argument: &mut T) -> io::Result<()> {
+    // SAFETY: each request in this file encodes the size of its argument, so the kernel accesses only
+    // that memory. The arguments consist of integers, and hold no pointers.
+    let code = unsafe { libc::ioctl(dir.as_raw_fd(), request, std::ptr::from_mut(argument)) };
+    match Errno::result(code)? {
+        0 => Ok(()),
+        // A resize returns a positive code during another exclusive operation, such as a balance.
+        _ => Err(Errno::EBUSY.into()),
+    }
+}
+
+fn padded<const N: usize>(name: &OsStr) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    let used = bytes[..N - 1].get_mut(..name.len()).ok_or(Errno::ENAMETOOLONG)?;
+    used.copy_from_slice(name.as_bytes());
+    Ok(bytes)
+}
+
+fn unpadded(bytes: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(bytes.split(|&byte| byte == 0).next().unwrap_or_default()))
+}
+
+fn call_with_name(dir: &File, number: u32, name: &OsStr) -> io::Result<()> {
+    call(dir, _IOW::<VolArgs>(MAGIC, number), &mut VolArgs { fd: 0, name: padded(name)? })
+}
+
+pub(crate) fn holds(path: &Path) -> bool {
+    statfs(path).is_ok_and(|found| found.filesystem_type() == BTRFS_SUPER_MAGIC)
+}
+
+pub(crate) fn is_subvolume(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.ino() == ROOT_INODE) && holds(path)
+}
+
+pub(crate) fn create(parent: &File, name: &OsStr) -> io::Result<()> {
+    call_with_name(parent, 14, name)
+}
+
+pub(crate) fn destroy(parent: &File, name: &OsStr) -> io::Result<()> {
+    call_with_name(parent, 15, name)
+}
+
+pub(crate) fn resize_to_device(root: &File) -> io::Result<()> {
+    call_with_name(root, 3, OsStr::new("max"))
+}
+
+/// Commits a transaction, so the snapshot is durable.
+pub(crate) fn snapshot(
+    source: &File,
+    parent: &File,
+    name: &OsStr,
+    access: Access,
+) -> io::Result<()> {
+    let mut args = VolArgsV2 {
+        fd: source.as_raw_fd().into(),
+        transid: 0,
+        flags: access as u64,
+        unused: [0; 4],
+        name: padded(name)?,
+    };
+    call(parent, _IOW::<VolArgsV2>(MAGIC, 23), &mut args)
+}
+
+pub(crate) fn make_writable(subvolume: &File) -> io::Result<()> {
+    call(subvolume, _IOW::<u64>(MAGIC, 26), &mut (Access::Writable as u64))
+}
+
+/// Commits, and wakes the thread that frees the blocks of destroyed subvolumes.
+pub(crate) fn sync(root: &File) -> io::Result<()> {
+    call(root, _IO(MAGIC, 8), &mut ())
+}
+
+pub(crate) fn info(subvolume: &File) -> io::Result<SubvolumeInfo> {
+    let mut info = SubvolumeInfo::default();
+    call(subvolume, _IOR::<SubvolumeInfo>(MAGIC, 60), &mut info)?;
+    Ok(info)
+}
+
+/// The relative path of a subvolume within this one. It is empty if the kernel cannot name it.
+pub(crate) fn first_nested(subvolume: &File) -> io::Result<Option<PathBuf>> {
+    let mut found = RootRefs { min_id: 0, refs: [[0; 2]; 255], count: 0 };
+    // With more subvolumes than fit, the call fails but still fills the list.
+    let listed = call(subvolume, _IOWR::<RootRefs>(MAGIC, 61), &mut found);
+    if found.count == 0 {
+        return listed.map(|()| None);
+    }
+    let [id, dirid] = found.refs[0];
+    let mut lookup = Lookup { dirid, id, name: [0; 256], path: [0; 3824] };
+    let named = call(subvolume, _IOWR::<Lookup>(MAGIC, 62), &mut lookup);
+    Ok(Some(
+        named.map(|()| unpadded(&lookup.path).join(unpadded(&lookup.name))).unwrap_or_default(),
+    ))
+}
+
+pub(crate) fn first_device(root: &File) -> io::Result<Device> {
+    let mut info =
+        DevInfo { id: 1, uuid: [0; 16], allocated: 0, size: 0, unused: [0; 379], path: [0; 1024] };
+    call(root, _IOWR::<DevInfo>(MAGIC, 30), &mut info)?;
+    Ok(Device {
+        path: unpadded(&info.path).to_owned(),
+        size: info.size,
+        unallocated: info.size.saturating_sub(info.allocated),
+    })
+}
+
+/// Bytes of accepted writes that `statfs` still counts as free, for up to 30 s.
+pub(crate) fn pending_bytes(root: &File) -> io::Result<u64> {
+    let mut info = FsInfo { devices: [0; 2], uuid: [0; 16], rest: [0; 124] };
+    call(root, _IOR::<FsInfo>(MAGIC, 31), &mut info)?;
+    let hex = format!("{:032x}", u128::from_be_bytes(info.uuid));
+    let uuid = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
+    let read = |counter: &str| -> io::Result<u64> {
+        let number = fs::read_to_string(format!("/sys/fs/btrfs/{uuid}/allocation/data/{counter}"))?;
+        number.trim().parse().map_err(io::Error::other)
+    };
+    Ok(read("bytes_may_use")?.saturating_add(read("bytes_reserved")?))
+}

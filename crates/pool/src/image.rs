@@ -1,0 +1,153 @@
+//! The pool file: creates, mounts and grows it.
+//!
+//! The file gets its name only when it is formatted and durable, and a file of that name is never
+//! formatted. Growth goes upwards from the file to the device to btrfs, and each step can be repeated.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use nix::errno::Errno;
+use rustix::fs::{FallocateFlags, fallocate};
+
+use crate::loop_device::{self, LoopDevice};
+use crate::sizing::MIB;
+use crate::{Error, btrfs, mount_point, program};
+
+pub(crate) const NAME: &str = ".pool.img";
+/// Each attempt has its own file, because the `mkfs.btrfs` of a killed daemon may still run.
+const DRAFT_PREFIX: &str = ".pool.new-";
+const MKFS_OPTIONS: [&str; 7] = [
+    "--quiet",
+    "--nodiscard",
+    "--label=swarm-pool",
+    "--data=single",
+    "--metadata=single",
+    "--sectorsize=4096",
+    "--nodesize=4096",
+];
+const MOUNT_OPTIONS: &str = "nodiscard,nodatacow";
+
+/// Loads the kernel's modules, so that a host without them gets no file.
+pub(crate) fn check_kernel(dir: &Path) -> Result<(), Error> {
+    File::open(loop_device::CONTROL).map_err(Error::unsupported("open /dev/loop-control"))?;
+    // A kernel with btrfs answers that this is not a block device.
+    lack_of_support(mount_device(Path::new("/dev/null"), dir)).map_or(Ok(()), Err)
+}
+
+fn lack_of_support(mounted: nix::Result<()>) -> Option<Error> {
+    match mounted {
+        Err(Errno::ENODEV) => Some(Error::Unsupported { reason: "the kernel has no btrfs".into() }),
+        Err(cause @ Errno::EPERM) => Some(Error::unsupported("mount btrfs")(cause)),
+        _ => None,
+    }
+}
+
+fn mount_device(device: &Path, root: &Path) -> nix::Result<()> {
+    nix::mount::mount(Some(device), root, Some("btrfs"), mount_point::FLAGS, Some(MOUNT_OPTIONS))
+}
+
+pub(crate) fn remove_drafts(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(DRAFT_PREFIX) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn create(dir: &Path, size: u64) -> Result<(), Error> {
+    let draft = tempfile::Builder::new().prefix(DRAFT_PREFIX).tempfile_in(dir);
+    let draft = draft.map_err(Error::io("create the pool file"))?;
+    fallocate(&draft, FallocateFlags::empty(), 0, size).map_err(|cause| match cause {
+        rustix::io::Errno::OPNOTSUPP => Error::unsupported("preallocate the pool file")(cause),
+        _ => Error::io("preallocate the pool file")(cause),
+    })?;
+    program::run(Command::new("mkfs.btrfs").args(MKFS_OPTIONS).arg(draft.path()))?;
+    draft.as_file().sync_all().map_err(Error::io("sync the pool file"))?;
+    draft.persist_noclobber(dir.join(NAME)).map_err(Error::io("name the pool file"))?;
+    Ok(())
+}
+
+pub(crate) fn mount(dir: &Path, root: &Path) -> Result<(), Error> {
+    let path = dir.join(NAME);
+    let file = File::options().read(true).write(true).open(&path);
+    let file = file.map_err(Error::io("open the pool file"))?;
+    mount_point::prepare(root).map_err(Error::io("create the pool's mount point"))?;
+    // The file's name must be durable before the file has data, even if its creator was killed.
+    File::open(dir)
+        .and_then(|dir| dir.sync_all())
+        .map_err(Error::io("sync the volume directory"))?;
+    let device = LoopDevice::attach(&file).map_err(Error::unsupported("attach a loop device"))?;
+    device.configure_queue().map_err(Error::unsupported("configure the loop device"))?;
+    if let Err(cause) = mount_device(&device.path, root) {
+        let reason = format!("btrfs cannot mount it ({}); `dmesg` has the details", cause.desc());
+        return Err(lack_of_support(Err(cause)).unwrap_or(Error::Damaged { path, reason }));
+    }
+    if let Err(error) = fill_holes(&file) {
+        tracing::warn!(%error, "cannot preallocate the sparse pool file");
+    }
+    Ok(())
+}
+
+/// A pool file that was copied or restored may be sparse.
+fn fill_holes(file: &File) -> io::Result<()> {
+    let metadata = file.metadata()?;
+    if metadata.blocks() * 512 < metadata.len() {
+        fallocate(file, FallocateFlags::KEEP_SIZE, 0, metadata.len())?;
+    }
+    Ok(())
+}
+
+/// A mounted pool file.
+pub(crate) struct Image {
+    path: PathBuf,
+    length: u64,
+    loop_device: LoopDevice,
+    pub(crate) device: btrfs::Device,
+}
+
+impl Image {
+    /// The file below the mounted pool `root`; `None` for the other kinds of pool.
+    pub(crate) fn below(root: &File, dir: &Path) -> Result<Option<Self>, Error> {
+        let failed = |cause| Error::Io { action: "inspect the pool file", cause };
+        if btrfs::info(root).map_err(failed)?.id != btrfs::TOP_LEVEL {
+            return Ok(None);
+        }
+        let device = btrfs::first_device(root).map_err(failed)?;
+        let Some(loop_device) = LoopDevice::open(&device.path).map_err(failed)? else {
+            return Ok(None);
+        };
+        let path = dir.join(NAME);
+        let length = match fs::metadata(&path) {
+            Ok(file) if loop_device.is_backed_by(&file).map_err(failed)? => file.len(),
+            Err(cause) if cause.kind() != io::ErrorKind::NotFound => return Err(failed(cause)),
+            _ => return Err(Error::Missing { path }),
+        };
+        if length < device.size {
+            return Err(Error::Damaged { path, reason: "the file was truncated".into() });
+        }
+        Ok(Some(Self { path, length, loop_device, device }))
+    }
+
+    /// Whether an interrupted growth left a part of the file unused.
+    pub(crate) fn has_unused_tail(&self) -> bool {
+        self.length - self.device.size >= MIB
+    }
+
+    /// Grows the file system by at least `bytes`, and to the end of the file.
+    pub(crate) fn grow(&self, root: &File, bytes: u64) -> io::Result<()> {
+        let file = File::options().write(true).open(&self.path)?;
+        let added = bytes.max(self.length - self.device.size);
+        fallocate(&file, FallocateFlags::empty(), self.device.size, added)?;
+        // After a power cut, btrfs would refuse a file that is shorter than its recorded size.
+        file.sync_all()?;
+        self.loop_device.resize_to_file()?;
+        btrfs::resize_to_device(root)?;
+        tracing::info!(size = self.device.size + added, "grew the pool file");
+        Ok(())
+    }
+}

@@ -1,0 +1,29 @@
+//! A node's btrfs pool, with its subvolumes and snapshots. All calls block.
+//!
+//! The pool is always visible at `<volume_dir>/.pool`. It is one of these:
+//!
+//! - a subvolume, if the volume directory is on btrfs
+//! - a subvolume on another disk, bind-mounted there
+//! - the preallocated file `<volume_dir>/.pool.img`, mounted through a loop device
+//!
+//! [`Pool`] keeps no descriptor open and asks the kernel in each call. So a restarted daemon continues
+//! where a killed one stopped, and the host can unmount the pool when it shuts down.
+//! The caller decides which subvolumes exist. Decision 120 has the reasons for the options.
+#![warn(missing_docs)]
+
+mod btrfs;
+mod error;
+mod image;
+mod loop_device;
+mod mount_point;
+mod pool;
+mod program;
+mod sizing;
+pub mod subvolume;
+
+pub use error::Error;
+pub use pool::Pool;
+pub use sizing::Usage;
+
+/// The pool's name in the volume directory.
+pub const FOLDER: &str = ".pool";

@@ -1,0 +1,61 @@
+//! The folder on which a pool is mounted.
+//!
+//! It is immutable. Otherwise, while the pool is not mounted, a `mkdir -p` of a volume's path would
+//! give a database an empty folder, whose files the next mount hides.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::fs::{
+    AtFlags, CWD, IFlags, StatxAttributes, StatxFlags, ioctl_getflags, ioctl_setflags, statx,
+};
+use rustix::io::Errno;
+
+/// Reads must not count as changes, and the pool holds files that other nodes sent.
+pub(crate) const FLAGS: MsFlags =
+    MsFlags::MS_NOATIME.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NODEV);
+
+pub(crate) fn is_mounted(path: &Path) -> bool {
+    statx(CWD, path, AtFlags::empty(), StatxFlags::empty())
+        .is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+}
+
+pub(crate) fn prepare(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    change_flags(path, |flags| flags | IFlags::IMMUTABLE)
+}
+
+pub(crate) fn bind(source: &Path, path: &Path) -> io::Result<()> {
+    prepare(path)?;
+    mount(Some(source), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+    let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | FLAGS;
+    Ok(mount(None::<&str>, path, None::<&str>, flags, None::<&str>)?)
+}
+
+/// Processes that still use the pool keep it alive until they exit.
+pub(crate) fn unmount(path: &Path) -> io::Result<()> {
+    if is_mounted(path) {
+        umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    if !path.exists() {
+        return Ok(());
+    }
+    change_flags(path, |flags| flags - IFlags::IMMUTABLE)?;
+    fs::remove_dir(path)
+}
+
+fn change_flags(path: &Path, change: impl FnOnce(IFlags) -> IFlags) -> io::Result<()> {
+    let dir = File::open(path)?;
+    match ioctl_getflags(&dir).and_then(|flags| ioctl_setflags(&dir, change(flags))) {
+        // This file system has no such flags.
+        Err(Errno::NOTTY | Errno::OPNOTSUPP) => Ok(()),
+        other => Ok(other?),
+    }
+}

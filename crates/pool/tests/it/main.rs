@@ -1,0 +1,9 @@
+//! Real pools on small loop devices.
+
+#![cfg(test)]
+
+mod faults;
+mod kinds;
+mod rig;
+mod space;
+mod subvolumes;
