@@ -181,6 +181,7 @@ pub(crate) fn runtime_options(options: &Options) -> Result<swarm_runtime::Option
         api_sources: api_sources(options),
         control_sockets: control_sockets(options),
         volume_dir,
+        pool_dir: options.pool_dir.clone(),
         log_writer: log_writer::path()?,
         exec_dir: options.run_dir.join("exec"),
         ..swarm_runtime::Options::default()

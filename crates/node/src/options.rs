@@ -31,6 +31,8 @@ const BRIDGE: &str = "swarm0";
 pub struct Options {
     /// Directory for the state of the node, such as `node.toml`, `raft/`, `certificates/` and `logs/`.
     pub state_dir: PathBuf,
+    /// Mount point of a btrfs disk for the pool; with `None`, the pool is in the state directory.
+    pub pool_dir: Option<PathBuf>,
     /// Directory for the node's socket.
     pub run_dir: PathBuf,
     /// containerd's socket.
@@ -81,6 +83,7 @@ impl Default for Options {
             memory_reserve: None,
             max_concurrent_starts: None,
             log_retention_bytes: swarm_runtime::Options::default().log_retention_bytes,
+            pool_dir: None,
             cdi_spec_dirs: swarm_types::cdi::SPEC_DIRS.map(PathBuf::from).into(),
             gateway_subnet: default_gateway_subnet(),
             mesh: None,

@@ -68,6 +68,10 @@ struct Settings {
     /// Directory for the state of the node [default: /var/lib/swarm]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
+    /// Mount point of a btrfs disk for the pool, which stores volumes with a standby copy [default:
+    /// the pool is in the state directory]
+    #[arg(long, value_name = "DIR")]
+    pool_dir: Option<PathBuf>,
     /// Directory for the node's socket [default: /run/swarm]
     #[arg(long, value_name = "DIR")]
     run_dir: Option<PathBuf>,
@@ -285,6 +289,7 @@ impl Settings {
     fn or(self, other: Self) -> Self {
         Self {
             state_dir: self.state_dir.or(other.state_dir),
+            pool_dir: self.pool_dir.or(other.pool_dir),
             run_dir: self.run_dir.or(other.run_dir),
             containerd: self.containerd.or(other.containerd),
             containerd_namespace: self.containerd_namespace.or(other.containerd_namespace),
@@ -349,6 +354,7 @@ impl Settings {
             builds,
             labels: labels(self.labels.as_deref().unwrap_or_default())?,
             state_dir: self.state_dir.unwrap_or(default.state_dir),
+            pool_dir: self.pool_dir,
             run_dir,
             containerd: self.containerd.unwrap_or(default.containerd),
             containerd_namespace: self.containerd_namespace.unwrap_or(default.containerd_namespace),

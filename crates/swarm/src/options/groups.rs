@@ -76,6 +76,7 @@ fn heading(id: &str) -> Option<&'static str> {
         | "log_retention_size"
         | "cdi_spec_dirs"
         | "state_dir"
+        | "pool_dir"
         | "run_dir" => "Host",
         "task_history_limit"
         | "rebalance"
