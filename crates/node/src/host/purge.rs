@@ -1,4 +1,4 @@
-//! Removes everything that a node created on this host, except named volumes.
+//! Removes everything that a node created on this host, except named volumes and their pool.
 //!
 //! The order follows the references: containers, volumes and images, networks, files. A purge that
 //! fails can be repeated.
@@ -12,6 +12,7 @@ use nix::net::if_::if_nametoindex;
 use swarm_agent::release_payloads;
 use swarm_disk::mountinfo;
 use swarm_net::Net;
+use swarm_pool::Pool;
 use swarm_runtime::{Purged, Runtime, lease_watchdog, sockets};
 
 use super::instance_lock::InstanceLock;
@@ -73,7 +74,9 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
     ]);
     state.extend(node_config::FILES);
     let volumes = options.state_dir.join(VOLUMES);
-    if has_volumes(&volumes).map_err(NodeError::io("read", &volumes))? {
+    let keeps_pool = close_pool(options).map_err(io::Error::other);
+    let keeps_pool = keeps_pool.map_err(NodeError::io("close the pool in", &volumes))?;
+    if keeps_pool || has_volumes(&volumes).map_err(NodeError::io("read", &volumes))? {
         let mut removed = |object| match object {
             Purge::Left(_) => {}
             object => report(object),
@@ -98,6 +101,19 @@ pub async fn purge(options: &Options, mut report: impl FnMut(Purge)) -> Result<(
     clear(&options.run_dir, &run, &mut report)?;
     cgroups(&options.cgroup_parent, &mut report);
     Ok(())
+}
+
+/// Unmounts the pool, and that of a killed check. True if the pool may have data.
+fn close_pool(options: &Options) -> Result<bool, swarm_pool::Error> {
+    Pool::remove_trial(&options.state_dir.join(trial::FOLDER), options.pool_dir.as_deref())?;
+    let pool = Pool::new(&options.state_dir.join(VOLUMES), options.pool_dir.clone(), 0);
+    let may_have_data = match pool.open() {
+        Ok(()) => has_volumes(pool.root()).unwrap_or(true),
+        Err(swarm_pool::Error::Missing { .. }) => false,
+        Err(_) => true,
+    };
+    pool.close()?;
+    Ok(may_have_data)
 }
 
 /// True if the directory has a volume, readable or not. Temporary names begin with a dot.

@@ -1,5 +1,5 @@
 //! Does a node's work once, because a program can be present but broken: runs a container, copies a
-//! volume with each tool, and asks the registry.
+//! volume with each tool, takes a snapshot in a pool, and asks the registry.
 //!
 //! The trials have a folder and a containerd namespace of their own, so a running daemon doesn't notice
 //! them. Both have fixed names, so the next run removes what a killed run has left.
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::fcntl::{Flock, FlockArg};
+use swarm_pool::Pool;
 use swarm_runtime::{FirstProcess, Purged, RegistryError, Runtime};
 use swarm_transfer::Tool;
 use swarm_types::fault::CopyFault;
@@ -49,9 +50,13 @@ pub async fn trials(options: &Options, cancel: &CancellationToken) -> Vec<Findin
                 )];
             }
         };
-        let (mut found, copies) =
-            tokio::join!(containers(options, &path, cancel), copies(&path, cancel));
+        let (mut found, copies, pool) = tokio::join!(
+            containers(options, &path, cancel),
+            copies(&path, cancel),
+            pool(options, &path)
+        );
         found.extend(copies);
+        found.push(pool);
         if let Err(why) = tokio::fs::remove_dir_all(&path).await {
             found.push(leftover(&path.display().to_string(), &why.to_string()));
         }
@@ -190,6 +195,36 @@ async fn copies(dir: &Path, cancel: &CancellationToken) -> Vec<Finding> {
         lack(format!("volumes cannot be {purpose} with {name}: {why}"), &fix)
     };
     futures::future::join_all(TOOLS.map(copy)).await
+}
+
+/// Only standby copies need a pool, so a failure is a hint.
+async fn pool(options: &Options, dir: &Path) -> Finding {
+    let dir = dir.to_owned();
+    let other_disk = options.pool_dir.clone();
+    let trial = tokio::task::spawn_blocking(move || Pool::trial(&dir, other_disk.as_deref()));
+    let hint = |why: String, fix: &str| Finding::Hint {
+        what: format!("volumes cannot have a standby copy here: {why}"),
+        fix: fix.to_owned(),
+    };
+    // The trial must unmount its pool before the folder is removed.
+    let never = CancellationToken::new();
+    match step(&never, trial).await {
+        Ok(Ok(())) => Finding::Fine { what: "a btrfs pool takes a snapshot".to_owned() },
+        Ok(Err(why)) => hint(why.to_string(), pool_fix(&why, options)),
+        Err(why) => hint(why, "repeat the check"),
+    }
+}
+
+fn pool_fix(error: &swarm_pool::Error, options: &Options) -> &'static str {
+    use swarm_pool::Error::{Full, Missing, Unsupported};
+    match error {
+        Missing { .. } | Unsupported { .. } if options.pool_dir.is_some() => {
+            "install the package btrfs-progs, and mount a btrfs disk at the folder of --pool-dir"
+        }
+        Unsupported { .. } => "install the package btrfs-progs, and run `modprobe -a btrfs loop`",
+        Full { .. } => "free some space on the state directory's disk",
+        _ => "look for btrfs errors in `journalctl --dmesg`",
+    }
 }
 
 /// Asks for the builder's image. It is on Docker Hub, unless the admin has chosen another registry.

@@ -10,6 +10,7 @@ use std::process::Command;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 use node_test::{Node, Process, Ran, program};
+use swarm_pool::{Pool, subvolume};
 
 use crate::managers::signal;
 
@@ -119,6 +120,27 @@ fn a_purge_leaves_only_named_volumes_and_spares_a_running_daemon() {
     assert!(!node.dir().join("state").exists());
     node.start_daemon();
     let _ = node.swarm(&["init"]).ok();
+}
+
+#[test]
+#[ignore = "needs root"]
+fn purge_unmounts_the_pool_and_keeps_it_unless_it_is_empty() {
+    let node = Node::start();
+    assert!(node.stop_daemon().success());
+    let pool = Pool::new(&node.dir().join("state/volumes"), None, 0);
+    let data = pool.root().join("key/data");
+    pool.create().unwrap();
+    subvolume::create(&data).unwrap();
+
+    let _ = daemon(&node, &["--purge"]).ok();
+
+    assert!(!fs::read_to_string("/proc/self/mountinfo").unwrap().contains(&text(&node)));
+    pool.open().unwrap();
+    assert!(data.is_dir());
+
+    subvolume::destroy(&data).unwrap();
+    let _ = daemon(&node, &["--purge"]).ok();
+    assert!(!node.dir().join("state").exists());
 }
 
 fn text(node: &Node) -> String {

@@ -79,6 +79,7 @@ fn two_checks_pass_beside_a_running_task_and_only_warn_of_the_registry() {
             "ok       rsync copies",
             "ok       tar copies",
             "ok       restic copies",
+            "ok       a btrfs pool takes a snapshot",
             "hint     cannot pull images",
         ] {
             assert!(checked.ok().contains(line), "{line}: {checked}");
@@ -104,6 +105,20 @@ fn each_broken_copy_program_is_named() {
         assert_no_traces(&node);
         fs::remove_dir_all(node.dir().join(format!("broken-{program}"))).unwrap();
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn host_without_btrfs_passes_with_a_hint() {
+    let node = Node::start();
+
+    let checked =
+        node.run_daemon(check_with(&node, "btrfs", "echo 'libzstd is gone' >&2; exit 127"));
+
+    for words in ["hint     volumes cannot have a standby copy", "libzstd is gone", "btrfs-progs"] {
+        assert!(checked.ok().contains(words), "{words}: {checked}");
+    }
+    assert_no_traces(&node);
 }
 
 #[test]
