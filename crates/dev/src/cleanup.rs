@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, umount2};
 use swarm_disk::mountinfo;
+use swarm_pool::Pool;
 
 use crate::DevError;
 use crate::paths::NodePaths;
@@ -23,6 +24,7 @@ const BUNDLES: &str = "io.containerd.runtime.v2.task";
 
 /// Removes what a node loses in a power failure: mounts, shims and run directories.
 pub(crate) fn forget_boot(paths: &NodePaths) -> Result<(), DevError> {
+    close_pool(paths);
     unmount_below(&paths.dir)?;
     remove_shims(&paths.containerd_state())?;
     for path in [paths.containerd_state(), paths.run()] {
@@ -32,6 +34,12 @@ pub(crate) fn forget_boot(paths: &NodePaths) -> Result<(), DevError> {
         remove_file(&paths.dir.join(name))?;
     }
     Ok(())
+}
+
+/// Unmounts a node's pool, even if its volumes are on another disk, and removes the immutable mount point.
+pub(crate) fn close_pool(paths: &NodePaths) {
+    // A node with a failed disk must still lose its power. `remove_all` reports what remains.
+    let _ = Pool::new(&paths.state().join("volumes"), None, 0).close();
 }
 
 /// Removes a file. `Ok` if there is no such file.

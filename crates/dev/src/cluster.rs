@@ -148,6 +148,7 @@ impl Cluster {
         cleanup::unmount_below(&dir)?;
         for name in fs::read_dir(&dir).into_iter().flatten().flatten().map(|it| it.file_name()) {
             let node = self.paths.node(&name.to_string_lossy());
+            cleanup::close_pool(&node);
             cleanup::remove_shims(&node.containerd_state())?;
         }
         // Remove the record first, so that an interrupted removal does not leave a partial cluster.

@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use swarm_pool::Pool;
 use tempfile::TempDir;
 use testbed::{Containerd, Format, Layers};
 
@@ -156,6 +157,7 @@ impl Node {
         for state in states {
             let _ = fs::remove_dir_all(state);
         }
+        close_pool(&self.dir().join("state"));
         let run = self.dir().join("run");
         testbed::unmount_below(&run);
         fs::remove_dir_all(&run).unwrap_or_else(|why| panic!("remove {run:?}: {why}"));
@@ -483,6 +485,7 @@ impl Node {
     #[track_caller]
     fn copy_state(&self, from: &Path) {
         let state = self.dir().join("state");
+        close_pool(&state);
         fs::remove_dir_all(&state).unwrap_or_else(|why| panic!("{why}"));
         copy(from, &state);
     }
@@ -536,14 +539,23 @@ impl Drop for Node {
             let _ = daemon.wait();
         }
         // Mounts that a killed daemon left would keep the directory.
+        let state = self.dir().join("state");
+        close_pool(&state);
+        let _ = Pool::remove_trial(&state.join(".swarm-check"), None);
         let run = self.dir().join("run");
         testbed::unmount_below(&run);
         let _ = umount2(&run, MntFlags::MNT_DETACH);
     }
 }
 
+/// Unmounts the pool of a state directory, so that the directory can be copied or removed.
+fn close_pool(state: &Path) {
+    let _ = Pool::new(&state.join("volumes"), None, 0).close();
+}
+
 #[track_caller]
 fn copy(from: &Path, to: &Path) {
+    close_pool(from);
     let copied = Command::new("cp").arg("--archive").args([from, to]).status();
     assert!(copied.is_ok_and(|status| status.success()), "copy the state directory");
 }
