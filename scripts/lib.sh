@@ -81,7 +81,7 @@ need_build_tools() { need_rust; need_packages gcc libc6-dev protobuf-compiler; }
 need_runtime() {
     need_root
     need_packages containerd runc docker-registry apache2-utils busybox-static iproute2 nftables iptables \
-        rsync restic xfsprogs sqlite3 openssl openssh-server openssh-client pebble python3
+        rsync restic btrfs-progs xfsprogs sqlite3 openssl openssh-server openssh-client pebble python3
 }
 
 # need_etcd: the benchmarks compare with it.

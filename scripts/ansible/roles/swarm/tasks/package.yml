@@ -1,4 +1,4 @@
-# The package brings containerd, rsync, restic, the unit, kernel modules and sysctls, and
+# The package brings containerd, rsync, restic, btrfs-progs, the unit, kernel modules and sysctls, and
 # starts the daemon.
 - name: Refuse an inventory without a version
   ansible.builtin.fail:
