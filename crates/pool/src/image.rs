@@ -133,9 +133,9 @@ impl Image {
         Ok(Some(Self { path, length, loop_device, device }))
     }
 
-    /// Whether an interrupted growth left a part of the file unused.
-    pub(crate) fn has_unused_tail(&self) -> bool {
-        self.length - self.device.size >= MIB
+    /// Bytes of the file that an interrupted growth left unused, rounded down to MiB.
+    pub(crate) fn unused_tail(&self) -> u64 {
+        (self.length - self.device.size) / MIB * MIB
     }
 
     /// Grows the file system by at least `bytes`, and to the end of the file.

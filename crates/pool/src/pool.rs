@@ -108,7 +108,7 @@ impl Pool {
         let mut now = self.read()?;
         if let Some(image) = &now.image {
             let bytes = sizing::growth(image.device.size, image.device.unallocated, now.room);
-            if bytes > 0 || image.has_unused_tail() {
+            if bytes > 0 || image.unused_tail() > 0 {
                 let failure = image.grow(&now.root, bytes).err();
                 now = self.read()?;
                 if let Some(error) = &failure {
@@ -274,8 +274,8 @@ impl Pool {
         let free = (space.f_bavail * space.f_frsize).saturating_sub(pending);
         let used = size.saturating_sub(free);
         let image = Image::below(&root, &self.volume_dir)?;
-        Ok(if image.is_some() {
-            Reading { root, image, size, used, free, room: self.room()? }
+        Ok(if let Some(tail) = image.as_ref().map(Image::unused_tail) {
+            Reading { root, image, size, used, free, room: tail + self.room()? }
         } else {
             Reading { root, image, size, used, free: free.saturating_sub(self.reserve), room: 0 }
         })

@@ -42,6 +42,9 @@ fn growth_continues_after_each_step() {
 
     sh(&rig.disk, &format!("fallocate -l 400M .pool.img; losetup -c {}", rig.devices("NAME")));
     assert_eq!(rig.pool.maintain().unwrap().size, 400 * MIB);
+
+    sh(&rig.disk, "fallocate -l 520M .pool.img");
+    rig.pool.reserve(420 * MIB).unwrap();
 }
 
 #[test]
