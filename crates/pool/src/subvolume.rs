@@ -37,7 +37,7 @@ pub fn snapshot(source: &Path, path: &Path) -> Result<(), Error> {
     refuse_nested(source)?;
     let take = || clone(source, path, Access::ReadOnly);
     with_folder(path, || take().map_err(Error::io("take a snapshot")))?;
-    // Without copy-on-write, a direct write that began during the snapshot still goes to blocks that
+    // Without copy-on-write, a direct write that began during the snapshot may still go to blocks that
     // the snapshot shares. btrfs waits for the source's writes before it finds that the name is taken,
     // so this attempt awaits them. `syncfs` would too, but it stalls all volumes with another commit.
     let settled = match take() {
