@@ -132,14 +132,14 @@ fn purge_unmounts_the_pool_and_keeps_it_unless_it_is_empty() {
     pool.create().unwrap();
     subvolume::create(&data).unwrap();
 
-    let _ = daemon(&node, &["--purge"]).ok();
+    let _ = daemon(&node, &["--purge", "--cgroup-parent", &cgroup()]).ok();
 
     assert!(!fs::read_to_string("/proc/self/mountinfo").unwrap().contains(&text(&node)));
     pool.open().unwrap();
     assert!(data.is_dir());
 
     subvolume::destroy(&data).unwrap();
-    let _ = daemon(&node, &["--purge"]).ok();
+    let _ = daemon(&node, &["--purge", "--cgroup-parent", &cgroup()]).ok();
     assert!(!node.dir().join("state").exists());
 }
 
