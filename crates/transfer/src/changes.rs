@@ -32,7 +32,7 @@ const ACTION: &str = "list changed files";
 ///
 /// It is valid only for the folder that it was taken of.
 #[derive(Clone, Debug)]
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     pub(crate) synced_at: Timestamp,
     /// Inodes that writers had mapped.
     pub(crate) mapped: BTreeSet<u64>,

@@ -25,8 +25,8 @@ pub enum Error {
         /// The end of its error output, on one line.
         message: String,
     },
-    /// The other node or the connection to it failed.
-    Peer(CopyFault),
+    /// Work that the caller supplied failed, such as the connection to another node.
+    Fault(CopyFault),
     /// The writers were thawed before the work was done.
     PauseExceeded {
         /// The longest allowed pause.
@@ -149,7 +149,7 @@ impl From<&Error> for CopyFault {
             Error::Program { program, message } => {
                 Self::ProgramFailed { program: (*program).into(), output: Output(message.clone()) }
             }
-            Error::Peer(fault) => fault.clone(),
+            Error::Fault(fault) => fault.clone(),
             &Error::PauseExceeded { limit } => Self::PauseExceeded { limit },
             &Error::NoSpace { needed, free } => Self::NoSpace { needed, free },
             &Error::NoInodes { needed, free } => Self::NoInodes { needed, free },

@@ -5,7 +5,7 @@
 //! where. Containers and peers control the files, so each program that opens them is confined by
 //! `sandbox/`, and is started and killed by `process.rs`.
 //!
-//! Start reading at [`Mirror`] for moves, [`replicate`] and [`snapshot()`] for copies of volumes
+//! Start reading at [`Mirror`] for moves, [`snapshot()`] for copies of volumes
 //! in use, [`frozen`] for the pause, [`restic`] for backups, and [`archive`] for exports.
 
 #![warn(missing_docs)]
@@ -27,12 +27,11 @@ mod space;
 mod trial;
 
 pub use cgroup::Writers;
-pub use changes::Checkpoint;
 pub use error::Error;
 pub use freeze::{FreezeGate, Turn, frozen};
 pub use mirror::{Baseline, Mirror};
 pub use progress::Progress;
 pub use rsync::{Destination, Folder, Pass, receive};
-pub use snapshot::{has_reflinks, replicate, snapshot};
+pub use snapshot::snapshot;
 pub use space::{Usage, check_space, sync, usage};
 pub use trial::{Tool, try_sandbox};

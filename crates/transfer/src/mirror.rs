@@ -4,14 +4,13 @@
 //! passes. The checkpoint advances only after a complete round, so a failed round can be repeated.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use crate::changes::{self, Changes, Timestamp};
+use crate::changes::{self, Changes, Checkpoint, Timestamp};
 use crate::process::blocking;
 use crate::rsync::Sender;
-use crate::{Checkpoint, Destination, Error, Pass, Progress, Writers, sync};
+use crate::{Destination, Error, Pass, Progress, Writers, sync};
 
 /// File systems round a ctime down, some to whole seconds.
 const CTIME_MARGIN: Duration = Duration::from_secs(2);
@@ -23,14 +22,14 @@ pub enum Baseline {
     Empty,
     /// Files of unknown age. The first round compares all of them by content.
     Unknown,
-    /// The source as of the [`Mirror::finish`] that returned this checkpoint.
-    Since(Checkpoint),
 }
 
 /// Makes a destination equal to a source folder.
 pub struct Mirror {
     sender: Sender,
     baseline: Baseline,
+    /// The source as of the last complete [`Mirror::precopy`].
+    checkpoint: Option<Checkpoint>,
     ctime_margin: Duration,
 }
 
@@ -45,7 +44,7 @@ impl Mirror {
         progress: Progress,
     ) -> Self {
         let sender = Sender { source, destination, rate_limit, progress };
-        Self { sender, baseline, ctime_margin: CTIME_MARGIN }
+        Self { sender, baseline, checkpoint: None, ctime_margin: CTIME_MARGIN }
     }
 
     /// Sets how long before a sync a file's ctime still counts as a change. The default is 2 s.
@@ -80,7 +79,7 @@ impl Mirror {
         };
         if is_complete {
             let folders = changes.folders;
-            self.baseline = Baseline::Since(Checkpoint { synced_at, mapped, folders });
+            self.checkpoint = Some(Checkpoint { synced_at, mapped, folders });
         }
         Ok(start.elapsed())
     }
@@ -94,38 +93,15 @@ impl Mirror {
     ///
     /// The error of the destination or of a program, or [`Error::TrustedAttribute`]. The
     /// destination is then inconsistent until a later call succeeds.
-    pub async fn finish(&mut self, writers: &Writers) -> Result<Checkpoint, Error> {
-        let synced_at = if let Baseline::Since(checkpoint) = &self.baseline {
-            // Another sync would lengthen the pause, and an earlier time is safe.
-            checkpoint.synced_at
-        } else {
-            let now = Timestamp::now();
-            sync(&self.sender.source).await?;
-            now
-        };
-        let (mut changes, mapped) = self.scan(writers).await?;
+    pub async fn finish(&mut self, writers: &Writers) -> Result<(), Error> {
+        let (mut changes, _) = self.scan(writers).await?;
         changes.error.take().map_or(Ok(()), Err)?;
         if matches!(self.baseline, Baseline::Empty) {
             self.baseline = Baseline::Unknown;
         } else {
             self.update(Pass::FinalUpdate, Pass::FinalReplace, &changes).await?;
         }
-        self.sender.send(Pass::Final, None).await?;
-        let checkpoint = Checkpoint { synced_at, mapped, folders: changes.folders };
-        self.baseline = Baseline::Since(checkpoint.clone());
-        Ok(checkpoint)
-    }
-
-    /// Waits until the files of a fresh clone are older than the margin. Otherwise the round after
-    /// the first would compare all of them again. `cp` changes the top folder last.
-    pub(crate) async fn wait_for_margin(&self) {
-        let Ok(top) = tokio::fs::metadata(&self.sender.source).await else { return };
-        let next_second = u64::try_from(top.ctime()).unwrap_or(0) + 1;
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-        let wait = (Duration::from_secs(next_second) + self.ctime_margin).saturating_sub(now);
-        if !matches!(self.baseline, Baseline::Since(_)) {
-            tokio::time::sleep(wait.min(self.ctime_margin)).await;
-        }
+        self.sender.send(Pass::Final, None).await.map(drop)
     }
 
     /// Returns the changes since the baseline, and the inodes that are mapped now.
@@ -133,13 +109,10 @@ impl Mirror {
         let writers = writers.clone();
         let source = self.sender.source.clone();
         let mapped = blocking("list mapped files", move || writers.mapped_inodes(&source)).await?;
-        let since = match &mut self.baseline {
-            Baseline::Since(checkpoint) => {
-                checkpoint.mapped.extend(&mapped);
-                Some(&*checkpoint)
-            }
-            Baseline::Empty | Baseline::Unknown => None,
-        };
+        if let Some(checkpoint) = &mut self.checkpoint {
+            checkpoint.mapped.extend(&mapped);
+        }
+        let since = self.checkpoint.as_ref();
         Ok((changes::scan(&self.sender.source, since, self.ctime_margin).await?, mapped))
     }
 

@@ -31,7 +31,7 @@ pub async fn try_sandbox() -> Result<(), Error> {
 /// A program that copies volumes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tool {
-    /// For moves, standby copies and backups.
+    /// For moves and backups of plain folders.
     Rsync,
     /// For exports and imports.
     Tar,

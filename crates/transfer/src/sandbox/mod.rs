@@ -140,7 +140,7 @@ impl Command {
 pub(crate) fn find(program: &'static str) -> Result<PathBuf, Error> {
     let mut paths = PATH.split(':').map(|folder| Path::new(folder).join(program));
     let package = match program {
-        "cp" | "du" => "coreutils",
+        "du" => "coreutils",
         "find" => "findutils",
         "ionice" | "setsid" => "util-linux",
         _ => program,

@@ -135,10 +135,6 @@ impl Disk {
         Self::mount(&format!("mount -t tmpfs -o {options} tmpfs disk"))
     }
 
-    pub(crate) fn xfs() -> Self {
-        Self::mount("truncate -s 300M image; mkfs.xfs -q -m reflink=1 image; mount image disk")
-    }
-
     fn mount(script: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         sh(folder.path(), &format!("mkdir disk; {script}"));

@@ -11,7 +11,7 @@ use swarm_types::fault::{CopyFault, Output};
 use testkit::eventually;
 use tokio::io::DuplexStream;
 
-use crate::fixture::{Container, Disk, Folders, Gate, child_argument, child_process, freezers, sh};
+use crate::fixture::{Container, Disk, Folders, child_argument, child_process, freezers, sh};
 
 const NO_WRITERS: &Writers = &Writers(Vec::new());
 
@@ -58,17 +58,13 @@ async fn mirror_keeps_all_attributes() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn mirror_copies_changes_that_keep_size_and_mtime() {
-    for case in ["finish", "precopy", "since", "unknown"] {
+    for case in ["finish", "precopy", "unknown"] {
         let folders = Folders::new();
         CHANGES.iter().for_each(|(name, initial, _)| change(&folders.source, name, initial));
         let mut mirror = folders.mirror(Baseline::Empty);
         mirror.precopy(NO_WRITERS).await.unwrap();
-        match case {
-            "since" => {
-                mirror = folders.mirror(Baseline::Since(mirror.finish(NO_WRITERS).await.unwrap()))
-            }
-            "unknown" => mirror = folders.mirror(Baseline::Unknown),
-            _ => {}
+        if case == "unknown" {
+            mirror = folders.mirror(Baseline::Unknown);
         }
 
         CHANGES.iter().for_each(|(name, _, script)| change(&folders.source, name, script));
@@ -104,26 +100,6 @@ async fn finish_reads_only_changed_files_and_updates_in_place() {
     folders.assert_equal();
     assert_eq!(progress.bytes() - before, 1 << 20);
     assert_eq!(hot.metadata().unwrap().nlink(), 1);
-}
-
-#[tokio::test]
-#[ignore = "needs root"]
-async fn replicate_of_fresh_files_without_writers_reads_them_once() {
-    let folders = Folders::new();
-    let progress = Progress::default();
-    // As in a clone by `cp --archive`, the top folder changes last.
-    sh(&folders.source, "head -c 1M /dev/urandom > data; touch .");
-    let target = Box::new(Folder(folders.target.clone()));
-    let mirror =
-        Mirror::new(folders.source.clone(), target, Baseline::Unknown, None, progress.clone());
-    let mut mirrors = [mirror.with_ctime_margin(Duration::from_millis(500))];
-
-    swarm_transfer::replicate(&mut mirrors, NO_WRITERS, Duration::ZERO, &Gate::default())
-        .await
-        .unwrap();
-
-    folders.assert_equal();
-    assert_eq!(progress.bytes(), 1 << 20);
 }
 
 /// Maps a file, and writes each byte of the standard input to its start.
@@ -211,7 +187,7 @@ async fn mirror_failure_names_its_cause() {
     let small = Disk::tmpfs("size=64K");
     sh(&folders.source, "head -c 2M /dev/urandom > big");
     let refusing = Hooked(Folder(folders.target.clone()), |_| {
-        Err(Error::Peer(CopyFault::PeerFailed { cause: None, output: Output("refused".into()) }))
+        Err(Error::Fault(CopyFault::PeerFailed { cause: None, output: Output("refused".into()) }))
     });
     let cases = [
         (folders.mirror_to(refusing, Baseline::Empty), "refused"),

@@ -1,6 +1,7 @@
 use std::fs;
 use std::process::Command;
 
+use futures::future::ok;
 use swarm_transfer::{Error, Progress, Usage, Writers, check_space, snapshot, usage};
 use testkit::eventually;
 
@@ -13,43 +14,70 @@ fn pairs<const N: usize>(all: [&Folders; N]) -> [(std::path::PathBuf, std::path:
 #[tokio::test]
 #[ignore = "needs root"]
 async fn snapshot_of_two_folders_is_of_one_moment() {
-    // The xfs disk is smaller than the margin of the space check, so only reflinks can succeed.
-    for disk in [Disk::xfs(), Disk::tmpfs("size=1G")] {
-        let [first, second] = [&disk.path; 2].map(|path| Folders::below(path));
-        let script =
-            r#"i=1000000; while :; do i=$((i+1)); echo $i 1<> "$0/n"; echo $i 1<> "$1/n"; done"#;
-        let mut command = Command::new("nice");
-        command.args(["sh", "-c", script]).args([&first.source, &second.source]);
-        let writer = Container::start(freezers()[0], &mut command);
-        eventually("the container writes", || {
-            fs::read(second.source.join("n")).is_ok_and(|n| !n.is_empty())
-        })
-        .await;
-        let progress = Progress::default();
-        let gate = Gate::default();
+    let disk = Disk::tmpfs("size=1G");
+    let [first, second] = [&disk.path; 2].map(|path| Folders::below(path));
+    let script =
+        r#"i=1000000; while :; do i=$((i+1)); echo $i 1<> "$0/n"; echo $i 1<> "$1/n"; done"#;
+    let mut command = Command::new("nice");
+    command.args(["sh", "-c", script]).args([&first.source, &second.source]);
+    let writer = Container::start(freezers()[0], &mut command);
+    eventually("the container writes", || {
+        fs::read(second.source.join("n")).is_ok_and(|n| !n.is_empty())
+    })
+    .await;
+    let progress = Progress::default();
+    let gate = Gate::default();
 
-        let folders = pairs([&first, &second]);
-        snapshot(&folders, &writer.writers(), DEADLINE, &progress, &gate).await.unwrap();
+    let folders = pairs([&first, &second]);
+    let mut seen = String::new();
+    let during = async {
+        seen = fs::read_to_string(first.source.join("n")).unwrap();
+        Ok(())
+    };
+    snapshot(&folders, &writer.writers(), DEADLINE, &progress, &gate, during).await.unwrap();
 
-        let read = |folders: &Folders| fs::read_to_string(folders.target.join("n")).unwrap();
-        let [ahead, behind] = [&first, &second].map(|one| read(one).trim().parse::<u64>().unwrap());
-        assert!(ahead == behind || ahead == behind + 1, "{ahead} {behind}");
-        assert!(gate.0.try_lock().is_ok() && !writer.is_frozen());
-        assert!(progress.bytes() > 0);
-    }
+    let read = |folders: &Folders| fs::read_to_string(folders.target.join("n")).unwrap();
+    let [ahead, behind] = [&first, &second].map(|one| read(one).trim().parse::<u64>().unwrap());
+    assert!(ahead == behind || ahead == behind + 1, "{ahead} {behind}");
+    assert_eq!(seen, read(&first));
+    assert!(gate.0.try_lock().is_ok() && !writer.is_frozen());
+    assert!(progress.bytes() > 0);
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn snapshot_with_reflinks_keeps_all_attributes() {
-    let disk = Disk::xfs();
-    let folders = Folders::below(&disk.path);
+async fn snapshot_without_folders_freezes_for_other_work_and_returns_its_error() {
+    let writer = Container::idle(freezers()[0]);
+    let gate = Gate::default();
+    let during = async {
+        assert!(writer.is_frozen());
+        Err(Error::NoSpace { needed: 2, free: 1 })
+    };
+
+    let result =
+        snapshot(&[], &writer.writers(), DEADLINE, &Progress::default(), &gate, during).await;
+
+    assert!(matches!(result, Err(Error::NoSpace { needed: 2, .. })), "{result:?}");
+    assert!(!writer.is_frozen());
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn snapshot_keeps_all_attributes() {
+    let folders = Folders::new();
     folders.fill();
     let pairs = pairs([&folders]);
 
     let task = async move {
-        snapshot(&pairs, &Writers::default(), DEADLINE, &Progress::default(), &Gate::default())
-            .await
+        snapshot(
+            &pairs,
+            &Writers::default(),
+            DEADLINE,
+            &Progress::default(),
+            &Gate::default(),
+            ok(()),
+        )
+        .await
     };
     tokio::spawn(task).await.unwrap().unwrap();
 
@@ -68,7 +96,7 @@ async fn snapshot_without_space_fails_before_the_pause() {
     // A freeze would wait forever.
     let gate = Gate::default();
     let _closed = gate.0.lock().await;
-    let result = snapshot(&pairs, &writers, DEADLINE, &Progress::default(), &gate).await;
+    let result = snapshot(&pairs, &writers, DEADLINE, &Progress::default(), &gate, ok(())).await;
 
     let expected = "not enough disk space: 515 MiB needed, 1 MiB free";
     assert_eq!(result.unwrap_err().to_string(), expected);
