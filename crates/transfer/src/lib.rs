@@ -1,16 +1,18 @@
-//! Copies the files of volumes: to another folder or node with `rsync`, to and from a backup
-//! repository with `restic`, and to and from an archive with `tar`.
+//! Copies the files of volumes: to another folder or node with `rsync` or `btrfs`, to and from a
+//! backup repository with `restic`, and to and from an archive with `tar`.
 //!
 //! This crate knows only folders, process ids and byte streams. The agent decides what is copied
 //! where. Containers and peers control the files, so each program that opens them is confined by
 //! `sandbox/`, and is started and killed by `process.rs`.
 //!
-//! Start reading at [`Mirror`] for moves, [`snapshot()`] for copies of volumes
-//! in use, [`frozen`] for the pause, [`restic`] for backups, and [`archive`] for exports.
+//! Start reading at [`btrfs`] for pooled volumes, [`Mirror`] for moves of plain folders,
+//! [`snapshot()`] for copies of folders in use, [`frozen`] for the pause, [`restic`] for backups,
+//! and [`archive`] for exports.
 
 #![warn(missing_docs)]
 
 pub mod archive;
+pub mod btrfs;
 mod cgroup;
 mod changes;
 mod error;

@@ -48,6 +48,30 @@ impl Process {
         self.wait_filtered(|_| true).await
     }
 
+    /// Runs `work`, which serves the program's pipes, until both succeed or one fails. After
+    /// `work`, the program has `timeout` to exit. Unless that passes, no process is left on return.
+    pub(crate) async fn serve<T>(
+        mut self,
+        timeout: Duration,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let init_input = self.init.stdin.take();
+        let mut exit = pin!(async { self.wait().await?.check(&[]) });
+        let mut work = pin!(work);
+        let result = tokio::select! {
+            result = &mut work => result,
+            code = &mut exit => {
+                code?;
+                return work.await;
+            }
+        };
+        if result.is_err() {
+            drop(init_input);
+        }
+        let code = within(timeout, "wait for a program", exit).await;
+        result.and_then(|value| code.map(|_| value))
+    }
+
     /// Waits for the exit. Only lines of the error output that pass `is_message` are retained.
     pub(crate) async fn wait_filtered(
         self,
@@ -102,6 +126,11 @@ impl Exit {
             }),
         }
     }
+}
+
+/// A pipe of a [`Child`] that the command has asked for.
+pub(crate) fn piped<T>(pipe: Option<T>) -> Result<T, Error> {
+    pipe.ok_or_else(|| Error::io("connect to a program")(io::ErrorKind::BrokenPipe.into()))
 }
 
 /// Fails with "cannot `action`: timed out" if the work takes longer than `timeout`.

@@ -9,6 +9,7 @@
 //! their children. [`root`] builds the file system, and [`start`] the namespaces and processes.
 
 mod root;
+mod seccomp;
 mod start;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,8 @@ mod tests;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+
+use rustix::ioctl::Opcode;
 
 use self::root::Mount;
 pub(crate) use self::start::Started;
@@ -32,6 +35,7 @@ pub(crate) struct Sandbox {
     is_low_priority: bool,
     hostname: Option<String>,
     is_pid_2_free: bool,
+    admin_ioctls: Option<&'static [Opcode]>,
 }
 
 impl Sandbox {
@@ -71,6 +75,13 @@ impl Sandbox {
     /// Leaves pid 2 unused. In all other sandboxes, the program has that pid.
     pub(crate) const fn without_pid_2(mut self) -> Self {
         self.is_pid_2_free = true;
+        self
+    }
+
+    /// Grants `CAP_SYS_ADMIN` for these ioctls. Otherwise the program can only work on files: see
+    /// [`seccomp`].
+    pub(crate) const fn with_admin_ioctls(mut self, ioctls: &'static [Opcode]) -> Self {
+        self.admin_ioctls = Some(ioctls);
         self
     }
 
@@ -140,6 +151,7 @@ impl Command {
 pub(crate) fn find(program: &'static str) -> Result<PathBuf, Error> {
     let mut paths = PATH.split(':').map(|folder| Path::new(folder).join(program));
     let package = match program {
+        "btrfs" => "btrfs-progs",
         "du" => "coreutils",
         "find" => "findutils",
         "ionice" | "setsid" => "util-linux",

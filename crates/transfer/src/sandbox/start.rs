@@ -12,11 +12,12 @@ use nix::sched::{CloneFlags, unshare};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
+use seccompiler::BpfProgramRef;
 use swarm_types::oom_score;
 use tokio::process::Child;
 use tokio::runtime::Handle;
 
-use super::{Command, Sandbox, find, root};
+use super::{Command, Sandbox, find, root, seccomp};
 use crate::Error;
 
 const START_PROGRAM: &str = "start a program in the sandbox";
@@ -57,6 +58,8 @@ impl Command {
 
     fn start_on_this_thread(self, caller: &Weak<()>) -> Result<Started, Error> {
         let Self { sandbox, mut inner } = self;
+        let filter = sandbox.admin_ioctls.map(seccomp::compile).transpose();
+        let filter = filter.map_err(Error::io("build the seccomp filter of the sandbox"))?;
         enter_namespaces(&sandbox).map_err(Error::io("create the namespaces of the sandbox"))?;
         root::assemble(&sandbox.mounts).map_err(Error::io("mount a folder in the sandbox"))?;
 
@@ -75,7 +78,7 @@ impl Command {
             return Err(Error::io(START_PROGRAM)(io::ErrorKind::Interrupted.into()));
         }
         // SAFETY: `confine` only makes system calls. It neither allocates nor takes a lock.
-        unsafe { inner.pre_exec(move || confine(&sandbox)) };
+        unsafe { inner.pre_exec(move || confine(&sandbox, filter.as_deref())) };
         let child = inner.spawn().map_err(Error::io(START_PROGRAM))?;
         Ok(Started { init, child })
     }
@@ -93,7 +96,7 @@ fn enter_namespaces(sandbox: &Sandbox) -> io::Result<()> {
 }
 
 /// Runs between `fork` and `exec`.
-fn confine(sandbox: &Sandbox) -> io::Result<()> {
+fn confine(sandbox: &Sandbox, filter: Option<BpfProgramRef>) -> io::Result<()> {
     rustix::process::setsid()?;
     reset_oom_score()?;
     if sandbox.is_low_priority {
@@ -104,7 +107,9 @@ fn confine(sandbox: &Sandbox) -> io::Result<()> {
     }
     root::enter()?;
     close_inherited_descriptors()?;
-    drop_capabilities()
+    let Some(filter) = filter else { return keep_capabilities(CAPABILITIES) };
+    keep_capabilities(CAPABILITIES | CapabilitySet::SYS_ADMIN)?;
+    seccompiler::apply_filter(filter).map_err(|_| io::Error::last_os_error())
 }
 
 /// The program would inherit the daemon's score, which protects it from the OOM killer.
@@ -126,16 +131,16 @@ fn close_inherited_descriptors() -> io::Result<()> {
     Ok(nix::Error::result(result).map(drop)?)
 }
 
-fn drop_capabilities() -> io::Result<()> {
+fn keep_capabilities(wanted: CapabilitySet) -> io::Result<()> {
     // By number, because the kernel may know more capabilities than this program.
     let all = (0..u64::BITS).map(|number| CapabilitySet::from_bits_retain(1 << number));
-    for capability in all.filter(|capability| !CAPABILITIES.contains(*capability)) {
+    for capability in all.filter(|capability| !wanted.contains(*capability)) {
         match thread::remove_capability_from_bounding_set(capability) {
             Err(Errno::INVAL) => break,
             removed => removed?,
         }
     }
-    let kept = thread::capabilities(None)?.permitted & CAPABILITIES;
+    let kept = thread::capabilities(None)?.permitted & wanted;
     let inheritable = CapabilitySet::empty();
     thread::set_capabilities(
         None,

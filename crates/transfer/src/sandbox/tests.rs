@@ -279,3 +279,49 @@ async fn private_file_of_another_owner_is_readable() {
 
     assert_eq!(sh(Sandbox::default().read(&file, "/data/file"), "cat /data/file").await, "row");
 }
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn admin_capability_serves_only_the_given_ioctls() {
+    use nix::libc::*;
+    const GET_FLAGS: Opcode = 0x8008_9419;
+    const DESTROY_BY_ID: Opcode = 0x5000_943f;
+    let calls = [
+        SYS_mount,
+        SYS_umount2,
+        SYS_mount_setattr,
+        SYS_open_tree,
+        SYS_fsopen,
+        SYS_pivot_root,
+        SYS_setns,
+        SYS_unshare,
+        SYS_clone,
+        SYS_clone3,
+        SYS_bpf,
+        SYS_socket,
+        SYS_ptrace,
+        SYS_tgkill,
+        SYS_pidfd_open,
+        SYS_process_vm_writev,
+        SYS_prlimit64,
+        SYS_open_by_handle_at,
+    ];
+    // The arguments are invalid, so a call that passes the filter fails with another error.
+    let attempt =
+        |call, second| format!("syscall({call}, -1, {second}, 0, 0, 0, 1); print $! + 0, ' ';");
+    let mut script = calls.map(|call| attempt(call, 0)).concat();
+    script += &attempt(SYS_ioctl, DESTROY_BY_ID);
+    script += &attempt(SYS_ioctl, GET_FLAGS);
+    script += "open(F, '</proc/1/mem') or print $! + 0, ' ';";
+    script += "open(F, '</proc/self/status'); print grep /CapEff/, <F>;";
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, script).unwrap();
+    let sandbox = Sandbox::default().read(file.path(), "/script").with_admin_ioctls(&[GET_FLAGS]);
+    let mut command = sandbox.command("perl").unwrap();
+    command.arg("/script");
+
+    let errors = output(command).await.unwrap();
+
+    let refused = format!("{ENOSYS} ").repeat(calls.len() + 1);
+    assert_eq!(errors, format!("{refused}{EBADF} {EACCES} CapEff:\t000000008820001b\n"));
+}

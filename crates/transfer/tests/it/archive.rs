@@ -6,7 +6,7 @@ use swarm_transfer::Error;
 use swarm_transfer::archive::{export, import};
 use tempfile::tempdir;
 
-use crate::fixture::{Folders, new_folder, sh};
+use crate::fixture::{Folders, new_folder, set_attribute, sh};
 
 #[tokio::test]
 #[ignore = "needs root"]
@@ -28,7 +28,7 @@ async fn import_of_export_keeps_attributes_and_holes() {
 async fn export_and_import_of_trusted_attribute_are_refused() {
     let folders = Folders::new();
     sh(&folders.source, "mkdir layer");
-    folders.set_attribute("layer", "trusted.overlay.opaque", b"y");
+    set_attribute(&folders.source, "layer", "trusted.overlay.opaque", b"y");
     let archive = sh(&folders.source, "tar c --xattrs --xattrs-include='*' .");
 
     let exported = export(&folders.source, tokio::io::sink()).await;

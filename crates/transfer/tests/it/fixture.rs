@@ -22,6 +22,10 @@ ln -s /etc/shadow symlink; chown -h 12:34 symlink; mkfifo fifo; mknod device c 1
 truncate -s 8M sparse; echo end >> sparse; touch -d @1000000000.123456789 setuid empty
 chown 70:71 .; chmod 2750 .";
 
+/// Lets user 1337 read.
+pub(crate) const ACL: &[u8] = b"\x02\0\0\0\x01\0\x06\0\xff\xff\xff\xff\x02\0\x04\0\x39\x05\0\0\
+    \x04\0\x04\0\xff\xff\xff\xff\x10\0\x04\0\xff\xff\xff\xff\x20\0\0\0\xff\xff\xff\xff";
+
 /// Runs a shell script in `folder`, and returns its output.
 pub(crate) fn sh(folder: &Path, script: &str) -> Vec<u8> {
     let output = Command::new("sh").args(["-ec", script]).current_dir(folder).output().unwrap();
@@ -55,20 +59,7 @@ impl Folders {
 
     /// Creates each kind of file and attribute in the source.
     pub(crate) fn fill(&self) {
-        sh(&self.source, ALL_KINDS);
-        let acl = b"\x02\0\0\0\x01\0\x06\0\xff\xff\xff\xff\x02\0\x04\0\x39\x05\0\0\
-            \x04\0\x04\0\xff\xff\xff\xff\x10\0\x04\0\xff\xff\xff\xff\x20\0\0\0\xff\xff\xff\xff";
-        let net_raw = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
-        self.set_attribute(".", "user.top", b"value");
-        self.set_attribute("link", "user.long", &[7; 100]);
-        self.set_attribute("acl", "system.posix_acl_access", acl);
-        self.set_attribute("deep", "system.posix_acl_default", acl);
-        self.set_attribute("capable", "security.capability", net_raw);
-    }
-
-    pub(crate) fn set_attribute(&self, path: &str, name: &str, value: &[u8]) {
-        let flags = rustix::fs::XattrFlags::empty();
-        rustix::fs::setxattr(self.source.join(path), name, value, flags).unwrap();
+        fill(&self.source);
     }
 
     pub(crate) fn mirror(&self, baseline: Baseline) -> Mirror {
@@ -82,16 +73,36 @@ impl Folders {
     }
 
     pub(crate) fn assert_equal(&self) {
-        let source = describe(&self.source);
-        let target = describe(&self.target);
-        for path in source.keys().chain(target.keys()) {
-            assert_eq!(source.get(path), target.get(path), "{path:?}");
-        }
+        assert_equal(&self.source, &self.target);
+    }
+}
+
+pub(crate) fn fill(folder: &Path) {
+    sh(folder, ALL_KINDS);
+    let net_raw = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+    set_attribute(folder, ".", "user.top", b"value");
+    set_attribute(folder, "link", "user.long", &[7; 100]);
+    set_attribute(folder, "acl", "system.posix_acl_access", ACL);
+    set_attribute(folder, "deep", "system.posix_acl_default", ACL);
+    set_attribute(folder, "capable", "security.capability", net_raw);
+}
+
+pub(crate) fn set_attribute(folder: &Path, path: &str, name: &str, value: &[u8]) {
+    let flags = rustix::fs::XattrFlags::empty();
+    rustix::fs::setxattr(folder.join(path), name, value, flags).unwrap();
+}
+
+#[track_caller]
+pub(crate) fn assert_equal(source: &Path, target: &Path) {
+    let source = describe(source);
+    let target = describe(target);
+    for path in source.keys().chain(target.keys()) {
+        assert_eq!(source.get(path), target.get(path), "{path:?}");
     }
 }
 
 /// All that a copy must keep of each file.
-fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
+pub(crate) fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
     let mut files = BTreeMap::new();
     let mut first_names = BTreeMap::new();
     let mut pending = vec![root.to_owned()];
@@ -133,6 +144,12 @@ pub(crate) struct Disk {
 impl Disk {
     pub(crate) fn tmpfs(options: &str) -> Self {
         Self::mount(&format!("mount -t tmpfs -o {options} tmpfs disk"))
+    }
+
+    pub(crate) fn btrfs(options: &str) -> Self {
+        Self::mount(&format!(
+            "truncate -s 128M image; mkfs.btrfs -q -m single image; mount -o {options} image disk"
+        ))
     }
 
     fn mount(script: &str) -> Self {

@@ -11,7 +11,9 @@ use swarm_types::fault::{CopyFault, Output};
 use testkit::eventually;
 use tokio::io::DuplexStream;
 
-use crate::fixture::{Container, Disk, Folders, child_argument, child_process, freezers, sh};
+use crate::fixture::{
+    Container, Disk, Folders, child_argument, child_process, freezers, set_attribute, sh,
+};
 
 const NO_WRITERS: &Writers = &Writers(Vec::new());
 
@@ -207,7 +209,7 @@ async fn mirror_failure_names_its_cause() {
 async fn mirror_of_trusted_attribute_is_refused() {
     let folders = Folders::new();
     sh(&folders.source, "mkdir layer");
-    folders.set_attribute("layer", "trusted.overlay.opaque", b"y");
+    set_attribute(&folders.source, "layer", "trusted.overlay.opaque", b"y");
 
     let error = folders.mirror(Baseline::Empty).precopy(NO_WRITERS).await.unwrap_err();
 

@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe::Sender;
 use tokio::sync::Notify;
 
-use crate::fixture::{Folders, new_folder, sh};
+use crate::fixture::{Folders, new_folder, set_attribute, sh};
 
 const SECRET: &[u8] = b"RESTIC_PASSWORD=hunter2";
 const LAST: Retention = Retention { last: 1, ..Retention::ALL };
@@ -288,7 +288,7 @@ async fn backup_bad_path_is_refused() {
 #[ignore = "needs root"]
 async fn backup_of_trusted_attribute_is_refused_only_within_its_path() {
     let fixture = Fixture::with_repository().await;
-    fixture.folders.set_attribute("deep/er", "trusted.overlay.opaque", b"y");
+    set_attribute(&fixture.folders.source, "deep/er", "trusted.overlay.opaque", b"y");
 
     for path in [None, Some("deep")] {
         let refused = fixture.backup("b1", path).await;
