@@ -11,11 +11,15 @@ pub(super) const REMOVE_XATTR: u16 = 14;
 pub(super) const CLONE: u16 = 16;
 pub(super) const CHMOD: u16 = 18;
 pub(super) const CHOWN: u16 = 19;
+pub(super) const UTIMES: u16 = 20;
 pub(super) const END: u16 = 21;
 
 // Types of attributes.
 pub(super) const UUID: u16 = 1;
 pub(super) const MODE: u16 = 5;
+pub(super) const CTIME: u16 = 9;
+pub(super) const MTIME: u16 = 10;
+pub(super) const ATIME: u16 = 11;
 pub(super) const XATTR_NAME: u16 = 13;
 pub(super) const PATH: u16 = 15;
 pub(super) const CLONE_UUID: u16 = 20;

@@ -1,16 +1,17 @@
-//! Passes on the output of `btrfs send` at a limited rate, and adds the modes that it omits.
+//! Passes on the output of `btrfs send` at a limited rate, and adds what it omits.
 //!
 //! A change of owner clears a file's setuid and setgid bits on the receiver. The kernel sends the
 //! mode again only if it differs from the mode in the parent.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
 use tokio::time::Instant;
 
-use super::numbers::{CHMOD, CHOWN, END, MODE, PATH, SYMLINK};
+use super::numbers::{ATIME, CHMOD, CHOWN, CTIME, END, MODE, MTIME, PATH, SYMLINK, UTIMES};
 use super::stream::{Attributes, MAGIC, MIN_RATE, Reader, STALL_TIMEOUT, STEP_BYTES, encode};
 use crate::process::{Process, piped, within};
 use crate::sandbox::Sandbox;
@@ -52,6 +53,7 @@ impl<W: AsyncWrite + Unpin> Sender<W> {
         if lacks_modes {
             self.add_modes(snapshot).await?;
         }
+        self.add_top_times(snapshot).await?;
         self.end().await
     }
 
@@ -94,6 +96,18 @@ impl<W: AsyncWrite + Unpin> Sender<W> {
             Ok(())
         };
         find.serve(STALL_TIMEOUT, send).await
+    }
+
+    /// The receiver creates each file in the top folder first, which changes that folder's mtime.
+    async fn add_top_times(&mut self, snapshot: &Path) -> Result<(), Error> {
+        let top = unless_stalled(SEND, tokio::fs::metadata(snapshot)).await?;
+        let time =
+            |seconds: i64, nanos: i64| [&seconds.to_le_bytes(), &nanos.to_le_bytes()[..4]].concat();
+        let atime = time(top.atime(), top.atime_nsec());
+        let mtime = time(top.mtime(), top.mtime_nsec());
+        let ctime = time(top.ctime(), top.ctime_nsec());
+        let times = [(PATH, &[][..]), (ATIME, &atime), (MTIME, &mtime), (CTIME, &ctime)];
+        self.write(&encode(UTIMES, &times.into())?).await
     }
 
     pub(super) async fn end(mut self) -> Result<u64, Error> {

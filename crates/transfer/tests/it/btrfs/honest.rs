@@ -102,6 +102,21 @@ async fn files_do_not_inherit_the_default_acl_of_the_top_folder() {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn top_folder_keeps_its_mtime_with_a_new_file_below() {
+    let a = pool_with("a0");
+    let b = Pool::new();
+    let live = a.path("live");
+    sh(&live, "mkdir folder");
+    a.snapshot(&live, "a1");
+    sh(&live, "touch folder/file");
+    a.snapshot(&live, "a2");
+
+    a.copy(&b, ["a1", "b1"], None).await;
+    a.copy(&b, ["a2", "b2"], Some(["a1", "b1"])).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn setuid_file_keeps_its_mode_with_a_new_owner() {
     let a = pool_with("a0");
     let b = Pool::new();
