@@ -21,7 +21,7 @@ const FILES: [&str; 11] = [
 ];
 
 /// Large parts of small messages. Most of them are also boxed in `swarm-types`.
-const BOXED: [&str; 39] = [
+const BOXED: [&str; 40] = [
     "Annotations.fields",
     "Change.change.abort",
     "Change.change.add_page_session",
@@ -49,6 +49,7 @@ const BOXED: [&str; 39] = [
     "CreateTask.template.attachment",
     "DeferRemoval.removal",
     "OpenSession.description",
+    "ReportVolumes.pool",
     "ReviseService.spec",
     "RollbackService.status",
     "SetDeploymentStatus.status",

@@ -311,6 +311,7 @@ pub(crate) fn first_node(id: NodeId, availability: Availability, key: Fingerprin
         session: None,
         attachments: Vec::new(),
         volumes: Vec::new(),
+        pool: None,
         unreported_since: 0,
     }
 }

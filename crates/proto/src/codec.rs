@@ -217,6 +217,22 @@ pub(crate) mod maybe {
     }
 }
 
+/// A boxed part that may be absent.
+pub(crate) mod maybe_box {
+    use super::{DecodeError, Decoded, maybe};
+
+    pub(crate) fn enc<'a, T, W: From<&'a T>>(it: &'a Option<Box<T>>) -> Option<Box<W>> {
+        it.as_deref().map(W::from).map(Box::new)
+    }
+
+    pub(crate) fn dec<W, T: TryFrom<W, Error = DecodeError>>(
+        it: Option<Box<W>>,
+        name: &str,
+    ) -> Decoded<Option<Box<T>>> {
+        Ok(maybe::dec(it.map(|it| *it), name)?.map(Box::new))
+    }
+}
+
 /// A part that may be absent, and that comparisons ignore.
 pub(crate) mod uncompared {
     use swarm_types::image_metadata::Uncompared;

@@ -22,6 +22,7 @@ use crate::object::kind::ServiceKind;
 use crate::object::network::Network;
 use crate::object::node::{Node, NodeAttachment, NodeDescription, StopNotice};
 use crate::object::page_session::PageSession;
+use crate::object::pool::PoolReport;
 use crate::object::revision::RevisionKind;
 use crate::object::secret::{Config, Secret};
 use crate::object::service::{Endpoint, PendingRemoval, RunState, Service, UpdateStatus};
@@ -351,6 +352,8 @@ pub enum Change {
         session: SessionId,
         /// The volumes.
         volumes: Vec<ReportedVolume>,
+        /// Its pool; `None` while it has none.
+        pool: Option<Box<PoolReport>>,
     },
     /// An assigned task gets the volumes that its image declares.
     AddTaskVolumes(TaskId, Vec<VolumeMount>),

@@ -64,6 +64,12 @@ pub struct VolumePolicy {
 }
 
 impl VolumePolicy {
+    /// Whether the volume must be in its node's pool.
+    #[must_use]
+    pub const fn needs_pool(&self) -> bool {
+        self.standby.is_some()
+    }
+
     /// Whether the command before a backup may run in the tasks of a service that mounts the volume.
     #[must_use]
     pub fn may_run_command_in(&self, service: &Annotations) -> bool {

@@ -207,6 +207,8 @@ fn a_deployment_orders_nothing_that_its_author_may_not_write() {
             drained_at: ClusterTime::default(),
             is_irreversible: false,
             watch: None,
+            completed_at: None,
+            lagging_volumes: Vec::new(),
         };
         Change::CreateDeployment(Box::new(Deployment {
             id: id(),

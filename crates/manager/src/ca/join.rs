@@ -138,6 +138,7 @@ pub(super) fn node(role: NodeRole, availability: Availability, key: Fingerprint)
         session: None,
         attachments: Vec::new(),
         volumes: Vec::new(),
+        pool: None,
         unreported_since: 0,
     }
 }

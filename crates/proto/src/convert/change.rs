@@ -156,7 +156,7 @@ changes! {
         }
         AdoptVolume "adopt_volume" { volume = volume: id, node = node: id, name = name: same }
         ReportVolumes "report_volumes" {
-            node = node: id, session = session: id, volumes = volumes: list
+            node = node: id, session = session: id, volumes = volumes: list, pool = pool: maybe_box
         }
         SetNetwork "set_network" {
             network = network: id,

@@ -55,8 +55,8 @@ mirror!(DeployedService {
 mirror!(VersionChange { name: same, before: need, after: need });
 mirror!(DeploymentStatus { state: word, services: list, progress: same, failures: list }
     as { progressed_at_ns = progressed_at: time });
-mirror!(ServiceStatus { state: word, is_irreversible: same, watch: maybe }
-    as { drained_at_ns = drained_at: time });
+mirror!(ServiceStatus { state: word, is_irreversible: same, watch: maybe, lagging_volumes: same }
+    as { drained_at_ns = drained_at: time, completed_at_ns = completed_at: maybe_time });
 mirror!(DeploymentFailure {
     fault: fault,
     service: same,

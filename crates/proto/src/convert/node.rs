@@ -40,6 +40,7 @@ mirror!(Node {
     session: maybe,
     attachments: list,
     volumes: list,
+    pool: maybe,
     unreported_since: same,
     manager_key: same,
 } as { revoked_at_ns = revoked_at: maybe_time });

@@ -3,6 +3,7 @@
 use swarm_types::Volume;
 use swarm_types::object::folder::{FolderTie, HostFolder};
 use swarm_types::object::lease::VolumeLease;
+use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, TaskVolume, VolumeMount, VolumeScope,
 };
@@ -32,14 +33,23 @@ mirror!(Volume {
     activity: filled,
 });
 mirror!(CopyMark { volume: id, generation: same, id: id, revision: same });
-mirror!(RequiredCopy { volume: id, generation: same, copy: need });
+mirror!(RequiredCopy { volume: id, generation: same, copy: need, needs_pool: same });
+mirror!(PoolReport {
+    size: same,
+    used: same,
+    room: same,
+    is_full: same,
+    fault: maybe_fault,
+    unavailable: same
+});
 mirror!(ReportedVolume {
     name: same,
     is_unmanaged: same,
     scope: maybe_word,
     mark: maybe,
     images: list,
-    has_container_writer: same
+    has_container_writer: same,
+    is_pooled: same
 });
 mirror!(VolumeMount { name: same, target: same });
 mirror!(TaskVolume { mount: need, copy: maybe, image_guard: maybe, lease: maybe });

@@ -1,7 +1,7 @@
 //! Operations on volumes, and the jobs of nodes.
 
-use swarm_types::object::old_copy::{LostWrites, OldCopy};
-use swarm_types::object::volume_job::{BackupRepository, ImagePull, VolumeJob};
+use swarm_types::object::old_copy::{LostWrites, OldCopy, SupersededCopy};
+use swarm_types::object::volume_job::{BackupRepository, ImagePull, ObsoleteCopy, VolumeJob};
 use swarm_types::object::volume_operation::{
     BackupRecord, MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase,
     OperationProgress, OrphanedWriter, PhaseResult, StandbyCopy, VolumeActivity,
@@ -11,7 +11,7 @@ use crate::codec::{mirror, words};
 
 words! {
     OperationKind {
-        Move, Backup, Check, Expire, Restore, RestoreAs, Import, Standby, Failover, Cleanup
+        Move, Convert, Backup, Check, Expire, Restore, RestoreAs, Import, Standby, Failover, Cleanup
     }
     OperationPhase { Copying, Stopping, Finishing }
 }
@@ -28,8 +28,10 @@ mirror!(VolumeActivity {
     standby: maybe,
     moved_from: list,
     old_copies: list,
+    superseded: list,
+    failed_targets: ids,
     orphaned_writer: maybe,
-} as { quorum_returned_at_ns = quorum_returned_at: maybe_time });
+} as { quorum_returned_at_ns = quorum_returned_at: maybe_time, retry_delay_ns = retry_delay: span });
 mirror!(OrphanedWriter { service: same } as { lease_ends_at_ns = lease_ends_at: maybe_time });
 mirror!(Operation {
     id: id,
@@ -50,11 +52,23 @@ mirror!(OperationProgress { bytes: same, total_bytes: same, rate: same }
 mirror!(OperationOutcome { id: id, kind: word, fault: maybe_fault, warnings: faults }
     as { ended_at_ns = ended_at: time, pause_ns = pause: span });
 mirror!(BackupRecord { snapshot: same, is_partial: same } as { taken_at_ns = taken_at: time });
-mirror!(StandbyCopy { node: id, name: same, spare: same }
-    as { taken_at_ns = taken_at: time, clock_ahead_ns = clock_ahead: span });
+mirror!(StandbyCopy { node: id, name: same, snapshot: same } as {
+    taken_at_ns = taken_at: time,
+    round_started_at_ns = round_started_at: time,
+    clock_ahead_ns = clock_ahead: span
+});
 mirror!(MovedCopy { node: id, copy: id } as { moved_at_ns = moved_at: time });
-mirror!(OldCopy { generation: same, name: same, reason: same, replaced_by: maybe_word, lost_writes: maybe }
+mirror!(OldCopy { generation: same, name: same, reason: same, lost_writes: maybe }
     as { left_at_ns = left_at: time });
+mirror!(SupersededCopy {
+    node: id,
+    generation: same,
+    name: same,
+    snapshot: same,
+    awaits_round: same,
+    is_unfinished: same
+});
+mirror!(ObsoleteCopy { name: same, copy: id, snapshot: same });
 mirror!(LostWrites { node: id } as { since_ns = since: time, until_ns = until: time });
 mirror!(VolumeJob {
     id: id,

@@ -10,7 +10,7 @@ use super::{CopyFault, FailoverFault, OperationFault, OperationWarning, Remedy};
 faults! {
     /// What is wrong with a volume's backups or its standby copy.
     ProtectionFault {
-        /// The last backup, repository check, cleanup or standby round failed `age` ago.
+        /// The last backup, repository check, cleanup, conversion or standby round failed `age` ago.
         Failed "volume_operation_failed"
             { volume: String, operation: String, age: Duration, cause: Box<OperationFault> }
             => format!("the {operation} of volume {volume} failed {} ago", in_words(*age));
@@ -38,6 +38,19 @@ faults! {
         /// The volume asks for a standby copy, but the cluster has a single host.
         NoSecondNode "standby_without_second_node" { volume: String, remedy: Remedy }
             => format!("volume {volume} gets no standby copy until a second node takes tasks");
+        /// The volume is a plain directory, and its group gets no standby round before its conversion.
+        AwaitsConversion "standby_awaits_conversion" { volume: String }
+            => format!(
+                "volume {volume} gets no standby copy before its conversion, which starts when its \
+                 services have settled and may be stopped"
+            );
+        /// A release has completed without the standby round that follows its migration.
+        StandbyLacksMigration "standby_lacks_migration" { volume: String }
+            => format!(
+                "the standby copy of volume {volume} was not renewed after this job, so a failover before \
+                 the next round undoes its work"
+            ),
+            format!("`swarm volume inspect {volume}` shows the last attempt");
         /// The standby copies of the volume's group are unusable until the next round.
         StandbyIncomplete "standby_incomplete" { volume: String, cause: Box<FailoverFault> }
             => format!("volume {volume} cannot fail over until its next standby round");

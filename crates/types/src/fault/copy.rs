@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use super::table::faults;
 use super::{Fault, Output, Remedy};
-use crate::volume_policy::MAX_PAUSE_LABEL;
+use crate::volume_policy::{MAX_PAUSE_LABEL, STANDBY_LABEL};
 
 /// The advice for a cluster without a backup repository.
 pub(super) const SET_REPOSITORY: &str =
     "run `swarm update --backup-repository ADDRESS --backup-secret SECRET`";
+/// The way to a new pool.
+const GIVE_UP_POOL: &str = "to get a new pool instead, fail its volumes over or restore them elsewhere, \
+    then remove their unavailable copies with `swarm volume rm --node NODE COPY`";
 
 faults! {
     /// Why files could not be copied to another node, or to or from the backup repository.
@@ -36,6 +39,29 @@ faults! {
         /// The destination has too few free inodes.
         NoInodes "no_inodes" { needed: u64, free: u64 }
             => format!("not enough inodes: {needed} needed, {free} free");
+        /// The node cannot have a btrfs pool, as without `btrfs-progs`, kernel support or loop devices.
+        PoolUnsupported "pool_unsupported" { output: Output }
+            => "the host cannot have a btrfs pool",
+            format!("install btrfs-progs and run `swarm daemon --check` on it, or remove the label {STANDBY_LABEL}");
+        /// Volumes of the node are in a pool whose file or disk is gone.
+        PoolMissing "pool_missing" { path: String }
+            => format!("the pool {path} is missing"),
+            format!("put it back, and the daemon mounts it by itself; {GIVE_UP_POOL}");
+        /// The node cannot mount its pool, or btrfs has made the pool read-only after an error.
+        PoolDamaged "pool_damaged" { path: String, output: Output }
+            => format!("the pool {path} is damaged"),
+            format!("put an intact one back, and the daemon mounts it by itself; {GIVE_UP_POOL}, and delete the damaged file");
+        /// The pool has too little free space, and cannot grow. Both amounts are in bytes.
+        PoolFull "pool_full" { needed: u64, free: u64 }
+            => format!("the pool is full: {} MiB needed, {} MiB free", needed.div_ceil(1 << 20), free >> 20),
+            "free space on its disk, or remove volumes from it";
+        /// The volume contains a btrfs subvolume, whose files a snapshot would omit.
+        NestedSubvolume "nested_subvolume" { path: String }
+            => format!("a snapshot would omit the nested subvolume {path:?}"),
+            "replace it by a plain directory";
+        /// The copy needs a snapshot, but the volume is a plain directory.
+        NotPooled "volume_not_pooled" { volume: String }
+            => format!("volume {volume} is not in the pool"), "wait for its conversion";
         /// A file has a `trusted.*` extended attribute, which the copy would lose.
         TrustedAttribute "trusted_attribute" { path: String, name: String }
             => format!("cannot copy extended attribute {name} of {path:?}: trusted.* is not supported");

@@ -6,7 +6,9 @@ use super::table::faults;
 use super::words::in_words;
 use super::{CopyFault, FailoverFault, Output, Remedy, TaskFault, VolumeFault};
 use crate::disruption::BUDGET_EXCEEDED;
-use crate::volume_policy::{BACKUP_PATH_LABEL, BACKUP_SERVICE_LABEL};
+use crate::volume_policy::{
+    BACKUP_PATH_LABEL, BACKUP_SERVICE_LABEL, MAX_PAUSE_LABEL, STANDBY_LABEL,
+};
 
 faults! {
     /// Why a move, backup, restore, import, standby round or failover failed or could not start.
@@ -157,7 +159,14 @@ faults! {
             => "the round was interrupted: the next one starts again";
         /// The node doesn't know how to reach the other node.
         NoPeer "peer_without_port" => "the other node has no port for peers", "`swarm doctor` shows why";
-        /// Without reflinks, a consistent copy needs as much space again as the volume.
+        /// A consistent copy of a plain directory would freeze its writers for longer than they allow.
+        PlainPauseExceeded "plain_pause_exceeded" { limit: Duration }
+            => format!("pause limit exceeded: the copy needs to freeze the writers for more than {limit:?}"),
+            format!(
+                "add the label {STANDBY_LABEL}, which puts the volume in a pool with snapshots, or allow a \
+                 longer pause with the label {MAX_PAUSE_LABEL}"
+            );
+        /// A consistent copy of a plain directory needs as much space again as the volume.
         NoRoomForSnapshot "local_snapshot_no_room" { cause: Box<CopyFault> }
             => "cannot take a local snapshot",
             format!(

@@ -5,7 +5,7 @@
 mod wording;
 
 use super::table::faults;
-use super::{AccessFault, Fault, Output, Refusals, Remedy, Tie};
+use super::{AccessFault, CopyFault, Fault, Output, Refusals, Remedy, Tie};
 use crate::defaults::PEER_PORT;
 use crate::image::distinctive;
 use crate::object::task::Interruption;
@@ -126,6 +126,9 @@ faults! {
         VolumeCopyMissing "volume_copy_missing" { volume: String }
             => format!("volume {volume} is lost: this node has no copy of it, or an older one"),
             format!("`swarm volume inspect {volume}` shows the ways out");
+        /// A volume of the task belongs in the node's pool, which the node cannot create or use.
+        PoolUnavailable "pool_unavailable" { volume: String, cause: Box<CopyFault> }
+            => format!("volume {volume} needs the node's pool");
         /// A newer image may have changed the files in a volume, so the task's older image starts only on an
         /// explicit request.
         OlderImage "older_image" { volume: String, service: String, image: String, newer: String }

@@ -2,7 +2,7 @@
 
 use super::table::faults;
 use super::words::listed;
-use super::{OperationFault, Remedy};
+use super::{CopyFault, OperationFault, Remedy};
 
 faults! {
     /// Why tasks cannot use a volume.
@@ -29,6 +29,10 @@ faults! {
         NodeExcluded "volume_node_excluded" { volume: String, node: String, service: String }
             => format!("volume {volume} is on {node}, which the constraints of service {service} exclude"),
             "change the constraints or the labels of the node";
+        /// The volume's data is in a pool that is missing or damaged.
+        PoolUnavailable "volume_pool_unavailable"
+            { volume: String, node: String, cause: Box<CopyFault>, remedy: Remedy }
+            => format!("volume {volume} is on {node}, which cannot use its pool");
         /// The node that had the volume's data was removed from the cluster.
         NodeRemoved "volume_node_removed" { volume: String, node: String, remedy: Remedy }
             => format!("volume {volume} is lost: its node {node} was removed");

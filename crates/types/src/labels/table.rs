@@ -483,7 +483,7 @@ pub const LABELS: &[Label] = &[
         kinds: &[Volume],
         value: "1s or more, such as 5m",
         field: "policy.standby",
-        effect: "Another node gets a standby copy at this interval.",
+        effect: "Another node gets a standby copy at this interval. The volume is in its node's pool; existing data is converted with one short stop.",
         set: |it, _, text| some(&mut it.policy.standby, duration(text, Duration::from_secs(1))),
     },
     Label {
@@ -518,7 +518,7 @@ pub const LABELS: &[Label] = &[
         kinds: &[Volume],
         value: "bytes per second, at least 1k, such as 50m",
         field: "policy.rate_limit",
-        effect: "Copies of the volume are limited to this rate.",
+        effect: "Copies of the volume are limited to this rate. Without it, only a full standby copy is limited, to 50 MiB/s.",
         set: |it, _, text| {
             let rate = parse_bytes(text).ok().and_then(|it| u64::try_from(it).ok());
             some(&mut it.policy.rate_limit, rate.filter(|it| *it >= 1024))

@@ -316,6 +316,10 @@ pub struct ServiceStatus {
     pub is_irreversible: bool,
     /// `None` unless the deployment watches its requests.
     pub watch: Option<RequestWatch>,
+    /// When the leader saw that the job had completed. A standby round of the stack's volumes follows.
+    pub completed_at: Option<ClusterTime>,
+    /// The volumes whose standby copies still lacked the work of the job when the deployment completed.
+    pub lagging_volumes: Vec<String>,
 }
 
 /// State of a service in a deployment.

@@ -15,6 +15,7 @@ pub mod network;
 pub mod node;
 pub mod old_copy;
 pub mod page_session;
+pub mod pool;
 pub mod revision;
 pub mod secret;
 pub mod service;

@@ -7,10 +7,11 @@ use ipnetwork::IpNetwork;
 
 use super::Meta;
 use super::host_facts::HostFacts;
+use super::pool::PoolReport;
 use super::volume::ReportedVolume;
 use crate::address::{is_private, is_public};
 use crate::cdi::CdiDevice;
-use crate::fault::{HostFault, NodeFault};
+use crate::fault::{CopyFault, HostFault, NodeFault};
 use crate::spec::node::{Availability, NodeRole, NodeSpec};
 use crate::spec::task::{GenericResource, Platform};
 use crate::{ClusterTime, NetworkId, NodeId, SessionId};
@@ -112,12 +113,21 @@ pub struct Node {
     pub attachments: Vec<NodeAttachment>,
     /// Its named volumes as it last reported them, sorted by name.
     pub volumes: Vec<ReportedVolume>,
+    /// Its pool as it last reported it; `None` while it has none.
+    pub pool: Option<PoolReport>,
     /// Log index at which the cluster was restored from a backup, until the node reports its volumes
     /// again; 0 otherwise. Until then it may have copies that the managers do not know.
     pub unreported_since: u64,
 }
 
 impl Node {
+    /// The fault of the pool that keeps the node from using its volume of that name.
+    #[must_use]
+    pub fn pool_fault(&self, volume: &str) -> Option<&CopyFault> {
+        let pool = self.pool.as_ref()?;
+        pool.fault.as_ref().filter(|_| pool.unavailable.iter().any(|it| it == volume))
+    }
+
     /// False while the node hasn't reported its volumes since the cluster was restored.
     #[must_use]
     pub const fn has_reported(&self) -> bool {

@@ -1,7 +1,7 @@
 //! When and why the cluster stopped using a copy of a volume.
 
 use super::volume::{CopyMark, Volume};
-use super::volume_operation::{OperationKind, StandbyCopy, VolumeActivity};
+use super::volume_operation::{StandbyCopy, VolumeActivity};
 use crate::volume_names::is_incoming_copy;
 use crate::{ClusterTime, NodeId, Timestamp};
 
@@ -16,10 +16,35 @@ pub struct OldCopy {
     pub left_at: ClusterTime,
     /// Why, for the user, such as `replaced by restore`.
     pub reason: String,
-    /// The operation that ended its generation; `None` for a standby copy, and after an adoption or a reset.
-    pub replaced_by: Option<OperationKind>,
     /// `None` unless an automatic failover has left the copy.
     pub lost_writes: Option<LostWrites>,
+}
+
+/// A copy that the current copy has made unnecessary. A reset, a restore and an adoption drop these records,
+/// because the copy may then be the only trace of the earlier data.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SupersededCopy {
+    /// Its node.
+    pub node: NodeId,
+    /// As in [`OldCopy`].
+    pub generation: u64,
+    /// As in [`OldCopy`].
+    pub name: String,
+    /// For the old copy of a failover: the snapshot of the standby copy that replaced it. The old copy
+    /// stays if it has later writes.
+    pub snapshot: String,
+    /// It stays until the next complete round, which may need its snapshot as the parent.
+    pub awaits_round: bool,
+    /// Its operation did not finish, so its node may report it late, or never.
+    pub is_unfinished: bool,
+}
+
+impl SupersededCopy {
+    /// True if this is the record of the volume's copy with that name and mark.
+    #[must_use]
+    pub fn describes(&self, name: &str, mark: &CopyMark) -> bool {
+        self.generation == mark.generation && (self.name.is_empty() || self.name == name)
+    }
 }
 
 /// The period whose writes are only in an old copy.
@@ -54,59 +79,28 @@ impl OldCopy {
 }
 
 impl VolumeActivity {
-    /// Records that `command` ends a generation. The first record of a generation stays.
-    pub fn leave_generation(&mut self, generation: u64, command: &str, left_at: ClusterTime) {
-        self.leave(generation, command, None, left_at);
-    }
-
-    /// As [`Self::leave_generation`], for the switch at the end of an operation.
-    pub fn switch_generation(
-        &mut self,
-        generation: u64,
-        kind: OperationKind,
-        left_at: ClusterTime,
-    ) {
-        self.leave(generation, kind.as_str(), Some(kind), left_at);
-    }
-
-    fn leave(
-        &mut self,
-        generation: u64,
-        event: &str,
-        replaced_by: Option<OperationKind>,
-        left_at: ClusterTime,
-    ) {
+    /// Records that `event` ends a generation. The first record of a generation stays.
+    pub fn leave_generation(&mut self, generation: u64, event: &str, left_at: ClusterTime) {
         if self.old_copies.iter().any(|it| it.generation == generation) {
             return;
         }
         self.leave_standby(event, left_at);
         let name = String::new();
         let reason = format!("replaced by {event}");
-        self.old_copies.push(OldCopy {
-            generation,
-            name,
-            left_at,
-            reason,
-            replaced_by,
-            lost_writes: None,
-        });
+        self.old_copies.push(OldCopy { generation, name, left_at, reason, lost_writes: None });
     }
 
-    /// Records the event that ends the present standby copies.
-    pub fn leave_standby(&mut self, event: &str, left_at: ClusterTime) {
-        let Some(StandbyCopy { name, spare, .. }) = self.standby.clone() else { return };
-        for name in [spare, name].into_iter().filter(|name| !name.is_empty()) {
-            let reason = format!("standby copy until {event}");
-            self.old_copies.retain(|it| it.name != name);
-            self.old_copies.push(OldCopy {
-                generation: 0,
-                name,
-                left_at,
-                reason,
-                replaced_by: None,
-                lost_writes: None,
-            });
-        }
+    /// Records the event that ends the present standby copy.
+    fn leave_standby(&mut self, event: &str, left_at: ClusterTime) {
+        let Some(StandbyCopy { name, .. }) = self.standby.clone() else { return };
+        self.old_copies.retain(|it| it.name != name);
+        self.old_copies.push(OldCopy {
+            generation: 0,
+            name,
+            left_at,
+            reason: format!("standby copy until {event}"),
+            lost_writes: None,
+        });
     }
 }
 
@@ -118,19 +112,16 @@ impl Volume {
         self.activity.old_copies.iter().find(|it| it.describes(name, &mark))
     }
 
-    /// True for a former standby copy if a move or a failover has ended each generation: these keep its data.
-    /// The state drops old records, so a generation without one may have ended in a restore.
+    /// The record that lets `node` remove its copy with that name and mark.
     #[must_use]
-    pub fn supersedes(&self, name: &str, mark: Option<CopyMark>) -> bool {
-        let kept_data = |generation| {
-            let old = self.activity.old_copies.iter().find(|it| it.generation == generation);
-            matches!(
-                old.and_then(|it| it.replaced_by),
-                Some(OperationKind::Move | OperationKind::Failover)
-            )
-        };
-        self.old_copy(name, mark).is_some_and(|old| !old.name.is_empty())
-            && (1..self.generation).all(kept_data)
+    pub fn superseded_copy(
+        &self,
+        node: NodeId,
+        name: &str,
+        mark: Option<CopyMark>,
+    ) -> Option<&SupersededCopy> {
+        let mark = mark.filter(|mark| mark.volume == self.id)?;
+        self.activity.superseded.iter().find(|it| it.node == node && it.describes(name, &mark))
     }
 
     /// Why and when an old copy was left, such as `replaced by restore on 2026-03-01 14:05 UTC`.

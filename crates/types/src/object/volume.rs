@@ -88,6 +88,7 @@ impl Volume {
             volume: self.id,
             generation: self.generation,
             copy: self.copy.clone(),
+            needs_pool: self.policy().needs_pool(),
         })
     }
 
@@ -117,12 +118,15 @@ impl Volume {
     #[must_use]
     pub fn copy_role(&self, node: NodeId, name: &str, mark: Option<CopyMark>) -> Option<CopyRole> {
         let standby = self.activity.standby.as_ref().filter(|it| it.node == node);
-        if standby.is_some_and(|it| it.name == name || it.spare == name) {
+        if standby.is_some_and(|it| it.name == name) {
             return Some(CopyRole::Standby);
         }
         let mut moved = self.activity.moved_from.iter();
         if moved.any(|it| it.node == node && mark.is_some_and(|mark| mark.id == it.copy)) {
             return Some(CopyRole::Moved);
+        }
+        if self.superseded_copy(node, name, mark).is_some_and(|it| it.snapshot.is_empty()) {
+            return Some(CopyRole::Obsolete);
         }
         let operation = self.operations().find(|it| it.node == node && it.copy == name);
         operation.map(|_| CopyRole::Incoming)
@@ -159,15 +163,17 @@ impl Volume {
     }
 }
 
-/// Why the cluster needs a copy that no task uses.
+/// Why the cluster has a copy that no task uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CopyRole {
-    /// The recorded standby copy, or the one before it, which the next round reuses.
+    /// The recorded standby copy.
     Standby,
     /// A running operation writes the copy, or will make it current.
     Incoming,
-    /// The source of a move, which the leader removes after 7 days.
+    /// The source of a move or a conversion, which the leader removes after 7 days.
     Moved,
+    /// A former standby copy, or the copy of a failed round. Its node removes it.
+    Obsolete,
 }
 
 /// How many copies of a volume the cluster has.
@@ -283,6 +289,8 @@ pub struct RequiredCopy {
     pub generation: u64,
     /// Its current copy.
     pub copy: CurrentCopy,
+    /// A new, empty copy must be in the pool.
+    pub needs_pool: bool,
 }
 
 impl RequiredCopy {
@@ -310,6 +318,8 @@ pub struct ReportedVolume {
     pub mark: Option<CopyMark>,
     /// A running container without a service may write to this marked copy.
     pub has_container_writer: bool,
+    /// Its files are in the node's pool.
+    pub is_pooled: bool,
     /// The images that ran on this copy.
     pub images: Vec<ImageRecord>,
 }
@@ -346,7 +356,8 @@ mod tests {
         let current =
             CopyMark { volume: VolumeId::MIN, generation: 2, id: CopyId::MIN, revision: 5 };
         let copy = CurrentCopy::Recorded { id: current.id, revision: 5 };
-        let required = RequiredCopy { volume: current.volume, generation: 2, copy };
+        let required =
+            RequiredCopy { volume: current.volume, generation: 2, copy, needs_pool: false };
 
         for (mark, is_accepted) in [
             (current, true),

@@ -2,7 +2,7 @@
 
 use super::volume::Volume;
 use crate::fault::CopyFault;
-use crate::{NodeId, OperationId, Sensitive};
+use crate::{CopyId, NodeId, OperationId, Sensitive};
 
 /// The part of an operation that one node carries out.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,6 +25,17 @@ pub struct VolumeJob {
     pub repositories: Vec<BackupRepository>,
     /// Why the managers cannot name these repositories; `None` if they can.
     pub repository_fault: Option<CopyFault>,
+}
+
+/// A copy that its node must remove.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObsoleteCopy {
+    /// Its name on the node.
+    pub name: String,
+    /// The id in its mark.
+    pub copy: CopyId,
+    /// If not empty, the node keeps a copy that has changed since this snapshot.
+    pub snapshot: String,
 }
 
 /// An image and the login for its registry.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::old_copy::OldCopy;
+use super::old_copy::{OldCopy, SupersededCopy};
 use crate::fault::{OperationFault, OperationWarning};
 use crate::volume_policy::Retention;
 use crate::{ClusterTime, CopyId, NodeId, OperationId, Timestamp};
@@ -33,7 +33,13 @@ pub struct VolumeActivity {
     pub damaged_snapshot: String,
     /// The newest complete standby copy.
     pub standby: Option<StandbyCopy>,
-    /// Sources of completed moves that still exist, oldest first.
+    /// Time from the last failed round or conversion to the next attempt; zero after a success.
+    pub retry_delay: Duration,
+    /// The nodes that could not receive a round since the last complete one, the latest last.
+    pub failed_targets: Vec<NodeId>,
+    /// The copies that their nodes remove without an order of a user, oldest first.
+    pub superseded: Vec<SupersededCopy>,
+    /// Sources of completed moves and conversions that still exist, oldest first.
     pub moved_from: Vec<MovedCopy>,
     /// When and why copies were left, oldest first.
     pub old_copies: Vec<OldCopy>,
@@ -72,6 +78,12 @@ impl VolumeActivity {
         activity
     }
 
+    /// Lets the next round or conversion start at once, and on any node.
+    pub fn forget_failures(&mut self) {
+        self.retry_delay = Duration::ZERO;
+        self.failed_targets.clear();
+    }
+
     /// The rules that keep the backups of the volume, if the labels of its group ask for `labeled`.
     #[must_use]
     pub fn retention(&self, labeled: Retention) -> Retention {
@@ -99,6 +111,8 @@ impl VolumeActivity {
 pub enum OperationKind {
     /// Copies a group to another node, and makes those copies current.
     Move,
+    /// Copies the plain volumes of a group into their node's pool, and makes those copies current.
+    Convert,
     /// Saves one moment of a group in the backup repositories.
     Backup,
     /// Runs `restic check` on the repository of the volume.
@@ -125,6 +139,7 @@ impl OperationKind {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Move => "move",
+            Self::Convert => "conversion",
             Self::Backup => "backup",
             Self::Check => "repository check",
             Self::Expire => "snapshot removal",
@@ -140,6 +155,12 @@ impl OperationKind {
     #[must_use]
     pub const fn is_transfer(self) -> bool {
         matches!(self, Self::Move | Self::Standby)
+    }
+
+    /// True if the operation copies the last changes after the tasks have ended, and so keeps all writes.
+    #[must_use]
+    pub const fn has_last_pass(self) -> bool {
+        matches!(self, Self::Move | Self::Convert)
     }
 
     /// True if a volume cannot have both operations at the same time.
@@ -161,7 +182,7 @@ impl OperationKind {
     /// True if the operation ends with another current copy.
     #[must_use]
     pub const fn switches_copy(self) -> bool {
-        matches!(self, Self::Move | Self::Restore | Self::Import | Self::Failover)
+        matches!(self, Self::Move | Self::Convert | Self::Restore | Self::Import | Self::Failover)
     }
 }
 
@@ -172,7 +193,7 @@ pub enum OperationPhase {
     Copying,
     /// The leader stops the tasks that mount the volume.
     Stopping,
-    /// The tasks of a move have ended, and the node copies the last changes.
+    /// The tasks of a move or a conversion have ended, and the node copies the last changes.
     Finishing,
 }
 
@@ -259,8 +280,10 @@ pub struct StandbyCopy {
     pub node: NodeId,
     /// Its name on that node.
     pub name: String,
-    /// Name of the copy before it, which the next round may overwrite; empty for none.
-    pub spare: String,
+    /// The sender's id of the snapshot that it shows. Opaque to the managers.
+    pub snapshot: String,
+    /// When the leader started its last round. It has all writes from before that time.
+    pub round_started_at: ClusterTime,
     /// The point in time that it captures, by the cluster's clock. Equal for all volumes of a group.
     pub taken_at: ClusterTime,
     /// How far the cluster's clock was ahead of the wall clock at that moment.
@@ -295,7 +318,7 @@ pub struct PhaseResult {
     pub pause: Duration,
     /// Time since the moment that a backup or standby copy shows.
     pub age: Duration,
-    /// For a backup: the id of each volume's snapshot, in the order of the job's volumes.
+    /// For a backup and a standby round: the id of each volume's snapshot, in the order of the job's volumes.
     /// For [`OperationKind::Expire`]: the last backup, if it was removed.
     pub snapshots: Vec<String>,
     /// As [`OperationOutcome::warnings`].

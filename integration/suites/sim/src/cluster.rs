@@ -174,6 +174,7 @@ impl Cluster {
             session: None,
             attachments: Vec::new(),
             volumes: Vec::new(),
+            pool: None,
             unreported_since: 0,
         }
     }

@@ -23,6 +23,7 @@ pub fn node(id: NodeId, role: NodeRole) -> Node {
         session: None,
         attachments: Vec::new(),
         volumes: Vec::new(),
+        pool: None,
         unreported_since: 0,
     }
 }

@@ -146,7 +146,7 @@ cases! {
         |from| Change::RemoveVolume(from.draw()),
         |from| Change::SetFolderTie(from.draw()),
         |from| Change::ReportVolumes {
-            node: from.draw(), session: from.draw(), volumes: from.draw()
+            node: from.draw(), session: from.draw(), volumes: from.draw(), pool: from.draw()
         },
         |from| Change::AddTaskVolumes(from.draw(), from.draw()),
         |from| Change::SetVolumeLabels(from.draw(), from.draw()),

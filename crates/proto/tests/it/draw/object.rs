@@ -13,8 +13,9 @@ use swarm_types::object::host_facts::{
 use swarm_types::object::job::*;
 use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::node::*;
-use swarm_types::object::old_copy::{LostWrites, OldCopy};
+use swarm_types::object::old_copy::{LostWrites, OldCopy, SupersededCopy};
 use swarm_types::object::page_session::PageSession;
+use swarm_types::object::pool::PoolReport;
 use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::service::*;
 use swarm_types::object::task::*;
@@ -74,7 +75,7 @@ fields! {
     UserKey { fingerprint, token, expires_at }
     Node {
         id, meta, spec, description, status, role, key_fingerprint, manager_key, revoked_at,
-        session, attachments, volumes, unreported_since
+        session, attachments, volumes, pool, unreported_since
     }
     NodeDescription {
         hostname, platform, nano_cpus, memory_bytes, generic, devices, engine_version, engine_labels,
@@ -148,13 +149,14 @@ fields! {
     DeployedService { name, action, spec, before, keeps_scale, failure_action, kind, deployer, is_declared }
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
-    ServiceStatus { state, drained_at, is_irreversible, watch }
+    ServiceStatus { state, drained_at, is_irreversible, watch, completed_at, lagging_volumes }
     RequestWatch { baseline, counts_from, rolled_out_at, has_ended, warning }
     Tally { requests, errors }
     DeploymentFailure { fault, service, task, is_of_rollback, warnings }
     VolumeActivity {
         operation, standby_round, outcomes, last_backup, standby, moved_from, old_copies,
-        orphaned_writer, lineage, min_retention, damaged_snapshot, quorum_returned_at, is_retired
+        orphaned_writer, lineage, min_retention, damaged_snapshot, quorum_returned_at, is_retired,
+        retry_delay, failed_targets, superseded
     }
     OrphanedWriter { service, lease_ends_at }
     Operation {
@@ -164,13 +166,15 @@ fields! {
     OperationProgress { bytes, total_bytes, rate, expected_pause }
     OperationOutcome { id, kind, ended_at, fault, warnings, pause }
     BackupRecord { snapshot, taken_at, is_partial }
-    StandbyCopy { node, name, spare, taken_at, clock_ahead }
-    OldCopy { generation, name, left_at, reason, replaced_by, lost_writes }
+    StandbyCopy { node, name, snapshot, round_started_at, taken_at, clock_ahead }
+    OldCopy { generation, name, left_at, reason, lost_writes }
+    SupersededCopy { node, generation, name, snapshot, awaits_round, is_unfinished }
+    PoolReport { size, used, room, is_full, fault, unavailable }
     LostWrites { node, since, until }
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
-    RequiredCopy { volume, generation, copy }
-    ReportedVolume { name, is_unmanaged, scope, mark, images, has_container_writer }
+    RequiredCopy { volume, generation, copy, needs_pool }
+    ReportedVolume { name, is_unmanaged, scope, mark, images, has_container_writer, is_pooled }
     VolumeMount { name, target }
     TaskVolume { mount, copy, image_guard, lease }
     VolumeLease { duration, index }
@@ -225,6 +229,7 @@ cases! {
         |_| OperationKind::Move, |_| OperationKind::Backup, |_| OperationKind::Check,
         |_| OperationKind::Restore, |_| OperationKind::RestoreAs, |_| OperationKind::Import,
         |_| OperationKind::Standby, |_| OperationKind::Failover, |_| OperationKind::Cleanup,
+        |_| OperationKind::Convert,
         |_| OperationKind::Expire,
     ]
     OperationPhase [

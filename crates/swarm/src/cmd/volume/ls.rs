@@ -183,6 +183,7 @@ fn copy(cluster: &ClusterVolumes, node: NodeId, volume: LocalVolume) -> Entry {
         Some(CopyRole::Moved) => "moved",
         Some(CopyRole::Standby) => "standby",
         Some(CopyRole::Incoming) => "incoming",
+        Some(CopyRole::Obsolete) => "obsolete",
         None if is_stale => "stale",
         None => used.map_or("untracked", |it| state(it.state)),
     };

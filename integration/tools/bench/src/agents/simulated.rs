@@ -266,7 +266,7 @@ impl Simulated {
             if let Some(volumes) = self.take_volumes() {
                 let session_id = session.session_id.clone();
                 let epoch = session.epoch;
-                let report = v1::ReportVolumesRequest { session_id, epoch, volumes };
+                let report = v1::ReportVolumesRequest { session_id, epoch, volumes, pool: None };
                 while !self.succeeds(client.report_volumes(report.clone())).await {}
             }
             let updates = self.take_unsent();
