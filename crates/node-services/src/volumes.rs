@@ -73,7 +73,10 @@ impl volumes_server::Volumes for Volumes {
 pub(crate) async fn list(local: &LocalNode) -> Result<v1::ListLocalVolumesResponse, Status> {
     let volumes = local.runtime.volumes().await.map_err(|error| refused(&error))?;
     let users = local.runtime.volume_users().await.map_err(|error| refused(&error))?;
-    let copies = local.runtime.reported_volumes().await.map_err(|error| refused(&error))?;
+    let mut copies = local.runtime.reported_volumes().await.map_err(|error| refused(&error))?;
+    for name in local.runtime.pool_report().unwrap_or_default().unavailable {
+        copies.extend(local.runtime.stored_volume(&name).await.map_err(|error| refused(&error))?);
+    }
     let marks: BTreeMap<_, _> =
         copies.into_iter().filter_map(|it| Some((it.name, it.mark?))).collect();
     let listed = |volume: Volume| {
@@ -108,7 +111,7 @@ pub(crate) async fn remove(
     // After a timeout, the volume is reported as in use.
     wait_for_cleanup(|| task_states(local, name)).await;
     let volume = runtime.volume(name).await.map_err(|error| refused(&error))?;
-    let copy = runtime.reported_volume(name).await.map_err(|error| refused(&error))?;
+    let copy = runtime.stored_volume(name).await.map_err(|error| refused(&error))?;
     let mut removal = runtime.remove_volume(name);
     // Check first: the managers forget the volume when they release its current copy.
     let mut users = runtime.volume_users().await.map_err(|error| refused(&error))?;

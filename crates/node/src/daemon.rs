@@ -90,6 +90,7 @@ impl Daemon {
         let memory =
             runtime.watch_memory(options.memory_reserve, options.run_dir.join(MEMORY_LIMIT));
         tracker.spawn(stopping.clone().run_until_cancelled_owned(memory));
+        tracker.spawn(stopping.clone().run_until_cancelled_owned(runtime.watch_pool()));
         Ok(Self {
             dir,
             audit,

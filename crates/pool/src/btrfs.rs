@@ -132,7 +132,9 @@ pub(crate) fn holds(path: &Path) -> bool {
     statfs(path).is_ok_and(|found| found.filesystem_type() == BTRFS_SUPER_MAGIC)
 }
 
-pub(crate) fn is_subvolume(path: &Path) -> bool {
+/// Whether the path is the root of a subvolume. For the pool's folder, this means that the pool is open.
+#[must_use]
+pub fn is_subvolume(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|found| found.ino() == ROOT_INODE) && holds(path)
 }
 

@@ -21,6 +21,7 @@ mod program;
 mod sizing;
 pub mod subvolume;
 
+pub use btrfs::is_subvolume;
 pub use error::Error;
 pub use pool::Pool;
 pub use sizing::Usage;

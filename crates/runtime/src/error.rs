@@ -122,6 +122,9 @@ pub enum Error {
     /// The source of a bind mount does not exist on this host.
     #[error("bind source path does not exist: {}", .0.display())]
     BindSourceMissing(std::path::PathBuf),
+    /// The btrfs pool cannot be created or used.
+    #[error("{}", .0.with_advice())]
+    Pool(Box<swarm_types::fault::CopyFault>),
     /// There is no such volume.
     #[error("no volume {name}")]
     VolumeMissing {

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use containerd_client::services::v1::{CreateNamespaceRequest, Namespace};
 use futures::future::BoxFuture;
+use swarm_types::object::pool::PoolReport;
 use tokio::sync::{broadcast, watch};
 
 use crate::clients::Clients;
@@ -43,6 +44,8 @@ pub struct Runtime {
     /// Locks for changing a volume or creating a container with it, by name.
     pub(crate) volumes: Arc<Locks<()>>,
     pub(crate) volume_changes: watch::Sender<()>,
+    pub(crate) volume_pool: Arc<swarm_pool::Pool>,
+    pub(crate) pool_report: watch::Sender<Option<PoolReport>>,
     pub(crate) activity: Arc<Mutex<Activity>>,
     pub(crate) events: Events,
     pub(crate) memory: watch::Sender<crate::MemoryReport>,
@@ -67,6 +70,8 @@ impl Runtime {
             runtime.load_logs().await?;
             crate::apparmor::load().await;
             runtime.resize_ballasts(swarm_disk::Ballast::fill).await;
+            // Before any container starts, and before the first report of the volumes.
+            runtime.check_pool().await;
             Ok(runtime)
         })
     }
@@ -84,6 +89,8 @@ impl Runtime {
             let starts = options.max_concurrent_starts.map(|it| usize::from(it.get()));
             let starts = starts.unwrap_or_else(starts_at_once);
             let starts = Arc::new(Pool::new(starts, (starts * 3 / 4).max(1)));
+            let other_disk = options.pool_dir.clone();
+            let pool = swarm_pool::Pool::new(&options.volume_dir, other_disk, options.disk_reserve);
             Ok(Self {
                 link,
                 searches: Arc::new(Pool::new(MAX_SEARCHES, MAX_SEARCHES / 2)),
@@ -97,6 +104,8 @@ impl Runtime {
                 clients: Clients::default(),
                 volumes: Arc::default(),
                 volume_changes: watch::Sender::default(),
+                volume_pool: Arc::new(pool),
+                pool_report: watch::Sender::default(),
                 activity: Arc::default(),
                 events: Events::default(),
                 memory: watch::Sender::default(),

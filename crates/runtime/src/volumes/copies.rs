@@ -1,6 +1,6 @@
 //! Reads and writes `copy.json`, which links a local volume to a `Volume` object of the cluster.
 //!
-//! Only [`Runtime::remove_stale_copy`] deletes data. If another copy takes the name of a volume, the old one is renamed to
+//! Only the `remove_*` methods delete data. If another copy takes the name of a volume, the old one is renamed to
 //! `NAME.stale-N`. Each step can be repeated after a crash. Callers hold the locks of the volumes.
 
 use std::fs::{self, File};
@@ -18,7 +18,7 @@ use swarm_types::volume_names::stale_name;
 use swarm_types::{CopyId, IdSource};
 
 use super::store::{self, MARK};
-use super::{NewVolume, Volume, images};
+use super::{NewVolume, Volume, images, pooled, snapshots};
 use crate::{Error, Runtime, Status};
 
 #[derive(Serialize, Deserialize)]
@@ -66,11 +66,28 @@ impl Runtime {
         })
     }
 
+    /// As [`Self::reported_volume`], but also for a volume whose pool is unavailable. Its data may return.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::reported_volume`].
+    pub fn stored_volume(
+        &self,
+        name: &str,
+    ) -> BoxFuture<'_, Result<Option<ReportedVolume>, Error>> {
+        let name = name.to_owned();
+        Box::pin(self.on_disk("read a volume", move |dir| match store::read(dir, &name)? {
+            Some(volume) if volume.is_pooled => describe(dir, &volume).map(Some),
+            _ => find(dir, &name),
+        }))
+    }
+
     /// Provides a copy that the managers have not recorded yet. Does nothing for a recorded one.
     ///
     /// # Errors
     ///
-    /// [`Error::VolumeMissing`] if the volume to adopt does not exist, and the disk's errors.
+    /// [`Error::VolumeMissing`] if the volume to adopt does not exist, [`Error::Pool`] if a new volume needs
+    /// the pool and cannot have it, and the disk's errors.
     pub fn provide_copy(
         &self,
         volume: NewVolume,
@@ -82,6 +99,8 @@ impl Runtime {
                 names.insert(source.clone());
             }
             let held = self.hold_volumes(names).await?;
+            let needs_pool = self.can_start_in_pool(&volume.name, &required).await?;
+            let required = RequiredCopy { needs_pool, ..required };
             let events = self.events.clone();
             let work = move |dir: &Path| {
                 let existed = dir.join(&volume.name).exists();
@@ -93,6 +112,25 @@ impl Runtime {
             };
             self.change(&held, "provide a volume", work).await
         })
+    }
+
+    /// True if the copy goes into the pool at once, provided that it is empty. Others are converted later.
+    async fn can_start_in_pool(&self, name: &str, required: &RequiredCopy) -> Result<bool, Error> {
+        let is_unused = match &required.copy {
+            _ if !required.needs_pool => false,
+            CurrentCopy::Empty => true,
+            CurrentCopy::Initial => self.users(name).await?.is_empty(),
+            CurrentCopy::Adopted(source) => source == name && self.users(name).await?.is_empty(),
+            CurrentCopy::Recorded { .. } => false,
+        };
+        if !is_unused {
+            return Ok(false);
+        }
+        match self.reserve_in_pool(0).await {
+            // Existing data stays usable. Its conversion reports the fault.
+            Err(Error::Pool(_)) if required.copy.has_data() => Ok(false),
+            reserved => reserved.map(|_| true),
+        }
     }
 
     /// Raises the revision of a copy, and returns its mark. Returns `None` and changes nothing if the
@@ -130,6 +168,26 @@ impl Runtime {
         Box::pin(self.change_stale_copy(name, copy, remove))
     }
 
+    /// As [`Self::remove_stale_copy`], but keeps a copy that may have changed since that snapshot.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::remove_stale_copy`].
+    pub fn remove_unchanged_copy<'a>(
+        &'a self,
+        name: &'a str,
+        copy: CopyId,
+        snapshot: CopyId,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        let events = self.events.clone();
+        Box::pin(self.change_stale_copy(name, copy, move |dir, name, _| {
+            if snapshots::is_unchanged(dir, name, snapshot)? {
+                super::remove(dir, name, &events)?;
+            }
+            Ok(())
+        }))
+    }
+
     /// Renames a volume to `NAME.stale-N` if it is still that copy, so that no new container mounts it
     /// by mistake.
     ///
@@ -151,7 +209,7 @@ impl Runtime {
         change: impl FnOnce(&Path, &str, CopyMark) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), Error> {
         let held = self.hold_volumes([name.to_owned()].into()).await?;
-        let mark = self.reported_volume(name).await?.and_then(|it| it.mark);
+        let mark = self.stored_volume(name).await?.and_then(|it| it.mark);
         let Some(mark) = mark.filter(|mark| mark.id == copy) else { return Ok(()) };
         for container in self.users(name).await? {
             let status = self.status(&container).await?;
@@ -169,20 +227,24 @@ fn find(dir: &Path, name: &str) -> Result<Option<ReportedVolume>, Error> {
 }
 
 fn report(dir: &Path, volume: &Volume) -> Result<Option<ReportedVolume>, Error> {
-    let is_unmanaged = !volume.options.is_empty();
     // The server of an external volume may not answer.
-    if !is_unmanaged && !volume.mountpoint.is_dir() {
+    if volume.options.is_empty() && !volume.mountpoint.is_dir() {
         return Ok(None);
     }
-    Ok(Some(ReportedVolume {
+    describe(dir, volume).map(Some)
+}
+
+fn describe(dir: &Path, volume: &Volume) -> Result<ReportedVolume, Error> {
+    Ok(ReportedVolume {
         name: volume.name.clone(),
-        is_unmanaged,
+        is_unmanaged: !volume.options.is_empty(),
+        is_pooled: volume.is_pooled,
         has_container_writer: false,
         scope: VolumeScope::of_labels(&volume.labels),
         mark: read_mark(dir, &volume.name).map_err(Error::io("read the mark of a volume"))?,
         images: images::records(dir, &volume.name)
             .map_err(Error::io("read the mark of a volume"))?,
-    }))
+    })
 }
 
 fn provide(dir: &Path, volume: &NewVolume, required: &RequiredCopy) -> Result<(), Error> {
@@ -210,6 +272,9 @@ fn provide(dir: &Path, volume: &NewVolume, required: &RequiredCopy) -> Result<()
                 return rename(dir, source, name);
             }
         }
+    }
+    if required.needs_pool && present.is_none_or(|it| !it.is_unmanaged) {
+        pooled::replace_empty(dir, &dir.join(name), None)?;
     }
     write_mark(dir, name, mark).map_err(Error::io("mark a volume"))
 }
@@ -289,7 +354,7 @@ mod tests {
     }
 
     fn required(generation: u64, copy: CurrentCopy) -> RequiredCopy {
-        RequiredCopy { volume: VolumeId::MIN, generation, copy }
+        RequiredCopy { volume: VolumeId::MIN, generation, copy, needs_pool: false }
     }
 
     fn create(dir: &Path, name: &str, content: &str) {

@@ -15,7 +15,7 @@ use swarm_types::object::volume_image::{
 };
 
 use super::checkpoint::{self, TopFolder};
-use super::store;
+use super::links;
 use crate::{Error, Runtime};
 
 const FILE: &str = "images.json";
@@ -182,7 +182,8 @@ impl Images {
         };
         let Stored { records, top, starting, booted_at } = stored;
         let records = records.into_iter().map(StoredRecord::into_record).collect();
-        let files = Files { volume: dir.join(name), data: store::data(dir, name), top };
+        let volume = dir.join(name);
+        let files = Files { data: links::files(dir, &volume), volume, top };
         Ok(Self { records, files, starting, booted_at })
     }
 
@@ -264,6 +265,7 @@ impl StoredRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::volumes::store;
 
     /// Returns whether the container may start with the image of that number.
     fn start(dir: &Path, container: &str, index: u64) -> bool {

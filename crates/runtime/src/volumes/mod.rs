@@ -8,6 +8,7 @@
 //! - [`copies`]: marks a volume as the copy of a cluster's volume.
 //! - [`images`]: records which images ran on a copy. [`checkpoint`] finds changes since then.
 //! - [`staging`]: folders in which copies are made. [`activity`] counts starts and freezes for them.
+//! - [`pooled`]: keeps volumes in the btrfs pool, where they have [`snapshots`]. [`links`] own both.
 //! - [`options`]: mounts the file system that a volume's options name, while containers use it.
 //! - [`fill`]: copies an image's files into an empty volume.
 //! - [`fingerprint`]: tells whether two folders have the same files.
@@ -28,8 +29,11 @@ pub(crate) mod counters;
 pub(crate) mod fill;
 pub(crate) mod fingerprint;
 mod images;
+mod links;
 pub(crate) mod options;
+mod pooled;
 pub(crate) mod size;
+mod snapshots;
 mod staging;
 pub(crate) mod store;
 pub(crate) mod subpath;
@@ -46,6 +50,7 @@ use tokio::sync::{OwnedRwLockWriteGuard, watch};
 use crate::locks::Locks;
 use crate::{Error, Events, Runtime};
 pub use size::VolumeSize;
+pub use snapshots::VolumeSnapshot;
 pub use staging::StagingDir;
 
 /// Longest wait for disks and for the servers of mounted volumes.
@@ -78,6 +83,8 @@ pub struct Volume {
     pub driver: String,
     /// Directory on this host.
     pub mountpoint: PathBuf,
+    /// That directory is a subvolume of the btrfs pool.
+    pub is_pooled: bool,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// Its options.

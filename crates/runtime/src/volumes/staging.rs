@@ -12,8 +12,8 @@ use futures::future::BoxFuture;
 use swarm_types::object::volume::CopyMark;
 use swarm_types::object::volume_image::ImageRecord;
 
-use super::copies::{read_mark, write_mark};
-use super::{Held, NewVolume, clear, images, store};
+use super::copies::write_mark;
+use super::{Held, NewVolume, clear, images, links, pooled, store};
 use crate::{Error, Runtime};
 
 const WORK: &str = ".work";
@@ -21,7 +21,7 @@ const WORK: &str = ".work";
 /// A folder for copies in progress. No sweep removes it while this value exists.
 #[derive(Debug)]
 pub struct StagingDir {
-    runtime: Runtime,
+    pub(super) runtime: Runtime,
     path: PathBuf,
     held: Held,
 }
@@ -54,7 +54,8 @@ impl Runtime {
             for entry in fs::read_dir(dir.join(WORK)).into_iter().flatten().flatten() {
                 let name = entry.file_name().to_string_lossy().into_owned();
                 let lock = is_obsolete(&name).then(|| locks.try_lock(&lock_name(&name))).flatten();
-                if let Some(Err(error)) = lock.as_ref().map(|_| clear::remove(&entry.path())) {
+                if let Some(Err(error)) = lock.as_ref().map(|_| remove_staging(dir, &entry.path()))
+                {
                     tracing::warn!(name, %error, "cannot remove a staging folder");
                 }
             }
@@ -66,7 +67,7 @@ impl Runtime {
 }
 
 impl StagingDir {
-    /// Returns the empty subfolder of that name.
+    /// Returns the empty subfolder of that name, which must begin with a dot.
     ///
     /// # Errors
     ///
@@ -86,13 +87,32 @@ impl StagingDir {
     ///
     /// [`Error::BadVolume`] for an invalid name or label, and the disk's errors.
     pub async fn stage(&self, volume: NewVolume) -> Result<PathBuf, Error> {
-        self.change(move |path, _| Ok(store::create(path, &volume)?.mountpoint)).await
+        self.change(move |path, dir| {
+            let folder = path.join(store::create(path, &volume)?.name);
+            Ok(links::files(dir, &folder))
+        })
+        .await
+    }
+
+    /// As [`Self::stage`], in the pool, which then has room for `bytes`.
+    ///
+    /// # Errors
+    ///
+    /// Also [`Error::Pool`].
+    pub async fn stage_in_pool(&self, volume: NewVolume, bytes: u64) -> Result<PathBuf, Error> {
+        self.runtime.reserve_in_pool(bytes).await?;
+        self.change(move |path, dir| {
+            let folder = path.join(store::create(path, &volume)?.name);
+            pooled::replace_empty(dir, &folder, None)?;
+            Ok(links::files(dir, &folder))
+        })
+        .await
     }
 
     /// The folder with the files of a staged volume.
     #[must_use]
     pub fn files(&self, name: &str) -> PathBuf {
-        store::data(&self.path, name)
+        links::files(&self.runtime.options.volume_dir, &self.path.join(name))
     }
 
     /// Removes a staged volume, if it exists.
@@ -102,28 +122,9 @@ impl StagingDir {
     /// The disk's errors.
     pub async fn discard(&self, name: &str) -> Result<(), Error> {
         let staged = self.path.join(name);
-        self.change(move |_, _| remove(&staged).map_err(Error::io("remove a staged volume"))).await
-    }
-
-    /// Renames the node's volume `old` to the staged volume `name`, and returns its mark. Returns `None`
-    /// and changes nothing if `name` is staged already, or if `old` has no mark or has containers.
-    ///
-    /// # Errors
-    ///
-    /// The disk's errors, and those of containerd.
-    pub async fn reuse(&self, old: &str, name: &str) -> Result<Option<CopyMark>, Error> {
-        let held = self.runtime.hold_volumes([old.to_owned()].into()).await?;
-        if !self.runtime.users(old).await?.is_empty() {
-            return Ok(None);
-        }
-        let old = old.to_owned();
-        let staged = self.path.join(name);
         self.change(move |_, dir| {
-            let _held = held;
-            let mark = read_mark(dir, &old).map_err(Error::io("read the mark of a volume"))?;
-            let Some(mark) = mark.filter(|_| !staged.exists()) else { return Ok(None) };
-            fs::rename(dir.join(&old), staged).map_err(Error::io("rename a volume"))?;
-            Ok(Some(mark))
+            links::remove_all(dir, &staged)?;
+            remove(&staged).map_err(Error::io("remove a staged volume"))
         })
         .await
     }
@@ -155,7 +156,7 @@ impl StagingDir {
     }
 
     /// `work` gets this folder and the directory of volumes.
-    async fn change<T: Send + 'static>(
+    pub(super) async fn change<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Path, &Path) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
@@ -167,6 +168,21 @@ impl StagingDir {
 /// No volume has such a name.
 fn lock_name(name: &str) -> String {
     format!("{WORK}/{name}")
+}
+
+/// Only the folder itself and its volumes own subvolumes. Its other subfolders have the files of
+/// containers, and so any link.
+fn remove_staging(dir: &Path, staging: &Path) -> Result<(), Error> {
+    const ACTION: &str = "remove a staging folder";
+    if !links::remove_all(dir, staging)? {
+        return Ok(());
+    }
+    for name in store::names(staging).map_err(Error::io(ACTION))? {
+        if !links::remove_all(dir, &staging.join(name))? {
+            return Ok(());
+        }
+    }
+    clear::remove(staging).map_err(Error::io(ACTION))
 }
 
 fn create(path: &Path) -> io::Result<()> {

@@ -18,12 +18,12 @@ use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::labels::{self, Kind};
 use swarm_types::object::volume::is_volume_name;
 
+use super::links::{self, DATA};
 use super::{NewVolume, Volume, clear, options};
 use crate::Error;
 
 const DRIVER: &str = "local";
 const META: &str = "volume.json";
-const DATA: &str = "_data";
 /// File beside the data of a volume that is or was the copy of a cluster's volume.
 pub(super) const MARK: &str = "copy.json";
 /// File beside the data of an anonymous volume that outlives its container.
@@ -50,7 +50,7 @@ struct Meta {
     created_at_ns: u64,
 }
 
-/// Where a volume's files are.
+/// Where a volume's files are. For a pooled volume, this is a link.
 pub(crate) fn data(dir: &Path, name: &str) -> PathBuf {
     dir.join(name).join(DATA)
 }
@@ -116,10 +116,12 @@ pub(crate) fn read(dir: &Path, name: &str) -> Result<Option<Volume>, Error> {
     if meta.labels.contains_key(ANONYMOUS_LABEL) && dir.join(name).join(MARK).exists() {
         meta.labels.remove(ANONYMOUS_LABEL);
     }
+    let subvolume = links::target(dir, &data(dir, name));
     Ok(Some(Volume {
         name: name.into(),
         driver: DRIVER.into(),
-        mountpoint: data(dir, name),
+        is_pooled: subvolume.is_some(),
+        mountpoint: subvolume.unwrap_or_else(|| data(dir, name)),
         labels: meta.labels,
         options: meta.options,
         created_at: UNIX_EPOCH + Duration::from_nanos(meta.created_at_ns),
@@ -160,8 +162,10 @@ pub(crate) fn remove(dir: &Path, name: &str) -> Result<(), Error> {
     let place = dir.join(name);
     options::unmount(&data(dir, name)).map_err(Error::io("unmount a volume"))?;
     // Otherwise the files of the mounted file system would be deleted.
-    if let Some(point) = mounted_below(&place).map_err(Error::io("read the mounts"))? {
-        return Err(bad(name, format!("something is mounted at {}", point.display())));
+    for folder in [&place, &links::files(dir, &place)] {
+        if let Some(point) = mounted_below(folder).map_err(Error::io("read the mounts"))? {
+            return Err(bad(name, format!("something is mounted at {}", point.display())));
+        }
     }
     let _alone = alone();
     let going = dir.join(format!("{GOING}{:016x}", rand::random::<u64>()));
@@ -169,22 +173,17 @@ pub(crate) fn remove(dir: &Path, name: &str) -> Result<(), Error> {
         Err(absent) if absent.kind() == ErrorKind::NotFound => return Ok(()),
         renamed => renamed.map_err(Error::io("remove a volume"))?,
     }
-    let swept = File::open(dir).and_then(|dir| dir.sync_all()).and_then(|()| sweep(dir));
-    swept.map_err(Error::io("remove a volume"))
+    links::sync(dir).map_err(Error::io("remove a volume"))?;
+    sweep(dir)
 }
 
 /// Cleans up after an interrupted creation or removal.
-fn sweep(dir: &Path) -> std::io::Result<()> {
-    let entries = match fs::read_dir(dir) {
-        Err(absent) if absent.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        if name.starts_with(MAKING) || name.starts_with(GOING) {
-            clear::remove(&entry.path())?;
+fn sweep(dir: &Path) -> Result<(), Error> {
+    for folder in links::entries(dir).map_err(Error::io("list volumes"))? {
+        let name = folder.file_name().unwrap_or_default().to_string_lossy();
+        if (name.starts_with(MAKING) || name.starts_with(GOING)) && links::remove_all(dir, &folder)?
+        {
+            clear::remove(&folder).map_err(Error::io("remove a volume"))?;
         }
     }
     Ok(())

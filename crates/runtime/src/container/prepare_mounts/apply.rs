@@ -253,6 +253,9 @@ fn mount(dir: &Path, name: &str) -> Result<(), Error> {
     let volume = volume.ok_or_else(|| Error::VolumeMissing { name: name.into() })?;
     let bad = |why: String| Error::BadVolume { name: name.into(), why };
     match options::mount_spec(&volume.options).map_err(bad)? {
+        None if volume.is_pooled && !volume.mountpoint.is_dir() => {
+            Err(bad("its pool is unavailable: `swarm doctor` says why".to_owned()))
+        }
         None => Ok(()),
         Some(mount_spec) => {
             let mounted = options::mount(&mount_spec, &volume.mountpoint);
