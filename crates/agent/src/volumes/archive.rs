@@ -18,8 +18,8 @@ use super::mounters::{LocalSnapshot, Mounters};
 /// Start of the names of the staging folders of exports and imports.
 const STAGING_PREFIX: &str = "archive-";
 
-/// Writes a point-in-time copy of a volume as a tar archive. Running containers that mount it are frozen for
-/// at most `max_pause`. Call [`sweep_archives`] afterwards.
+/// Writes a point-in-time copy of a volume as a tar archive. Running containers on a plain directory are
+/// frozen for at most `max_pause`. Call [`sweep_archives`] afterwards.
 ///
 /// # Errors
 ///
@@ -44,9 +44,9 @@ pub fn export_volume<'a>(
         }
         let id: OperationId = IdSource::system().draw();
         let staging = runtime.staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
-        let volumes = [(volume.name, volume.mountpoint)];
+        let volumes = [volume];
         let snapshot = LocalSnapshot::take(runtime, &volumes, &staging, max_pause).await?;
-        let folder = snapshot.folders.first().ok_or_else(|| CopyFailure::bug("no snapshot"))?;
+        let folder = snapshot.folder(name).ok_or_else(|| CopyFailure::bug("no snapshot"))?;
         Ok(archive::export(folder, output).await?)
     })
 }
@@ -65,11 +65,17 @@ pub fn import_volume<'a>(
     Box::pin(async move {
         let ids = &mut IdSource::system();
         let id: OperationId = ids.draw();
-        let labels = runtime.volume(name).await?.map(|volume| volume.labels).unwrap_or_default();
+        let old = runtime.volume(name).await?;
+        let is_pooled = old.as_ref().is_some_and(|volume| volume.is_pooled);
+        let labels = old.map(|volume| volume.labels).unwrap_or_default();
         let staging = runtime.staging_dir(format!("{STAGING_PREFIX}{id}")).await?;
         let name = copy_name(name, OperationKind::Import, id);
-        let folder =
-            staging.stage(NewVolume { name: name.clone(), labels, ..NewVolume::default() }).await?;
+        let volume = NewVolume { name: name.clone(), labels, ..NewVolume::default() };
+        let folder = if is_pooled && runtime.reserve_in_pool(0).await.is_ok() {
+            staging.stage_in_pool(volume, 0).await?
+        } else {
+            staging.stage(volume).await?
+        };
         archive::import(&folder, input).await?;
         swarm_transfer::sync(&folder).await?;
         // The mark belongs to no volume yet. It protects the copy from a prune.

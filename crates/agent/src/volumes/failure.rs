@@ -12,12 +12,13 @@ use crate::executor::ExecError;
 pub struct CopyFailure(pub(super) OperationFault);
 
 impl CopyFailure {
-    /// A failure of a consistent copy while the writers run.
+    /// A failure of a consistent copy of plain directories while the writers run.
     pub(super) fn of_snapshot(error: swarm_transfer::Error) -> Self {
         match CopyFault::from(error) {
             cause @ (CopyFault::NoSpace { .. } | CopyFault::NoInodes { .. }) => {
                 JobFault::NoRoomForSnapshot { cause: Box::new(cause) }.into()
             }
+            CopyFault::PauseExceeded { limit } => JobFault::PlainPauseExceeded { limit }.into(),
             other => other.into(),
         }
     }
@@ -55,6 +56,9 @@ impl From<ExecError> for CopyFailure {
 
 impl From<swarm_runtime::Error> for CopyFailure {
     fn from(error: swarm_runtime::Error) -> Self {
-        JobFault::Runtime { output: Output(with_causes(&error)) }.into()
+        match error {
+            swarm_runtime::Error::Pool(fault) => (*fault).into(),
+            error => JobFault::Runtime { output: Output(with_causes(&error)) }.into(),
+        }
     }
 }

@@ -20,6 +20,7 @@ use swarm_proto::{field, v1};
 use swarm_runtime::Runtime;
 use swarm_types::TaskId;
 use swarm_types::host_access::Exposure;
+use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{MAX_REPORTED, ReportedVolume};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -53,7 +54,14 @@ pub struct NodeVolumes {
     jobs: Arc<Jobs>,
 }
 
-type Report = (Vec<u8>, Vec<ReportedVolume>);
+type Report = (Vec<u8>, Inventory);
+
+/// What this node stores.
+#[derive(PartialEq, Debug, Default)]
+struct Inventory {
+    volumes: Vec<ReportedVolume>,
+    pool: Option<PoolReport>,
+}
 
 impl NodeVolumes {
     pub(crate) fn new(
@@ -97,7 +105,9 @@ impl NodeVolumes {
         self.send(&volumes).await
     }
 
-    async fn list(&self) -> Result<Vec<ReportedVolume>, Status> {
+    async fn list(&self) -> Result<Inventory, Status> {
+        // The pool comes first. If it returns in between, its volumes must not count as deleted.
+        let pool = self.runtime.pool_report();
         let listed = self.runtime.reported_volumes().await;
         let mut volumes = limited(listed.map_err(|error| Status::internal(error.to_string()))?);
         let written =
@@ -105,15 +115,16 @@ impl NodeVolumes {
         for volume in &mut volumes {
             volume.has_container_writer = volume.mark.is_some() && written.contains(&volume.name);
         }
-        Ok(volumes)
+        Ok(Inventory { volumes, pool })
     }
 
     /// Returns the names of the current copies.
-    async fn send(&self, volumes: &[ReportedVolume]) -> Result<Vec<String>, Status> {
+    async fn send(&self, inventory: &Inventory) -> Result<Vec<String>, Status> {
         let SessionClient { mut client, id: session_id, epoch } = self.session()?;
         let encoded = |it| field::put_message(&v1::ReportedVolume::from(it));
-        let volumes = volumes.iter().map(encoded).collect();
-        let request = v1::ReportVolumesRequest { session_id, epoch, volumes };
+        let volumes = inventory.volumes.iter().map(encoded).collect();
+        let pool = inventory.pool.as_ref().map(Into::into);
+        let request = v1::ReportVolumesRequest { session_id, epoch, volumes, pool };
         Ok(answer(client.report_volumes(request)).await?.into_inner().current)
     }
 
@@ -150,8 +161,8 @@ impl NodeVolumes {
     pub(crate) async fn withdraw(&self) {
         self.runtime.sweep_staging_dirs(Box::new(|_| true)).await;
         let mut last_report = self.last_report.lock().await;
-        let had_volumes = last_report.take().is_none_or(|(_, volumes)| !volumes.is_empty());
-        if had_volumes && let Err(status) = self.send(&[]).await {
+        let had_volumes = last_report.take().is_none_or(|(_, last)| last != Inventory::default());
+        if had_volumes && let Err(status) = self.send(&Inventory::default()).await {
             warn!(error = status.message(), "the managers do not know that the volumes leave");
         }
     }

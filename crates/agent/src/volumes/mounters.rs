@@ -1,12 +1,12 @@
 //! The containers that mount some volumes, and a consistent copy of these volumes.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use swarm_runtime::{Error, Runtime, StagingDir, Status};
+use swarm_runtime::{Error, Runtime, StagingDir, Status, Volume, VolumeSnapshot};
 use swarm_transfer::{FreezeGate, Progress, Turn, Writers};
 use swarm_types::fault::JobFault;
 
@@ -89,43 +89,85 @@ fn starts(runtime: &Runtime, volumes: &[String]) -> u64 {
 
 /// A copy of volumes as of one moment.
 pub(super) struct LocalSnapshot {
-    /// The folder of each volume, in the given order.
-    pub(super) folders: Vec<PathBuf>,
+    /// The copies of plain directories, by the name of the volume.
+    copies: BTreeMap<String, PathBuf>,
+    /// The snapshots of pooled volumes, by the name of the volume.
+    pub(super) snapshots: BTreeMap<String, VolumeSnapshot>,
     /// How long the containers were frozen.
     pub(super) pause: Duration,
+    /// It has every write that was acknowledged before this moment.
     pub(super) taken_at: Instant,
 }
 
 impl LocalSnapshot {
-    /// Copies volumes, each given by its name and folder, into a staging folder.
+    /// Saves the volumes in a staging folder. Their containers are frozen for at most `max_pause`, unless
+    /// one btrfs snapshot does it all.
     pub(super) async fn take(
         runtime: &Runtime,
-        volumes: &[(String, PathBuf)],
+        volumes: &[Volume],
         staging: &StagingDir,
         max_pause: Duration,
     ) -> Result<Self, CopyFailure> {
-        let names: Vec<String> = volumes.iter().map(|it| it.0.clone()).collect();
+        if let [] | [Volume { is_pooled: true, .. }] = volumes {
+            return Self::of_pooled(volumes, staging).await;
+        }
+        let names: Vec<String> = volumes.iter().map(|it| it.name.clone()).collect();
         let mut attempts = 0;
         loop {
-            let mut pairs = Vec::new();
-            for (index, (_, source)) in volumes.iter().enumerate() {
-                let copy = staging.empty_folder(&format!(".snapshot-{index}")).await?;
-                pairs.push((source.clone(), copy));
-            }
             let mounters = Mounters::of(runtime, names.clone()).await?;
-            let writers = mounters.writers();
-            let progress = Progress::default();
-            let pause = swarm_transfer::snapshot(&pairs, &writers, max_pause, &progress, &mounters);
-            let pause = pause.await;
-            let taken_at = Instant::now();
+            let taken = Self::in_freeze(&mounters, volumes, staging, max_pause).await;
             if !mounters.needs_retry(&mut attempts).await? {
-                let folders = pairs.into_iter().map(|(_, copy)| copy).collect();
-                return Ok(Self {
-                    folders,
-                    pause: pause.map_err(CopyFailure::of_snapshot)?,
-                    taken_at,
-                });
+                return taken;
             }
+        }
+    }
+
+    /// The folder with the saved files of a volume.
+    pub(super) fn folder(&self, volume: &str) -> Option<&Path> {
+        let snapshot = self.snapshots.get(volume).map(|it| &it.path);
+        snapshot.or(self.copies.get(volume)).map(PathBuf::as_path)
+    }
+
+    async fn of_pooled(volumes: &[Volume], staging: &StagingDir) -> Result<Self, CopyFailure> {
+        let taken_at = Instant::now();
+        let mut snapshots = BTreeMap::new();
+        for volume in volumes.iter().filter(|it| it.is_pooled) {
+            snapshots.insert(volume.name.clone(), staging.take_snapshot(volume).await?);
+        }
+        Ok(Self { copies: BTreeMap::new(), snapshots, pause: Duration::ZERO, taken_at })
+    }
+
+    async fn in_freeze(
+        mounters: &Mounters,
+        volumes: &[Volume],
+        staging: &StagingDir,
+        max_pause: Duration,
+    ) -> Result<Self, CopyFailure> {
+        let mut copies = BTreeMap::new();
+        let mut pairs = Vec::new();
+        for (index, volume) in volumes.iter().filter(|it| !it.is_pooled).enumerate() {
+            let copy = staging.empty_folder(&format!(".snapshot-{index}")).await?;
+            copies.insert(volume.name.clone(), copy.clone());
+            pairs.push((volume.mountpoint.clone(), copy));
+        }
+        // A snapshot first writes the volume's dirty pages. Most of that can precede the freeze.
+        if let Some(volume) = volumes.iter().find(|it| it.is_pooled) {
+            swarm_transfer::sync(&volume.mountpoint).await?;
+        }
+        let mut pooled = Err(CopyFailure::bug("the freeze took no snapshot"));
+        let during = async {
+            pooled = Self::of_pooled(volumes, staging).await;
+            Ok(())
+        };
+        let writers = mounters.writers();
+        let progress = Progress::default();
+        let frozen =
+            swarm_transfer::snapshot(&pairs, &writers, max_pause, &progress, mounters, during)
+                .await;
+        match frozen {
+            Ok(pause) => Ok(Self { copies, pause, ..pooled? }),
+            Err(error) if copies.is_empty() => Err(error.into()),
+            Err(error) => Err(CopyFailure::of_snapshot(error)),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarm_proto::{field, v1};
 use swarm_runtime::{ContainerConfig, Error, Mount, NewVolume, Status};
-use swarm_types::fault::{Output, TaskFault};
+use swarm_types::fault::{CopyFault, Output, TaskFault};
 use swarm_types::object::volume::{CurrentCopy, RequiredCopy, has_compose_rules};
 use swarm_types::{Task, TaskId};
 use tokio::time::timeout;
@@ -43,6 +43,8 @@ impl NodeVolumes {
     ) -> Result<(), ExecError> {
         self.mount_image_volumes(task, config).await?;
         let mut unrecorded = None;
+        // A round takes all volumes of a task, and converting one later would stop the task.
+        let needs_pool = copies(task).values().any(|it| it.needs_pool);
         for (name, required) in copies(task) {
             if let CurrentCopy::Recorded { .. } = required.copy {
                 let found = self.runtime.reported_volume(name).await.map_err(failed)?;
@@ -50,8 +52,11 @@ impl NodeVolumes {
                 self.require(name, mark.filter(|mark| required.accepts(mark))).await?;
                 continue;
             }
-            let provided = self.runtime.provide_copy(new_volume(name, config), required.clone());
-            provided.await.map_err(failed)?;
+            let required = RequiredCopy { needs_pool, ..required.clone() };
+            match self.runtime.provide_copy(new_volume(name, config), required).await {
+                Err(Error::Pool(cause)) => return Err(without_pool(name, cause)),
+                provided => provided.map_err(failed)?,
+            }
             unrecorded = Some(name);
         }
         let Some(name) = unrecorded else { return self.guard_image(task, None).await };
@@ -212,6 +217,10 @@ impl NodeVolumes {
         if let Err(status) = self.report().await {
             warn!(error = status.message(), "cannot report the volumes");
         }
+        let pool = self.runtime.pool_report().unwrap_or_default();
+        if let Some(cause) = pool.fault.filter(|_| pool.unavailable.iter().any(|it| it == name)) {
+            return Err(without_pool(name, Box::new(cause)));
+        }
         Err(ExecError::Refused(TaskFault::VolumeCopyMissing { volume: name.to_owned() }))
     }
 
@@ -273,6 +282,10 @@ fn image_mount(name: &str, target: String) -> Mount {
 fn awaits_record(volume: &str, error: Option<tonic::Status>) -> ExecError {
     let output = Output(error.map(|it| it.message().to_owned()).unwrap_or_default());
     ExecError::Waits(TaskFault::AwaitsVolumeRecord { volume: volume.to_owned(), output })
+}
+
+fn without_pool(volume: &str, cause: Box<CopyFault>) -> ExecError {
+    ExecError::Refused(TaskFault::PoolUnavailable { volume: volume.to_owned(), cause })
 }
 
 fn failed(error: Error) -> ExecError {

@@ -33,13 +33,17 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
     }
     let staging = job.staging_dir().await?;
     let whole = sources.iter().zip(&policies).filter(|(_, policy)| policy.path.is_none());
-    let whole: Vec<_> = whole.map(|(it, _)| (it.name.clone(), it.mountpoint.clone())).collect();
+    let whole: Vec<_> = whole.map(|(source, _)| source.clone()).collect();
     let snapshot = LocalSnapshot::take(job.runtime(), &whole, &staging, job.max_pause()).await?;
-    let mut copies = snapshot.folders.into_iter();
-    let folders = sources.into_iter().zip(&policies).map(|(source, policy)| {
-        policy.path.is_none().then(|| copies.next()).flatten().unwrap_or(source.mountpoint)
-    });
-    let folders: Vec<_> = folders.collect();
+    let mut folders = Vec::new();
+    for source in sources {
+        // A dump needs no freeze.
+        folders.push(match snapshot.folder(&source.name) {
+            Some(folder) => folder.to_owned(),
+            None if source.is_pooled => staging.take_snapshot(&source).await?.path,
+            None => source.mountpoint,
+        });
+    }
     let usages = job.measure(&folders).await?;
     let cache = staging.empty_folder(CACHE).await?;
     // A restarted job saves a different point in time, so it cannot reuse the operation's id.

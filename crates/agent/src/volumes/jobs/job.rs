@@ -29,7 +29,7 @@ use crate::volumes::{CopyFailure, NodeVolumes, answer};
 /// Interval of the reports of progress for a waiting user. Each report is a write of the managers.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The same for an operation that the leader has started.
-const SCHEDULED_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+const SCHEDULED_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A running job.
 pub(super) struct Job {
@@ -165,6 +165,21 @@ pub(super) fn done(phase: OperationPhase) -> PhaseResult {
 
 pub(super) fn policy(volume: &Volume) -> VolumePolicy {
     volume.policy().clone()
+}
+
+/// The name of the copy that the volume's operation makes.
+pub(super) fn copy_name(volume: &Volume) -> &str {
+    volume.operation().map_or("", |operation| &operation.copy)
+}
+
+/// True if an earlier attempt of the operation has completed its copy on this node.
+pub(super) async fn is_published(
+    runtime: &Runtime,
+    volume: &Volume,
+    operation: OperationId,
+) -> Result<bool, CopyFailure> {
+    let copy = runtime.reported_volume(copy_name(volume)).await?;
+    Ok(copy.is_some_and(|it| it.mark == Some(new_mark(volume, operation))))
 }
 
 /// The mark of the copy that an operation makes. No task accepts the generation 0, and the id shows

@@ -1,20 +1,25 @@
 //! Carries out this node's part of the operations on volumes.
 //!
 //! The managers list the jobs in the assignments. A job runs while it is listed, and starts again from
-//! its beginning after a restart of the daemon. [`sender`] and [`receiver`] are the two sides of a move
-//! or a standby copy, and [`backup`] and [`restore`] use restic. [`run`] selects the work, and
+//! its beginning after a restart of the daemon. [`moves`] and [`standby`] send volumes over a [`link`] to
+//! the [`receiver`], pooled ones as [`increments`]. A [`conversion`] is a move into the node's own pool.
+//! [`backup`] and [`restore`] use restic. [`run`] selects the work, and
 //! [`job`] reports progress and results.
 
 mod backup;
+mod conversion;
+mod increments;
 mod job;
+mod link;
+mod moves;
 mod receiver;
 mod restore;
 mod run;
-mod sender;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -22,7 +27,7 @@ use swarm_crypto::tls::Credentials;
 use swarm_proto::{DecodeError, v1};
 use swarm_runtime::{NewVolume, Pool};
 use swarm_types::fault::JobFault;
-use swarm_types::object::volume_job::VolumeJob;
+use swarm_types::object::volume_job::{ObsoleteCopy, VolumeJob};
 use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::{OperationId, Volume};
 use tokio::sync::watch;
@@ -49,6 +54,7 @@ struct JobList {
     jobs: Vec<VolumeJob>,
     adopted: Vec<Volume>,
     moved: Vec<Volume>,
+    obsolete: Vec<ObsoleteCopy>,
     /// An entry was unreadable, so any staging folder may still be needed.
     is_partial: bool,
 }
@@ -59,7 +65,8 @@ impl JobList {
         let jobs = readable(list.jobs, &mut is_partial);
         let adopted = readable(list.adopted, &mut is_partial);
         let moved = readable(list.moved, &mut is_partial);
-        Self { jobs, adopted, moved, is_partial }
+        let obsolete = readable(list.obsolete, &mut is_partial);
+        Self { jobs, adopted, moved, obsolete, is_partial }
     }
 
     fn is_obsolete(&self, staging: &str) -> bool {
@@ -97,9 +104,8 @@ pub(crate) struct Jobs {
     pub(super) standalone: Option<Arc<dyn Standalone>>,
     peer_images: PeerImages,
     scheduled: Pool,
-    /// Standby rounds do not wait for backups, which may take hours.
-    standby_rounds: Pool,
-    checkpoints: Mutex<sender::Checkpoints>,
+    /// Full copies for a standby. They wait for no backup, and incremental rounds wait for nothing.
+    first_copies: Pool,
 }
 
 impl Jobs {
@@ -108,15 +114,13 @@ impl Jobs {
         standalone: Option<Arc<dyn Standalone>>,
         peer_images: PeerImages,
     ) -> Self {
-        let (list, checkpoints) = Default::default();
         Self {
-            list,
+            list: watch::Sender::default(),
             credentials,
             standalone,
             peer_images,
             scheduled: Pool::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
-            standby_rounds: Pool::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
-            checkpoints,
+            first_copies: Pool::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
         }
     }
 }
@@ -160,6 +164,7 @@ impl NodeVolumes {
         tokio::select! {
             never = self.follow_list() => never,
             never = self.rename_copies() => never,
+            never = self.remove_obsolete_copies() => never,
             never = self.sweep_staging() => never,
             never = self.stop_without_session() => never,
         }
@@ -222,6 +227,40 @@ impl NodeVolumes {
             }
             let _ = timeout(RETRY_INTERVAL, list.changed()).await;
         }
+    }
+
+    async fn remove_obsolete_copies(&self) -> Infallible {
+        let mut list = self.jobs.list.subscribe();
+        // A copy with later writes stays listed until a user removes it, and one check is enough.
+        let mut handled = Vec::new();
+        loop {
+            let obsolete = list.borrow_and_update().as_ref().map(|it| it.obsolete.clone());
+            let obsolete = obsolete.unwrap_or_default();
+            handled.retain(|copy| obsolete.contains(copy));
+            for copy in obsolete {
+                if handled.contains(&copy) {
+                    continue;
+                }
+                match self.remove_obsolete_copy(&copy).await {
+                    Ok(()) => handled.push(copy),
+                    Err(error) => {
+                        warn!(volume = copy.name, %error, "cannot remove an obsolete copy; retrying");
+                    }
+                }
+            }
+            let _ = timeout(RETRY_INTERVAL, list.changed()).await;
+        }
+    }
+
+    async fn remove_obsolete_copy(&self, obsolete: &ObsoleteCopy) -> Result<(), CopyFailure> {
+        let ObsoleteCopy { name, copy, snapshot } = obsolete;
+        self.check_only_tasks(name).await?;
+        if snapshot.is_empty() {
+            self.runtime.remove_stale_copy(name, *copy).await?;
+        } else if let Ok(snapshot) = snapshot.parse() {
+            self.runtime.remove_unchanged_copy(name, *copy, snapshot).await?;
+        }
+        Ok(())
     }
 
     /// The name of a job's staging folder begins with the id of its operation.

@@ -3,6 +3,9 @@
 //! The job that the managers list for this node is the grant. The sender chooses only among its
 //! volumes and among fixed steps, and supplies no path or argument.
 
+mod snapshots;
+
+use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -16,20 +19,20 @@ use swarm_types::fault::{CopyFault, Output};
 use swarm_types::object::volume_job::VolumeJob;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{OperationId, Volume, VolumeId};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, duplex, split};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, Streaming};
 use tracing::warn;
 
 use super::JobList;
-use super::job::{new_mark, pull_images};
+use super::job::{copy_name, is_published, new_mark, pull_images};
 use crate::backoff::Backoff;
 use crate::peer::Peer;
 use crate::volumes::{CopyFailure, NodeVolumes};
 
 /// Maximum number of bytes in one message.
-const PIECE: usize = 128 << 10;
+pub(super) const PIECE: usize = 128 << 10;
 /// Maximum number of in-flight messages to the peer.
 pub(super) const IN_FLIGHT: usize = 4;
 /// How long a call waits for its first message, and for a grant that has not arrived yet.
@@ -99,12 +102,21 @@ impl NodeVolumes {
         requests: Requests,
         answers: &Answers,
     ) -> Result<End, Status> {
-        let name = volume.operation().map_or("", |operation| &operation.copy);
+        let name = copy_name(volume);
         let staging = self.runtime.staging_dir(format!("{}-{}", job.id, volume.id)).await;
         let staging = staging.map_err(|error| failed(error.into()))?;
-        let publishes = step == Step::Complete(true);
+        let publishes = matches!(step, Step::Complete(true) | Step::Publish(_));
+        let pooled = snapshots::Receiver { node: self, job, volume, staging: &staging };
         let end = match step {
-            Step::Prepare(wanted) => self.prepare_copy(job, volume, &staging, wanted).await,
+            Step::Prepare(_) | Step::ListSnapshots(_)
+                if !self.begin_copy(job, volume).await.map_err(failed)? =>
+            {
+                Ok(End { is_complete: true, ..End::default() })
+            }
+            Step::Prepare(wanted) => prepare_folder(&staging, name, wanted).await,
+            Step::ListSnapshots(_) => pooled.list().await,
+            Step::Snapshot(snapshot) => pooled.receive(snapshot, requests).await,
+            Step::Publish(wanted) => pooled.publish(wanted).await,
             Step::Pass(number) => {
                 let unknown = || Status::unimplemented("unknown pass of rsync: upgrade this node");
                 let pass = Pass::from_number(number).ok_or_else(unknown)?;
@@ -136,47 +148,32 @@ impl NodeVolumes {
         Ok(end)
     }
 
-    async fn prepare_copy(
-        &self,
-        job: &VolumeJob,
-        volume: &Volume,
-        staging: &StagingDir,
-        Prepare { bytes, files, labels }: Prepare,
-    ) -> Result<End, CopyFailure> {
-        let name = volume.operation().map(|operation| operation.copy.clone()).unwrap_or_default();
-        let published = self.runtime.reported_volume(&name).await?;
-        if published.is_some_and(|copy| copy.mark == Some(new_mark(volume, job.id))) {
-            return Ok(End { is_complete: true, ..End::default() });
+    /// Checks that the services could run here. Returns `false` if the copy is complete already.
+    async fn begin_copy(&self, job: &VolumeJob, volume: &Volume) -> Result<bool, CopyFailure> {
+        if is_published(&self.runtime, volume, job.id).await? {
+            return Ok(false);
         }
         pull_images(self, &job.images).await?;
-        let is_standby = volume.operation().is_some_and(|it| it.kind == OperationKind::Standby);
-        if !is_standby {
+        if volume.operation().is_some_and(|it| it.kind == OperationKind::Move) {
             self.check_only_tasks(volume.name()).await?;
         }
-        // The standby node may lack the space for a third copy.
-        let reuses_spare =
-            is_standby || volume.operation().is_some_and(|it| it.failover_began_as.is_some());
-        let base = match volume
-            .activity
-            .standby
-            .as_ref()
-            .filter(|it| reuses_spare && !it.spare.is_empty())
-        {
-            // The spare copy is overwritten only while the newer one exists.
-            Some(standby) if self.runtime.volume(&standby.name).await?.is_some() => {
-                staging.reuse(&standby.spare, &name).await?
-            }
-            _ => None,
-        };
-        let folder = staging.stage(NewVolume { name, labels, ..NewVolume::default() }).await?;
-        let present = swarm_transfer::usage(&folder).await?;
-        let bytes = bytes.saturating_sub(present.bytes);
-        let files = files.saturating_sub(present.files);
-        swarm_transfer::check_space(&folder, Usage { bytes, files })?;
-        let base = base.map(|mark| field::put_id(mark.id));
-        // The folder itself counts as one file.
-        Ok(End { has_files: present.files > 1, base, is_complete: false })
+        Ok(true)
     }
+}
+
+async fn prepare_folder(
+    staging: &StagingDir,
+    name: &str,
+    Prepare { bytes, files, labels }: Prepare,
+) -> Result<End, CopyFailure> {
+    let name = name.to_owned();
+    let folder = staging.stage(NewVolume { name, labels, ..NewVolume::default() }).await?;
+    let present = swarm_transfer::usage(&folder).await?;
+    let bytes = bytes.saturating_sub(present.bytes);
+    let files = files.saturating_sub(present.files);
+    swarm_transfer::check_space(&folder, Usage { bytes, files })?;
+    // The folder itself counts as one file.
+    Ok(End { has_files: present.files > 1, ..End::default() })
 }
 
 /// The status of a failed step. Its details have the typed fault, for [`receiver_fault`].
@@ -201,20 +198,11 @@ async fn run_pass(
     staging: &StagingDir,
     name: &str,
     pass: Pass,
-    mut requests: Requests,
+    requests: Requests,
     answers: &Answers,
 ) -> Result<(), CopyFailure> {
     let (ours, theirs) = duplex(PIECE);
-    let (mut reader, mut writer) = split(ours);
-    let input = async {
-        while let Ok(Some(v1::TransferRequest { part: Some(transfer_request::Part::Data(data)) })) =
-            requests.message().await
-            && !data.is_empty()
-            && writer.write_all(&data).await.is_ok()
-        {}
-        let _ = writer.shutdown().await;
-        std::future::pending().await
-    };
+    let (mut reader, writer) = split(ours);
     let output = async {
         while let Some(data) = Some(read_piece(&mut reader).await).filter(|it| !it.is_empty())
             && answers.send(Ok(answer(transfer_response::Part::Data(data)))).await.is_ok()
@@ -224,8 +212,19 @@ async fn run_pass(
     let received = async { tokio::join!(swarm_transfer::receive(&folder, pass, theirs), output).0 };
     tokio::select! {
         received = received => Ok(received?),
-        never = input => never,
+        never = forward(requests, writer) => match never {},
     }
+}
+
+/// Writes the sender's stream to a program. The program's exit ends the step.
+async fn forward(mut requests: Requests, mut writer: impl AsyncWrite + Unpin) -> Infallible {
+    while let Ok(Some(v1::TransferRequest { part: Some(transfer_request::Part::Data(data)) })) =
+        requests.message().await
+        && !data.is_empty()
+        && writer.write_all(&data).await.is_ok()
+    {}
+    let _ = writer.shutdown().await;
+    std::future::pending().await
 }
 
 /// The next bytes of a stream in memory; empty at its end.

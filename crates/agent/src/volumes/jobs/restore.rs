@@ -1,6 +1,8 @@
 //! Restores one backup of some volumes as new copies on this node.
 
-use swarm_runtime::NewVolume;
+use std::path::PathBuf;
+
+use swarm_runtime::{Error, NewVolume, StagingDir};
 use swarm_transfer::Usage;
 use swarm_transfer::restic::{self, Snapshot};
 use swarm_types::fault::JobFault;
@@ -9,7 +11,7 @@ use swarm_types::text::short_id;
 use tracing::warn;
 
 use super::backup::repositories;
-use super::job::{Job, done, new_mark, pull_images};
+use super::job::{Job, copy_name, done, is_published, new_mark, pull_images};
 use crate::volumes::CopyFailure;
 
 pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
@@ -46,30 +48,59 @@ pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
     if let Err(why) = pull_images(&job.node, &job.spec.images).await {
         warn!(%why, "restoring volumes without the images of their services");
     }
+    let needs_pool = replaces && job.spec.volumes.iter().any(|it| it.policy().needs_pool());
     let staging = job.staging_dir().await?;
     for ((volume, repository), snapshot) in
         job.spec.volumes.iter().zip(&repositories).zip(snapshots)
     {
-        let name = volume.operation().map(|operation| operation.copy.clone()).unwrap_or_default();
-        let mark = new_mark(volume, job.spec.id);
-        if runtime.reported_volume(&name).await?.is_some_and(|copy| copy.mark == Some(mark)) {
+        if is_published(runtime, volume, job.spec.id).await? {
             continue;
         }
+        let name = copy_name(volume).to_owned();
         let old = runtime.volume(volume.name()).await?.filter(|_| replaces);
+        let prefers_pool = needs_pool || old.as_ref().is_some_and(|it| it.is_pooled);
         let labels = old.map(|it| it.labels).unwrap_or_default();
+        let local = NewVolume { name: name.clone(), labels, ..NewVolume::default() };
         staging.discard(&name).await?;
-        let folder =
-            staging.stage(NewVolume { name: name.clone(), labels, ..NewVolume::default() }).await?;
-        swarm_transfer::check_space(&folder, Usage { bytes: snapshot.bytes, files: 0 })?;
+        let folder = if prefers_pool {
+            stage_pooled(&staging, local, snapshot.bytes).await?
+        } else {
+            stage_plain(&staging, local, snapshot.bytes).await?
+        };
         repository.restore(&snapshot.id, &folder).await?;
         swarm_transfer::sync(&folder).await?;
         // Another volume's image records may have log indexes of another cluster.
         let is_own = replaces && snapshot.volume == volume.id.as_str();
         let records = if is_own { snapshot.records.clone() } else { Vec::new() };
-        staging.publish(&name, mark, records).await?;
+        staging.publish(&name, new_mark(volume, job.spec.id), records).await?;
     }
     job.node.task_mounters(replaced).await?;
     Ok(done(OperationPhase::Copying))
+}
+
+/// The data must also come back on a host without a usable pool. Its conversion then reports the fault.
+async fn stage_pooled(
+    staging: &StagingDir,
+    volume: NewVolume,
+    bytes: u64,
+) -> Result<PathBuf, CopyFailure> {
+    match staging.stage_in_pool(volume.clone(), bytes).await {
+        Err(Error::Pool(fault)) => {
+            warn!(volume = volume.name, %fault, "restoring into a plain directory");
+            stage_plain(staging, volume, bytes).await
+        }
+        staged => Ok(staged?),
+    }
+}
+
+async fn stage_plain(
+    staging: &StagingDir,
+    volume: NewVolume,
+    bytes: u64,
+) -> Result<PathBuf, CopyFailure> {
+    let folder = staging.stage(volume).await?;
+    swarm_transfer::check_space(&folder, Usage { bytes, files: 0 })?;
+    Ok(folder)
 }
 
 /// The name of a volume and its snapshots, oldest first.

@@ -12,7 +12,7 @@ use swarm_types::object::volume_operation::{OperationKind, OperationPhase, Phase
 use tracing::{debug, info, warn};
 
 use super::job::{Job, done, pull_images};
-use super::{backup, restore, sender};
+use super::{backup, conversion, moves, restore, standby};
 use crate::volumes::{CopyFailure, NodeVolumes};
 
 /// Runs a job, and returns when the managers know its end.
@@ -26,9 +26,9 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
     let stack = job.spec.volumes.first().map_or("", |volume| &volume.stack);
     let permit = match job.operation.kind {
         _ if !job.operation.is_scheduled => None,
-        OperationKind::Standby => Some(jobs.standby_rounds.acquire(stack).await),
-        // Services are down during a failover, so it must not wait for backups.
-        OperationKind::Failover => None,
+        // Services are down during a failover and at the end of a conversion, and a late round risks
+        // writes. So these must not wait for backups.
+        OperationKind::Failover | OperationKind::Convert | OperationKind::Standby => None,
         _ => Some(jobs.scheduled.acquire(stack).await),
     };
     debug!(%id, kind, volumes, "a volume job starts");
@@ -42,7 +42,10 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
     drop(permit);
     match ended {
         Ok(result) => {
-            info!(%id, kind, volumes, "a volume job has succeeded");
+            // An idle round every few seconds would flood the log.
+            if job.operation.kind != OperationKind::Standby {
+                info!(%id, kind, volumes, "a volume job has succeeded");
+            }
             job.report(Report::Done((&result).into())).await;
         }
         Err(failure) => {
@@ -66,8 +69,9 @@ async fn fail_on_panic<T>(
 impl Job {
     fn work(&self) -> BoxFuture<'_, Result<PhaseResult, CopyFailure>> {
         match self.operation.kind {
-            OperationKind::Move => Box::pin(sender::move_volumes(self)),
-            OperationKind::Standby => Box::pin(sender::update_standby(self)),
+            OperationKind::Move => Box::pin(moves::move_volumes(self)),
+            OperationKind::Convert => Box::pin(conversion::convert(self)),
+            OperationKind::Standby => Box::pin(standby::run_round(self)),
             OperationKind::Backup => Box::pin(backup::back_up(self)),
             OperationKind::Restore | OperationKind::RestoreAs => Box::pin(restore::restore(self)),
             OperationKind::Check => Box::pin(backup::check(self)),

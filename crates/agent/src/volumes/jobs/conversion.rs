@@ -1,0 +1,75 @@
+//! Converts plain directories to pooled volumes, as a move whose target is this node's pool.
+
+use std::path::PathBuf;
+
+use swarm_runtime::{NewVolume, StagingDir};
+use swarm_transfer::{Baseline, Folder, Mirror, Writers};
+use swarm_types::object::volume_operation::PhaseResult;
+use swarm_types::{OperationId, Volume};
+
+use super::job::{Job, copy_name, is_published, new_mark};
+use super::moves::{Copied, Copier, Copiers, run_phases};
+use crate::volumes::CopyFailure;
+
+pub(super) async fn convert(job: &Job) -> Result<PhaseResult, CopyFailure> {
+    job.node.task_mounters(job.names()).await?;
+    let sources = job.sources().await?;
+    let folders: Vec<_> = sources.iter().map(|it| it.mountpoint.clone()).collect();
+    let usages = job.measure(&folders).await?;
+    let staging = &job.staging_dir().await?;
+    let operation = job.spec.id;
+    let mut needed = 0;
+    let mut copiers = Copiers::new();
+    for ((volume, source), usage) in job.spec.volumes.iter().zip(sources).zip(usages) {
+        if is_published(job.runtime(), volume, operation).await? {
+            continue;
+        }
+        let name = copy_name(volume).to_owned();
+        let copy = NewVolume { name, labels: source.labels, ..NewVolume::default() };
+        let folder = staging.stage_in_pool(copy, 0).await?;
+        let present = swarm_transfer::usage(&folder).await?;
+        needed += usage.bytes.saturating_sub(present.bytes);
+        let mirror = Mirror::new(
+            source.mountpoint,
+            Box::new(Folder(folder.clone())),
+            // The folder itself counts as one file.
+            if present.files > 1 { Baseline::Unknown } else { Baseline::Empty },
+            volume.policy().rate_limit,
+            job.copied.clone(),
+        );
+        copiers.push(Box::new(Conversion { mirror, folder, staging, volume, operation }));
+    }
+    job.runtime().reserve_in_pool(needed).await?;
+    run_phases(job, copiers).await
+}
+
+struct Conversion<'j> {
+    mirror: Mirror,
+    /// The new subvolume.
+    folder: PathBuf,
+    staging: &'j StagingDir,
+    volume: &'j Volume,
+    operation: OperationId,
+}
+
+impl Copier for Conversion<'_> {
+    fn precopy<'a>(&'a mut self, writers: &'a Writers) -> Copied<'a> {
+        Box::pin(async move {
+            self.mirror.precopy(writers).await?;
+            Ok(swarm_transfer::sync(&self.folder).await?)
+        })
+    }
+
+    fn finish(&mut self) -> Copied<'_> {
+        Box::pin(async move { Ok(self.mirror.finish(&Writers::default()).await?) })
+    }
+
+    fn publish(&mut self) -> Copied<'_> {
+        Box::pin(async move {
+            swarm_transfer::sync(&self.folder).await?;
+            let mark = new_mark(self.volume, self.operation);
+            let records = self.volume.images.clone();
+            Ok(self.staging.publish(copy_name(self.volume), mark, records).await?)
+        })
+    }
+}

@@ -1,0 +1,105 @@
+//! Receives the snapshots of a pooled volume.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use swarm_proto::field;
+use swarm_proto::v1::transfer_request::{Publish, Snapshot};
+use swarm_proto::v1::transfer_response::End;
+use swarm_runtime::{NewVolume, StagingDir, VolumeSnapshot};
+use swarm_transfer::btrfs;
+use swarm_types::Volume;
+use swarm_types::fault::JobFault;
+use swarm_types::object::volume_job::VolumeJob;
+use tokio::io::duplex;
+use tokio::time::sleep;
+
+use super::{PIECE, Requests, forward};
+use crate::volumes::jobs::job::{copy_name, new_mark};
+use crate::volumes::{CopyFailure, NodeVolumes};
+
+/// How often a running transfer checks that the pool still has room for this node's own volumes.
+const SPACE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// One volume of a granted transfer.
+pub(super) struct Receiver<'a> {
+    pub(super) node: &'a NodeVolumes,
+    pub(super) job: &'a VolumeJob,
+    pub(super) volume: &'a Volume,
+    pub(super) staging: &'a StagingDir,
+}
+
+impl Receiver<'_> {
+    pub(super) async fn list(&self) -> Result<End, CopyFailure> {
+        let snapshots = self.parents().await?.iter().map(|it| field::put_id(it.id)).collect();
+        Ok(End { snapshots, ..End::default() })
+    }
+
+    /// The only snapshots that a stream may build on: it can read all files of its parent.
+    async fn parents(&self) -> Result<Vec<VolumeSnapshot>, CopyFailure> {
+        let runtime = &self.node.runtime;
+        let obsolete = self.node.jobs.list.borrow().as_ref().map(|it| it.obsolete.clone());
+        let mut parents = self.staging.snapshots().await?;
+        for copy in runtime.reported_volumes().await? {
+            let Some(mark) = copy.mark.filter(|it| it.volume == self.volume.id) else { continue };
+            let mut going = obsolete.iter().flatten().filter(|it| it.snapshot.is_empty());
+            if going.all(|it| it.copy != mark.id) {
+                parents.extend(runtime.volume_snapshots(&copy.name).await?);
+            }
+        }
+        Ok(parents)
+    }
+
+    pub(super) async fn receive(
+        &self,
+        snapshot: Snapshot,
+        requests: Requests,
+    ) -> Result<End, CopyFailure> {
+        let runtime = &self.node.runtime;
+        let id = field::id(&snapshot.id, "id").map_err(|it| CopyFailure::bug(&it.to_string()))?;
+        let parent = match &snapshot.parent {
+            Some(parent) => Some(find(self.parents().await?, parent)?.path),
+            None => None,
+        };
+        let capacity = runtime.reserve_in_pool(snapshot.bytes).await?;
+        let target = self.staging.begin_snapshot(self.volume.name()).await?;
+        let (writer, reader) = duplex(PIECE);
+        // A stream that rewrites one block forever would never fill the pool.
+        let max_bytes = capacity.saturating_mul(2);
+        let received =
+            btrfs::receive(runtime.pool_root(), &target, parent.as_deref(), reader, max_bytes);
+        let received = tokio::select! {
+            received = received => received,
+            full = self.watch_space() => match full? {},
+            never = forward(requests, writer) => match never {},
+        };
+        // A full pool is the better explanation of a failure, and a short stream can fill it too.
+        runtime.reserve_in_pool(0).await?;
+        received?;
+        self.staging.complete_snapshot(id).await?;
+        Ok(End::default())
+    }
+
+    async fn watch_space(&self) -> Result<Infallible, CopyFailure> {
+        loop {
+            sleep(SPACE_INTERVAL).await;
+            self.node.runtime.reserve_in_pool(0).await?;
+        }
+    }
+
+    pub(super) async fn publish(&self, wanted: Publish) -> Result<End, CopyFailure> {
+        let snapshot = find(self.staging.snapshots().await?, &wanted.snapshot)?;
+        let peer = self.job.peer.ok_or(JobFault::NoPeer)?;
+        let name = copy_name(self.volume);
+        let copy = NewVolume { name: name.to_owned(), labels: wanted.labels, ..Default::default() };
+        self.staging.stage_snapshot(copy, snapshot, peer).await?;
+        let mark = new_mark(self.volume, self.job.id);
+        self.staging.publish(name, mark, self.volume.images.clone()).await?;
+        Ok(End::default())
+    }
+}
+
+/// A snapshot can expire between two steps of a transfer.
+fn find(snapshots: Vec<VolumeSnapshot>, id: &[u8]) -> Result<VolumeSnapshot, JobFault> {
+    snapshots.into_iter().find(|it| field::put_id(it.id) == id).ok_or(JobFault::RoundInterrupted)
+}

@@ -1,0 +1,73 @@
+//! A standby round: sends one moment of a group of pooled volumes to its standby node.
+
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use swarm_types::fault::{CopyFault, JobFault};
+use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
+
+use super::increments::Increments;
+use super::job::{Job, done};
+use super::link::Link;
+use crate::volumes::CopyFailure;
+use crate::volumes::mounters::LocalSnapshot;
+
+/// The rate of a full copy without `swarm.volume.rate-limit`, in bytes per second. It leaves more than half
+/// of a gigabit link to the applications.
+const FULL_COPY_RATE: u64 = 50 << 20;
+/// Age at which even an unchanged volume gets a new snapshot, long before the old one expires.
+const MAX_IDLE: Duration = Duration::from_secs(24 * 3600);
+
+pub(super) async fn run_round(job: &Job) -> Result<PhaseResult, CopyFailure> {
+    let link = Link::open(job)?;
+    let staging = job.staging_dir().await?;
+    let sources = job.sources().await?;
+    let mut transfers = Vec::new();
+    for (volume, source) in job.spec.volumes.iter().zip(&sources) {
+        if !source.is_pooled {
+            return Err(CopyFault::NotPooled { volume: source.name.clone() }.into());
+        }
+        let opened = Increments::open(job, &staging, link.target(volume.id), source.clone());
+        transfers.push(opened.await?.ok_or(JobFault::RoundInterrupted)?);
+    }
+    let checked_at = Instant::now();
+    if is_idle(job, &transfers).await? {
+        return Ok(result(&transfers, checked_at));
+    }
+    let _permit = if transfers.iter().any(|it| it.common.is_none()) {
+        let stack = job.spec.volumes.first().map_or("", |volume| &volume.stack);
+        Some(job.node.jobs.first_copies.acquire(stack).await)
+    } else {
+        None
+    };
+    let mut taken = LocalSnapshot::take(job.runtime(), &sources, &staging, job.max_pause()).await?;
+    for (volume, transfer) in job.spec.volumes.iter().zip(&mut transfers) {
+        let snapshot = taken.snapshots.remove(volume.name());
+        let snapshot = snapshot.ok_or_else(|| CopyFailure::bug("a snapshot is missing"))?;
+        let default_rate = transfer.common.is_none().then_some(FULL_COPY_RATE);
+        transfer.send(snapshot, volume.policy().rate_limit.or(default_rate)).await?;
+    }
+    try_join_all(transfers.iter().map(Increments::publish)).await?;
+    Ok(PhaseResult { pause: taken.pause, ..result(&transfers, taken.taken_at) })
+}
+
+/// True if the receiver has the recorded standby copies, and they still equal their volumes.
+async fn is_idle(job: &Job, transfers: &[Increments<'_>]) -> Result<bool, CopyFailure> {
+    for (volume, transfer) in job.spec.volumes.iter().zip(transfers) {
+        let Some(common) = &transfer.common else { return Ok(false) };
+        let standby = volume.activity.standby.as_ref().filter(|it| Some(it.node) == job.spec.peer);
+        let is_current = standby.is_some_and(|it| it.snapshot == common.id.as_str())
+            && common.created_at.elapsed().is_ok_and(|age| age < MAX_IDLE)
+            && job.runtime().is_unchanged_since(volume.name(), common.id).await?;
+        if !is_current {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn result(transfers: &[Increments<'_>], taken_at: Instant) -> PhaseResult {
+    let sent = transfers.iter().filter_map(|it| it.common.as_ref());
+    let snapshots = sent.map(|it| it.id.to_string()).collect();
+    PhaseResult { age: taken_at.elapsed(), snapshots, ..done(OperationPhase::Copying) }
+}
