@@ -81,10 +81,15 @@ fn removal(
         _ => (tracked.node.as_slice(), name),
     };
     let nodes = holders.iter().filter_map(|id| cluster.node(*id));
+    let is_hidden = nodes.clone().any(|node| node.pool_fault(copy).is_some());
     let nodes: Vec<_> = nodes.filter(|node| node.volume(copy).is_some()).collect();
     let hosts = cluster.hosts(holders);
     let is_current = holders == tracked.node.as_slice();
     match nodes.iter().find(|node| node.status.state == NodeState::Ready) {
+        None if is_hidden && !force => bail!(
+            "volume {name} cannot be deleted: its data is on {hosts}, which cannot use its pool; see \
+             `swarm doctor`, or add --force to forget the volume and leave its data there"
+        ),
         None if force || nodes.is_empty() => Ok(Removal::Forget(volume.id)),
         None => bail!(
             "volume {name} cannot be deleted: its data is on {hosts}, which is down; start the node, \
@@ -113,13 +118,21 @@ mod tests {
             it.volumes[0].volume.scope = VolumeScope::PerNode;
             it.volumes[0].node = None;
         }
+        fn lose_pool(it: &mut ClusterVolumes) {
+            it.nodes[1].volumes.clear();
+            let pool = it.nodes[1].pool.get_or_insert_default();
+            pool.fault = Some(swarm_types::fault::CopyFault::PoolMissing { path: "/pool".into() });
+            pool.unavailable = vec!["pg".to_owned()];
+        }
         let on_w1 = Removal::On(cluster().nodes[1].id, "pg".to_owned());
         let forget = Removal::Forget(VolumeId::MIN);
         let down: Change = |it| it.nodes[1].status.state = NodeState::Down;
-        let cases: [(Change, bool, Result<Removal, &str>); 8] = [
+        let cases: [(Change, bool, Result<Removal, &str>); 10] = [
             (|_| {}, false, Ok(on_w1)),
             (down, false, Err("--force")),
             (down, true, Ok(forget.clone())),
+            (lose_pool, false, Err("its pool")),
+            (lose_pool, true, Ok(forget.clone())),
             (|it| it.volumes[0].state = VolumeState::Lost, false, Ok(forget)),
             (|it| it.volumes[0].state = VolumeState::Conflict, true, Err("--node")),
             (|it| it.here = it.nodes[2].id, true, Err("--node")),
