@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use futures::future::BoxFuture;
 use swarm_proto::{DecodeError, field, v1};
 use swarm_types::fault::{FailoverFault, ProtectionFault, VolumeFault};
+use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{CopyMark, CopyRole, ReportedVolume, VolumeScope};
+use swarm_types::object::volume_operation::Operation;
+use swarm_types::text::decimal_size;
 use swarm_types::{Node, NodeId, Volume, VolumeId};
 
 use crate::retry::call;
@@ -59,6 +62,31 @@ impl ClusterVolume {
         let copies = nodes.iter().flat_map(|node| node.volumes.iter().map(move |it| (node.id, it)));
         copies.filter(|(node, it)| self.has_left(*node, &it.name, it.mark)).collect()
     }
+
+    /// The pool that holds the current copy; `None` for a plain directory.
+    #[must_use]
+    pub fn pool<'n>(&self, nodes: &'n [Node]) -> Option<&'n PoolReport> {
+        let node = nodes.iter().find(|node| Some(node.id) == self.node)?;
+        pool_of(node, self.volume.name())
+    }
+
+    /// The pool that holds the standby copy.
+    #[must_use]
+    pub fn standby_pool<'n>(&self, nodes: &'n [Node]) -> Option<&'n PoolReport> {
+        let standby = self.volume.activity.standby.as_ref()?;
+        nodes.iter().find(|node| node.id == standby.node)?.pool.as_ref()
+    }
+
+    /// The running operation, unless it is a routine standby round. Those may run every few seconds,
+    /// so a round counts only if it makes a node's first copy or has reported progress.
+    #[must_use]
+    pub fn notable_operation(&self) -> Option<&Operation> {
+        let activity = &self.volume.activity;
+        let standby_node = activity.standby.as_ref().map(|it| it.node);
+        let round = activity.standby_round.as_ref();
+        let round = round.filter(|it| Some(it.node) != standby_node || it.progress.bytes > 0);
+        activity.operation.as_ref().or(round)
+    }
 }
 
 impl TryFrom<v1::ListedVolume> for ClusterVolume {
@@ -97,6 +125,24 @@ pub const fn volume_state(state: VolumeState) -> &'static str {
         VolumeState::Moving => "moving",
         VolumeState::Restoring => "restoring",
     }
+}
+
+/// The pool that holds the node's volume `name`, even if a fault hides that volume.
+#[must_use]
+pub fn pool_of<'n>(node: &'n Node, name: &str) -> Option<&'n PoolReport> {
+    let is_pooled = node.volume(name).is_some_and(|it| it.is_pooled);
+    node.pool.as_ref().filter(|_| is_pooled || node.pool_fault(name).is_some())
+}
+
+/// A pool's use as tables show it, such as `1.5GB of 40GB`. The total includes the room to grow.
+#[must_use]
+pub fn pool_use(pool: &PoolReport) -> String {
+    if pool.fault.is_some() {
+        return "unavailable".to_owned();
+    }
+    let total = decimal_size(pool.size.saturating_add(pool.room));
+    let full = if pool.is_full { ", full" } else { "" };
+    format!("{} of {total}{full}", decimal_size(pool.used))
 }
 
 /// The role of the local volume `name` on `node`; `None` if it has none.

@@ -112,7 +112,9 @@ pub use backup::{Backup, Restoring};
 pub use builds::{BuildStep, BuilderConnection, RunningBuild};
 pub use check_node::NodeCheck;
 pub use cluster::ClusterSettings;
-pub use cluster_volumes::{ClusterVolume, Writers, copy_role, is_stale_copy, volume_state};
+pub use cluster_volumes::{
+    ClusterVolume, Writers, copy_role, is_stale_copy, pool_of, pool_use, volume_state,
+};
 pub use container_lookup::pick_container;
 pub use containers::{
     Attaching, ContainerChange, ContainerEnd, ContainerOutput, ContainerSender, Written,

@@ -2,17 +2,17 @@
 
 mod jobs;
 mod routes;
+mod volumes;
 
 use std::collections::BTreeMap;
 
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
-use swarm_planner::{TaskCounts, VolumeStatus, volume_statuses};
+use swarm_planner::TaskCounts;
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::node::NodeState;
-use swarm_types::object::volume::VolumeScope;
 use swarm_types::problem::{Problem, Severity};
-use swarm_types::{ClockReading, ClusterTime, Node, Service, Timestamp};
+use swarm_types::{ClockReading, ClusterTime, Node, Service};
 
 use crate::Core;
 
@@ -80,7 +80,8 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
             [],
             [([], ahead.as_secs_f64())],
         ));
-        families.extend(volumes(&snapshot));
+        families.extend(volumes::families(snapshot.volumes().map(AsRef::as_ref), now));
+        families.extend(volumes::pools(snapshot.nodes().map(AsRef::as_ref)));
         families.extend(routes::families(&snapshot, &core.requests.history()));
     }
     families
@@ -214,31 +215,6 @@ fn services(snapshot: &Snapshot) -> [MetricFamily; 6] {
             |service, _| flag(service.is_paused()),
         ),
     ]
-}
-
-fn volumes(snapshot: &Snapshot) -> Vec<MetricFamily> {
-    let mut statuses = volume_statuses(snapshot);
-    statuses.retain(|it| it.volume.scope == VolumeScope::Single);
-    let family = |name: &str, help: &str, value: &dyn Fn(&VolumeStatus) -> Option<f64>| {
-        let labels = |it: &VolumeStatus| [it.volume.stack.clone(), it.volume.name().to_owned()];
-        let samples = statuses.iter().filter_map(|it| Some((labels(it), value(it)?)));
-        gauge(name, help, ["stack", "volume"], samples)
-    };
-    let seconds = |at: Timestamp| at.since(Timestamp(0)).as_secs_f64();
-    let mut families = vec![
-        family(
-            "swarm_volume_backup_timestamp_seconds",
-            "The moment that the last backup shows.",
-            &|it| Some(seconds(it.volume.activity.last_backup.as_ref()?.taken_at)),
-        ),
-        family(
-            "swarm_volume_standby_timestamp_seconds",
-            "The moment that the standby copy shows.",
-            &|it| Some(seconds(it.volume.activity.standby.as_ref()?.wall_taken_at())),
-        ),
-    ];
-    families.retain(|family| !family.get_metric().is_empty());
-    families
 }
 
 #[cfg(test)]

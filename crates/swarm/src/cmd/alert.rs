@@ -43,7 +43,7 @@ pub(crate) enum Command {
             hide_possible_values = true
         )]
         kind: Option<AlertKind>,
-        /// Send no warnings, as for a pager
+        /// Send only faults and automatic failovers, as for a pager
         #[arg(long)]
         faults_only: bool,
     },

@@ -48,7 +48,7 @@ pub(crate) enum Command {
     Expire(With<snapshots::Expire, Quiet>),
     /// Start the services of a volume on its standby copy
     Failover(With<operation::Failover, Quiet>),
-    /// Cancel the move, backup or restore of a volume
+    /// Cancel the move, conversion, backup or restore of a volume
     Cancel(operation::Cancel),
     /// Write the files of a volume as a tar archive
     Export(With<archive::Export, Quiet>),

@@ -31,6 +31,8 @@ pub(crate) struct ListKind {
 #[derive(Debug)]
 pub(crate) struct List {
     kind: &'static ListKind,
+    /// Template of the default table's rows.
+    columns: String,
     rows: Vec<Row>,
 }
 
@@ -103,7 +105,18 @@ impl From<Row> for Value {
 
 impl List {
     pub(crate) fn new(kind: &'static ListKind, rows: Vec<Row>) -> Self {
-        Self { kind, rows }
+        Self { kind, columns: kind.table.to_owned(), rows }
+    }
+
+    /// Appends to the default table each of these fields that isn't `blank` in all rows.
+    pub(crate) fn with_optional_columns(mut self, fields: &[&str], blank: &str) -> Self {
+        for &field in fields {
+            let mut values = self.rows.iter().filter_map(|row| row.fields.get(field));
+            if values.any(|value| value.as_str() != Some(blank)) {
+                self.columns.extend(["\t{{.", field, "}}"]);
+            }
+        }
+        self
     }
 
     pub(crate) const fn kind(&self) -> &'static ListKind {
@@ -115,7 +128,7 @@ impl List {
         match format {
             Format::Empty => self.render(&Format::Table(None), quiet),
             Format::Table(_) if quiet => self.each(self.kind.quiet),
-            Format::Table(template) => self.table(template.as_deref().unwrap_or(self.kind.table)),
+            Format::Table(template) => self.table(template.as_deref().unwrap_or(&self.columns)),
             Format::Json => self.each("{{json .}}"),
             Format::Raw if quiet => self.each(&format!("id: {}", self.kind.quiet)),
             Format::Raw => {

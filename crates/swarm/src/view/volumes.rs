@@ -78,9 +78,10 @@ impl ClusterVolumes {
 #[cfg(test)]
 pub(crate) mod tests {
     use swarm_client::VolumeState;
+    use swarm_types::object::pool::PoolReport;
     use swarm_types::object::volume::{CopyMark, CurrentCopy, ReportedVolume};
-    use swarm_types::spec::Annotations;
-    use swarm_types::{CopyId, Meta, Volume, VolumeId};
+    use swarm_types::{CopyId, VolumeId};
+    use testkit::objects::{standby, volume};
 
     use super::*;
     use crate::view::fixture;
@@ -95,21 +96,7 @@ pub(crate) mod tests {
             let mark = Some(mark);
             nodes[index].volumes = vec![ReportedVolume { name, mark, ..ReportedVolume::default() }];
         }
-        let volume = Volume {
-            id: VolumeId::MIN,
-            meta: Meta::default(),
-            annotations: Annotations { name: "pg".to_owned(), ..Annotations::default() },
-            stack: String::new(),
-            scope: VolumeScope::Single,
-            slot: 1,
-            anonymous_path: String::new(),
-            images: Vec::new(),
-            node: Some(nodes[1].id),
-            removed_hostname: String::new(),
-            activity: Default::default(),
-            generation: 2,
-            copy: CurrentCopy::Recorded { id: CopyId::MIN, revision: 0 },
-        };
+        let volume = volume(nodes[1].id);
         let pg = ClusterVolume {
             node: volume.node,
             volume,
@@ -124,6 +111,18 @@ pub(crate) mod tests {
             restore_node: None,
         };
         ClusterVolumes { here: nodes[0].id, volumes: vec![pg], nodes }
+    }
+
+    /// As [`cluster`], but pg is in w1's pool and has a standby copy in w2's.
+    pub(crate) fn pooled_cluster() -> ClusterVolumes {
+        let mut cluster = cluster();
+        for (index, used) in [(1, 1_000_000), (2, 500_000)] {
+            let pool = PoolReport { size: 2_000_000, used, room: 3_000_000, ..Default::default() };
+            cluster.nodes[index].pool = Some(pool);
+        }
+        cluster.nodes[1].volumes[0].is_pooled = true;
+        cluster.volumes[0].volume.activity.standby = Some(standby(cluster.nodes[2].id));
+        cluster
     }
 
     #[test]

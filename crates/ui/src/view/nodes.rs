@@ -1,7 +1,7 @@
 //! The nodes with their tasks, and the page of one.
 
 use maud::{Markup, html};
-use swarm_client::{ClusterVolume, Standing};
+use swarm_client::{ClusterVolume, Standing, pool_use};
 use swarm_types::object::node::NodeState;
 use swarm_types::problem::Problem;
 use swarm_types::spec::node::Availability;
@@ -147,6 +147,7 @@ fn facts(cluster: &Cluster, node: &Node) -> Markup {
             (fact("Address", &node.status.addr))
             (fact("Public address", node.public_addr().map(|it| it.to_string()).unwrap_or_default()))
             (fact("Resources", format!("{}, {memory}", counted(cpus, "CPU"))))
+            (fact("Pool", node.pool.as_ref().map(pool_use).unwrap_or_default()))
             (fact("Platform", format!("{}/{}", it.platform.os, it.platform.architecture)))
             (fact("Version", &it.engine_version))
             (fact("Joined", time(node.meta.wall_created_at())))

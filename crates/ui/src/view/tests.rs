@@ -1,6 +1,9 @@
-use swarm_client::ServiceRow;
+use swarm_client::{ClusterVolume, ServiceRow, VolumeState};
 use swarm_docker_json::view::fixture;
 use swarm_types::fault::Fault;
+use swarm_types::object::pool::PoolReport;
+use swarm_types::object::volume::ReportedVolume;
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::problem::{Problem, ProblemKind, Severity};
 use swarm_types::spec::task::TaskRuntime;
 use swarm_types::{IdSource, Rights, Role, Stacks, Task, TaskState};
@@ -265,6 +268,64 @@ async fn viewer_gets_no_buttons_and_learns_why_values_are_hidden() {
         let page = html_for(role, &web(), &cluster);
         assert_eq!(page.contains("does not see the values"), is_viewer, "{page}");
         assert_eq!(page.contains("data-ask"), !is_viewer, "{page}");
+    }
+}
+
+/// Volume pg is in the first node's pool, and has a standby copy in the second node's.
+fn pooled_cluster() -> Cluster {
+    let mut ids = IdSource::seeded(1);
+    let role = swarm_types::spec::node::NodeRole::Worker;
+    let mut nodes = [1_000, 2_000].map(|used| swarm_types::Node {
+        pool: Some(PoolReport { size: 3_000, used, room: 6_000, ..PoolReport::default() }),
+        ..testkit::objects::node(ids.draw(), role)
+    });
+    let name = "pg".to_owned();
+    nodes[0].volumes = vec![ReportedVolume { name, is_pooled: true, ..ReportedVolume::default() }];
+    let mut volume = testkit::objects::volume(nodes[0].id);
+    volume.activity.standby = Some(testkit::objects::standby(nodes[1].id));
+    let listed = ClusterVolume {
+        node: volume.node,
+        volume,
+        state: VolumeState::Ready,
+        hostname: String::new(),
+        problem: None,
+        services: Vec::new(),
+        copies: Vec::new(),
+        faults: Vec::new(),
+        standby_problem: None,
+        failover_node: None,
+        restore_node: None,
+    };
+    Cluster { nodes: nodes.into(), volumes: vec![listed], ..Cluster::default() }
+}
+
+#[tokio::test]
+async fn pages_show_the_pools_and_the_time_of_the_standby_copy() {
+    let cluster = pooled_cluster();
+    let taken = "1970-01-01T00:00:00Z";
+
+    let page = html_of(&Address::Volume("pg".to_owned()), &cluster);
+
+    assert_in_order(&page, &["Pool", "1kB of 9kB", "Standby copy", taken, "2kB of 9kB"]);
+    assert_in_order(&html_of(&Address::Volumes, &cluster), &["Standby", taken]);
+    assert_in_order(&html_of(&Address::Node(cluster.nodes[1].id), &cluster), &["2kB of 9kB"]);
+}
+
+#[tokio::test]
+async fn volume_page_shows_the_progress_of_a_conversion_and_a_first_copy() {
+    for (kind, node, title) in [
+        (OperationKind::Convert, 0, "The conversion runs"),
+        (OperationKind::Standby, 1, "The standby copy runs"),
+    ] {
+        let mut cluster = pooled_cluster();
+        let activity = &mut cluster.volumes[0].volume.activity;
+        activity.standby = None;
+        *activity.running_mut(kind) =
+            Some(testkit::objects::operation(kind, cluster.nodes[node].id));
+
+        let page = html_of(&Address::Volume("pg".to_owned()), &cluster);
+
+        assert_in_order(&page, &[title, "1kB of 4kB"]);
     }
 }
 

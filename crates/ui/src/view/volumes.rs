@@ -1,7 +1,7 @@
 //! The volumes with their backups, and the page of one.
 
 use maud::{Markup, html};
-use swarm_client::{ClusterVolume, VolumeSnapshot, VolumeState, volume_state};
+use swarm_client::{ClusterVolume, VolumeSnapshot, VolumeState, pool_use, volume_state};
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::OperationOutcome;
 use swarm_types::problem::Subject;
@@ -44,17 +44,22 @@ pub(super) fn table(scene: &Scene<'_>, volumes: &[&ClusterVolume]) -> Markup {
                 td { (state(scene.cluster, listed)) }
                 td data-label="on" { (place(scene.cluster, listed)) }
                 td.text data-label="used by" { (services(listed)) }
+                td data-label="standby" {
+                    (standby(scene.cluster, volume).unwrap_or_else(|| html! { span.dim { "none" } }))
+                }
                 td data-label="last backup" { (last_backup(volume)) }
                 td data-label="next backup" { (next_backup(volume, scene.now)) }
                 td.end { (actions::buttons(scene.visitor, Target::Volume(listed))) }
             }
         }
     };
-    parts::table(&["Volume", "State", "Node", "Services", "Last backup", "Next backup", ""], rows)
+    let columns =
+        ["Volume", "State", "Node", "Services", "Standby", "Last backup", "Next backup", ""];
+    parts::table(&columns, rows)
 }
 
 fn state(cluster: &Cluster, listed: &ClusterVolume) -> Markup {
-    if let Some(operation) = listed.volume.operation() {
+    if let Some(operation) = listed.notable_operation() {
         return badge(Tone::Busy, &format!("{} runs", operation.kind.as_str()));
     }
     let tone = if listed.state == VolumeState::Ready { Tone::Good } else { Tone::Neutral };
@@ -72,6 +77,14 @@ fn place(cluster: &Cluster, listed: &ClusterVolume) -> Markup {
 
 fn services(listed: &ClusterVolume) -> Markup {
     html! { @for name in &listed.services { (service_link(name)) " " } }
+}
+
+/// Node and age of the standby copy; `None` if the volume neither has nor needs one.
+fn standby(cluster: &Cluster, volume: &Volume) -> Option<Markup> {
+    let Some(copy) = &volume.activity.standby else {
+        return volume.policy().standby.map(|_| html! { span.dim { "none yet" } });
+    };
+    Some(html! { (node_link(cluster, Some(copy.node))) ", " (time(copy.wall_taken_at())) })
 }
 
 fn last_backup(volume: &Volume) -> Markup {
@@ -96,7 +109,7 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
     let label = |key: &str| volume.annotations.labels.get(key).cloned().unwrap_or_default();
     let body = html! {
         (problems::list(cluster, &cluster.problems_of(Subject::Volume, name)))
-        (progress(volume))
+        (progress(listed))
         dl.card.facts id="facts" {
             (fact("Node", place(cluster, listed)))
             (fact("Scope", volume.scope.as_str()))
@@ -105,10 +118,9 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
             (fact("Next backup", next_backup(volume, scene.now)))
             (fact("Schedule", label(BACKUP_SCHEDULE_LABEL)))
             (fact("Retention", label(BACKUP_KEEP_LABEL)))
-            @if let Some(it) = &activity.standby {
-                @let copy = html! { (node_link(cluster, Some(it.node))) ", " (time(it.wall_taken_at())) };
-                (fact("Standby copy", copy))
-            }
+            (fact("Pool", listed.pool(&cluster.nodes).map(pool_use).unwrap_or_default()))
+            (fact("Standby copy", standby(cluster, volume).unwrap_or_default()))
+            (fact("Standby's pool", listed.standby_pool(&cluster.nodes).map(pool_use).unwrap_or_default()))
         }
         (card("backups", "Backups", backups(scene, listed)))
         (old_copies(cluster, listed))
@@ -125,9 +137,9 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
 }
 
 /// How far the running operation is; nothing without one.
-fn progress(volume: &Volume) -> Markup {
+fn progress(listed: &ClusterVolume) -> Markup {
     html! {
-        @if let Some(operation) = volume.operation() {
+        @if let Some(operation) = listed.notable_operation() {
             @let done = operation.progress.bytes;
             @let all = operation.progress.total_bytes;
             label.note id="progress" {

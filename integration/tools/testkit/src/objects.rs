@@ -3,9 +3,17 @@
 //!
 //! For services and networks, use `Service::new` and `Network::new`.
 
+use swarm_types::object::volume::{CurrentCopy, VolumeScope};
+use swarm_types::object::volume_operation::{
+    Operation, OperationKind, OperationPhase, OperationProgress, StandbyCopy,
+};
+use swarm_types::spec::Annotations;
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::spec::secret::SecretSpec;
-use swarm_types::{Cluster, ClusterId, LEVEL, Meta, Node, NodeId, Secret, SecretId, defaults};
+use swarm_types::{
+    Cluster, ClusterId, ClusterTime, CopyId, LEVEL, Meta, Node, NodeId, OperationId, Secret,
+    SecretId, Volume, VolumeId, defaults,
+};
 
 /// A node that has its desired role and has never opened a session.
 #[must_use]
@@ -61,4 +69,58 @@ pub fn cluster(id: ClusterId) -> Cluster {
 #[must_use]
 pub fn secret(id: SecretId, spec: SecretSpec) -> Secret {
     Secret { id, meta: Meta::default(), spec, internal: false }
+}
+
+/// The `single` volume `pg` on that node, in its second generation.
+#[must_use]
+pub fn volume(node: NodeId) -> Volume {
+    Volume {
+        id: VolumeId::MIN,
+        meta: Meta::default(),
+        annotations: Annotations { name: "pg".to_owned(), ..Annotations::default() },
+        stack: String::new(),
+        scope: VolumeScope::Single,
+        slot: 1,
+        anonymous_path: String::new(),
+        images: Vec::new(),
+        node: Some(node),
+        removed_hostname: String::new(),
+        activity: Default::default(),
+        generation: 2,
+        copy: CurrentCopy::Recorded { id: CopyId::MIN, revision: 0 },
+    }
+}
+
+/// The standby copy `pg.standby-b` on that node, taken at the Unix epoch.
+#[must_use]
+pub fn standby(node: NodeId) -> StandbyCopy {
+    StandbyCopy {
+        node,
+        name: "pg.standby-b".to_owned(),
+        snapshot: "b".to_owned(),
+        round_started_at: ClusterTime::default(),
+        taken_at: ClusterTime::default(),
+        clock_ahead: std::time::Duration::ZERO,
+    }
+}
+
+/// An operation that has copied 1 kB of 4 kB to that node.
+#[must_use]
+pub fn operation(kind: OperationKind, node: NodeId) -> Operation {
+    Operation {
+        id: OperationId::MIN,
+        kind,
+        failover_began_as: None,
+        phase: OperationPhase::Copying,
+        node,
+        copy: String::new(),
+        snapshot: String::new(),
+        new_volume: String::new(),
+        is_scheduled: true,
+        by_deployer: false,
+        force: false,
+        started_at: ClusterTime::default(),
+        stopping_since: None,
+        progress: OperationProgress { bytes: 1_000, total_bytes: 4_000, ..Default::default() },
+    }
 }

@@ -26,7 +26,8 @@ use crate::view::volumes::{ClusterVolumes, state};
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "The archive shows one moment: containers that mount the volume are frozen briefly.
+    after_help = "The archive shows one moment. Unless the volume is in the node's pool, containers that mount it are
+frozen briefly.
 
 Examples:
   swarm volume export pg > pg.tar

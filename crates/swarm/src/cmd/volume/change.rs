@@ -57,8 +57,10 @@ pub(crate) struct Reset {
 
 #[derive(clap::Args, Debug)]
 #[command(group(clap::ArgGroup::new("change").required(true).multiple(true)))]
-#[command(after_help = "No task restarts.
-Each backup and standby round freezes a busy database for about 1.2 s per GB, and fails from about 2 GB.
+#[command(
+    after_help = "No task restarts, except that swarm.volume.standby stops them once to move the volume into the
+node's pool. Commits are slower there, but backups and standby copies read from snapshots.
+Outside the pool, a backup freezes a busy database for about 1.2 s per GB, and fails from about 2 GB.
 
 Labels:
   swarm.backup.schedule    Cron line of the backups, such as '0 3 * * *'
@@ -67,7 +69,7 @@ Labels:
   swarm.backup.before      Shell command that runs in a task before each backup, such as a dump
   swarm.backup.service     Service in whose task that command runs
   swarm.backup.path        Only folder of the volume that is saved, without a pause
-  swarm.volume.standby     Interval of the standby copies on another node, such as 5m
+  swarm.volume.standby     Interval of the standby copies on another node, such as 10s
   swarm.volume.max-pause   Longest time for which tasks are frozen [default: 2s]
   swarm.volume.rate-limit  Maximum rate of copies in bytes per second, such as 50m
   swarm.volume.scope       single or per-node, in a compose file or a mount; here, use --scope
@@ -75,7 +77,8 @@ Labels:
 Examples:
   swarm volume update --label-add swarm.backup.schedule='0 3 * * *' pg
   swarm volume update --label-rm swarm.volume.standby pg
-  swarm volume update --scope per-node cache")]
+  swarm volume update --scope per-node cache"
+)]
 pub(crate) struct Update {
     /// single (one copy; tasks run on its node) or per-node (each node has a copy of its own)
     #[arg(

@@ -8,8 +8,9 @@ use serde_json::{Value, json as object};
 use swarm_client::{Client, ClusterVolume, LocalVolume, copy_role, is_stale_copy};
 use swarm_template::structure;
 use swarm_types::fault::{OperationWarning, ProtectionFault};
+use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume_operation::{MovedCopy, Operation, OperationOutcome};
-use swarm_types::{Meta, NodeId};
+use swarm_types::{Meta, NodeId, Timestamp};
 
 use super::report;
 use crate::output::Printer;
@@ -91,18 +92,36 @@ fn with_status(
             "TakenAt": json::time(it.taken_at),
             "Partial": it.is_partial,
         }))),
-        "Standby": activity.standby.as_ref().map(|it| structure(object!({
-            "Node": cluster.host(it.node),
-            "NodeID": it.node.as_str(),
-            "Name": it.name,
-            "Problem": tracked.standby_problem.as_ref().map(|it| it.with_advice()).unwrap_or_default(),
-            "TakenAt": json::time(it.wall_taken_at()),
-        }))),
+        "Pool": tracked.pool(&cluster.nodes).map(pool),
+        "Standby": standby(cluster, tracked, Timestamp::now()),
         "MovedFrom": activity.moved_from.iter().map(moved_from).collect::<Vec<_>>(),
         "OldCopies": old_copies(cluster, tracked),
         "Faults": Vec::from_iter(tracked.faults.iter().map(ProtectionFault::with_advice)),
     }));
     view
+}
+
+fn standby(cluster: &ClusterVolumes, tracked: &ClusterVolume, now: Timestamp) -> Option<Value> {
+    let copy = tracked.volume.activity.standby.as_ref()?;
+    Some(structure(object!({
+        "Node": cluster.host(copy.node),
+        "NodeID": copy.node.as_str(),
+        "Name": copy.name,
+        "Problem": tracked.standby_problem.as_ref().map(|it| it.with_advice()).unwrap_or_default(),
+        "TakenAt": json::time(copy.wall_taken_at()),
+        "Age": nanoseconds(now.since(copy.wall_taken_at())),
+        "Pool": tracked.standby_pool(&cluster.nodes).map(pool),
+    })))
+}
+
+fn pool(pool: &PoolReport) -> Value {
+    structure(object!({
+        "Size": pool.size,
+        "Used": pool.used,
+        "Room": pool.room,
+        "Full": pool.is_full,
+        "Problem": pool.fault.as_ref().map(|it| it.with_advice()).unwrap_or_default(),
+    }))
 }
 
 fn old_copies(cluster: &ClusterVolumes, tracked: &ClusterVolume) -> Vec<Value> {
@@ -158,6 +177,27 @@ fn nanoseconds(duration: Duration) -> u64 {
 mod tests {
     use super::*;
     use crate::output::tests::render_object;
+    use crate::view::volumes::tests::{cluster, pooled_cluster};
+
+    #[test]
+    fn only_a_pooled_volume_shows_its_pool_and_that_of_its_standby() {
+        let format =
+            "{{if .Cluster.Pool}}{{.Cluster.Pool.Used}} {{.Cluster.Standby.Pool.Used}}{{end}}";
+        for (cluster, expected) in [(cluster(), "\n"), (pooled_cluster(), "1000000 500000\n")] {
+            let view = with_status(&cluster, &cluster.volumes[0], None);
+
+            assert_eq!(render_object(&view, format), Ok(expected.to_owned()));
+        }
+    }
+
+    #[test]
+    fn standby_age_is_in_nanoseconds() {
+        let cluster = pooled_cluster();
+
+        let view = standby(&cluster, &cluster.volumes[0], Timestamp(8_000_000_000)).unwrap();
+
+        assert_eq!(view["Age"].as_u64(), Some(8_000_000_000));
+    }
 
     #[test]
     fn local_volume_has_empty_cluster_field_and_refuses_unknown_fields() {

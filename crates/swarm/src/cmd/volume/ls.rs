@@ -9,11 +9,13 @@ use anyhow::Context;
 use futures::{StreamExt, stream};
 use swarm_client::{
     Client, ClusterVolume, Consistency, CopyRole, LocalVolume, Sizes, copy_role, is_stale_copy,
+    pool_of, pool_use,
 };
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope, is_volume_option};
 use swarm_types::text::{decimal_size, natural_cmp};
 use swarm_types::{NodeId, Timestamp, Volume};
 
+use super::report;
 use crate::output::{List, ListKind, Printer, Row};
 use crate::view::ago;
 use crate::view::filter::FilterArgs;
@@ -34,6 +36,9 @@ const LOCAL: ListKind = ListKind {
         ("Size", "SIZE"),
         ("Services", "SERVICES"),
         ("Backup", "BACKUP"),
+        ("Standby", "STANDBY"),
+        ("Pool", "POOL"),
+        ("Progress", "PROGRESS"),
         ("Left", "LEFT"),
         ("Links", "LINKS"),
         ("Labels", "LABELS"),
@@ -46,16 +51,20 @@ const CLUSTER: ListKind = ListKind {
     table: "{{.Name}}\t{{.Scope}}\t{{.State}}\t{{.Node}}\t{{.Size}}\t{{.Services}}\t{{.Backup}}",
     ..LOCAL
 };
-const WITH_OLD_COPIES: ListKind = ListKind {
-    table: "{{.Name}}\t{{.Scope}}\t{{.State}}\t{{.Node}}\t{{.Size}}\t{{.Services}}\t{{.Backup}}\t{{.Left}}",
-    ..LOCAL
-};
+/// Columns that appear only if a volume has a value for them.
+const OPTIONAL: &[&str] = &["Standby", "Pool", "Progress", "Left"];
+const BLANK: &str = "-";
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Examples:
+#[command(
+    after_help = "STANDBY is the age of the standby copy. POOL is the use of the node's whole pool, out of the size
+to which it can grow. PROGRESS shows a running operation. These columns appear only when needed.
+
+Examples:
   swarm volume ls
   swarm volume ls --node w1
-  swarm volume ls --quiet --filter dangling=true")]
+  swarm volume ls --quiet --filter dangling=true"
+)]
 pub(crate) struct Ls {
     #[command(flatten)]
     filter: FilterArgs,
@@ -74,6 +83,12 @@ struct Entry {
     services: Vec<String>,
     /// Age of the last backup; `None` if the volume cannot have one.
     backup: Option<String>,
+    /// Age and node of the standby copy; `None` if the volume neither has nor needs one.
+    standby: Option<String>,
+    /// Use of the node's pool; `None` for a plain directory.
+    pool: Option<String>,
+    /// The running operation.
+    progress: Option<String>,
     /// Why and when an old copy was left; `None` for other volumes.
     left: Option<String>,
 }
@@ -106,7 +121,6 @@ pub(super) async fn run(args: &Ls, client: &Client, out: &mut Printer) -> anyhow
             && names.matches(&volume.name)
             && filters.labels("label", &volume.labels)
     });
-    let kind = if entries.iter().any(|it| it.left.is_some()) { &WITH_OLD_COPIES } else { kind };
     out.list(&list(kind, entries))
 }
 
@@ -163,6 +177,9 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
         node: tracked.node.map_or_else(|| cluster.hosts(holders), |_| tracked.hostname.clone()),
         services: tracked.services.clone(),
         backup: backup_age(&tracked.volume, Timestamp::now()),
+        standby: standby_age(cluster, &tracked.volume, Timestamp::now()),
+        pool: tracked.pool(&cluster.nodes).map(pool_use),
+        progress: progress(tracked),
         left: None,
     }
 }
@@ -171,6 +188,18 @@ fn backup_age(volume: &Volume, now: Timestamp) -> Option<String> {
     let last = volume.activity.last_backup.as_ref();
     let age = last.map_or_else(|| "never".to_owned(), |it| ago(it.taken_at, now));
     Some(age).filter(|_| volume.scope == VolumeScope::Single)
+}
+
+fn standby_age(cluster: &ClusterVolumes, volume: &Volume, now: Timestamp) -> Option<String> {
+    match &volume.activity.standby {
+        Some(it) => Some(format!("{} on {}", ago(it.wall_taken_at(), now), cluster.host(it.node))),
+        None => volume.policy().standby.map(|_| "none yet".to_owned()),
+    }
+}
+
+fn progress(tracked: &ClusterVolume) -> Option<String> {
+    let operation = tracked.notable_operation()?;
+    Some(format!("{}: {}", operation.kind.as_str(), report::progress(operation)))
 }
 
 /// A volume of one node.
@@ -183,16 +212,20 @@ fn copy(cluster: &ClusterVolumes, node: NodeId, volume: LocalVolume) -> Entry {
         Some(CopyRole::Moved) => "moved",
         Some(CopyRole::Standby) => "standby",
         Some(CopyRole::Incoming) => "incoming",
+        Some(CopyRole::Obsolete) => "obsolete",
         None if is_stale => "stale",
         None => used.map_or("untracked", |it| state(it.state)),
     };
     let owner = cluster.volumes.iter().find(|it| it.has_left(node, &volume.name, volume.mark));
     Entry {
         left: owner.map(|it| it.volume.why_left(&volume.name, volume.mark)),
+        pool: cluster.node(node).and_then(|it| pool_of(it, &volume.name)).map(pool_use),
         volume,
         scope: tracked.map_or("local", |it| it.volume.scope.as_str()),
         state,
         backup: used.and_then(|it| backup_age(&it.volume, Timestamp::now())),
+        standby: used.and_then(|it| standby_age(cluster, &it.volume, Timestamp::now())),
+        progress: used.and_then(progress),
         node: cluster.host(node),
         services: used.map(|it| it.services.clone()).unwrap_or_default(),
     }
@@ -204,34 +237,43 @@ fn local(volume: LocalVolume) -> Entry {
 
 fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
     entries.sort_by(|a, b| natural_cmp(&a.volume.name, &b.volume.name));
-    let row = |Entry { volume, scope, state, node, services, backup, left }| {
-        let row = Row::new([
-            ("Driver", volume.driver),
-            ("Name", volume.name),
-            ("Mountpoint", volume.mountpoint),
-            ("Scope", scope.to_owned()),
-            ("State", state.to_owned()),
-            ("Node", node),
-            ("Size", volume.size.map_or_else(|| "N/A".to_owned(), decimal_size)),
-            ("Services", services.join(", ")),
-            ("Backup", backup.unwrap_or_else(|| "-".to_owned())),
-            ("Left", left.unwrap_or_else(|| "-".to_owned())),
-            ("Links", volume.containers.to_string()),
-        ]);
-        row.labels(&volume.labels)
-    };
-    List::new(kind, entries.into_iter().map(row).collect())
+    let cell = |value: Option<String>| value.unwrap_or_else(|| BLANK.to_owned());
+    let row =
+        |Entry { volume, scope, state, node, services, backup, standby, pool, progress, left }| {
+            let row = Row::new([
+                ("Driver", volume.driver),
+                ("Name", volume.name),
+                ("Mountpoint", volume.mountpoint),
+                ("Scope", scope.to_owned()),
+                ("State", state.to_owned()),
+                ("Node", node),
+                ("Size", volume.size.map_or_else(|| "N/A".to_owned(), decimal_size)),
+                ("Services", services.join(", ")),
+                ("Backup", cell(backup)),
+                ("Standby", cell(standby)),
+                ("Pool", cell(pool)),
+                ("Progress", cell(progress)),
+                ("Left", cell(left)),
+                ("Links", volume.containers.to_string()),
+            ]);
+            row.labels(&volume.labels)
+        };
+    List::new(kind, entries.into_iter().map(row).collect()).with_optional_columns(OPTIONAL, BLANK)
 }
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::ClusterTime;
-    use swarm_types::object::volume_operation::StandbyCopy;
+    use std::time::Duration;
+
+    use swarm_types::fault::CopyFault;
+    use swarm_types::object::old_copy::SupersededCopy;
+    use swarm_types::object::volume_operation::OperationKind;
+    use testkit::objects::operation;
 
     use super::*;
     use crate::output::tests::render_list;
     use crate::view::json;
-    use crate::view::volumes::tests::cluster;
+    use crate::view::volumes::tests::{cluster, pooled_cluster};
 
     const COLUMNS: &str =
         "{{.Name}} {{.Scope}} {{.State}} {{.Node}} {{.Size}} {{.Services}} {{.Backup}}";
@@ -270,27 +312,89 @@ mod tests {
         );
     }
 
+    fn render(cluster: &ClusterVolumes, format: &str) -> String {
+        render_list(&list(&CLUSTER, of_cluster(cluster, &Listings::new())), format)
+    }
+
     #[test]
-    fn recorded_standby_copy_is_not_stale() {
-        let mut cluster = cluster();
+    fn optional_columns_appear_only_with_a_value() {
+        for (cluster, expected) in
+            [(cluster(), "BACKUP"), (pooled_cluster(), "BACKUP STANDBY POOL")]
+        {
+            let table = render(&cluster, "table");
+
+            let headers = Vec::from_iter(table.lines().next().unwrap().split_whitespace());
+            assert!(headers.join(" ").ends_with(expected), "{table}");
+        }
+    }
+
+    #[test]
+    fn pool_column_shows_the_use_or_the_fault_of_a_pooled_volume() {
+        let mut cluster = pooled_cluster();
+        assert_eq!(render(&cluster, "{{.Pool}}"), "1MB of 5MB\n");
+
+        cluster.nodes[1].pool.as_mut().unwrap().is_full = true;
+        assert_eq!(render(&cluster, "{{.Pool}}"), "1MB of 5MB, full\n");
+
+        cluster.nodes[1].volumes[0].is_pooled = false;
+        assert_eq!(render(&cluster, "{{.Pool}}"), "-\n");
+
+        cluster.nodes[1].volumes.clear();
+        let pool = cluster.nodes[1].pool.as_mut().unwrap();
+        pool.fault = Some(CopyFault::PoolMissing { path: "/pool".into() });
+        pool.unavailable = vec!["pg".to_owned()];
+        assert_eq!(render(&cluster, "{{.Pool}}"), "unavailable\n");
+    }
+
+    #[test]
+    fn standby_column_shows_the_age_or_that_the_copy_is_missing() {
+        let cluster = pooled_cluster();
+        let mut volume = cluster.volumes[0].volume.clone();
+        let now = Timestamp(8_000_000_000);
+        assert_eq!(standby_age(&cluster, &volume, now).unwrap(), "8 seconds ago on w2");
+
+        volume.activity.standby = None;
+        volume.annotations.fields.policy.standby = Some(Duration::from_secs(10));
+        assert_eq!(standby_age(&cluster, &volume, now).unwrap(), "none yet");
+    }
+
+    #[test]
+    fn progress_column_leaves_out_only_routine_rounds() {
+        for (kind, node, bytes, expected) in [
+            (OperationKind::Convert, 1, 1_000, "conversion: 1kB of 4kB\n"),
+            (OperationKind::Standby, 0, 0, "standby copy: 0B of 4kB\n"),
+            (OperationKind::Standby, 2, 1_000, "standby copy: 1kB of 4kB\n"),
+            (OperationKind::Standby, 2, 0, "-\n"),
+        ] {
+            let mut cluster = pooled_cluster();
+            let mut running = operation(kind, cluster.nodes[node].id);
+            running.progress.bytes = bytes;
+            *cluster.volumes[0].volume.activity.running_mut(kind) = Some(running);
+
+            assert_eq!(render(&cluster, "{{.Progress}}"), expected);
+        }
+    }
+
+    #[test]
+    fn standby_copies_are_not_stale() {
+        let mut cluster = pooled_cluster();
         let node = cluster.nodes[2].id;
         let mark = cluster.nodes[2].volumes[0].mark;
-        let name = "pg.standby-b".to_owned();
-        let spare = "pg.standby-a".to_owned();
-        let standby = StandbyCopy {
+        cluster.volumes[0].volume.activity.superseded.push(SupersededCopy {
             node,
-            name,
-            spare,
-            taken_at: ClusterTime::default(),
-            clock_ahead: std::time::Duration::ZERO,
-        };
-        cluster.volumes[0].volume.activity.standby = Some(standby);
+            generation: mark.unwrap().generation,
+            name: "pg.standby-a".to_owned(),
+            snapshot: String::new(),
+            awaits_round: false,
+            is_unfinished: false,
+        });
 
-        let states = ["pg.standby-b", "pg.standby-a", "pg.standby-0"]
+        let states = ["pg.standby-b", "pg.standby-a", "pg.stale-1"]
             .map(|name| copy(&cluster, node, LocalVolume { mark, ..volume(name) }).state);
 
-        assert_eq!(states, ["standby", "standby", "stale"]);
+        assert_eq!(states, ["standby", "obsolete", "stale"]);
         assert!(!is_stale_copy(&cluster.volumes, node, "pg.standby-b", mark));
+        assert!(!cluster.volumes[0].has_left(node, "pg.standby-a", mark));
     }
 
     #[test]

@@ -46,8 +46,9 @@ pub(crate) struct Move {
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Volumes that a task mounts together are saved at the same moment.
-The tasks are frozen for about 1.2 s per GB of a busy database, so a backup fails from about 2 GB.
-For a larger one, save only a dump: see swarm.backup.path in `swarm volume update --help`.
+A volume with the label swarm.volume.standby is saved from a snapshot, at any size.
+For other volumes, a busy database is frozen for about 1.2 s per GB, so a backup fails from about 2 GB.
+Add that label, or save only a dump: see swarm.backup.path in `swarm volume update --help`.
 
 Examples:
   swarm volume backup pg
@@ -65,7 +66,7 @@ pub(crate) struct Backup {
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "While the node of the volume is ready, this is a move to the standby node, and loses no write.
-Otherwise, writes after the standby copy was taken are only in the old copy, which stays.
+Otherwise, writes after the standby copy was taken are only in the old copy, which stays if it has any.
 
 Examples:
   swarm volume failover pg

@@ -50,7 +50,12 @@ pub(super) fn progress(operation: &Operation) -> String {
         OperationPhase::Copying if operation.kind == OperationKind::Failover => {
             "preparing the standby node".to_owned()
         }
-        OperationPhase::Copying if operation.kind == OperationKind::Expire => "deleting".to_owned(),
+        OperationPhase::Copying
+            if matches!(operation.kind, OperationKind::Expire | OperationKind::Cleanup) =>
+        {
+            "deleting".to_owned()
+        }
+        OperationPhase::Copying if operation.kind == OperationKind::Check => "reading".to_owned(),
         OperationPhase::Copying => copied(operation.progress),
         OperationPhase::Stopping => "stopping the tasks".to_owned(),
         OperationPhase::Finishing => "copying the last changes".to_owned(),

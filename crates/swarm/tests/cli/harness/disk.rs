@@ -14,6 +14,7 @@ pub(super) struct Disk(BTreeMap<String, Volume>);
 
 struct Volume {
     mark: Option<CopyMark>,
+    is_pooled: bool,
     images: Vec<ImageRecord>,
     /// Grows with each write, and serves as the checkpoint of the files. Never 0, which means
     /// "no checkpoint".
@@ -23,7 +24,8 @@ struct Volume {
 impl Disk {
     /// Creates a volume if it is missing, and marks it as the `required` copy.
     pub(super) fn provide(&mut self, name: &str, required: Option<&RequiredCopy>) {
-        let empty = Volume { mark: None, images: Vec::new(), version: 1 };
+        let is_pooled = required.is_some_and(|it| it.needs_pool);
+        let empty = Volume { mark: None, is_pooled, images: Vec::new(), version: 1 };
         let volume = self.0.entry(name.to_owned()).or_insert(empty);
         if let Some(required) = required
             && !volume.mark.is_some_and(|mark| required.accepts(&mark))
@@ -65,6 +67,7 @@ impl Disk {
         let reported = self.0.iter().map(|(name, volume)| ReportedVolume {
             name: name.clone(),
             mark: volume.mark,
+            is_pooled: volume.is_pooled,
             images: volume.images.clone(),
             ..ReportedVolume::default()
         });

@@ -95,7 +95,7 @@ impl Host {
         let SessionClient { mut client, id: session_id, epoch } = self.session()?;
         let encode = |volume| field::put_message(&v1::ReportedVolume::from(volume));
         let volumes = disk.report().iter().map(encode).collect();
-        let request = v1::ReportVolumesRequest { session_id, epoch, volumes };
+        let request = v1::ReportVolumesRequest { session_id, epoch, volumes, pool: None };
         client.report_volumes(request).await.map(drop).map_err(retry)
     }
 
