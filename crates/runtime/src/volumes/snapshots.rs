@@ -114,7 +114,11 @@ impl Runtime {
     /// # Errors
     ///
     /// [`Error::Pool`] and the disk's errors.
-    pub fn remove_snapshot(&self, name: &str, id: CopyId) -> BoxFuture<'_, Result<(), Error>> {
+    pub fn remove_volume_snapshot(
+        &self,
+        name: &str,
+        id: CopyId,
+    ) -> BoxFuture<'_, Result<(), Error>> {
         let name = name.to_owned();
         Box::pin(async move {
             let held = self.hold_volumes([name.clone()].into()).await?;

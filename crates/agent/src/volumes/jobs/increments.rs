@@ -84,7 +84,7 @@ impl<'j> Increments<'j> {
             && ended.as_ref().is_err_and(is_btrfs_failure)
         {
             // The same difference would fail again, so the next attempt is a full copy.
-            self.job.runtime().remove_snapshot(&self.source.name, parent.id).await?;
+            self.job.runtime().remove_volume_snapshot(&self.source.name, parent.id).await?;
         }
         let (_, bytes) = ended?;
         info!(
