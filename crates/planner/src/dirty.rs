@@ -197,6 +197,11 @@ impl Dirty {
                     self.guarded.extend(changed.map(|it| it.service.clone()));
                     self.appeared(object);
                 }
+                Event::Updated { old: Object::Deployment(old), new: Object::Deployment(new) } => {
+                    let mut services = old.status.services.iter().zip(&new.status.services);
+                    self.all_volumes |=
+                        services.any(|(old, new)| old.completed_at != new.completed_at);
+                }
                 Event::Updated { new, .. } => self.appeared(new),
             }
         }
@@ -392,7 +397,9 @@ impl Dirty {
         if fitness(old) != fitness(new) {
             self.mark(Scope::Node(new.id));
         }
-        if old.unreported_since != new.unreported_since {
+        let [old_fault, new_fault] =
+            [old, new].map(|node| node.pool.as_ref().map(|it| (&it.fault, &it.unavailable)));
+        if old.unreported_since != new.unreported_since || old_fault != new_fault {
             self.capacity_changed = true;
             self.all_volumes = true;
         }

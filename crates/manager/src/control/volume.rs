@@ -3,8 +3,8 @@
 
 use swarm_planner::{
     VolumeState, VolumeStatus, check_disruption, check_orphaned_writer, check_per_node,
-    check_reset, check_volume_writers, lost_with, missing_repository, scope_change, tied_services,
-    volume_statuses,
+    check_reset, check_volume_writers, lost_with, missing_repository, obsolete_copies,
+    scope_change, tied_services, volume_statuses,
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -198,6 +198,12 @@ fn check_adoption(
     if node.volume(name).is_none() {
         return Err(format!(
             "node {host} has no volume {name}: `swarm volume ls --node {host}` lists its volumes"
+        ));
+    }
+    if obsolete_copies(snapshot, node.id).iter().any(|it| it.name == name && it.snapshot.is_empty())
+    {
+        return Err(format!(
+            "node {host} is removing the obsolete copy {name}: choose another copy"
         ));
     }
     // The node would rename the other volume.

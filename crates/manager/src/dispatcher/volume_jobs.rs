@@ -1,6 +1,8 @@
 //! Sends a node its work on volumes, and handles `ReportVolumeJob`.
 
-use swarm_planner::{JobReport, adopted_copies, moved_copies, report_job, volume_jobs};
+use swarm_planner::{
+    JobReport, adopted_copies, moved_copies, obsolete_copies, report_job, volume_jobs,
+};
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -30,6 +32,7 @@ pub(super) fn of_node(snapshot: &Snapshot, node: NodeId) -> v1::VolumeJobs {
     v1::VolumeJobs {
         jobs: volume_jobs(snapshot, node).into_iter().map(with_repositories).collect(),
         adopted: adopted_copies(snapshot, node).iter().map(Into::into).collect(),
+        obsolete: obsolete_copies(snapshot, node).iter().map(Into::into).collect(),
         moved: moved_copies(snapshot, node).iter().map(Into::into).collect(),
     }
 }

@@ -9,6 +9,7 @@ use swarm_planner::{check_disruption, image_volumes, release_volume};
 use swarm_proto::{field, v1};
 use swarm_raft::{Lane, ProposeError};
 use swarm_state::{Removal, Snapshot};
+use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{MAX_REPORTED, ReportedVolume, is_volume_name};
 use swarm_types::object::volume_image::{ImageRecord, MAX_IMAGES, MAX_RECORDS};
 use swarm_types::{
@@ -16,6 +17,7 @@ use swarm_types::{
 };
 use tonic::Status;
 
+use super::reported_text::clean_fault;
 use super::{Dispatcher, check_epoch};
 use crate::errors::{self, invalid};
 
@@ -46,21 +48,25 @@ impl Dispatcher {
             |bytes: &Vec<u8>| volume(Some(field::message(bytes, "volumes").map_err(invalid)?));
         let volumes: Vec<ReportedVolume> =
             request.volumes.iter().map(decode).collect::<Result<_, _>>()?;
+        let pool = request.pool.map(pool).transpose()?;
         let is_current = |copy: &&ReportedVolume| {
             let marked = copy.mark.and_then(|mark| snapshot.volume(&mark.volume));
             let mut owners = marked.into_iter().chain(snapshot.volume_by_name(&copy.name));
             owners.any(|it| it.is_current_copy(node, &copy.name, copy.mark))
         };
         let current = volumes.iter().filter(is_current).map(|it| it.name.clone()).collect();
-        let has_news = |it: &Arc<Node>| !it.volumes.is_empty() || it.unreported_since != 0;
+        let has_news = |it: &Arc<Node>| {
+            !it.volumes.is_empty() || it.pool.is_some() || it.unreported_since != 0
+        };
         // Every session begins with a report, and most nodes of a large cluster have no volumes.
-        if !volumes.is_empty() || snapshot.node(&node).is_some_and(has_news) {
-            let cost = 1 + volumes.len() / VOLUMES_PER_REPORT;
+        if !volumes.is_empty() || pool.is_some() || snapshot.node(&node).is_some_and(has_news) {
+            let hidden = pool.as_ref().map_or(0, |it| it.unavailable.len());
+            let cost = 1 + (volumes.len() + hidden) / VOLUMES_PER_REPORT;
             self.commit(
                 node,
                 cost,
                 Vec::new(),
-                vec![Change::ReportVolumes { node, session, volumes }],
+                vec![Change::ReportVolumes { node, session, volumes, pool }],
             )
             .await?;
         }
@@ -192,9 +198,41 @@ fn volume(volume: Option<v1::ReportedVolume>) -> Result<ReportedVolume, Status> 
     if is_volume_name(&volume.name) { Ok(volume) } else { Err(invalid("invalid volume name")) }
 }
 
+/// Bounds and cleans the report of a pool.
+fn pool(pool: v1::PoolReport) -> Result<Box<PoolReport>, Status> {
+    let pool = PoolReport::try_from(pool).map_err(invalid)?;
+    let fault = pool.fault.as_ref().map(clean_fault);
+    let names = pool.unavailable.iter().filter(|it| fault.is_some() && is_volume_name(it));
+    let unavailable = names.take(MAX_REPORTED).cloned().collect();
+    Ok(Box::new(PoolReport { used: pool.used.min(pool.size), fault, unavailable, ..pool }))
+}
+
 fn is_valid_record(record: &ImageRecord) -> bool {
     let earlier = record.predecessors.iter().map(|it| &it.image);
     let mut names = earlier.chain([&record.service, &record.writer, &record.image]);
     record.predecessors.len() <= MAX_IMAGES
         && names.all(|it| it.len() <= MAX_NAME && !it.chars().any(char::is_control))
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::fault::CopyFault;
+
+    use super::*;
+
+    #[test]
+    fn hostile_pool_report_is_bounded_and_cleaned() {
+        let fault = Some(CopyFault::PoolMissing { path: "\x1b[2J".repeat(10_000) });
+        let names = ["`reboot`", "pg"].into_iter().cycle().take(4 * MAX_REPORTED);
+        let unavailable = names.map(str::to_owned).collect();
+        let hostile = PoolReport { size: 5, used: 9, fault, unavailable, ..PoolReport::default() };
+
+        let cleaned = pool((&hostile).into()).unwrap();
+        let faultless = pool((&PoolReport { fault: None, ..hostile }).into()).unwrap();
+
+        let text = cleaned.fault.unwrap().to_string();
+        assert!(text.len() < 2000 && !text.contains('\x1b'), "{text:?}");
+        assert_eq!((cleaned.used, cleaned.unavailable), (5, vec!["pg".to_owned(); MAX_REPORTED]));
+        assert!(faultless.unavailable.is_empty());
+    }
 }

@@ -12,6 +12,7 @@ use swarm_types::{Task, TaskState};
 use crate::mounts::{concurrency, users_of};
 use crate::orchestrate::surplus_members;
 use crate::sidecars::chain;
+use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::{has_data, planned_volumes};
 use crate::volumes::writers::{Data, written, written_in};
 
@@ -70,6 +71,22 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
         }
     }
     effects.extend(unprotected(view, after));
+    effects.extend(conversions(after).difference(&conversions(view)).cloned());
+    effects
+}
+
+/// The running services that the pending conversions will stop.
+fn conversions(view: &Snapshot) -> BTreeSet<DataEffect> {
+    let labeled = view.volumes().filter(|it| it.policy().needs_pool());
+    let mut effects = BTreeSet::new();
+    for volume in labeled.flat_map(|it| VolumeGroup::of(view, it).unconverted(view)) {
+        let tasks = view.tasks_mounting(volume.name()).filter(|it| runs(it));
+        effects.extend(tasks.map(|task| DataEffect {
+            kind: DataEffectKind::Interrupted,
+            service: task.template.service_annotations.name.clone(),
+            data: Data::Volume(volume.name().to_owned()).to_string(),
+        }));
+    }
     effects
 }
 

@@ -14,6 +14,7 @@
 //! the actions of the changed services apply.
 
 mod deadline;
+mod standby;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::RolloutFault;
@@ -146,6 +147,7 @@ impl<'v> Step<'v> {
                 (false, true) => DeploymentState::Failed,
                 (false, false) if has_retained => DeploymentState::NotRolledBack,
                 (false, false) if self.rolls_back() => DeploymentState::RolledBack,
+                (false, false) if self.awaits_rounds() => DeploymentState::Running,
                 (false, false) => DeploymentState::Completed,
             };
             if is_blocked {
@@ -224,6 +226,9 @@ impl<'v> Step<'v> {
             && has_yet_to_follow(self.view, service);
         let verdict = if is_early { Verdict::Pending(None) } else { verdict };
         let is_healthy = verdict == Verdict::Healthy;
+        if is_healthy && status.is_irreversible {
+            status.completed_at.get_or_insert(self.now);
+        }
         status.state = match (self.rolls_back(), is_healthy) {
             (false, false) => RolloutState::InProgress,
             (false, true) => RolloutState::Healthy,

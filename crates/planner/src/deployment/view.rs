@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::Deployment;
-use swarm_types::fault::Fault;
+use swarm_types::fault::{Fault, ProtectionFault};
 use swarm_types::object::deployment::{
     DeployAction, DeployedService, DeploymentState, DeploymentView, RolloutState, ServiceStatus,
     ServiceView,
@@ -96,7 +96,10 @@ fn service_view(
     let watching = is_watched.then(|| Fault::note("watching requests"));
     let waits_for = awaited.and_then(|it| it.waits_for(view.at())).or(watching);
     let of_task = health.as_ref().map(Health::warning);
-    let warnings = of_task.into_iter().chain(watch.map(|it| it.warning.clone()));
+    let lagging = status.lagging_volumes.iter().cloned();
+    let lagging =
+        lagging.map(|volume| ProtectionFault::StandbyLacksMigration { volume }.with_advice());
+    let warnings = of_task.into_iter().chain(lagging).chain(watch.map(|it| it.warning.clone()));
     ServiceView {
         name: entry.name.clone(),
         action: entry.action,

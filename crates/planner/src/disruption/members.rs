@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_state::Snapshot;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::service::RunState;
-use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::spec::node::Availability;
 use swarm_types::{
     ClusterTime, Expect, Expected, Node, NodeId, ObjectId, Reason, Service, Task, TaskState, Volume,
@@ -98,7 +98,11 @@ impl<'v> Members<'v> {
         let view = self.view;
         let now = self.now;
         let copy = volumes_of(view, task).find_map(|volume| {
-            let kind = volume.operations().find(|it| freezes(volume, it.kind))?.kind.as_str();
+            let kind = volume
+                .operations()
+                .find(|it| freezes(view, volume, it.kind, group_size(view, it)))?
+                .kind
+                .as_str();
             Some((
                 Outlook::Copying,
                 format!("may be frozen for the {kind} of volume {}", volume.name()),
@@ -190,10 +194,24 @@ pub(crate) fn runs(view: &Snapshot, task: &Task) -> bool {
         && task.primary.is_none_or(|id| view.task(&id).is_some_and(|it| sidecars::is_live(it)))
 }
 
-/// A backup of one folder freezes no task.
-pub(super) fn freezes(volume: &Volume, kind: OperationKind) -> bool {
-    kind == OperationKind::Standby
-        || kind == OperationKind::Backup && volume.policy().path.is_none()
+/// A backup of one folder freezes no task. Neither does the snapshot of a pooled volume that is copied alone.
+pub(super) fn freezes(
+    view: &Snapshot,
+    volume: &Volume,
+    kind: OperationKind,
+    group_size: usize,
+) -> bool {
+    let copy = volume.node.and_then(|id| view.node(&id)?.volume(volume.name()));
+    let is_atomic = group_size == 1 && copy.is_some_and(|it| it.is_pooled);
+    let is_whole = kind == OperationKind::Standby
+        || kind == OperationKind::Backup && volume.policy().path.is_none();
+    is_whole && !is_atomic
+}
+
+/// The number of volumes in a running operation.
+fn group_size(view: &Snapshot, operation: &Operation) -> usize {
+    let all = view.volumes_concerning(operation.node).flat_map(|it| it.operations());
+    all.filter(|it| it.id == operation.id).count()
 }
 
 pub(super) fn volumes_of<'v>(

@@ -160,9 +160,12 @@ pub(crate) fn blocked_copy<'v>(
     view: &'v Snapshot,
     volume: &Volume,
     kind: OperationKind,
+    group_size: usize,
     now: ClusterTime,
 ) -> Option<(&'v Service, OverBudget)> {
-    let mut targets = frozen(view, volume).into_iter().filter(|_| members::freezes(volume, kind));
+    let mut targets = frozen(view, volume)
+        .into_iter()
+        .filter(|_| members::freezes(view, volume, kind, group_size));
     targets.find_map(|it| Some((it.service, exhausted(view, it.service, now)?)))
 }
 

@@ -46,7 +46,9 @@ pub(super) fn targets<'v>(view: &'v Snapshot, changes: &[Change]) -> Vec<Target<
                 let Some(volume) = view.volume(id) else { continue };
                 let is_new = |new: &Operation| volume.operations().all(|old| old.id != new.id);
                 let mut operations = activity.operation.iter().chain(&activity.standby_round);
-                if operations.any(|it| is_new(it) && freezes(volume, it.kind)) {
+                if operations
+                    .any(|it| is_new(it) && freezes(view, volume, it.kind, group_size(changes, it)))
+                {
                     all.extend(frozen(view, volume));
                 }
             }
@@ -54,6 +56,16 @@ pub(super) fn targets<'v>(view: &'v Snapshot, changes: &[Change]) -> Vec<Target<
         }
     }
     all
+}
+
+/// The number of volumes in which the changes start the operation.
+fn group_size(changes: &[Change], operation: &Operation) -> usize {
+    let activities = changes.iter().filter_map(|change| match change {
+        Change::SetVolumeActivity(_, activity) => Some(activity),
+        _ => None,
+    });
+    let all = activities.flat_map(|it| it.operation.iter().chain(&it.standby_round));
+    all.filter(|it| it.id == operation.id).count()
 }
 
 /// The services whose members end with the tasks of `service`: itself and its sidecars, if they have a budget.

@@ -16,7 +16,7 @@ use swarm_types::{ClusterTime, Deployment, Node, Service, Task, Volume};
 
 use super::observations::Observations;
 use super::wording::service_key;
-use super::{nodes, survived, volumes};
+use super::{nodes, pools, survived, volumes};
 use crate::needs::{needed_by, needed_by_routes};
 use crate::slots::ServiceSlots;
 use crate::{VolumeState, VolumeStatus, constraint};
@@ -156,7 +156,7 @@ impl<'v> Causes<'v> {
         self.listed.get(&format!("{}/readiness", service_key(&service.spec.annotations.name)))
     }
 
-    /// The key of the full disk under a failing task, or of the loss of the only suitable nodes.
+    /// The key of the full disk or pool under a failing task, or of the loss of the only suitable nodes.
     fn host_problem(&self, service: &Service) -> Option<String> {
         let view = self.view;
         let is_ready = |node: &Node| node.status.state == NodeState::Ready;
@@ -169,7 +169,8 @@ impl<'v> Causes<'v> {
         let failing = view.tasks_of_service(&service.id);
         let last = failing.filter(|it| it.has_failed() || it.status.unhealthy).last()?;
         let node = view.node(&last.node?).filter(|it| is_ready(it))?;
-        nodes::cause(view, node.id)
+        let mut volumes = last.volumes.iter().filter_map(|it| view.volume_by_name(&it.mount.name));
+        nodes::cause(view, node.id).or_else(|| volumes.find_map(|it| pools::cause_of(view, it)))
     }
 
     /// The node whose recent loss explains the symptom: it began at that time, and the service hasn't

@@ -42,7 +42,7 @@ pub(super) fn with_outlook(
     problem
 }
 
-/// Lasts until a user removes the old copy or its node.
+/// Lasts until the old copy or its node is removed. The node itself removes a copy without such writes.
 fn lost_writes(view: &Snapshot, volume: &Volume, old: &OldCopy) -> Option<Problem> {
     let lost = old.lost_writes?;
     let node = view.node(&lost.node)?;

@@ -13,6 +13,7 @@ use crate::fit::services::best_node_for;
 use crate::node_names::node_name;
 use crate::volumes::folders::check_move;
 use crate::volumes::group::VolumeGroup;
+use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::members_by_node;
 
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
@@ -96,11 +97,12 @@ pub(super) fn explain_delay(
         _ => return problem,
     };
     let has_failed = !activity.damaged_snapshot.is_empty()
-        || [kind, OperationKind::Check]
+        || [kind, OperationKind::Check, OperationKind::Convert]
             .into_iter()
             .filter_map(|it| activity.outcome(it))
             .any(|it| it.fault.is_some());
-    match blocked_copy(view, volume, kind, observed.now) {
+    let group_size = VolumeGroup::of(view, volume).volumes.len();
+    match blocked_copy(view, volume, kind, group_size, observed.now) {
         Some((service, over)) if !has_failed && problem.cause.is_none() => Problem {
             text: format!("{}; {}", problem.text, over.status()),
             advice: format!("bring the member back or replace it{remedy}"),

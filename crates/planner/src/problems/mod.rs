@@ -15,6 +15,7 @@ mod members;
 mod memory;
 mod nodes;
 pub(crate) mod observations;
+mod pools;
 mod proxy;
 mod readiness;
 mod repository;

@@ -12,7 +12,7 @@ use swarm_types::{ClockReading, Volume, VolumeId};
 
 use super::observations::Observations;
 use super::wording::{fault, in_words, of_faults};
-use super::{failovers, members, nodes};
+use super::{failovers, members, nodes, pools};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::standby::{MAX_FIRST_DELAY, first_round_delayed_until};
 use crate::{VolumeState, VolumeStatus, missing_repository};
@@ -40,6 +40,7 @@ pub(super) fn problems(
         let volume = &*status.volume;
         let clock = ClockReading { now: observed.now, ahead: observed.clock_ahead };
         let cause = status.node.and_then(|node| nodes::cause(view, node));
+        let cause = cause.or_else(|| pools::cause_of(view, volume));
         let mut backup = status.backup_faults(clock);
         backup.extend(missing_repository(view, volume.name(), volume.policy()));
         // A drill saves nothing, so its backups cannot be late. But it must show damage.
@@ -60,7 +61,8 @@ pub(super) fn problems(
         all.extend(faults.map(|it| members::explain_delay(view, observed, volume, it)));
         all.extend(status.lacks_backup().then(|| no_backup(volume)));
         all.extend(no_schedule(view, observed, status));
-        all.extend(no_second_node(view, status).or_else(|| no_standby(view, observed, status)));
+        let waiting = no_second_node(view, status).or_else(|| no_standby(view, observed, status));
+        all.extend(waiting.or_else(|| no_conversion(view, status).filter(|_| standby.is_empty())));
         all.extend(failovers::problems(view, status, observed.now));
     }
     all
@@ -71,7 +73,8 @@ pub(super) fn problems(
 pub(super) fn standby_cause(view: &Snapshot, volume: &Volume) -> Option<String> {
     let activity = &volume.activity;
     let left = activity.old_copies.iter().filter_map(|it| Some(it.lost_writes.as_ref()?.node));
-    activity.standby.iter().map(|it| it.node).chain(left).find_map(|it| nodes::cause(view, it))
+    let targets = activity.standby.iter().map(|it| it.node).chain(activity.failed_targets.clone());
+    targets.chain(left).find_map(|it| nodes::cause(view, it).or_else(|| pools::cause(view, it)))
 }
 
 pub(super) fn of_volume(
@@ -157,6 +160,19 @@ fn no_standby(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -
     Some(Problem { severity: Severity::Warning, ..missing })
 }
 
+/// A conversion that has not started. It has the key of [`no_standby`].
+fn no_conversion(view: &Snapshot, status: &VolumeStatus) -> Option<Problem> {
+    let plain = status.unconverted.first().filter(|it| it.operation().is_none())?;
+    if status.state != VolumeState::Ready || view.is_drill() {
+        return None;
+    }
+    let volume = &*status.volume;
+    let fault = ProtectionFault::AwaitsConversion { volume: plain.name().to_owned() };
+    let key = format!("{}/no_standby", key(volume));
+    let waiting = of_volume(volume, key, ProblemKind::Standby, &fault.to_string(), "");
+    Some(Problem { severity: Severity::Warning, ..waiting.with_fault(&fault) })
+}
+
 fn damage(volume: &Volume) -> Option<ProtectionFault> {
     let snapshot = Some(volume.activity.damaged_snapshot.clone()).filter(|it| !it.is_empty())?;
     Some(ProtectionFault::BackupsDamaged { volume: volume.name().to_owned(), snapshot })
@@ -187,25 +203,12 @@ fn stale_copies(view: &Snapshot, statuses: &[VolumeStatus]) -> Vec<Problem> {
             let why = volume.why_left(name, mark);
             let text =
                 format!("volume {name} on {host} is a stale copy, which no task uses: {why}");
-            let condition = if volume.supersedes(name, mark) {
-                "it is older than the current copy, so free its space"
-            } else {
-                "if you do not need its data, which may be newer"
-            };
-            let advice = format!("{condition}: `swarm volume rm --node {host} {name}`");
+            let advice = format!(
+                "if you do not need its data, which may be newer: `swarm volume rm --node {host} {name}`"
+            );
             let stale = of_volume(volume, key, ProblemKind::StaleCopy, &text, &advice);
-            let cause = volume.old_copy(name, mark).and_then(|old| failover_of(view, volume, old));
-            all.push(Problem { severity: Severity::Warning, cause, ..stale });
+            all.push(Problem { severity: Severity::Warning, ..stale });
         }
     }
     all
-}
-
-/// Key of the problem of the automatic failover that has ended this standby copy. While the lost node is
-/// down, that is the node's problem.
-fn failover_of(view: &Snapshot, volume: &Volume, standby: &OldCopy) -> Option<String> {
-    let mut same_switch =
-        volume.activity.old_copies.iter().filter(|it| it.left_at == standby.left_at);
-    let (old, lost) = same_switch.find_map(|it| Some((it, it.lost_writes?)))?;
-    Some(if view.is_down(lost.node) { nodes::key(lost.node) } else { lost_writes_key(volume, old) })
 }

@@ -15,6 +15,7 @@ use super::failover;
 use super::group::VolumeGroup;
 use super::instances::check_volume_writers;
 use super::operations::running::VolumeDecision;
+use super::pool::announcement;
 use super::release::slots_in;
 use crate::mounts::{Mounter, is_unmanaged, options, was_created_with_options};
 use crate::sizes::check_volume_labels;
@@ -63,7 +64,11 @@ pub fn update_labels(
         let users =
             Vec::from_iter(group.services.iter().map(|(it, _)| -> &ServiceSpec { &it.spec }));
         let volumes = Vec::from_iter(group.volumes.iter().map(|it| (it.name(), it.policy())));
-        warnings.extend(failover::warnings(view, name, new, &users, &volumes).lines());
+        let mut notices = failover::warnings(view, name, new, &users, &volumes);
+        if new.needs_pool() {
+            notices.extend(volumes.iter().filter_map(|(name, _)| announcement(view, name)));
+        }
+        warnings.extend(notices.lines());
     }
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     decision.expect_unchanged(volume);

@@ -85,6 +85,7 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
         let node = volume.removed_hostname.clone();
         return Err(VolumeFault::NodeRemoved { volume: name.to_owned(), node, remedy: remedy() });
     };
+    check_pool(view, volume, node)?;
     let host = hostname(node);
     let mark = node.volume(name).and_then(|it| it.mark);
     let is_current = volume.is_current_copy(id, name, mark);
@@ -105,6 +106,27 @@ fn bound<'v>(view: &'v Snapshot, volume: &Volume, id: NodeId) -> Result<&'v Node
             remedy: remedy(),
         }),
     }
+}
+
+/// A pool with a fault hides its volumes, which are not lost for that.
+fn check_pool(view: &Snapshot, volume: &Volume, node: &Node) -> Result<(), VolumeFault> {
+    let name = volume.name();
+    let fault = match &volume.copy {
+        CurrentCopy::Adopted(source) if node.volume(source).is_some() => None,
+        CurrentCopy::Adopted(source) => node.pool_fault(source).or_else(|| node.pool_fault(name)),
+        CurrentCopy::Initial | CurrentCopy::Recorded { .. } => node.pool_fault(name),
+        CurrentCopy::Empty => None,
+    };
+    let Some(fault) = fault else { return Ok(()) };
+    Err(VolumeFault::PoolUnavailable {
+        volume: name.to_owned(),
+        node: hostname(node).to_owned(),
+        cause: Box::new(fault.clone()),
+        remedy: Remedy(format!(
+            "bring the pool back, or {}",
+            ways_out(view, volume, Some(node.id))
+        )),
+    })
 }
 
 /// A copy of a later generation shows that the state was restored from a backup.

@@ -25,6 +25,7 @@ pub(crate) mod operations;
 mod orphan;
 pub(crate) mod other_stacks;
 pub(crate) mod placement;
+pub(crate) mod pool;
 pub(crate) mod recovery;
 mod release;
 mod repository;
@@ -40,8 +41,8 @@ pub use instances::check_volume_writers;
 pub use labels::{missing_repository, update_labels};
 pub use operations::running::VolumeDecision;
 pub use operations::{
-    JobReport, OperationRequest, adopted_copies, cancel_operation, moved_copies, report_job,
-    start_operation, volume_jobs,
+    JobReport, OperationRequest, adopted_copies, cancel_operation, moved_copies, obsolete_copies,
+    report_job, start_operation, volume_jobs,
 };
 pub use orphan::check_orphaned_writer;
 pub use placement::image_volumes;

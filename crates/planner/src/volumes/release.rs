@@ -100,6 +100,10 @@ fn check_referrers(
 fn is_current(view: &Snapshot, volume: &Volume, node: &Node, copy: &ReportedVolume) -> bool {
     match view.volume_node(volume) {
         _ if volume.scope == VolumeScope::PerNode => false,
+        // The node may not know the mark of a copy that its pool hides.
+        Some(home) if home == node.id && node.pool_fault(&copy.name).is_some() => {
+            !volume.is_other_copy(Some(home), home, &copy.name)
+        }
         Some(_) => volume.is_current_copy(node.id, &copy.name, copy.mark),
         None => {
             let is_only = view.nodes_reporting(volume.name()).all(|it| it.id == node.id);

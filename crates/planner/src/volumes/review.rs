@@ -20,6 +20,7 @@ use super::labels::{check_scope, follow_spec, ineffective_labels, missing_reposi
 use super::locate::{discover, locate};
 use super::members::{has_data, needs_one_copy, slot_numbers};
 use super::placement::on_different_nodes;
+use super::pool::announcement;
 use super::writers::Data;
 use crate::constraint;
 use crate::fit::services::suits;
@@ -224,6 +225,7 @@ impl Findings {
                     VolumeScope::PerNode => findings.per_node(&mounter, mount),
                 }
             }
+            findings.warnings.extend(conversions(view, &mounts));
             for &(name, policy) in &group {
                 findings.warnings.extend(failover::warnings(view, name, policy, &[spec], &group));
             }
@@ -386,6 +388,15 @@ fn failover_policy<'a>(view: &'a Snapshot, mount: &'a TrackedMount) -> &'a Volum
     view.volume_by_name(&mount.name)
         .filter(|_| own.auto_failover.is_none())
         .map_or(own, |it| it.policy())
+}
+
+/// Announces the conversions that a standby label causes among the volumes of one task.
+fn conversions(view: &Snapshot, mounts: &[TrackedMount]) -> Vec<Notice> {
+    let needs_pool = mounts.iter().any(|mount| {
+        mount.fields.policy.needs_pool()
+            || view.volume_by_name(&mount.name).is_some_and(|it| it.policy().needs_pool())
+    });
+    mounts.iter().filter(|_| needs_pool).filter_map(|it| announcement(view, &it.name)).collect()
 }
 
 fn stops_first(data: &Data) -> String {

@@ -17,7 +17,7 @@ use super::group::VolumeGroup;
 use crate::node_names::{activation, node_name};
 
 /// How long the tasks of a new volume must be healthy before its first round, unless its interval is shorter.
-const INIT_PERIOD: Duration = Duration::from_secs(30);
+pub(super) const INIT_PERIOD: Duration = Duration::from_secs(30);
 /// Age of a volume at which its first round no longer waits for healthy tasks.
 pub(crate) const MAX_FIRST_DELAY: Duration = Duration::from_secs(600);
 
@@ -46,14 +46,39 @@ pub(crate) fn first_round_delayed_until(
     volume: &Volume,
     now: ClusterTime,
 ) -> Option<ClusterTime> {
-    let is_new = volume.generation == 1 && volume.activity.standby.is_none();
-    let period = volume.policy().standby.filter(|_| is_new)?.min(INIT_PERIOD);
+    initializes_until(view, volume, volume.policy().standby?.min(INIT_PERIOD), now)
+}
+
+/// The time after `now` at which the tasks of a new volume will have been healthy for `period`.
+pub(super) fn initializes_until(
+    view: &Snapshot,
+    volume: &Volume,
+    period: Duration,
+    now: ClusterTime,
+) -> Option<ClusterTime> {
+    if volume.generation > 1 || volume.activity.standby.is_some() {
+        return None;
+    }
     let tasks = view.tasks_mounting(volume.name()).filter(|it| it.may_run());
     let healthy_since =
         tasks.map(|it| if it.status.is_healthy() { it.status.applied_at } else { now }).max();
     let latest = volume.meta.created_at.after(MAX_FIRST_DELAY);
     let until = healthy_since.unwrap_or(now).after(period).min(latest);
     (until > now).then_some(until)
+}
+
+/// The stacks whose migrations may change the volume. A migration reaches its database over the network,
+/// so its own mounts say nothing.
+pub(crate) fn stacks_of<'v>(view: &'v Snapshot, volume: &'v Volume) -> BTreeSet<&'v str> {
+    let users =
+        view.tasks_mounting(volume.name()).map(|it| it.template.service_annotations.stack());
+    users.chain([volume.stack.as_str()]).filter(|it| !it.is_empty()).collect()
+}
+
+/// When a job of a release last completed that may have changed the volume.
+pub(super) fn last_migration(view: &Snapshot, volume: &Volume) -> Option<ClusterTime> {
+    let deployments = stacks_of(view, volume).into_iter().flat_map(|it| view.deployments_of(it));
+    deployments.flat_map(|it| &it.status.services).filter_map(|it| it.completed_at).max()
 }
 
 /// Why a failover cannot use the standby copy of a volume; `None` if it can, or if none is recorded.
@@ -84,17 +109,20 @@ pub(crate) fn needs_early_round(view: &Snapshot, volume: &Volume) -> bool {
         && VolumeGroup::of(view, volume).volumes.iter().all(|it| taken_at(it) <= taken_at(volume))
 }
 
-/// The volumes whose standby copies may be incomplete after a change of these volumes. It compares
-/// nodes, which costs less than finding the groups.
+/// The volumes whose standby copies may be incomplete, or whose rounds may start, after a change of these
+/// volumes. It compares nodes, which costs less than finding the groups.
 pub(crate) fn affected_by(view: &Snapshot, changed: &BTreeSet<VolumeId>) -> Vec<VolumeId> {
     let has_copy = |it: &Volume| it.activity.standby.iter().any(|copy| is_reported(view, copy));
     let changed = changed.iter().filter_map(|id| view.volume(id)).filter(|it| !has_copy(it));
     let nodes = BTreeSet::from_iter(changed.filter_map(|it| it.node));
     let on_node = |node| view.volumes_concerning(node).filter(move |it| it.node == Some(node));
     let nearby = nodes.into_iter().flat_map(on_node);
-    nearby.filter(|it| it.activity.standby.is_some()).map(|it| it.id).collect()
+    nearby
+        .filter(|it| it.activity.standby.is_some() || it.policy().needs_pool())
+        .map(|it| it.id)
+        .collect()
 }
 
-fn is_reported(view: &Snapshot, copy: &StandbyCopy) -> bool {
+pub(super) fn is_reported(view: &Snapshot, copy: &StandbyCopy) -> bool {
     view.node(&copy.node).is_some_and(|node| node.volume(&copy.name).is_some())
 }

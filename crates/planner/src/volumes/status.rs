@@ -29,13 +29,13 @@ pub enum VolumeState {
     New,
     /// Tasks can use it.
     Ready,
-    /// Its node takes no tasks now.
+    /// Its node takes no tasks now, or cannot use its pool.
     Unavailable,
     /// Its node was removed, or no longer has the current copy.
     Lost,
     /// A user must choose the copy that has the data.
     Conflict,
-    /// A move is in progress.
+    /// A move or a conversion is in progress.
     Moving,
     /// A restore, an import or a failover is in progress.
     Restoring,
@@ -58,6 +58,7 @@ impl VolumeState {
             | DaemonStopped { .. }
             | NodeUnknown { .. }
             | NodeExcluded { .. }
+            | PoolUnavailable { .. }
             | Unknown(_) => Self::Unavailable,
         }
     }
@@ -82,6 +83,8 @@ pub struct VolumeStatus {
     pub standby_problem: Option<FailoverFault>,
     /// The warning that its standby rounds wait for a second node. It replaces their faults.
     pub missing_second_node: Option<ProtectionFault>,
+    /// If it has a standby label and is in use: the plain volumes of its group.
+    pub unconverted: Vec<Volume>,
     /// Its backups need a task, and wait because the stack is stopped.
     pub is_backup_suspended: bool,
 }
@@ -90,6 +93,7 @@ impl VolumeStatus {
     /// False while an automatic failover is under way: a forced one would not wait for the lease.
     fn is_out_of_reach(&self, view: &Snapshot) -> bool {
         self.state == VolumeState::Lost
+            || matches!(self.problem, Some(VolumeFault::PoolUnavailable { .. }))
             || self.state == VolumeState::Unavailable
                 && self.node.is_some_and(|it| view.is_down(it))
                 && !is_pending(view, &self.volume, view.at())
@@ -111,7 +115,10 @@ impl VolumeStatus {
             return None;
         }
         let group = VolumeGroup::of(view, &self.volume);
-        best_node_for(view, &group.services, |it| check_move(view, &group.services, it.id).is_ok())
+        best_node_for(view, &group.services, |it| {
+            it.pool_fault(self.volume.name()).is_none()
+                && check_move(view, &group.services, it.id).is_ok()
+        })
     }
 }
 
@@ -133,7 +140,7 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
                 unavailable(view, volume, it).or_else(|| excluded(volume, it, &users))
             }),
         ) {
-            _ if kind == Some(OperationKind::Move) => (VolumeState::Moving, None),
+            _ if kind.is_some_and(OperationKind::has_last_pass) => (VolumeState::Moving, None),
             _ if kind.is_some_and(OperationKind::switches_copy) => (VolumeState::Restoring, None),
             (Err(fault), _) | (_, Some(fault)) => (VolumeState::of(&fault), Some(fault)),
             (Ok(None), _) if volume.scope == VolumeScope::Single || copies.is_empty() => {
@@ -144,6 +151,9 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
         let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
         let standby_problem = standby_problem(view, volume);
         let missing_second_node = missing_second_node(view, volume.name(), volume.policy());
+        let group = (volume.policy().needs_pool() && !users.is_empty())
+            .then(|| VolumeGroup::of(view, volume));
+        let unconverted = group.iter().flat_map(|it| it.unconverted(view)).cloned().collect();
         let volume = Arc::clone(volume);
         let is_backup_suspended = backup_hook::is_suspended(view, &volume);
         VolumeStatus {
@@ -155,6 +165,7 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
             copies,
             standby_problem,
             missing_second_node,
+            unconverted,
             is_backup_suspended,
         }
     };

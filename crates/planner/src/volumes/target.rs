@@ -1,15 +1,42 @@
-//! Checks a node that is to receive a group of volumes.
+//! Ranks and checks the nodes that could receive a group of volumes.
 
 use swarm_state::Snapshot;
 use swarm_types::fault::{OperationFault, Remedy};
 use swarm_types::object::node::NodeState;
-use swarm_types::{Node, NodeId};
+use swarm_types::{Node, NodeId, Volume};
 
 use super::folders::check_move;
 use super::group::VolumeGroup;
+use super::pool::is_pooled;
 use crate::fit::node_info::NodeSet;
 use crate::fit::services::group_refusal;
 use crate::node_names::{activation, hostname, node_name};
+
+/// How well a node suits the next copy of a volume; the lowest is the best. No rank excludes a node, because
+/// only an attempt shows that its fault has ended.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    /// The node that has failed longest ago is tried again first.
+    failure: Option<usize>,
+    has_pool_problem: bool,
+    lacks_standby: bool,
+    /// A node with any pooled copy probably needs only the difference.
+    lacks_parent: bool,
+}
+
+impl Rank {
+    pub(super) fn of(view: &Snapshot, volume: &Volume, node: &Node) -> Self {
+        let activity = &volume.activity;
+        let mut marks = node.volumes.iter().filter(|it| it.is_pooled).filter_map(|it| it.mark);
+        Self {
+            failure: activity.failed_targets.iter().position(|it| *it == node.id),
+            has_pool_problem: node.pool.as_ref().is_some_and(|it| !it.is_healthy())
+                && is_pooled(view, volume),
+            lacks_standby: activity.standby.as_ref().is_none_or(|it| it.node != node.id),
+            lacks_parent: !marks.any(|mark| mark.volume == volume.id),
+        }
+    }
+}
 
 /// Checks that a node can receive the volumes and run their services.
 pub(super) fn check_target(

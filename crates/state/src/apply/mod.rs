@@ -383,8 +383,8 @@ impl Txn {
             Change::ResetVolume(id) => self.replace_copy(*id, None, CurrentCopy::Empty),
             Change::RemoveVolume(id) => self.remove_volume(*id),
             Change::SetFolderTie(tie) => self.set_folder_tie(tie),
-            Change::ReportVolumes { node, session, volumes } => {
-                self.report_volumes(*node, *session, volumes)
+            Change::ReportVolumes { node, session, volumes, pool } => {
+                self.report_volumes(*node, *session, volumes, pool.as_deref())
             }
             Change::AddTaskVolumes(task, mounts) => self.add_task_volumes(*task, mounts),
             Change::SetVolumeLabels(id, labels) => self.set_volume_labels(*id, labels),

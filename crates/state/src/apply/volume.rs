@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use swarm_types::object::lease::VolumeLease;
+use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{
     CurrentCopy, ReportedVolume, TaskVolume, VolumeMount, VolumeScope,
 };
@@ -93,6 +94,7 @@ impl Txn {
         id: NodeId,
         session: SessionId,
         volumes: &[ReportedVolume],
+        pool: Option<&PoolReport>,
     ) -> Result<(), Refusal> {
         let node = self.need::<Node>(id)?;
         if node.session.as_ref().map(|present| present.id) != Some(session) {
@@ -101,8 +103,13 @@ impl Txn {
         if !volumes.is_sorted_by(|left, right| left.name < right.name) {
             return invalid("reported volumes must be sorted by name, each name once");
         }
-        if node.volumes != volumes || node.unreported_since != 0 {
-            let node = Node { volumes: volumes.to_vec(), unreported_since: 0, ..(**node).clone() };
+        if node.volumes != volumes || node.pool.as_ref() != pool || node.unreported_since != 0 {
+            let node = Node {
+                volumes: volumes.to_vec(),
+                pool: pool.cloned(),
+                unreported_since: 0,
+                ..(**node).clone()
+            };
             self.update(node, Writer::Report)?;
         }
         self.forget_orphaned_writers(id)?;
@@ -213,9 +220,11 @@ impl Txn {
         let mut activity = old.activity.clone();
         activity.leave_generation(old.generation, command, self.at);
         self.forget_removed_copies(old.id, &mut activity);
+        activity.forget_failures();
         let lineage =
             if self.has_same_data(old, node, &copy) { old.activity.lineage } else { generation };
         // These copies have the data of the old generation, which may now be their only trace.
+        activity.superseded.clear();
         let (standby, moved_from, orphaned_writer) = Default::default();
         let activity = VolumeActivity { lineage, standby, moved_from, orphaned_writer, ..activity };
         let removed_hostname = String::new();

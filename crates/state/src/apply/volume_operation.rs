@@ -30,6 +30,8 @@ impl Txn {
         let was_shared = volume.policy().is_shared;
         let old_retention = volume.policy().retention;
         volume.annotations.copy_labels(labels);
+        // This is how a user retries after fixing the cause.
+        volume.activity.forget_failures();
         let changes_guards = volume.policy().is_shared != was_shared;
         if changes_guards {
             volume.images.clear();
@@ -184,13 +186,18 @@ impl Txn {
     }
 
     /// A restored state may be older than the copies, so it must neither continue an operation nor
-    /// delete the source of a move.
+    /// delete a copy.
     pub(super) fn forget_volume_operations(&mut self) -> Result<(), Refusal> {
         let volumes = self.tables.volumes.into_iter().map(|(_, volume)| Volume::clone(volume));
-        let affected = |it: &Volume| it.operation().is_some() || !it.activity.moved_from.is_empty();
+        let affected = |it: &Volume| {
+            it.operation().is_some()
+                || !it.activity.moved_from.is_empty()
+                || !it.activity.superseded.is_empty()
+        };
         for mut volume in volumes.filter(affected).collect::<Vec<_>>() {
             volume.activity.operation = None;
             volume.activity.moved_from = Vec::new();
+            volume.activity.superseded = Vec::new();
             volume.activity.standby_round = None;
             self.update(volume, Writer::Planner)?;
         }

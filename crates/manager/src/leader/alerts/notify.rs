@@ -9,12 +9,13 @@
 //! Only the problems that were sent are replicated. A new leader starts without sightings, so it may be
 //! late with a message, but repeats none.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_types::Timestamp;
 use swarm_types::object::alert::{Alert, AlertKind, SentProblem};
-use swarm_types::problem::{Incident, Problem, Severity};
+use swarm_types::problem::{Incident, Problem, ProblemKind, Severity};
 
 /// How long a problem lasts before it is sent.
 const MIN_AGE: Duration = Duration::from_secs(60);
@@ -52,6 +53,22 @@ struct Sighting {
     effect_at: Option<Duration>,
 }
 
+impl Sighting {
+    /// The problem as a receiver gets it.
+    fn shown(&self, faults_only: bool) -> Cow<'_, Problem> {
+        let mut problem = Cow::Borrowed(&self.problem);
+        if faults_only && is_for_all(&problem) && problem.severity != Severity::Fault {
+            problem.to_mut().severity = Severity::Fault;
+        }
+        problem
+    }
+}
+
+/// Whether a receiver of faults gets the problem. Everything works after a failover, but it has cost writes.
+fn is_for_all(problem: &Problem) -> bool {
+    problem.severity == Severity::Fault || problem.kind == ProblemKind::Failover
+}
+
 /// The next step for a receiver.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Message {
@@ -69,7 +86,7 @@ impl Sightings {
         for problem in problems {
             let age = problem.since.map_or(Duration::ZERO, |since| wall.since(since));
             let known = self.by_key.get(&problem.key).filter(|it| self.is_recent(it.seen_at));
-            let is_fault = problem.severity == Severity::Fault;
+            let is_fault = is_for_all(&problem);
             let last_fault = known.and_then(|it| it.fault_at);
             let escalates = is_fault && !last_fault.is_some_and(|at| self.is_recent(at));
             let due_at = match known {
@@ -94,7 +111,8 @@ impl Sightings {
     /// The next message for a receiver that has got `sent`; `None` if none is due.
     pub(super) fn next_message(&self, sent: &[SentProblem], faults_only: bool) -> Option<Message> {
         let present = self.by_key.values().filter(|it| it.seen_at == self.now);
-        let mut incidents = Incident::group(present.map(|it| &it.problem));
+        let present = Vec::from_iter(present.map(|it| it.shown(faults_only)));
+        let mut incidents = Incident::group(present.iter().map(AsRef::as_ref));
         if faults_only {
             incidents.retain(|it| it.severity() == Severity::Fault);
             for incident in &mut incidents {
@@ -183,7 +201,7 @@ impl Sightings {
         lines.extend(over.iter().map(|it| format!("- {}", it.text)));
         for sighting in lasting.iter().filter_map(|it| self.by_key.get(&it.key)) {
             lines.extend(describe("Still:", &sighting.problem));
-            open.0.insert(sighting.problem.key.clone(), record(&sighting.problem, None));
+            open.0.insert(sighting.problem.key.clone(), record(&sighting.shown(faults_only), None));
         }
         open.0.retain(|key, it| *key != root.key && it.cause.as_ref() != Some(&root.key));
         Some(lines)

@@ -8,6 +8,7 @@ use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
 use swarm_types::{Change, Reason, Task, TaskState};
 
 use super::auto_failover::{awaits_turn, withdraw};
+use super::conversion;
 use super::failover::{follow_source, with_advice};
 use super::running::{Running, Step, VolumeDecision};
 use crate::disruption::{RETRY, check_disruption};
@@ -25,7 +26,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 const TURN_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) fn step(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
-    let withdrawn = withdraw(builder.view, running, builder.now);
+    let withdrawn = withdraw(builder.view, running, builder.now)
+        .or_else(|| conversion::withdraw(builder.view, running));
     if let Some(decision) = withdrawn.or_else(|| follow_source(builder.view, running, builder.now))
     {
         return Step::Decide(decision);
@@ -48,7 +50,10 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
         return Some(OperationFault::NodeDown { node: node_name(view, node) });
     }
     let needs_source = operation.kind.is_transfer()
-        || matches!(operation.kind, OperationKind::Backup | OperationKind::Cleanup);
+        || matches!(
+            operation.kind,
+            OperationKind::Backup | OperationKind::Convert | OperationKind::Cleanup
+        );
     let mut volumes = running.volumes.iter().filter(|_| needs_source);
     volumes.find_map(|(volume, _)| Some(locate(view, volume, |_| true).err()?.into()))
 }
@@ -57,16 +62,16 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
     let view = builder.view;
     let now = builder.now;
     let operation = running.operation;
-    let is_move = operation.kind == OperationKind::Move;
-    // A move completes its copies only after the tasks have ended.
-    if let Some(fault) = running.missing_copy(view).filter(|_| !is_move) {
+    let has_last_pass = operation.kind.has_last_pass();
+    // A move or a conversion completes its copies only after the tasks have ended.
+    if let Some(fault) = running.missing_copy(view).filter(|_| !has_last_pass) {
         return Step::Decide(running.fail(fault, now));
     }
     let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
     let timeout = stop_timeout(view, &tasks);
     let deadline = operation.stopping_since.unwrap_or(now).after(timeout);
     let (unreachable, reachable): (Vec<&Task>, Vec<&Task>) =
-        tasks.iter().partition(|task| !is_move && is_unreachable(view, task));
+        tasks.iter().partition(|task| !has_last_pass && is_unreachable(view, task));
     let mut safe_at = now;
     for task in unreachable.iter().filter(|_| !operation.force) {
         match fenced_at(builder, task) {
@@ -85,7 +90,14 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
         return if deadline.since(now) > timeout - STOP_TIMEOUT / 2 {
             Step::Wait(Some(now.after(RETRY)))
         } else {
-            Step::Decide(running.fail(over.fault("add --force"), now))
+            Step::Decide(running.fail(
+                over.fault(if operation.is_scheduled {
+                    "raise its disruption budget"
+                } else {
+                    "add --force"
+                }),
+                now,
+            ))
         };
     }
     // Wait for running jobs first: a migration must not be interrupted, and needs its database.
@@ -102,7 +114,7 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
         Some(_) if safe_at > now => Step::Wait(Some(safe_at.min(deadline))),
         Some(_) => Step::Wait(Some(deadline)),
         None if safe_at > now => Step::Wait(Some(safe_at)),
-        None if is_move => Step::Decide(running.enter(OperationPhase::Finishing, now)),
+        None if has_last_pass => Step::Decide(running.enter(OperationPhase::Finishing, now)),
         None if awaits_turn(view, running, now) => Step::Wait(Some(now.after(TURN_INTERVAL))),
         None => {
             let mut switch = running.switch(view, now);

@@ -14,6 +14,7 @@ use super::advance::fault;
 use super::running::Running;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::locate;
+use crate::volumes::standby::is_reported;
 
 /// The jobs of a node, without their repositories.
 #[must_use]
@@ -31,7 +32,8 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
     let worker = running.worker()?;
     let is_transfer = operation.kind.is_transfer();
     let is_receiver = is_transfer && operation.node == node;
-    let has_work = is_transfer || operation.phase == OperationPhase::Copying;
+    let has_work =
+        is_transfer || operation.kind.has_last_pass() || operation.phase == OperationPhase::Copying;
     if !has_work || !is_receiver && worker != node || fault(view, running).is_some() {
         return None;
     }
@@ -39,11 +41,11 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
     let peer_node = peer.and_then(|id| view.node(&id));
     let peer_addr = peer_node.filter(|_| !is_receiver).and_then(|node| node.peer_addr());
     let peer_keys = peer_node.into_iter().flat_map(|it| [&it.key_fingerprint, &it.manager_key]);
-    let needs_images = operation.node == node && operation.kind != OperationKind::RestoreAs;
+    let needs_images = operation.node == node && operation.kind != OperationKind::Convert;
     let needs_images = needs_images && (is_transfer || operation.kind.switches_copy());
     Some(VolumeJob {
         id: operation.id,
-        volumes: running.volumes.iter().map(|(volume, it)| for_job(volume, it)).collect(),
+        volumes: running.volumes.iter().map(|(volume, it)| for_job(view, volume, it)).collect(),
         peer,
         peer_keys: peer_keys.filter(|key| !key.is_empty()).cloned().collect(),
         peer_addr: peer_addr.map(|addr| addr.to_string()).unwrap_or_default(),
@@ -59,13 +61,16 @@ fn for_node(volume: &Volume) -> Volume {
     let mut volume = Volume { meta: Meta::default(), ..volume.clone() };
     volume.activity.outcomes.clear();
     volume.activity.old_copies.clear();
+    volume.activity.superseded.clear();
     volume.activity.operation = None;
     volume.activity.standby_round = None;
     volume
 }
 
-fn for_job(volume: &Volume, operation: &Operation) -> Volume {
+fn for_job(view: &Snapshot, volume: &Volume, operation: &Operation) -> Volume {
     let mut volume = for_node(volume);
+    // A round must not count as idle if the copy that it would confirm is gone.
+    volume.activity.standby.take_if(|it| !is_reported(view, it));
     let progress = OperationProgress::default();
     volume.activity = volume.activity.with(Operation { progress, ..operation.clone() });
     volume
@@ -105,7 +110,8 @@ pub fn moved_copies(view: &Snapshot, node: NodeId) -> Vec<Volume> {
     let has_name = |volume: &Volume| {
         let mut moved = volume.activity.moved_from.iter().filter(|it| it.node == node);
         let mark = || view.node(&node)?.volume(volume.name())?.mark;
-        moved.any(|it| mark().is_some_and(|mark| mark.id == it.copy))
+        // After a conversion, the adoption of the new copy renames the old one.
+        volume.node != Some(node) && moved.any(|it| mark().is_some_and(|mark| mark.id == it.copy))
     };
     view.volumes_concerning(node)
         .filter(|volume| has_name(volume))

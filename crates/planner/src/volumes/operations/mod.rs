@@ -1,7 +1,7 @@
 //! Drives the operations on volumes: moves, backups, restores, standby copies and failovers.
 //!
 //! ```text
-//! move               Copying -> Stopping -> Finishing -> switch
+//! move, conversion   Copying -> Stopping -> Finishing -> switch
 //! restore, failover  Copying -> Stopping -> switch
 //! import                        Stopping -> switch
 //! all others         Copying -> end
@@ -14,13 +14,17 @@
 //! its part, and [`report`] handles its answer. [`advance`] stops tasks, and ends an operation that has
 //! lost a node. The switch makes the new copies of a group current in one write. Every failure before
 //! it leaves the current copies as they are.
+//! [`retry`] delays the next attempt, and [`obsolete`] lists the copies that nodes remove.
 
 mod advance;
 pub(crate) mod auto_failover;
 mod budget;
+mod conversion;
 mod failover;
 mod jobs;
+mod obsolete;
 mod report;
+mod retry;
 pub(crate) mod running;
 mod start;
 mod timer;
@@ -32,6 +36,7 @@ use swarm_types::fault::OperationFault;
 use swarm_types::{ClusterTime, ObjectId, Reason, Volume, VolumeId};
 
 pub use jobs::{adopted_copies, moved_copies, volume_jobs};
+pub use obsolete::obsolete_copies;
 pub use report::{JobReport, report_job};
 pub use start::{OperationRequest, start_operation};
 

@@ -13,8 +13,10 @@ use swarm_types::{Change, ClockReading, IdSource, Meta, NodeId, OperationId, Vol
 
 use super::advance::fault;
 use super::failover::with_advice;
+use super::obsolete;
 use super::running::{Running, VolumeDecision, ended};
 use crate::volumes::group::VolumeGroup;
+use crate::volumes::standby::is_reported;
 use crate::volumes::target::check_target;
 
 /// What a node says about its job.
@@ -71,14 +73,17 @@ fn done(
     let kind = running.operation.kind;
     match kind {
         OperationKind::Move => check_move(view, running)?,
+        OperationKind::Backup | OperationKind::Standby
+            if result.snapshots.len() != running.volumes.len() =>
+        {
+            return Err(OperationFault::NotAllSaved);
+        }
+        OperationKind::Standby if is_idle_round(view, running, result) => {}
         OperationKind::Restore
         | OperationKind::RestoreAs
         | OperationKind::Standby
         | OperationKind::Failover => {
             running.missing_copy(view).map_or(Ok(()), Err)?;
-        }
-        OperationKind::Backup if result.snapshots.len() != running.volumes.len() => {
-            return Err(OperationFault::NotAllSaved);
         }
         _ => {}
     }
@@ -86,7 +91,7 @@ fn done(
         OperationPhase::Finishing => Ok(running.switch(view, now)),
         _ if kind.switches_copy() => Ok(running.enter(OperationPhase::Stopping, now)),
         _ => {
-            let mut decision = record(running, result, clock);
+            let mut decision = record(view, running, result, clock);
             if kind == OperationKind::RestoreAs {
                 decision.changes.push(restored_volume(view, running, ids)?);
             }
@@ -108,8 +113,23 @@ fn check_move(view: &Snapshot, running: &Running<'_>) -> Result<(), OperationFau
     check_target(view, &group, running.operation.node)
 }
 
+/// True if a round has made no copy, because the standby copies already show its snapshots.
+fn is_idle_round(view: &Snapshot, running: &Running<'_>, result: &PhaseResult) -> bool {
+    let mut volumes = running.volumes.iter().zip(&result.snapshots);
+    running.missing_copy(view).is_some()
+        && volumes.all(|((volume, round), snapshot)| {
+            let standby = volume.activity.standby.as_ref().filter(|it| is_reported(view, it));
+            standby.is_some_and(|it| it.node == round.node && it.snapshot == *snapshot)
+        })
+}
+
 /// Ends an operation that leaves the current copies as they are.
-fn record(running: &Running<'_>, result: &PhaseResult, clock: ClockReading) -> VolumeDecision {
+fn record(
+    view: &Snapshot,
+    running: &Running<'_>,
+    result: &PhaseResult,
+    clock: ClockReading,
+) -> VolumeDecision {
     let now = clock.now;
     let pause = result.pause;
     let warnings = result.warnings.clone();
@@ -117,10 +137,10 @@ fn record(running: &Running<'_>, result: &PhaseResult, clock: ClockReading) -> V
     let started_at = running.operation.started_at;
     let taken_at = started_at.after(now.since(started_at).saturating_sub(result.age));
     let mut decision = VolumeDecision::default();
+    let is_idle = is_idle_round(view, running, result);
     let mut snapshots = result.snapshots.iter();
     for &(volume, operation) in &running.volumes {
         let mut activity = ended(volume, &outcome);
-        let node = operation.node;
         match operation.kind {
             OperationKind::Backup => {
                 let snapshot = snapshots.next().cloned().unwrap_or_default();
@@ -135,15 +155,22 @@ fn record(running: &Running<'_>, result: &PhaseResult, clock: ClockReading) -> V
                 activity.last_backup.take_if(|it| result.snapshots.contains(&it.snapshot));
             }
             OperationKind::Standby => {
-                if activity.standby.as_ref().is_some_and(|it| it.node != node) {
-                    activity.leave_standby("a change of the standby node", now);
+                if !is_idle {
+                    obsolete::leave_standby(&mut activity);
                 }
-                let previous = activity.standby.take().filter(|it| it.node == node);
-                let name = operation.copy.clone();
-                let spare = previous.map(|it| it.name);
-                let spare = spare.unwrap_or_default();
-                activity.standby =
-                    Some(StandbyCopy { node, name, spare, taken_at, clock_ahead: clock.ahead });
+                activity.standby = Some(StandbyCopy {
+                    node: operation.node,
+                    name: activity
+                        .standby
+                        .take()
+                        .map_or_else(|| operation.copy.clone(), |it| it.name),
+                    snapshot: snapshots.next().cloned().unwrap_or_default(),
+                    round_started_at: started_at,
+                    taken_at,
+                    clock_ahead: clock.ahead,
+                });
+                activity.forget_failures();
+                obsolete::release(view, volume, &mut activity);
             }
             OperationKind::Cleanup => {
                 activity.moved_from.retain(|it| it.copy.as_str() != operation.copy);

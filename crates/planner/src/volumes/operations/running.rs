@@ -12,7 +12,7 @@ use swarm_types::object::volume_operation::{
 };
 use swarm_types::{Change, ClusterTime, Expect, Expected, NodeId, ObjectId, OperationId, Volume};
 
-use super::{auto_failover, failover};
+use super::{auto_failover, failover, obsolete, retry};
 use crate::node_names::node_name;
 use crate::volumes::repository::record_damage;
 
@@ -133,19 +133,14 @@ impl<'v> Running<'v> {
             let node = operation.node;
             let name = operation.copy.clone();
             let mut activity = ended(volume, &outcome);
-            activity.switch_generation(volume.generation, outcome.kind, now);
+            activity.leave_generation(volume.generation, outcome.kind.as_str(), now);
             if let Some(lost) = lost_writes {
                 auto_failover::record_loss(&mut activity, volume.generation, lost);
             }
             decision.set(volume, activity.clone());
             // This also forgets the standby copy and the sources of moves.
             decision.changes.push(Change::AdoptVolume { volume: volume.id, node, name });
-            let CurrentCopy::Recorded { id: copy, .. } = volume.copy else { continue };
-            if let Some(source) = volume.node.filter(|_| operation.kind == OperationKind::Move) {
-                // The data is the same after a move, so the standby copy stays valid.
-                activity.standby.take_if(|standby| standby.node == node);
-                activity.moved_from.push(MovedCopy { node: source, copy, moved_at: now });
-                activity.moved_from.drain(..activity.moved_from.len().saturating_sub(MAX_MOVED));
+            if let Some(activity) = continued(volume, operation, activity, now) {
                 decision.changes.push(Change::SetVolumeActivity(volume.id, Box::new(activity)));
             }
         }
@@ -153,10 +148,41 @@ impl<'v> Running<'v> {
     }
 }
 
+/// The activity after a switch to a copy of the same data; `None` for a restore and an import.
+fn continued(
+    volume: &Volume,
+    operation: &Operation,
+    mut activity: VolumeActivity,
+    now: ClusterTime,
+) -> Option<VolumeActivity> {
+    let CurrentCopy::Recorded { id: copy, .. } = volume.copy else { return None };
+    if operation.kind.has_last_pass() {
+        // A standby copy on a third node stays valid.
+        if activity.standby.as_ref().is_some_and(|it| it.node == operation.node) {
+            obsolete::leave_standby(&mut activity);
+        }
+        activity.moved_from.push(MovedCopy { node: volume.node?, copy, moved_at: now });
+        activity.moved_from.drain(..activity.moved_from.len().saturating_sub(MAX_MOVED));
+    } else if operation.kind == OperationKind::Failover {
+        obsolete::leave_current(&mut activity, volume);
+        activity.moved_from.clear();
+        activity.orphaned_writer = None;
+    } else {
+        return None;
+    }
+    activity.superseded.iter_mut().for_each(|it| it.awaits_round = true);
+    activity.forget_failures();
+    Some(activity)
+}
+
 /// The activity of a volume after its operation has ended with that outcome.
 pub(super) fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivity {
     let mut activity = volume.activity.clone();
-    *activity.running_mut(outcome.kind) = None;
+    let operation = activity.running_mut(outcome.kind).take();
+    if let Some(fault) = &outcome.fault {
+        retry::record_failure(volume, outcome.kind, fault, &mut activity);
+        operation.iter().for_each(|it| obsolete::leave_unfinished(&mut activity, it));
+    }
     activity.outcomes.retain(|it| it.kind != outcome.kind);
     activity.outcomes.push(outcome.clone());
     record_damage(volume, outcome, &mut activity);

@@ -1,6 +1,6 @@
 //! Checks a request for an operation, and starts it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, OperationFault};
@@ -17,6 +17,7 @@ use swarm_types::{
 use super::advance::needs_force;
 use super::budget;
 use super::failover::{as_move, standby_node};
+use super::obsolete;
 use super::running::{Running, VolumeDecision, ended};
 use crate::fit::services::best_node_for;
 use crate::node_names::{hostname, node_name};
@@ -25,8 +26,9 @@ use crate::volumes::folders::check_move;
 use crate::volumes::group::{VolumeGroup, is_node_unreachable, is_unreachable, tasks_of};
 use crate::volumes::locate::locate;
 use crate::volumes::orphan::{orphan_needs_force, orphaned_writer};
+use crate::volumes::pool::is_plain;
 use crate::volumes::repository_refusal;
-use crate::volumes::target::{check_target, not_ready, ready};
+use crate::volumes::target::{Rank, check_target, not_ready, ready};
 
 /// What a user asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -154,21 +156,25 @@ fn end_other_operations(
     for volume in volumes {
         let all = Running::all_of(view, volume);
         for running in all.iter().filter(|it| it.operation.kind.excludes(request.kind)) {
-            let Operation { kind, is_scheduled, .. } = *running.operation;
+            let Operation { kind, is_scheduled, phase, .. } = *running.operation;
             // The managers notice a dead host only after its heartbeat has timed out.
             let is_given_up = is_node_unreachable(view, running.worker())
                 || request.force && !kind.switches_copy();
-            let gives_way = is_scheduled || is_given_up && request.kind.switches_copy();
+            // A conversion that is replaced now would stop the services a second time.
+            let has_stopped = kind == OperationKind::Convert && phase != OperationPhase::Copying;
+            let gives_way =
+                is_scheduled && !has_stopped || is_given_up && request.kind.switches_copy();
             if !gives_way {
                 return Err(volume.busy_reason().unwrap_or_default());
             }
             let fault = Some(OperationFault::Replaced { by: request.kind.as_str().to_owned() });
             let outcome = OperationOutcome { fault, ..running.success(now) };
-            for &(other, _) in &running.volumes {
+            for &(other, operation) in &running.volumes {
                 let other: &mut Volume = changed.entry(other.id).or_insert_with(|| other.clone());
                 if is_scheduled {
                     // Without an outcome, the replaced operation is due again afterwards.
                     *other.activity.running_mut(kind) = None;
+                    obsolete::leave_unfinished(&mut other.activity, operation);
                 } else {
                     other.activity = ended(other, &outcome);
                 }
@@ -228,7 +234,8 @@ pub(super) fn check<'v>(
     now: ClusterTime,
 ) -> Result<Checked<'v>, OperationFault> {
     use OperationKind::{
-        Backup, Check, Cleanup, Expire, Failover, Import, Move, Restore, RestoreAs, Standby,
+        Backup, Check, Cleanup, Convert, Expire, Failover, Import, Move, Restore, RestoreAs,
+        Standby,
     };
     let name = volume.name();
     let kind = request.kind;
@@ -254,6 +261,7 @@ pub(super) fn check<'v>(
             Some(fault) => return Err(fault),
             None => source(view, &group)?.id,
         },
+        Convert => source(view, &group)?.id,
         Failover => standby_node(view, volume, now, &mut warnings)?,
         Check | Cleanup | Expire | Restore | RestoreAs | Import => {
             let node = request.node.or_else(|| view.volume_node(volume));
@@ -268,6 +276,7 @@ pub(super) fn check<'v>(
     }
     let takes_part = |it: &&Volume| match kind {
         Move | Standby | Backup | Failover => true,
+        Convert => is_plain(view, it),
         // A backup of one folder cannot replace its volume.
         Restore if request.with_group && it.policy().path.is_none() => true,
         _ => it.id == volume.id,
@@ -339,15 +348,14 @@ fn target(
     if let Some(node) = request.node {
         return check_target(view, group, node).map(|()| node);
     }
-    let standby = volume.activity.standby.as_ref().map(|standby| standby.node);
-    let stays = |node: &NodeId| {
-        request.kind == OperationKind::Standby && check_target(view, group, *node).is_ok()
-    };
     let is_candidate = |node: &Node| node.id != source.id && node.peer_addr().is_some();
     let is_untied =
         |it: &Node| is_candidate(it) && check_move(view, &group.services, it.id).is_ok();
-    let best = || best_node_for(view, &group.services, is_untied);
-    standby.filter(stays).or_else(best).ok_or_else(|| {
+    let rank = |node: &Node| Rank::of(view, volume, node);
+    let ranks = BTreeSet::from_iter(view.nodes().map(|it| rank(it)));
+    let best =
+        |wanted| best_node_for(view, &group.services, |it| rank(it) == wanted && is_untied(it));
+    ranks.into_iter().find_map(best).ok_or_else(|| {
         let mut others = view.nodes().filter(|it| it.takes_tasks() && is_candidate(it));
         let tied = others.find_map(|it| check_move(view, &group.services, it.id).err());
         tied.unwrap_or_else(|| OperationFault::NoTarget { volumes: group.names() })

@@ -1,5 +1,5 @@
-//! Starts the operations that are due: backups, standby copies, checks of repositories, and the
-//! removal of the source of a move. Also names those that have failed or are overdue.
+//! Starts the operations that are due: backups, conversions, standby copies, checks of repositories, and
+//! the removal of the source of a move. Also names those that have failed or are overdue.
 //!
 //! All times follow from the state, so a new leader neither repeats nor skips a run. Schedules of backups
 //! follow the wall clock. Intervals follow the cluster's clock.
@@ -18,12 +18,13 @@ use swarm_types::{ClockReading, ClusterTime, TaskState, Timestamp, Volume};
 use super::budget::has_turn;
 use super::running::{Step, VolumeDecision, ended};
 use super::start::{OperationRequest, check};
+use super::{conversion, retry};
 use crate::plan_builder::PlanBuilder;
 use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::locate::is_readable;
 use crate::volumes::repository_refusal;
-use crate::volumes::standby::{first_round_delayed_until, needs_early_round};
+use crate::volumes::standby::{first_round_delayed_until, last_migration, needs_early_round};
 use crate::volumes::status::VolumeStatus;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -31,8 +32,6 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Number of old copies left by moves that are retained for a week. Older ones would fill the disks of a
 /// volume that moves often.
 const RETAINED_SOURCES: usize = 3;
-/// Minimum time after a failed standby copy, because each attempt may freeze the tasks.
-const STANDBY_RETRY: Duration = Duration::from_secs(30);
 /// A standby round may take one interval before the copy is overdue, and at least this time.
 const MIN_ROUND_TIME: Duration = Duration::from_secs(30);
 /// Maximum clock skew between two leaders that does not cause a repeated backup.
@@ -49,6 +48,39 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     if builder.view.is_drill() {
         return Step::Wait(None);
     }
+    start_due(builder, volume).or_else(|| follow_label(builder, volume))
+}
+
+/// Converts the group of a volume with a standby label. Without a label, no round will release the copies
+/// that wait for one, so they become stale copies.
+fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
+    let view = builder.view;
+    let awaits_round = volume.activity.superseded.iter().any(|it| it.awaits_round);
+    if !policy(volume).needs_pool() && !awaits_round {
+        return Step::Wait(None);
+    }
+    let group = VolumeGroup::of(view, volume);
+    builder.examined += group.examined;
+    if group.standby_interval().is_none() {
+        let mut activity = volume.activity.clone();
+        activity.superseded.retain(|it| !it.awaits_round);
+        let mut decision = VolumeDecision::default();
+        decision.set(volume, activity);
+        return Step::Decide(decision);
+    }
+    let kind = OperationKind::Convert;
+    let is_possible =
+        |it: &&Volume| !group.services.is_empty() && may_start(view, kind) && is_readable(view, it);
+    let Some(plain) = group.unconverted(view).first().copied().filter(is_possible) else {
+        return Step::Wait(None);
+    };
+    match conversion::delayed_until(view, &group, builder.now) {
+        None => start(builder, plain, &group, kind),
+        until => Step::Wait(until),
+    }
+}
+
+fn start_due(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let now = builder.now;
     let is_recorded = matches!(volume.copy, CurrentCopy::Recorded { .. });
@@ -69,6 +101,7 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let is_needed = |kind: &OperationKind| match kind {
         OperationKind::Cleanup => true,
         OperationKind::Backup => is_mounted && !is_suspended(),
+        OperationKind::Standby => is_mounted && group.unconverted(view).is_empty(),
         _ => is_mounted,
     };
     let kinds = due.into_iter().map(|(kind, _)| kind).filter(is_needed);
@@ -83,7 +116,8 @@ fn start(
 ) -> Step {
     let view = builder.view;
     let now = builder.now;
-    let is_of_group = matches!(kind, OperationKind::Backup | OperationKind::Standby);
+    let is_of_group =
+        matches!(kind, OperationKind::Backup | OperationKind::Standby | OperationKind::Convert);
     if is_of_group && group.volumes.iter().any(|other| awaits_adoption(view, other)) {
         return Step::Wait(Some(now.after(BUSY_RETRY)));
     }
@@ -142,7 +176,11 @@ fn copy_due_at(builder: &PlanBuilder<'_>, volume: &Volume) -> Option<ClusterTime
     let times = due.filter_map(|(kind, at)| match kind {
         // The time of a late backup is always `now`, so standby rounds would overtake it forever.
         OperationKind::Backup if at <= builder.now => Some(ClusterTime::default()),
-        OperationKind::Standby => Some(at),
+        OperationKind::Standby
+            if VolumeGroup::of(builder.view, volume).unconverted(builder.view).is_empty() =>
+        {
+            Some(at)
+        }
         _ => None,
     });
     times.min()
@@ -195,29 +233,31 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
         if activity.moved_from.len() > RETAINED_SOURCES { Duration::ZERO } else { WEEK };
     let cleanup = activity.moved_from.first().map(|it| it.moved_at.after(retention));
     let cleanup = cleanup.map(|at| failed_at(Cleanup).map_or(at, |it| at.max(it.after(HOUR))));
-    // An automatic failover needs a recent copy on a node that is up.
-    let is_urgent = policy.auto_failover.is_some();
-    // A new node may be the target that the failed round lacked.
-    let is_current = |at: &ClusterTime| {
-        builder.view.nodes().all(|node| node.status.activated_at.is_none_or(|it| it <= *at))
-    };
-    let round_failed_at = failed_at(Standby).filter(is_current);
-    let interval = policy.standby.filter(|_| !builder.view.is_single_host());
-    let standby = interval.map(|interval| match (round_failed_at, &activity.standby) {
-        (Some(at), _) if is_urgent => at.after(interval.clamp(BUSY_RETRY, STANDBY_RETRY)),
-        (None, Some(standby)) if is_urgent && builder.is_down(standby.node) => {
-            ClusterTime::default()
-        }
-        (Some(at), _) => at.after(interval.max(STANDBY_RETRY)),
-        (None, Some(standby)) if !needs_early_round(builder.view, volume) => {
-            standby.taken_at.after(interval)
-        }
-        (None, _) => ClusterTime::default(),
-    });
-    let earliest = first_round_delayed_until(builder.view, volume, builder.now);
-    let standby = standby.map(|at| at.max(earliest.unwrap_or_default()));
+    let standby = policy.standby.and_then(|it| round_due_at(builder, volume, it));
     let all = [(Backup, backup), (Check, check), (Cleanup, cleanup), (Standby, standby)];
     all.into_iter().filter_map(|(kind, at)| Some((kind, at?))).collect()
+}
+
+/// The interval counts from the start of a round, so the time that a round takes doesn't add to it.
+fn round_due_at(
+    builder: &PlanBuilder<'_>,
+    volume: &Volume,
+    interval: Duration,
+) -> Option<ClusterTime> {
+    let view = builder.view;
+    if view.is_single_host() {
+        return None;
+    }
+    let usable = volume.activity.standby.as_ref().filter(|standby| {
+        // An automatic failover needs a copy on a node that is up. Others give the node their interval to return.
+        let is_lost = volume.policy().auto_failover.is_some() && builder.is_down(standby.node);
+        !is_lost
+            && last_migration(view, volume) <= Some(standby.round_started_at)
+            && !needs_early_round(view, volume)
+    });
+    let regular = usable.map(|it| it.round_started_at.after(interval));
+    let due = retry::round_at(view, volume).or(regular);
+    Some(due.max(first_round_delayed_until(view, volume, builder.now)).unwrap_or_default())
 }
 
 /// True if the last backup has failed before or during the start of a task on the volume.
@@ -310,6 +350,12 @@ impl VolumeStatus {
     pub fn standby_faults(&self, now: ClusterTime) -> Vec<ProtectionFault> {
         let volume = &self.volume;
         let name = || volume.name().to_owned();
+        let mut unconverted = self.unconverted.iter();
+        if let Some(failed) =
+            unconverted.find_map(|it| last_failure(it, OperationKind::Convert, now))
+        {
+            return vec![failed];
+        }
         let has_rounds = self.is_used() && self.missing_second_node.is_none();
         let Some(interval) = policy(volume).standby.filter(|_| has_rounds) else {
             return Vec::new();

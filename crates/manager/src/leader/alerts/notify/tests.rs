@@ -14,13 +14,13 @@ type Listed = (&'static str, Range<u64>);
 fn problem(text: &str) -> Problem {
     let (key, cause) = text.split_once('<').map_or((text, None), |it| (it.0, Some(it.1)));
     let severity = if key.ends_with('?') { Severity::Warning } else { Severity::Fault };
-    let advice = if key.ends_with('!') { "act" } else { "" };
+    let advice = if key.ends_with('!') || key == "lost-writes?" { "act" } else { "" };
     let key = key.trim_end_matches(['?', '!']).to_owned();
     Problem {
         fault: None,
         text: key.clone(),
+        kind: if key == "lost-writes" { ProblemKind::Failover } else { ProblemKind::NodeDown },
         key,
-        kind: ProblemKind::NodeDown,
         severity,
         object: String::new(),
         node: None,
@@ -267,4 +267,23 @@ fn beginning_lists_its_problems_with_the_root_cause_first() {
 
     assert_eq!(begun.problems, [problem("node"), problem("app<node")]);
     assert_eq!(ended.problems, []);
+}
+
+#[test]
+fn lost_writes_reach_a_receiver_of_faults_once() {
+    for (node, effect, expected) in [
+        ("node?", "lost-writes?<node", 1),
+        ("node", "lost-writes?<node", 1),
+        ("node?", "other?<node", 0),
+    ] {
+        let alone = effect.trim_end_matches("<node");
+        let listed = [(node, 0..300), (effect, 90..300), (alone, 300..600)];
+
+        let all = messages_to(true, &listed, 0, &(0..0));
+
+        let named = all
+            .iter()
+            .filter(|it| it.contains("FAULT") && it.contains(alone.trim_end_matches('?')));
+        assert_eq!(named.count(), expected, "{all:?}");
+    }
 }

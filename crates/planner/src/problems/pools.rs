@@ -1,0 +1,71 @@
+//! A pool that is full or has a fault, as the one cause of what its volumes and standby copies suffer.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::fault::CopyFault;
+use swarm_types::problem::{Problem, ProblemKind};
+use swarm_types::text::binary_size;
+use swarm_types::{Node, NodeId, Volume};
+
+use super::nodes;
+use crate::volumes::pool::is_pooled;
+
+const SUFFIX: &str = "/pool";
+/// Maximum number of volumes that a list names.
+const MAX_NAMED: usize = 10;
+
+/// Key of the problem of the node's pool; `None` without one. A host without btrfs is only the problem
+/// of the volumes that need it.
+pub(super) fn cause(view: &Snapshot, id: NodeId) -> Option<String> {
+    let pool = view.node(&id)?.pool.as_ref().filter(|it| !it.is_healthy())?;
+    let is_absent = matches!(pool.fault, Some(CopyFault::PoolUnsupported { .. }))
+        && pool.unavailable.is_empty();
+    (!is_absent).then(|| nodes::key(id) + SUFFIX)
+}
+
+/// As [`cause`], for the pool that has or must get the volume's current copy.
+pub(super) fn cause_of(view: &Snapshot, volume: &Volume) -> Option<String> {
+    let node = view.node(&volume.node?)?;
+    let needs_pool = volume.policy().needs_pool()
+        || is_pooled(view, volume)
+        || node.pool_fault(volume.name()).is_some();
+    cause(view, node.id).filter(|_| needs_pool)
+}
+
+/// The problem of a node that is ready.
+pub(super) fn problem(view: &Snapshot, node: &Node) -> Option<Problem> {
+    cause(view, node.id)?;
+    let pool = node.pool.as_ref()?;
+    let mut text = match &pool.fault {
+        Some(fault) => format!(": {fault}"),
+        None => format!(": its pool of {} is full, and cannot grow", binary_size(pool.size)),
+    };
+    text += &affected(view, "the volumes", |it| {
+        it.node == Some(node.id) && cause_of(view, it).is_some()
+    });
+    text += &affected(view, "the standby copies of", |volume| {
+        volume.activity.standby.as_ref().is_some_and(|it| it.node == node.id)
+    });
+    let advice = format!(
+        "free space on its disk, or move or remove volumes that `swarm volume ls --node {}` lists",
+        node.reference(view.namesakes(node))
+    );
+    let problem = nodes::of_node(node, SUFFIX, ProblemKind::Disk, &text, &advice);
+    Some(match &pool.fault {
+        Some(fault) => problem.with_fault(fault),
+        None => Problem { cause: nodes::cause(view, node.id), ..problem },
+    })
+}
+
+/// A clause that names the affected volumes; empty without any.
+fn affected(view: &Snapshot, noun: &str, is_affected: impl Fn(&Volume) -> bool) -> String {
+    let names =
+        BTreeSet::from_iter(view.volumes().filter(|it| is_affected(it)).map(|it| it.name()));
+    let named = Vec::from_iter(names.iter().copied().take(MAX_NAMED)).join(", ");
+    match names.len() {
+        0 => String::new(),
+        1..=MAX_NAMED => format!("; this affects {noun} {named}"),
+        count => format!("; this affects {noun} {named} and {} more", count - MAX_NAMED),
+    }
+}

@@ -1,0 +1,82 @@
+//! Chooses the moment at which the plain volumes of a group with a standby label move into the pool.
+//!
+//! No user has ordered the stop for a certain time, so it gives way to all work that it could break.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume_operation::{OperationKind, OperationPhase, VolumeActivity};
+use swarm_types::{ClusterTime, Reason, Service, TaskState};
+
+use super::running::{Running, VolumeDecision};
+use super::{obsolete, retry};
+use crate::disruption::{check_disruption, stop_order};
+use crate::stack::{newest, services_of};
+use crate::volumes::group::{VolumeGroup, tasks_of};
+use crate::volumes::standby::{INIT_PERIOD, initializes_until};
+
+/// How often a waiting conversion looks at its services. Their rollouts mark no volume for the planner.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The time after `now` before which the conversion must not start; `None` if nothing delays it.
+pub(super) fn delayed_until(
+    view: &Snapshot,
+    group: &VolumeGroup<'_>,
+    now: ClusterTime,
+) -> Option<ClusterTime> {
+    let plain = group.unconverted(view);
+    let tasks = tasks_of(view, plain.iter().copied());
+    let stops = Vec::from_iter(tasks.iter().map(|it| stop_order(it, Reason::VolumeOperation)));
+    let must_wait = is_changing(view, group)
+        || group.volumes.iter().any(|it| it.operation().is_some())
+        || check_disruption(view, &stops, now).is_err();
+    let retries = plain.iter().filter_map(|it| retry::conversion_at(it));
+    let starts =
+        group.volumes.iter().filter_map(|it| initializes_until(view, it, INIT_PERIOD, now));
+    let poll = must_wait.then(|| now.after(POLL_INTERVAL));
+    retries.chain(starts).chain(poll).max().filter(|at| *at > now)
+}
+
+/// True during a start, a rollout or a migration that involves the group's services.
+fn is_changing(view: &Snapshot, group: &VolumeGroup<'_>) -> bool {
+    let migrates = |service: &Service| {
+        service.is_awaited && view.tasks_of_service(&service.id).any(|it| it.may_have_process())
+    };
+    let is_released = |stack: &str| {
+        newest(view, stack).is_some_and(|it| it.status.state.is_active())
+            || services_of(view, stack).into_values().any(migrates)
+    };
+    let rolls_out = group.services.iter().any(|(service, _)| {
+        let stack = service.spec.annotations.stack();
+        service.is_updating() || migrates(service) || !stack.is_empty() && is_released(stack)
+    });
+    let tasks = tasks_of(view, group.volumes.iter().copied());
+    rolls_out || tasks.iter().any(|it| it.wanted() && it.status.state == TaskState::Starting)
+}
+
+/// Ends a conversion before its stop if the label is gone, or if a release has begun meanwhile. Waiting
+/// instead would keep that release from starting tasks.
+pub(super) fn withdraw(view: &Snapshot, running: &Running<'_>) -> Option<VolumeDecision> {
+    if running.operation.kind != OperationKind::Convert {
+        return None;
+    }
+    let group = VolumeGroup::of(view, running.first);
+    let is_needless = group.standby_interval().is_none();
+    let gives_way = match running.operation.phase {
+        OperationPhase::Copying => is_needless,
+        OperationPhase::Stopping => {
+            let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
+            tasks.iter().any(|it| it.wanted()) && (is_needless || is_changing(view, &group))
+        }
+        OperationPhase::Finishing => false,
+    };
+    gives_way.then(|| {
+        let mut decision = VolumeDecision::default();
+        for &(volume, operation) in &running.volumes {
+            let mut activity = VolumeActivity { operation: None, ..volume.activity.clone() };
+            obsolete::leave_unfinished(&mut activity, operation);
+            decision.set(volume, activity);
+        }
+        decision
+    })
+}

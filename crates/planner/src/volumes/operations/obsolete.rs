@@ -1,0 +1,104 @@
+//! Records the copies that the current copy has made unnecessary, and lists them for their nodes.
+//!
+//! Only a record lets a node remove a copy. A copy whose record is dropped becomes a stale copy, which
+//! `swarm doctor` names and a user removes.
+
+use swarm_state::Snapshot;
+use swarm_types::object::old_copy::SupersededCopy;
+use swarm_types::object::volume::{CurrentCopy, ReportedVolume};
+use swarm_types::object::volume_job::ObsoleteCopy;
+use swarm_types::object::volume_operation::{Operation, OperationKind, VolumeActivity};
+use swarm_types::{NodeId, Volume};
+
+use crate::volumes::locate::is_readable;
+
+/// Maximum number of records of a volume.
+const MAX_RECORDS: usize = 32;
+/// Maximum number of records of unfinished copies. Most failed operations leave no copy.
+const MAX_UNFINISHED: usize = 8;
+
+/// The copies that the node must remove now.
+#[must_use]
+pub fn obsolete_copies(view: &Snapshot, node: NodeId) -> Vec<ObsoleteCopy> {
+    let is_trusted = !view.is_drill() && view.unreported_nodes().next().is_none();
+    let copies = view.node(&node).filter(|_| is_trusted).into_iter().flat_map(|it| &it.volumes);
+    copies.filter_map(|copy| obsolete(view, node, copy)).collect()
+}
+
+fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<ObsoleteCopy> {
+    let mark = copy.mark?;
+    let volume = view.volume(&mark.volume)?;
+    let record = volume.superseded_copy(node, &copy.name, copy.mark)?;
+    let is_safe = matches!(volume.copy, CurrentCopy::Recorded { .. })
+        && is_readable(view, volume)
+        && volume.operations().all(|it| !it.kind.switches_copy());
+    let is_mounted = view.tasks_mounting(&copy.name).any(|task| task.node == Some(node));
+    (is_safe && !is_mounted && !record.awaits_round).then(|| ObsoleteCopy {
+        name: copy.name.clone(),
+        copy: mark.id,
+        snapshot: record.snapshot.clone(),
+    })
+}
+
+fn named(node: NodeId, name: String) -> SupersededCopy {
+    let snapshot = String::new();
+    SupersededCopy {
+        node,
+        generation: 0,
+        name,
+        snapshot,
+        awaits_round: false,
+        is_unfinished: false,
+    }
+}
+
+fn add(activity: &mut VolumeActivity, record: SupersededCopy) {
+    let records = &mut activity.superseded;
+    records.push(record);
+    if records.iter().filter(|it| it.is_unfinished).count() > MAX_UNFINISHED
+        && let Some(oldest) = records.iter().position(|it| it.is_unfinished)
+    {
+        records.remove(oldest);
+    }
+    records.drain(..records.len().saturating_sub(MAX_RECORDS));
+}
+
+/// Records the copy that a round or a conversion may have made before it failed or was given up.
+pub(super) fn leave_unfinished(activity: &mut VolumeActivity, operation: &Operation) {
+    if matches!(operation.kind, OperationKind::Standby | OperationKind::Convert) {
+        let copy = named(operation.node, operation.copy.clone());
+        add(activity, SupersededCopy { is_unfinished: true, ..copy });
+    }
+}
+
+/// Gives up the standby copy. It stays until the next round is complete.
+pub(super) fn leave_standby(activity: &mut VolumeActivity) {
+    if let Some(standby) = activity.standby.take() {
+        add(activity, SupersededCopy { awaits_round: true, ..named(standby.node, standby.name) });
+    }
+}
+
+/// Gives up the current copy for the standby copy. Only its node knows whether it has later writes.
+pub(super) fn leave_current(activity: &mut VolumeActivity, volume: &Volume) {
+    let snapshot = activity.standby.take().map(|it| it.snapshot).filter(|it| !it.is_empty());
+    if let Some((node, snapshot)) = volume.node.zip(snapshot) {
+        let generation = volume.generation;
+        let copy = named(node, String::new());
+        add(activity, SupersededCopy { generation, snapshot, awaits_round: true, ..copy });
+    }
+}
+
+/// After a complete round: releases the copies that have waited for it, and forgets those that are gone.
+pub(super) fn release(view: &Snapshot, volume: &Volume, activity: &mut VolumeActivity) {
+    activity.superseded.retain_mut(|record| {
+        let Some(node) = view.node(&record.node) else { return false };
+        let is_reported = node.volumes.iter().any(|it| {
+            it.mark
+                .is_some_and(|mark| mark.volume == volume.id && record.describes(&it.name, &mark))
+        });
+        let may_be_hidden = node.pool.as_ref().is_some_and(|it| !it.unavailable.is_empty());
+        record.awaits_round = false;
+        record.is_unfinished &= !is_reported;
+        is_reported || may_be_hidden || record.is_unfinished
+    });
+}
