@@ -13,7 +13,6 @@ use crate::fit::services::best_node_for;
 use crate::node_names::node_name;
 use crate::volumes::folders::check_move;
 use crate::volumes::group::VolumeGroup;
-use crate::volumes::group::VolumeGroup;
 use crate::volumes::members::members_by_node;
 
 pub(super) fn problems(view: &Snapshot, observed: &Observations) -> Vec<Problem> {
