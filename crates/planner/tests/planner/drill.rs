@@ -29,7 +29,7 @@ fn original() -> World {
     let node = world.node();
     let session = world.view().node(&node).and_then(|it| it.session.clone()).expect("it is up").id;
     let nfs = ReportedVolume { name: "nfs".into(), is_unmanaged: true, ..Default::default() };
-    world.change(Change::ReportVolumes { node, session, volumes: vec![nfs] });
+    world.change(Change::ReportVolumes { node, session, volumes: vec![nfs], pool: None });
     world
 }
 

@@ -160,7 +160,8 @@ fn surviving_data_is_preferred_to_a_backup() {
     pg.activity.standby = Some(StandbyCopy {
         node: other.id,
         name: "pg.standby".to_owned(),
-        spare: String::new(),
+        snapshot: String::new(),
+        round_started_at: Default::default(),
         taken_at: ClusterTime::default(),
         clock_ahead: Duration::ZERO,
     });

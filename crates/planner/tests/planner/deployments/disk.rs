@@ -41,6 +41,7 @@ impl Disk {
             let mark =
                 CopyMark { volume: required.volume, generation, id: CopyId::MIN, revision: 0 };
             copy.name = name;
+            copy.is_pooled |= copy.mark.is_none() && required.needs_pool;
             copy.mark = Some(mark);
             let checkpoint = *writes + 1;
             let has = |word: &str| guard.image.contains(word);
@@ -59,7 +60,7 @@ impl Disk {
         let node = task.node.expect("the task is assigned");
         let session = view.node(&node).and_then(|it| it.session.as_ref()).expect("a session").id;
         let volumes = self.copies.values().map(|(copy, _)| copy.clone()).collect();
-        world.change(Change::ReportVolumes { node, session, volumes });
+        world.change(Change::ReportVolumes { node, session, volumes, pool: None });
         may_go_on
     }
 }

@@ -18,7 +18,7 @@ fn report(rig: &mut Rig, node: NodeId, names: &[&str]) {
         rig.world.view().node(&node).and_then(|it| it.session.clone()).expect("a session").id;
     let volume = |name: &&str| ReportedVolume { name: (*name).to_owned(), ..Default::default() };
     let volumes = names.iter().map(volume).collect();
-    rig.world.change(Change::ReportVolumes { node, session, volumes });
+    rig.world.change(Change::ReportVolumes { node, session, volumes, pool: None });
 }
 
 #[test]

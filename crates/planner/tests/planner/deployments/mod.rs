@@ -27,6 +27,7 @@ mod requests;
 mod rollback;
 mod run_state;
 mod sizes;
+mod standby;
 mod writers;
 
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! The part of the nodes: tasks that write to their copies, and jobs that copy these writes.
+//! Each marked copy is in a pool, unless a test changes that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_planner::{JobReport, adopted_copies, report_job, volume_jobs};
+use swarm_planner::{JobReport, adopted_copies, obsolete_copies, report_job, volume_jobs};
 use swarm_types::fault::Fault;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CopyMark, CurrentCopy, ReportedVolume, RequiredCopy};
@@ -40,6 +41,11 @@ impl Rig {
     pub(super) fn writes(&self, node: NodeId, name: &str) -> Vec<u64> {
         let writes = self.mark(node, name).and_then(|mark| self.files.copies.get(&mark.id));
         writes.cloned().unwrap_or_default()
+    }
+
+    /// The id of a snapshot of that copy, which changes with each write.
+    fn snapshot(&self, node: NodeId, name: &str) -> String {
+        format!("{:?}/{}", self.mark(node, name).map(|it| it.id), self.writes(node, name).len())
     }
 
     /// Fails unless the current copy of a volume has all acknowledged writes.
@@ -177,7 +183,8 @@ impl Rig {
             CurrentCopy::Initial | CurrentCopy::Empty => None,
         };
         let mark = Some(CopyMark { volume, generation, id, revision: 1 });
-        let former = disk.insert(name.to_owned(), ReportedVolume { mark, ..plain(name) });
+        let former =
+            disk.insert(name.to_owned(), ReportedVolume { mark, is_pooled: true, ..plain(name) });
         if let Some(former) = former.filter(|_| source.is_some()) {
             let name = format!("{name}.stale-{generation}");
             disk.insert(name.clone(), ReportedVolume { name, ..former });
@@ -204,6 +211,11 @@ impl Rig {
                 self.provide_copy(node, volume.name(), &volume.required_copy().expect("single"));
                 self.report(node);
             }
+            for copy in obsolete_copies(&self.world.view(), node) {
+                if copy.snapshot.is_empty() || copy.snapshot == self.snapshot(node, &copy.name) {
+                    self.edit_disk(self.number(node), |disk| _ = disk.remove(&copy.name));
+                }
+            }
             for job in volume_jobs(&self.world.view(), node) {
                 if let Some(report) = self.perform(node, &job) {
                     self.send(node, job.id, &report);
@@ -215,7 +227,7 @@ impl Rig {
 
     /// Does the present phase of a job, and returns its report; `None` while the job waits.
     pub(super) fn perform(&mut self, node: NodeId, job: &VolumeJob) -> Option<JobReport> {
-        use OperationKind::{Backup, Cleanup, Move, Restore, RestoreAs, Standby};
+        use OperationKind::{Backup, Cleanup, Convert, Move, Restore, RestoreAs, Standby};
         let operation = job.volumes[0].operation().expect("it has one");
         let kind = operation.kind;
         let phase = operation.phase;
@@ -230,15 +242,24 @@ impl Rig {
             kind.is_transfer()
         );
         let mut report = done(phase, job.volumes.len());
+        if let (Standby, JobReport::Done(result)) = (kind, &mut report) {
+            result.snapshots =
+                job.volumes.iter().map(|it| self.snapshot(node, it.name())).collect();
+        }
+        let is_idle = job.volumes.iter().all(|volume| {
+            let standby = volume.activity.standby.as_ref().filter(|it| it.node == target);
+            standby.is_some_and(|it| it.snapshot == self.snapshot(node, volume.name()))
+        });
         for volume in &job.volumes {
             let name = volume.name();
             let copy = &volume.operation().expect("it has one").copy;
             let writes = self.writes(node, name);
             match kind {
-                Move if phase == OperationPhase::Copying => {}
-                Move | Standby => {
+                Move | Convert if phase == OperationPhase::Copying => {}
+                Standby if is_idle => {}
+                Move | Convert | Standby => {
                     let id = self.publish(target, copy, volume.id, writes);
-                    self.files.moved.extend((kind == Move).then_some(id));
+                    self.files.moved.extend(kind.has_last_pass().then_some(id));
                 }
                 Backup => _ = self.files.backups.insert(name.to_owned(), writes),
                 Restore | RestoreAs => match self.files.backups.get(name).cloned() {
@@ -269,7 +290,7 @@ impl Rig {
         let id = self.ids.draw();
         let mark = Some(CopyMark { volume, generation: 0, id, revision: 0 });
         self.files.copies.insert(id, writes);
-        let copy = ReportedVolume { mark, ..plain(name) };
+        let copy = ReportedVolume { mark, is_pooled: true, ..plain(name) };
         self.edit_disk(self.number(node), |disk| _ = disk.insert(name.to_owned(), copy));
         id
     }

@@ -68,6 +68,7 @@ fn each_loss_fails_over_after_the_lease_and_leaves_a_warning() {
             rig.world.settle();
         }
 
+        rig.write();
         rig.world.down(rig.nodes[old]);
 
         assert_eq!(runs_after(&mut rig, db), Some(33), "{round}");

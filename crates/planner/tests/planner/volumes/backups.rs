@@ -304,7 +304,7 @@ fn operation_of_a_user_replaces_a_scheduled_one_which_runs_afterwards() {
 }
 
 #[test]
-fn standby_copy_stays_on_its_node_and_keeps_the_previous_copy_as_spare() {
+fn standby_copy_stays_on_its_node_and_needs_a_reported_copy() {
     let (mut rig, _) = Rig::with_database(&["pg"]);
     rig.warm_up();
     rig.label("pg", STANDBY_LABEL, "5m").expect("it is valid");
@@ -319,9 +319,9 @@ fn standby_copy_stays_on_its_node_and_keeps_the_previous_copy_as_spare() {
     rig.finish();
     let second = rig.activity("pg").standby.expect("it has one");
     rig.wait(300 * SECOND);
-    rig.send(rig.nodes[0], rig.operation("pg").id, &done(Copying, 0));
+    rig.send(rig.nodes[0], rig.operation("pg").id, &done(Copying, 1));
 
-    assert_eq!((second.node, &second.spare), (first.node, &first.name));
+    assert_eq!(second.node, first.node);
     assert_has(&rig.error("pg", Standby), "does not have the copy");
     assert_eq!(rig.activity("pg").standby, Some(second));
 }
@@ -380,14 +380,16 @@ fn backup_records_the_moment_that_it_shows() {
 }
 
 #[test]
-fn failed_standby_round_is_repeated_after_its_interval_and_at_least_30_seconds() {
-    for (interval, seconds) in [("1s", 30), ("5m", 300)] {
+fn delay_of_failed_standby_rounds_grows_to_their_interval_within_limits() {
+    for (interval, seconds) in [("1s", 30), ("2m", 120), ("24h", 300)] {
         let (mut rig, _) = Rig::with_database(&["pg"]);
         rig.warm_up();
         rig.label("pg", STANDBY_LABEL, interval).expect("it is valid");
-        rig.run();
 
-        rig.send(rig.nodes[0], rig.operation("pg").id, &failed("too slow"));
+        for _ in 0..8 {
+            rig.wait(seconds * SECOND);
+            rig.send(rig.nodes[0], rig.operation("pg").id, &failed("too slow"));
+        }
 
         assert_eq!(rig.world.step().wake_at, Some(rig.world.now.after(seconds * SECOND)));
     }

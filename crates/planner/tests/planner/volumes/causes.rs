@@ -195,9 +195,10 @@ fn automatic_failover_is_one_warning_that_says_to_wait() {
 #[test]
 fn failover_neither_begins_nor_ends_another_incident() {
     let (mut rig, _) = protected();
-    // The second round leaves a spare standby copy, which the failover doesn't use.
+    rig.write();
     rig.wait(61 * SECOND);
     rig.finish();
+    rig.write();
     let roots = |rig: &Rig| {
         let roots = rig.world.problems().into_iter().filter(|it| it.cause.is_none());
         BTreeSet::from_iter(roots.filter(|it| it.kind != NodeDown).map(|it| it.key))
@@ -213,11 +214,12 @@ fn failover_neither_begins_nor_ends_another_incident() {
         assert_eq!(roots(&rig), before, "{second}");
         rig.finish();
     }
-    assert_eq!(stale(&rig).unwrap().cause, Some(format!("node/{}", rig.nodes[0])));
+    assert_eq!(stale(&rig), None);
     rig.up(0);
     rig.finish();
-    let left = stale(&rig).unwrap();
-    assert_eq!(left.cause.as_deref(), Some("volume/pg/failover/1"));
+    assert_eq!(stale(&rig), None);
+    let left =
+        rig.world.problems().into_iter().find(|it| it.key == "volume/pg/failover/1").unwrap();
     assert!(left.advice.contains("swarm volume rm"), "{left:?}");
 }
 

@@ -4,6 +4,7 @@ mod agents;
 mod auto_failover;
 mod backups;
 mod causes;
+mod conversions;
 mod copies;
 mod failovers;
 mod folders;
@@ -12,13 +13,16 @@ mod labels;
 mod laws;
 mod members;
 mod moves;
+mod obsolete;
 mod operations;
 mod placement;
+mod pools;
 mod problems;
 mod removal;
 mod repository;
 mod restores;
 mod review;
+mod rounds;
 mod sidecars;
 mod single_host;
 mod slots;
@@ -28,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_planner::{VolumeStatus, volume_statuses};
+use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL, ReportedVolume, SCOPE_LABEL};
 use swarm_types::spec::mount::{Mount, VolumeOptions};
 use swarm_types::spec::service::ServiceSpec;
@@ -42,6 +47,7 @@ struct Rig {
     world: World,
     nodes: Vec<NodeId>,
     disks: BTreeMap<NodeId, BTreeMap<String, ReportedVolume>>,
+    pools: BTreeMap<NodeId, PoolReport>,
     ids: IdSource,
     /// The nodes on which tasks have started with each volume.
     starts: BTreeMap<String, BTreeSet<NodeId>>,
@@ -55,7 +61,15 @@ impl Rig {
         let disks = BTreeMap::new();
         let ids = IdSource::seeded(3);
         let starts = BTreeMap::new();
-        let mut rig = Self { world, nodes, disks, ids, starts, files: Files::default() };
+        let mut rig = Self {
+            world,
+            nodes,
+            disks,
+            pools: BTreeMap::new(),
+            ids,
+            starts,
+            files: Files::default(),
+        };
         (0..count).for_each(|number| rig.up(number));
         rig
     }
@@ -76,7 +90,8 @@ impl Rig {
         let view = self.world.view();
         let session = view.node(&node).and_then(|it| it.session.as_ref()).expect("a session").id;
         let volumes = self.disks.entry(node).or_default().values().cloned().collect();
-        self.world.change(Change::ReportVolumes { node, session, volumes });
+        let pool = self.pools.get(&node).cloned().map(Box::new);
+        self.world.change(Change::ReportVolumes { node, session, volumes, pool });
     }
 
     /// Changes the disk of a node, which reports that.

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use swarm_planner::{
-    OperationRequest, VolumeDecision, cancel_operation, start_operation, update_labels,
+    JobReport, OperationRequest, VolumeDecision, cancel_operation, start_operation, update_labels,
 };
 use swarm_types::fault::OperationFault;
-use swarm_types::object::volume_operation::{Operation, OperationKind, VolumeActivity};
+use swarm_types::object::volume_operation::{
+    Operation, OperationKind, StandbyCopy, VolumeActivity,
+};
 use swarm_types::spec::cluster::{BackupConfig, ClusterSpec};
+use swarm_types::volume_policy::STANDBY_LABEL;
 use swarm_types::{Group, ServiceId};
 
 use super::Rig;
@@ -32,6 +35,53 @@ impl Rig {
         let db = rig.service("db", 1, volumes, |_| {});
         rig.finish();
         (rig, db)
+    }
+
+    /// As [`Self::with_database`], with a standby copy of `pg` that is renewed every 10 s.
+    pub(super) fn with_standby() -> (Self, ServiceId) {
+        let (mut rig, db) = Self::with_database(&["pg"]);
+        rig.warm_up();
+        rig.label("pg", STANDBY_LABEL, "10s").expect("it is valid");
+        rig.finish();
+        (rig, db)
+    }
+
+    #[track_caller]
+    pub(super) fn standby(&self) -> StandbyCopy {
+        self.activity("pg").standby.expect("pg has a standby copy")
+    }
+
+    /// Lets the tasks write, and waits for the start of the next round.
+    pub(super) fn next_round(&mut self) {
+        self.write();
+        self.wait(10 * SECOND);
+    }
+
+    /// Fails the running operation of `pg`, and asserts that the next one starts after that many seconds.
+    #[track_caller]
+    pub(super) fn fail_and_retry(&mut self, report: &JobReport, seconds: u32) {
+        let Operation { id, kind, .. } = self.operation("pg");
+        self.send(self.nodes[0], id, report);
+        self.run();
+        self.wait((seconds - 1) * SECOND);
+        assert_eq!(self.kind("pg"), None, "before {seconds} s");
+        self.wait(SECOND);
+        assert_eq!(self.kind("pg"), Some(kind), "after {seconds} s");
+    }
+
+    pub(super) fn remove_standby_label(&mut self) {
+        let keys = [STANDBY_LABEL.to_owned()];
+        let decision =
+            update_labels(&self.world.view(), &self.status("pg").volume, &[].into(), &keys);
+        self.commit(decision.expect("pg has the label"));
+    }
+
+    /// Makes these volumes plain directories.
+    pub(super) fn unpool(&mut self, names: &[&str]) {
+        for name in names {
+            let node = self.number(self.status(name).node.expect("it has data"));
+            self.edit_disk(node, |disk| disk.get_mut(*name).expect("it exists").is_pooled = false);
+        }
     }
 
     /// As [`Self::run`], and the nodes also do their jobs.

@@ -1,7 +1,7 @@
 //! Volumes in the list of problems.
 
 use swarm_types::Change;
-use swarm_types::object::volume_operation::OperationKind::{Failover, Import, Restore};
+use swarm_types::object::volume_operation::OperationKind::{Import, Restore};
 use swarm_types::problem::ProblemKind::{
     self, NoBackup, NodeDown, ShortOfTasks, StaleCopy, VolumeUnavailable,
 };
@@ -58,7 +58,7 @@ fn stale_copy_is_listed_with_its_date_and_the_command_that_left_it() {
     let cases: [(&str, Event); 5] = [
         ("replaced by restore", |rig| _ = replace(rig, Restore, false)),
         ("replaced by import", |rig| _ = replace(rig, Import, false)),
-        ("standby copy until failover", |rig| _ = replace(rig, Failover, false)),
+        ("standby copy until restore", |rig| _ = replace(rig, Restore, false)),
         ("replaced by reset", |rig| rig.world.change(Change::ResetVolume(rig.id("pg")))),
         ("replaced by adopt", |rig| {
             let volume = rig.id("pg");

@@ -122,7 +122,7 @@ fn incomplete_standby_copy_is_renewed_before_its_interval() {
 fn incomplete_standby_copy_is_reported_and_not_offered() {
     for (name, event, problem) in EVENTS {
         let mut rig = replicated();
-        // After a failed round, the next one waits for the interval.
+        // After a cancelled round, the next one waits for the interval.
         rig.begin(Standby, "pg", None);
         rig.cancel("pg").expect("it runs");
 
@@ -281,50 +281,4 @@ fn backup_and_round_of_a_dead_node_do_not_block_a_failover() {
         assert_has(&rig.error("wal", Backup), "has replaced it");
         assert_eq!(rig.status("wal").volume.operations().count(), 1);
     }
-}
-
-#[test]
-fn old_standby_copy_may_be_newer_only_after_a_restore() {
-    for (kind, advice) in [(Move, "is older"), (Restore, "may be newer")] {
-        let mut rig = replicated();
-        // The second round leaves a spare copy.
-        for _ in 0..2 {
-            rig.finish();
-            rig.begin(Standby, "pg", None);
-        }
-        rig.finish();
-        let standby = rig.activity("pg").standby.expect("a round has ended");
-        let target = rig.nodes.iter().position(|it| *it == standby.node);
-
-        rig.begin(kind, "pg", target);
-        rig.finish();
-
-        let problems = rig.world.problems();
-        let stale = problems.iter().find(|it| it.text.contains("standby copy until"));
-        assert_has(&stale.expect("a copy is left").advice, advice);
-    }
-}
-
-#[test]
-fn copy_on_a_former_standby_node_is_older_until_a_restore() {
-    let mut rig = replicated();
-    rig.finish();
-    let first = rig.activity("pg").standby.expect("a round has ended");
-    let other = if first.node == rig.nodes[1] { 2 } else { 1 };
-
-    for (kind, advice) in [(Standby, "is older"), (Move, "is older"), (Restore, "may be newer")] {
-        rig.begin(kind, "pg", Some(other));
-        rig.finish();
-
-        let problems = rig.world.problems();
-        let stale = problems.iter().find(|it| it.text.contains(&first.name));
-        assert_has(&stale.expect("the copy stays").advice, advice);
-    }
-
-    // The state drops the record of a restore some time after its old copy is removed.
-    let mut volume = swarm_types::Volume::clone(&rig.status("pg").volume);
-    volume.activity.old_copies.retain(|it| it.replaced_by != Some(Restore));
-    let view = rig.world.view();
-    let copy = view.node(&first.node).and_then(|it| it.volume(&first.name)).expect("it stays");
-    assert!(!volume.supersedes(&first.name, copy.mark));
 }

@@ -1,0 +1,89 @@
+//! Pools that are full, missing or damaged.
+
+use swarm_planner::{VolumeState, release_volume};
+use swarm_state::Removal;
+use swarm_types::NodeId;
+use swarm_types::fault::CopyFault;
+use swarm_types::object::pool::PoolReport;
+use swarm_types::object::volume_operation::OperationKind::{Backup, Failover, Restore};
+use swarm_types::problem::{Incident, Problem, Severity};
+
+use super::operations::{HOUR, assert_has};
+use super::{Rig, plain};
+
+impl Rig {
+    pub(super) fn set_pool(&mut self, node: NodeId, pool: PoolReport) {
+        self.pools.insert(node, pool);
+        self.report(node);
+    }
+
+    fn lose_pool(&mut self) {
+        let node = self.nodes[0];
+        let unavailable = self.disks.remove(&node).unwrap_or_default().into_keys().collect();
+        let fault = Some(CopyFault::PoolMissing { path: "/v/.pool.img".into() });
+        self.set_pool(node, PoolReport { fault, unavailable, ..PoolReport::default() });
+    }
+
+    /// The root cause of the only incident with a fault.
+    #[track_caller]
+    fn root_fault(&self) -> Problem {
+        let problems = self.world.problems();
+        let mut incidents = Incident::group(&problems);
+        incidents.retain(|it| it.severity() == Severity::Fault);
+        assert_eq!(incidents.len(), 1, "{incidents:#?}");
+        incidents[0].root.clone()
+    }
+}
+
+#[test]
+fn tasks_wait_for_a_missing_pool_and_start_when_it_is_back() {
+    let (mut rig, db) = Rig::with_standby();
+    let disks = rig.disks.clone();
+
+    rig.lose_pool();
+    rig.crash(db);
+    rig.wait(HOUR);
+
+    assert_has(&rig.reason(db), "cannot use its pool: the pool /v/.pool.img is missing");
+    assert_eq!(rig.status("pg").state, VolumeState::Unavailable);
+    assert_has(&rig.root_fault().text, "is missing; this affects the volumes pg");
+    assert_has(&rig.problem("pg"), "swarm volume failover pg");
+    rig.disks = disks;
+    rig.set_pool(rig.nodes[0], PoolReport::default());
+    rig.finish();
+    assert_eq!((rig.nodes_of(db), rig.faults("pg")), (vec![0], String::new()));
+}
+
+#[test]
+fn hidden_copy_can_be_removed_only_after_a_failover_or_a_restore() {
+    let is_removable = |rig: &Rig| {
+        let view = rig.world.view();
+        let node = view.node(&rig.nodes[0]).expect("it exists");
+        release_volume(&view, node, &plain("pg"), Removal::Named).is_ok()
+    };
+    for kind in [Failover, Restore] {
+        let (mut rig, db) = Rig::with_standby();
+        rig.begin(Backup, "pg", None);
+        rig.finish();
+        let target = rig.number(rig.standby().node);
+        rig.lose_pool();
+        assert!(!is_removable(&rig));
+
+        rig.begin(kind, "pg", Some(target));
+        rig.finish();
+
+        assert_eq!(rig.nodes_of(db), [target]);
+        assert!(is_removable(&rig));
+    }
+}
+
+#[test]
+fn full_pool_is_the_one_cause_of_the_standby_copies_in_it() {
+    let (mut rig, _) = Rig::with_standby();
+
+    rig.set_pool(rig.standby().node, PoolReport { is_full: true, ..PoolReport::default() });
+    rig.wait(HOUR);
+
+    assert_has(&rig.faults("pg"), "overdue");
+    assert_has(&rig.root_fault().text, "cannot grow; this affects the standby copies of pg");
+}
