@@ -118,8 +118,8 @@ fn tasks_write_alone_on_the_current_copy_and_moves_lose_no_write() {
 #[test]
 #[ignore = "slow: scripts/test sim"]
 fn histories_with_volumes_complete_each_kind_of_operation() {
-    use OperationKind::{Backup, Failover, Move, Restore, Standby};
-    let mut missing = vec![Move, Standby, Failover, Backup, Restore];
+    use OperationKind::{Backup, Convert, Failover, Move, Restore, Standby};
+    let mut missing = vec![Move, Convert, Standby, Failover, Backup, Restore];
 
     let is_complete = (0..20).map(with_volumes).any(|scenario| {
         let mut fleet = Fleet::new(&scenario);

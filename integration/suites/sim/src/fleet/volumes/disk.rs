@@ -24,10 +24,16 @@ pub(crate) struct Disk {
 pub(super) struct LocalCopy {
     pub(super) mark: CopyMark,
     pub(super) writes: Writes,
+    pub(super) is_pooled: bool,
     images: Vec<ImageRecord>,
 }
 
 impl LocalCopy {
+    /// The id of a snapshot of it, which changes with each write.
+    pub(super) fn snapshot(&self) -> String {
+        format!("{}-{}", self.mark.id, self.writes.len())
+    }
+
     fn checkpoint(&self) -> u64 {
         self.writes.len() as u64 + 1
     }
@@ -53,6 +59,7 @@ impl Disk {
             name: name.clone(),
             mark: Some(copy.mark),
             images: copy.images.clone(),
+            is_pooled: copy.is_pooled,
             ..ReportedVolume::default()
         };
         self.copies.iter().map(report).collect()
@@ -80,6 +87,10 @@ impl Disk {
         required: &RequiredCopy,
         ids: &mut IdSource,
     ) -> Provided {
+        let is_pooled = match &required.copy {
+            CurrentCopy::Adopted(source) => self.copies.get(source).is_some_and(|it| it.is_pooled),
+            _ => required.needs_pool,
+        };
         let writes = match (&required.copy, self.accepted(name, required)) {
             (CurrentCopy::Recorded { .. }, Some(_)) => return Provided::Recorded,
             (CurrentCopy::Recorded { .. }, None) => return Provided::Missing,
@@ -97,7 +108,8 @@ impl Disk {
         let volume = required.volume;
         let generation = required.generation;
         let mark = CopyMark { volume, generation, id: ids.draw(), revision: 0 };
-        self.copies.insert(name.to_owned(), LocalCopy { mark, writes, images: Vec::new() });
+        self.copies
+            .insert(name.to_owned(), LocalCopy { mark, writes, is_pooled, images: Vec::new() });
         Provided::Unrecorded
     }
 
@@ -140,11 +152,19 @@ impl Disk {
     }
 
     /// Stores a complete copy that no task accepts. A job that starts again leaves it as it is.
-    pub(super) fn publish(&mut self, name: &str, volume: VolumeId, id: CopyId, writes: Writes) {
+    pub(super) fn publish(
+        &mut self,
+        name: &str,
+        volume: VolumeId,
+        id: CopyId,
+        writes: Writes,
+        is_pooled: bool,
+    ) {
         let mark = CopyMark { volume, generation: 0, id, revision: 0 };
         self.copies.entry(name.to_owned()).or_insert(LocalCopy {
             mark,
             writes,
+            is_pooled,
             images: Vec::new(),
         });
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use swarm_planner::{JobReport, report_job};
 use swarm_proto::v1;
 use swarm_types::fault::{CopyFault, JobFault, OperationFault};
-use swarm_types::object::volume_job::VolumeJob;
+use swarm_types::object::volume_job::{ObsoleteCopy, VolumeJob};
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
 use swarm_types::{Change, ClockReading, OperationId, Volume};
 
@@ -18,6 +18,7 @@ pub(crate) struct Jobs {
     listed: Vec<VolumeJob>,
     adopted: Vec<Volume>,
     moved: Vec<Volume>,
+    obsolete: Vec<ObsoleteCopy>,
     stages: BTreeMap<OperationId, Stage>,
 }
 
@@ -28,8 +29,8 @@ enum Stage {
     Starting,
     /// A move waits for the phase `Finishing`.
     Precopied,
-    /// The receiver must report its new copies.
-    Sent(OperationPhase),
+    /// The receiver must report its new copies, which show these snapshots.
+    Sent(OperationPhase, Vec<String>),
     /// The report is repeated until the managers have committed it.
     Reporting(JobReport),
     Ended,
@@ -42,14 +43,16 @@ impl Jobs {
         self.listed = list.jobs.into_iter().map(|it| it.try_into().unwrap()).collect();
         self.adopted = decode(list.adopted).collect();
         self.moved = decode(list.moved).collect();
+        self.obsolete = list.obsolete.into_iter().map(|it| it.try_into().unwrap()).collect();
         self.stages.retain(|id, _| self.listed.iter().any(|job| job.id == *id));
     }
 }
 
 impl Fleet {
-    /// A node renames copies, takes a step in some of its jobs, and reports its volumes.
+    /// A node renames and removes copies, takes a step in some of its jobs, and reports its volumes.
     pub(crate) fn work_on_volumes(&mut self, agent: usize) {
         self.rename_copies(agent);
+        self.remove_obsolete_copies(agent);
         for job in self.agents[agent].jobs.listed.clone() {
             if job.is_receiver || self.is_lost(2) {
                 continue;
@@ -60,6 +63,18 @@ impl Fleet {
             self.agents[agent].jobs.stages.insert(job.id, next);
         }
         self.report_volumes(agent);
+    }
+
+    fn remove_obsolete_copies(&mut self, agent: usize) {
+        let agent = &mut self.agents[agent];
+        for ObsoleteCopy { name, copy, snapshot } in &agent.jobs.obsolete {
+            let found = agent.disk.copies.get(name).filter(|it| it.mark.id == *copy);
+            if found.is_some_and(|it| snapshot.is_empty() || it.snapshot() == *snapshot)
+                && !agent.uses(name)
+            {
+                agent.disk.copies.remove(name);
+            }
+        }
     }
 
     fn rename_copies(&mut self, agent: usize) {
@@ -87,24 +102,24 @@ impl Fleet {
         job: &VolumeJob,
         stage: Stage,
     ) -> Result<Stage, OperationFault> {
-        use OperationKind::{Backup, Cleanup, Failover, Move, Restore, Standby};
+        use OperationKind::{Backup, Cleanup, Convert, Failover, Move, Restore, Standby};
         use OperationPhase::{Copying, Finishing};
         let operation = job.volumes[0].operation().unwrap();
         Ok(match (stage, operation.kind, operation.phase) {
             (Stage::Starting | Stage::Precopied, ..) if self.is_lost(40) => {
                 return Err(CopyFault::NoSpace { needed: 1, free: 0 }.into());
             }
-            (Stage::Starting, Move, Copying) => {
+            (Stage::Starting, Move | Convert, Copying) => {
                 self.sources(agent, job)?;
                 done(Copying, Vec::new())
             }
-            (Stage::Starting | Stage::Precopied, Move, Finishing) => {
+            (Stage::Starting | Stage::Precopied, Move | Convert, Finishing) => {
                 if job.volumes.iter().any(|volume| self.agents[agent].uses(volume.name())) {
                     return Err(JobFault::WriterStarted.into());
                 }
                 self.send(agent, job, Finishing)?
             }
-            (Stage::Starting | Stage::Precopied, Move, _) => Stage::Precopied,
+            (Stage::Starting | Stage::Precopied, Move | Convert, _) => Stage::Precopied,
             (Stage::Starting, Standby, _) => self.send(agent, job, Copying)?,
             (Stage::Starting, Backup, _) => {
                 let sources = job.volumes.iter().zip(self.sources(agent, job)?);
@@ -118,7 +133,7 @@ impl Fleet {
             (Stage::Starting, Restore, _) => {
                 self.ledger.repository.rehearse_restore(&self.cluster.view());
                 let writes = self.ledger.repository.writes(&operation.snapshot);
-                self.publish(agent, &job.volumes[0], writes);
+                self.publish(agent, &job.volumes[0], writes, job.volumes[0].policy().needs_pool());
                 done(Copying, Vec::new())
             }
             (Stage::Starting, Failover, _) => done(Copying, Vec::new()),
@@ -130,13 +145,15 @@ impl Fleet {
             }
             // Checks of repositories are due only after a week.
             (Stage::Starting, kind, _) => panic!("a {} is not simulated", kind.as_str()),
-            (Stage::Sent(phase), ..) => match self.receiver(agent, job) {
-                Some(it) if self.agents[it].disk.is_reported() => done(phase, Vec::new()),
-                _ => Stage::Sent(phase),
+            (Stage::Sent(phase, snapshots), ..) => match self.receiver(agent, job) {
+                Some(it) if self.agents[it].disk.is_reported() => done(phase, snapshots),
+                _ => Stage::Sent(phase, snapshots),
             },
             (Stage::Reporting(report), kind, _) => match report {
                 _ if !self.report_job(agent, job.id, &report) => Stage::Reporting(report),
-                JobReport::Done(it) if (kind, it.phase) == (Move, Copying) => Stage::Precopied,
+                JobReport::Done(it) if kind.has_last_pass() && it.phase == Copying => {
+                    Stage::Precopied
+                }
                 _ => Stage::Ended,
             },
             (stage, ..) => stage,
@@ -153,8 +170,11 @@ impl Fleet {
         job.volumes.iter().map(read).collect::<Option<_>>().ok_or_else(gone)
     }
 
-    /// The peer of a job, while the managers grant it the transfer.
+    /// The peer of a job, while the managers grant it the transfer. A conversion stays on its node.
     fn receiver(&self, sender: usize, job: &VolumeJob) -> Option<usize> {
+        if job.peer.is_none() {
+            return Some(sender);
+        }
         let sender = Some(self.agents[sender].node);
         let grants = |it: &VolumeJob| it.id == job.id && it.is_receiver && it.peer == sender;
         let mut agents = self.agents.iter();
@@ -170,23 +190,34 @@ impl Fleet {
     ) -> Result<Stage, OperationFault> {
         let sources = self.sources(agent, job)?;
         let Some(receiver) = self.receiver(agent, job) else { return Ok(Stage::Starting) };
-        for (volume, writes) in job.volumes.iter().zip(sources) {
-            let copies = &mut self.agents[receiver].disk.copies;
-            if let Some(standby) = &volume.activity.standby
-                && phase == OperationPhase::Copying
-                && copies.contains_key(&standby.name)
-            {
-                copies.remove(&standby.spare);
+        let copies = job.volumes.iter().map(|it| &self.agents[agent].disk.copies[it.name()]);
+        let (snapshots, pooled): (Vec<_>, Vec<_>) =
+            copies.map(|it| (it.snapshot(), it.is_pooled)).unzip();
+        let kind = job.volumes[0].operation().unwrap().kind;
+        if kind == OperationKind::Standby {
+            assert!(!pooled.contains(&false), "a round has a plain volume: {job:?}");
+            let published = &self.agents[receiver].disk.copies;
+            if published.contains_key(&job.volumes[0].operation().unwrap().copy) {
+                return Err(JobFault::RoundInterrupted.into());
             }
-            self.publish(receiver, volume, writes);
+            let is_idle = job.volumes.iter().zip(&snapshots).all(|(volume, snapshot)| {
+                let standby = volume.activity.standby.as_ref();
+                standby.is_some_and(|it| Some(it.node) == job.peer && it.snapshot == *snapshot)
+            });
+            if is_idle {
+                return Ok(done(phase, snapshots));
+            }
         }
-        Ok(Stage::Sent(phase))
+        for ((volume, writes), is_pooled) in job.volumes.iter().zip(sources).zip(pooled) {
+            self.publish(receiver, volume, writes, is_pooled || kind == OperationKind::Convert);
+        }
+        Ok(Stage::Sent(phase, snapshots))
     }
 
-    fn publish(&mut self, agent: usize, volume: &Volume, writes: Writes) {
+    fn publish(&mut self, agent: usize, volume: &Volume, writes: Writes, is_pooled: bool) {
         let name = &volume.operation().unwrap().copy;
         let disk = &mut self.agents[agent].disk;
-        disk.publish(name, volume.id, self.cluster.ids.draw(), writes);
+        disk.publish(name, volume.id, self.cluster.ids.draw(), writes, is_pooled);
         self.ledger.note_published(name, &disk.copies[name].writes);
     }
 
@@ -218,7 +249,7 @@ impl Fleet {
         let is_earlier =
             |it: &Change| matches!(it, Change::ReportVolumes { node: of, .. } if *of == node);
         self.late.retain(|(_, group)| !group.changes.iter().any(is_earlier));
-        let change = Change::ReportVolumes { node, session, volumes: report.1.clone() };
+        let change = Change::ReportVolumes { node, session, volumes: report.1.clone(), pool: None };
         self.agents[agent].disk.reported = self.change(at, change).ok().map(|()| report);
     }
 }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::object::volume::CurrentCopy;
-use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::{CopyId, TaskId, Volume, VolumeId};
 
 use super::repository::Repository;
@@ -46,7 +45,7 @@ impl Ledger {
     pub(crate) fn note(&mut self, before: &Snapshot, after: &Snapshot) {
         for old in before.volumes() {
             let is_switched = after.volume(&old.id).unwrap().generation != old.generation;
-            let switch = old.operation().filter(|it| is_switched && it.kind != OperationKind::Move);
+            let switch = old.operation().filter(|it| is_switched && !it.kind.has_last_pass());
             let Some(operation) = switch else { continue };
             self.acknowledged.insert(old.id, self.published[&operation.copy].clone());
             let lost = before.tasks_mounting(old.name()).filter(|task| before.is_lost(task));
@@ -82,11 +81,17 @@ impl Ledger {
     }
 
     /// The current copy of each volume has all writes, during a move and after it. Only a wiped disk
-    /// may lack the copy.
+    /// may lack that copy, or the recorded standby copy.
     pub(crate) fn check(&self, view: &Snapshot, agents: &[Agent]) {
         for (id, acknowledged) in &self.acknowledged {
             let volume = view.volume(id).unwrap();
             assert!(volume.copy.has_data(), "{volume:?} would start empty");
+            if let Some(standby) = &volume.activity.standby
+                && let Some(Agent { disk, .. }) = agents.iter().find(|it| it.node == standby.node)
+            {
+                let exists = disk.was_wiped || disk.copies.contains_key(&standby.name);
+                assert!(exists, "{volume:?} has lost its standby copy");
+            }
             let Some(agent) = agents.iter().find(|it| Some(it.node) == volume.node) else {
                 continue;
             };
