@@ -90,6 +90,7 @@ impl Daemon {
         let memory =
             runtime.watch_memory(options.memory_reserve, options.run_dir.join(MEMORY_LIMIT));
         tracker.spawn(stopping.clone().run_until_cancelled_owned(memory));
+        tracker.spawn(stopping.clone().run_until_cancelled_owned(runtime.watch_pool()));
         Ok(Self {
             dir,
             audit,
@@ -181,6 +182,7 @@ pub(crate) fn runtime_options(options: &Options) -> Result<swarm_runtime::Option
         api_sources: api_sources(options),
         control_sockets: control_sockets(options),
         volume_dir,
+        pool_dir: options.pool_dir.clone(),
         log_writer: log_writer::path()?,
         exec_dir: options.run_dir.join("exec"),
         ..swarm_runtime::Options::default()
