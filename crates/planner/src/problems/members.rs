@@ -96,11 +96,12 @@ pub(super) fn explain_delay(
         _ => return problem,
     };
     let has_failed = !activity.damaged_snapshot.is_empty()
-        || [kind, OperationKind::Check]
+        || [kind, OperationKind::Check, OperationKind::Convert]
             .into_iter()
             .filter_map(|it| activity.outcome(it))
             .any(|it| it.fault.is_some());
-    match blocked_copy(view, volume, kind, observed.now) {
+    let group_size = VolumeGroup::of(view, volume).volumes.len();
+    match blocked_copy(view, volume, kind, group_size, observed.now) {
         Some((service, over)) if !has_failed && problem.cause.is_none() => Problem {
             text: format!("{}; {}", problem.text, over.status()),
             advice: format!("bring the member back or replace it{remedy}"),
