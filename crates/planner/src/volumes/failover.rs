@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swarm_state::Snapshot;
 use swarm_types::defaults::HEARTBEAT_PERIOD;
-use swarm_types::fault::{FailoverFault, OperationFault, ProtectionFault};
+use swarm_types::fault::{FailoverFault, OperationFault, ProtectionFault, VolumeFault};
 use swarm_types::notice::{Notice, Notices};
 use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::volume_operation::OperationKind::Failover;
@@ -125,8 +125,14 @@ pub(super) fn assess<'v>(
     if view.is_drill() || view.unreported_nodes().next().is_some() {
         return Err(FailoverFault::ClusterRestored);
     }
-    let source =
-        locate(view, volume, |_| true).ok().flatten().ok_or(FailoverFault::NoCurrentCopy)?;
+    let source = match locate(view, volume, |_| true) {
+        // A dying disk can take the pool first, and the node later.
+        Err(VolumeFault::PoolUnavailable { .. }) => {
+            volume.node.and_then(|id| view.node(&id)).map(AsRef::as_ref)
+        }
+        located => located.ok().flatten(),
+    };
+    let source = source.ok_or(FailoverFault::NoCurrentCopy)?;
     if source.status.host_stops || source.status.stopped_at.is_some() {
         return Err(FailoverFault::CleanShutdown { node: hostname(source).to_owned() });
     }

@@ -60,7 +60,7 @@ pub(crate) fn discover<'v>(
         mark.is_some_and(|mark| volume.is_none_or(|it| it.id != mark.volume))
     };
     match candidates[..] {
-        [] => Ok(None),
+        [] => hidden_copy(view, name).map_or(Ok(None), Err),
         [node] if !is_foreign(node) => Ok(Some(node)),
         [node] => Err(VolumeFault::ForeignCopy {
             volume: name.to_owned(),
@@ -71,6 +71,18 @@ pub(crate) fn discover<'v>(
             Err(VolumeFault::SeveralCopies { volume: name.to_owned(), nodes, more })
         }
     }
+}
+
+/// Data in a pool that is unavailable is no reason to start empty either.
+fn hidden_copy(view: &Snapshot, name: &str) -> Option<VolumeFault> {
+    view.nodes().find_map(|node| {
+        Some(VolumeFault::PoolUnavailable {
+            cause: Box::new(node.pool_fault(name)?.clone()),
+            volume: name.to_owned(),
+            node: hostname(node).to_owned(),
+            remedy: Remedy(String::new()),
+        })
+    })
 }
 
 /// Checks that the node to which a volume is bound still has the data.

@@ -140,7 +140,11 @@ impl<'v> Running<'v> {
             decision.set(volume, activity.clone());
             // This also forgets the standby copy and the sources of moves.
             decision.changes.push(Change::AdoptVolume { volume: volume.id, node, name });
-            if let Some(activity) = continued(volume, operation, activity, now) {
+            if let Some(mut activity) = continued(volume, operation, activity, now) {
+                // The later writes in one old copy of a group, such as a log, are useless without the others.
+                if self.volumes.len() > 1 {
+                    activity.superseded.retain(|it| it.snapshot.is_empty());
+                }
                 decision.changes.push(Change::SetVolumeActivity(volume.id, Box::new(activity)));
             }
         }

@@ -86,6 +86,29 @@ fn each_loss_fails_over_after_the_lease_and_leaves_a_warning() {
 }
 
 #[test]
+fn node_that_loses_its_pool_and_then_dies_fails_over() {
+    let (mut rig, db) = protected();
+    let target = standby(&rig);
+
+    rig.lose_pool();
+    rig.world.down(rig.nodes[0]);
+    runs_after(&mut rig, db);
+
+    assert_eq!(rig.nodes_of(db), [target]);
+}
+
+#[test]
+fn no_node_is_told_to_remove_a_part_of_an_old_group() {
+    let (mut rig, db) = started();
+
+    runs_after(&mut rig, db).expect("it fails over");
+
+    for name in ["pg", "wal"] {
+        assert!(rig.activity(name).superseded.iter().all(|it| it.node != rig.nodes[0]), "{name}");
+    }
+}
+
+#[test]
 fn blocker_prevents_the_failover_and_is_named_in_a_fault() {
     type Edit = fn(&mut Rig);
     let cases: [(&str, Edit); 9] = [

@@ -17,7 +17,7 @@ impl Rig {
         self.report(node);
     }
 
-    fn lose_pool(&mut self) {
+    pub(super) fn lose_pool(&mut self) {
         let node = self.nodes[0];
         let unavailable = self.disks.remove(&node).unwrap_or_default().into_keys().collect();
         let fault = Some(CopyFault::PoolMissing { path: "/v/.pool.img".into() });
@@ -86,4 +86,17 @@ fn full_pool_is_the_one_cause_of_the_standby_copies_in_it() {
 
     assert_has(&rig.faults("pg"), "overdue");
     assert_has(&rig.root_fault().text, "cannot grow; this affects the standby copies of pg");
+}
+
+#[test]
+fn new_service_does_not_start_empty_beside_a_hidden_copy() {
+    let mut rig = Rig::with_repository(3);
+    let fault = Some(CopyFault::PoolMissing { path: "/v/.pool.img".into() });
+    let unavailable = vec!["pg".to_owned()];
+    rig.set_pool(rig.nodes[0], PoolReport { fault, unavailable, ..PoolReport::default() });
+
+    let db = rig.service("db", 1, &["pg"], |_| {});
+    rig.finish();
+
+    assert_has(&rig.reason(db), "cannot use its pool");
 }
