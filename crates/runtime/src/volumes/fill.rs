@@ -10,7 +10,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use containerd_client::types::Mount;
-use rustix::fs::{Mode, OFlags, ResolveFlags, StatVfsMountFlags, open, statvfs, syncfs};
+use rustix::fs::{
+    Mode, OFlags, ResolveFlags, StatVfsMountFlags, fstatfs, open, statfs, statvfs, syncfs,
+};
 
 use super::tree::{self, Top};
 use super::{options, store};
@@ -75,7 +77,9 @@ fn one(dir: &Path, reserve: u64, image: &OwnedFd, filling: &Filling) -> io::Resu
     let data = store::data(dir, &filling.volume);
     let to = open(&data, flags, Mode::empty())?;
     // A volume on a file system of its own may use all of it.
-    let is_mounted = fs::metadata(&data)?.dev() != fs::metadata(dir)?.dev();
+    // Each subvolume has a device number, but the pool may be a part of the host's disk.
+    let shares_disk = data.is_symlink() && fstatfs(&to)?.f_type == statfs(dir)?.f_type;
+    let is_mounted = !shares_disk && fs::metadata(&data)?.dev() != fs::metadata(dir)?.dev();
     let reserve = if is_mounted { 0 } else { reserve };
     let known = store::read(dir, &filling.volume).map_err(io::Error::other)?;
     let top = if known.is_some_and(|volume| options::is_bind(&volume.options)) {

@@ -1,8 +1,8 @@
 //! The symbolic links through which a folder owns subvolumes of the pool.
 //!
-//! A link is on the disk before its subvolume exists, and is removed after it. So a crash leaks no
-//! subvolume, and none is ever deleted just because nothing refers to it. `dir` is the directory of
-//! volumes.
+//! A link is on the disk before its subvolume exists, and stays in [`TRASH`] until btrfs has committed
+//! the deletion. So a power cut leaks no subvolume, and none is ever deleted just because nothing refers
+//! to it. `dir` is the directory of volumes.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -15,6 +15,8 @@ use crate::Error;
 
 /// Name of the folder or link with a volume's files.
 pub(super) const DATA: &str = "_data";
+/// The folder with the links of deleted subvolumes. A commit for each deletion would stall applications.
+const TRASH: &str = ".trash";
 
 /// The subvolume that a link owns, which may not exist. `None` for any other file.
 pub(super) fn target(dir: &Path, link: &Path) -> Option<PathBuf> {
@@ -39,6 +41,8 @@ pub(super) fn create(
 ) -> Result<PathBuf, Error> {
     let link = folder.join(name);
     remove(dir, &link)?;
+    // Now, because the disk may be full at the removal.
+    fs::create_dir_all(dir.join(TRASH)).map_err(Error::io("link a volume to the pool"))?;
     let inside = format!("{FOLDER}/{volume:.200}-{:016x}/data", rand::random::<u64>());
     let created = symlink(format!("../{inside}"), link).and_then(|()| sync(folder));
     created.map_err(Error::io("link a volume to the pool"))?;
@@ -48,21 +52,41 @@ pub(super) fn create(
 /// Deletes a link and its subvolume. Does nothing for any other file.
 pub(super) fn remove(dir: &Path, link: &Path) -> Result<(), Error> {
     let Some(subvolume) = target(dir, link) else { return Ok(()) };
-    if !is_live_elsewhere(dir, link, &subvolume).map_err(Error::io("list volumes"))? {
-        subvolume::destroy(&subvolume)?;
+    if is_live_elsewhere(dir, link, &subvolume).map_err(Error::io("list volumes"))? {
+        return fs::remove_file(link).map_err(Error::io("unlink a volume from the pool"));
     }
-    fs::remove_file(link).map_err(Error::io("unlink a volume from the pool"))
+    let trash = dir.join(TRASH);
+    let name = format!("{:016x}", rand::random::<u64>());
+    let moved = fs::create_dir_all(&trash).and_then(|()| fs::rename(link, trash.join(name)));
+    moved.map_err(Error::io("unlink a volume from the pool"))?;
+    destroy(&subvolume);
+    Ok(())
 }
 
-/// Deletes the subvolumes of a folder. Returns `false` if the folder must stay until the pool is back.
-pub(super) fn remove_all(dir: &Path, folder: &Path) -> Result<bool, Error> {
-    let mut links = entries(folder).map_err(Error::io("list the links of a volume"))?;
-    links.retain(|link| target(dir, link).is_some());
-    if !links.is_empty() && !is_subvolume(&dir.join(FOLDER)) {
-        return Ok(false);
+/// Deletes the links of a folder, and their subvolumes.
+pub(super) fn remove_all(dir: &Path, folder: &Path) -> Result<(), Error> {
+    let links = entries(folder).map_err(Error::io("list the links of a volume"))?;
+    links.iter().try_for_each(|link| remove(dir, link))
+}
+
+/// Repeats the deletions, which a power cut or an absent pool may have undone, and makes them durable.
+pub(super) fn empty_trash(dir: &Path) -> io::Result<()> {
+    let pool = dir.join(FOLDER);
+    let mut links = entries(&dir.join(TRASH))?;
+    if links.is_empty() || !is_subvolume(&pool) {
+        return Ok(());
     }
-    links.iter().try_for_each(|link| remove(dir, link))?;
-    Ok(true)
+    links.retain(|link| target(dir, link).is_some_and(|it| destroy(&it)));
+    rustix::fs::syncfs(File::open(pool)?)?;
+    links.iter().try_for_each(fs::remove_file)
+}
+
+/// Returns `false` if [`empty_trash`] must try again, as for a snapshot that is still being sent.
+fn destroy(path: &Path) -> bool {
+    let logged = subvolume::destroy(path).inspect_err(|error| {
+        tracing::warn!(path = %path.display(), %error, "cannot delete a subvolume; retrying later");
+    });
+    logged.is_ok()
 }
 
 /// An admin who copies a volume's folder with `cp -a` gets a second link to the same files.
@@ -88,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn link_stays_while_the_pool_is_not_mounted_and_other_links_own_nothing() {
+    fn removed_link_stays_in_the_trash_while_the_pool_is_not_mounted_and_other_links_own_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         let [pooled, linked] = ["pooled", "linked"].map(|name| dir.join(name));
@@ -98,11 +122,35 @@ mod tests {
         let subvolume = create(dir, &pooled, DATA, "pooled").unwrap();
         symlink("../elsewhere", linked.join(DATA)).unwrap();
 
-        assert!(!remove_all(dir, &pooled).unwrap());
-        assert!(remove_all(dir, &linked).unwrap());
+        remove_all(dir, &pooled).unwrap();
+        remove_all(dir, &linked).unwrap();
+        empty_trash(dir).unwrap();
 
-        assert_eq!(files(dir, &pooled), subvolume);
-        assert_eq!(files(dir, &linked), linked.join(DATA));
+        let trash = entries(&dir.join(TRASH)).unwrap();
+        assert_eq!(Vec::from_iter(trash.iter().map(|it| target(dir, it))), [Some(subvolume)]);
+        assert!(linked.join(DATA).is_symlink());
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn subvolume_whose_deletion_was_lost_goes_with_the_trash() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let pool = swarm_pool::Pool::new(dir, None, 0);
+        pool.create().unwrap();
+        let files = create(dir, dir, "link", "pg").unwrap();
+        subvolume::create(&files).unwrap();
+        pool.close().unwrap();
+        remove(dir, &dir.join("link")).unwrap();
+        pool.open().unwrap();
+        let was_back = files.exists();
+
+        empty_trash(dir).unwrap();
+
+        let is_back = files.exists();
+        pool.close().unwrap();
+        assert!(was_back && !is_back);
+        assert!(entries(&dir.join(TRASH)).unwrap().is_empty());
     }
 
     #[test]

@@ -28,6 +28,8 @@ const GROWTH_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How often snapshots expire.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// How often deletions are made durable.
+const TRASH_INTERVAL: Duration = Duration::from_secs(300);
 /// The reported figures follow once they are off by this fraction, because each report is a write of the
 /// managers.
 const REPORT_STEPS: u64 = 50;
@@ -41,6 +43,7 @@ impl Runtime {
         Box::pin(async move {
             tokio::select! {
                 never = runtime.keep_pool_ready() => never,
+                never = runtime.keep_trash_emptied() => never,
                 never = runtime.keep_snapshots_expired() => never,
             }
         })
@@ -64,6 +67,17 @@ impl Runtime {
             if let Err(error) = self.expire_snapshots(&report).await {
                 warn!(%error, "cannot remove old snapshots; retrying");
             }
+        }
+    }
+
+    async fn keep_trash_emptied(&self) -> Infallible {
+        const ACTION: &str = "delete subvolumes";
+        loop {
+            let work = |dir: &Path| links::empty_trash(dir).map_err(Error::io(ACTION));
+            if let Err(error) = self.on_disk(ACTION, work).await {
+                warn!(%error, "cannot delete subvolumes; retrying");
+            }
+            tokio::time::sleep(TRASH_INTERVAL).await;
         }
     }
 

@@ -70,14 +70,14 @@ pub(super) fn is_unchanged(dir: &Path, name: &str, id: CopyId) -> Result<bool, E
     Ok(subvolume::is_unchanged(&links::files(dir, &folder), &snapshot.path)?)
 }
 
-/// The snapshots of one volume that must go. A full pool keeps only the newest, for the next round.
+/// The snapshots of one volume that must go. A full pool keeps only those for the latest peer.
 fn expired(
     mut all: Vec<VolumeSnapshot>,
     pool: &PoolReport,
     now: SystemTime,
 ) -> Vec<VolumeSnapshot> {
-    let newest = all.last().map(|it| it.id);
-    all.retain(|it| it.created_at + RETENTION < now || pool.is_full && Some(it.id) != newest);
+    let latest_peer = all.last().and_then(|it| it.peer);
+    all.retain(|it| it.created_at + RETENTION < now || pool.is_full && it.peer != latest_peer);
     all
 }
 
@@ -215,9 +215,13 @@ impl StagingDir {
     /// [`Error::Pool`] and the disk's errors.
     pub async fn complete_snapshot(&self, id: CopyId) -> Result<(), Error> {
         self.change(move |path, dir| {
-            list(dir, path)?.iter().try_for_each(|old| links::remove(dir, &old.link))?;
+            let earlier = list(dir, path)?;
+            if earlier.iter().any(|it| it.id == id) {
+                return Ok(());
+            }
             let renamed = fs::rename(path.join(PARTIAL), path.join(format!("{PREFIX}{id}")));
-            renamed.map_err(Error::io("keep a snapshot"))
+            renamed.map_err(Error::io("keep a snapshot"))?;
+            earlier.iter().try_for_each(|old| links::remove(dir, &old.link))
         })
         .await
     }
@@ -248,14 +252,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshots_expire_after_a_week_and_a_full_pool_keeps_only_the_newest() {
+    fn snapshots_expire_after_a_week_and_a_full_pool_keeps_those_of_the_standby() {
         let now = SystemTime::now();
         let mut ids = IdSource::seeded(1);
-        let all = [8, 6, 0].map(|days| VolumeSnapshot {
+        let all = [8, 6, 1, 0].map(|days| VolumeSnapshot {
             id: ids.draw(),
             path: PathBuf::new(),
             created_at: now - Duration::from_secs(days * 24 * 3600),
-            peer: None,
+            peer: Some(if days > 1 { NodeId::MIN } else { NodeId::MAX }),
             link: PathBuf::new(),
         });
         let full = PoolReport { is_full: true, ..PoolReport::default() };

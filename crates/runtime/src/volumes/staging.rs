@@ -174,13 +174,9 @@ fn lock_name(name: &str) -> String {
 /// containers, and so any link.
 fn remove_staging(dir: &Path, staging: &Path) -> Result<(), Error> {
     const ACTION: &str = "remove a staging folder";
-    if !links::remove_all(dir, staging)? {
-        return Ok(());
-    }
+    links::remove_all(dir, staging)?;
     for name in store::names(staging).map_err(Error::io(ACTION))? {
-        if !links::remove_all(dir, &staging.join(name))? {
-            return Ok(());
-        }
+        links::remove_all(dir, &staging.join(name))?;
     }
     clear::remove(staging).map_err(Error::io(ACTION))
 }

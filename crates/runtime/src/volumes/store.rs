@@ -181,8 +181,8 @@ pub(crate) fn remove(dir: &Path, name: &str) -> Result<(), Error> {
 fn sweep(dir: &Path) -> Result<(), Error> {
     for folder in links::entries(dir).map_err(Error::io("list volumes"))? {
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
-        if (name.starts_with(MAKING) || name.starts_with(GOING)) && links::remove_all(dir, &folder)?
-        {
+        if name.starts_with(MAKING) || name.starts_with(GOING) {
+            links::remove_all(dir, &folder)?;
             clear::remove(&folder).map_err(Error::io("remove a volume"))?;
         }
     }
