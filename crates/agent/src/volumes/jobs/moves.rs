@@ -201,7 +201,11 @@ impl Copier for PooledMove<'_> {
     }
 
     fn finish(&mut self) -> Copied<'_> {
-        Box::pin(self.increments.send_current(None))
+        Box::pin(async move {
+            // A restarted receiver has lost the earlier passes. The services must not wait for a full copy.
+            self.increments.common.as_ref().ok_or(JobFault::RoundInterrupted)?;
+            self.increments.send_current(None).await
+        })
     }
 
     fn publish(&mut self) -> Copied<'_> {

@@ -86,6 +86,10 @@ impl Job {
 
     /// A standby copy cannot take the name of an old copy that a plain container mounts.
     async fn prepare_failover(&self) -> Result<PhaseResult, CopyFailure> {
+        // A pool that is read-only, or whose file was deleted, still shows its copies.
+        if let Some(fault) = self.runtime().pool_report().and_then(|it| it.fault) {
+            return Err(fault.into());
+        }
         pull_images(&self.node, &self.spec.images).await?;
         self.node.task_mounters(self.names()).await?;
         Ok(done(OperationPhase::Copying))
