@@ -47,6 +47,10 @@ pub(super) fn problem(view: &Snapshot, node: &Node) -> Option<Problem> {
     text += &affected(view, "the standby copies of", |volume| {
         volume.activity.standby.as_ref().is_some_and(|it| it.node == node.id)
     });
+    if !pool.unavailable.is_empty() {
+        let named = Vec::from_iter(pool.unavailable.iter().take(MAX_NAMED).map(String::as_str));
+        text += &format!("; its unavailable copies include {}", named.join(", "));
+    }
     let advice = format!(
         "free space on its disk, or move or remove volumes that `swarm volume ls --node {}` lists",
         node.reference(view.namesakes(node))

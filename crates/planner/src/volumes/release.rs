@@ -48,7 +48,7 @@ pub fn release_volume(
     let has_data = volume.zip(copy.mark).is_some_and(|(volume, mark)| {
         volume.is_older_than(&mark) || volume.required_copy().is_some_and(|it| it.accepts(&mark))
     });
-    let warnings = match checked {
+    let mut warnings = match checked {
         _ if !is_current && !has_data && removal == Removal::Named => Vec::new(),
         checked => checked?,
     };
@@ -67,7 +67,25 @@ pub fn release_volume(
         is_per_node && !is_needed && view.nodes_reporting(name).all(|it| it.id == node.id)
     };
     let forgotten = volume.filter(|it| is_current || is_last(it));
+    warnings.extend(forgotten.into_iter().flat_map(|it| other_copies(view, it, node, name)));
     Ok((forgotten.map(|it| Change::RemoveVolume(it.id)), warnings))
+}
+
+/// A warning for each standby copy and old copy that outlives the `removed` copy on `home`.
+fn other_copies(view: &Snapshot, volume: &Volume, home: &Node, removed: &str) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for node in view.nodes() {
+        for ReportedVolume { name, mark, .. } in &node.volumes {
+            let is_removed = node.id == home.id && name == removed;
+            if mark.is_some_and(|it| it.volume == volume.id) && !is_removed {
+                let host = node.reference(view.namesakes(node));
+                warnings.push(format!(
+                    "a copy stays on {host}: remove it with `swarm volume rm --node {host} {name}`"
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 /// Decides whether the managers may forget a volume whose data no node can delete. Returns warnings.

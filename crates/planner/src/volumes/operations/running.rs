@@ -126,7 +126,9 @@ impl<'v> Running<'v> {
         let lost_writes = auto_failover::lost_writes(view, self, now);
         // The outage of the services began with the loss of that node, not with this operation.
         let old_node = self.first.node.and_then(|node| view.node(&node));
-        if old_node.is_none_or(|node| node.status.state != NodeState::Ready) {
+        if old_node.is_none_or(|node| {
+            node.status.state != NodeState::Ready || node.pool_fault(self.first.name()).is_some()
+        }) {
             outcome.pause = Duration::ZERO;
         }
         for &(volume, operation) in &self.volumes {

@@ -100,3 +100,18 @@ fn new_service_does_not_start_empty_beside_a_hidden_copy() {
 
     assert_has(&rig.reason(db), "cannot use its pool");
 }
+
+#[test]
+fn removal_of_a_volume_names_its_standby_copy() {
+    let (mut rig, db) = Rig::with_standby();
+    rig.world.change(swarm_types::Change::RemoveService(db));
+    rig.finish();
+    let view = rig.world.view();
+    let node = view.node(&rig.nodes[0]).expect("it exists");
+    let copy = node.volume("pg").expect("it is reported");
+
+    let (_, warnings) = release_volume(&view, node, copy, Removal::Named).expect("it is unused");
+
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert_has(&warnings[0], &rig.standby().name);
+}

@@ -193,7 +193,12 @@ fn backup_age(volume: &Volume, now: Timestamp) -> Option<String> {
 fn standby_age(cluster: &ClusterVolumes, volume: &Volume, now: Timestamp) -> Option<String> {
     match &volume.activity.standby {
         Some(it) => Some(format!("{} on {}", ago(it.wall_taken_at(), now), cluster.host(it.node))),
-        None => volume.policy().standby.map(|_| "none yet".to_owned()),
+        None => {
+            let copy = volume.node.and_then(|id| cluster.node(id)?.volume(volume.name()));
+            let is_plain = copy.is_some_and(|it| !it.is_pooled);
+            let text = if is_plain { "after its conversion" } else { "none yet" };
+            volume.policy().standby.map(|_| text.to_owned())
+        }
     }
 }
 
@@ -348,7 +353,7 @@ mod tests {
 
     #[test]
     fn standby_column_shows_the_age_or_that_the_copy_is_missing() {
-        let cluster = pooled_cluster();
+        let mut cluster = pooled_cluster();
         let mut volume = cluster.volumes[0].volume.clone();
         let now = Timestamp(8_000_000_000);
         assert_eq!(standby_age(&cluster, &volume, now).unwrap(), "8 seconds ago on w2");
@@ -356,6 +361,9 @@ mod tests {
         volume.activity.standby = None;
         volume.annotations.fields.policy.standby = Some(Duration::from_secs(10));
         assert_eq!(standby_age(&cluster, &volume, now).unwrap(), "none yet");
+
+        cluster.nodes[1].volumes[0].is_pooled = false;
+        assert_eq!(standby_age(&cluster, &volume, now).unwrap(), "after its conversion");
     }
 
     #[test]
