@@ -49,10 +49,9 @@ says how to run these.
 - A field of a service that Swarm does not support is refused with status 501 and its name.
 - A stream such as `docker logs -f` ends when it has been quiet for 2 s after its client closed the connection, or only its
   sending side. `attach` and `exec` end when both sides are closed; on port 2377, it takes up to 90 s to notice that.
-- Unlike in Docker, the command of `docker exec` is killed when its client leaves, unless it is detached or has no streams.
-  With `-i` and without `-t`, it first gets 30 s to read its input. Use `--detach` for work that must survive a lost connection.
-- Two calls outlive their client. `exec -i` and `attach` last until the process reads or ends, if megabytes of input wait for
-  it. A call that has not begun to answer runs to its end, such as a pull from a registry that is silent.
+- As in Docker, the command of `docker exec` continues when its client leaves. Its input ends, which is Ctrl-D for a terminal.
+  Until it exits, it counts for the node's limit of 64 commands, or 16 for a deployer.
+- After the client of `attach` has left, the container has 30 s to read the remaining input.
 - The URL and the headers of a request may have 256 KiB together; Docker allows 1 MiB.
 - If several nodes have the same host name, constraints on `node.hostname` select only the first one.
 

@@ -171,7 +171,7 @@ fn container_routes() -> Vec<Route> {
             .differs("on the container's node only; options of `ps` for admins only"),
         post("/containers/{id}/exec", containers::exec::create),
         post("/exec/{id}/start", containers::exec::start)
-            .differs("an attached command ends with its caller"),
+            .differs("a terminal gets Ctrl-D when its client leaves"),
         post("/exec/{id}/resize", containers::exec::resize),
         get("/exec/{id}/json", containers::exec::inspect),
         post("/containers/{id}/start", containers::change::start).differs(OWN),

@@ -67,7 +67,8 @@ where
 
 /// Serves one connection until it ends, or until a handler takes it over.
 ///
-/// A handler runs to its end even if its client leaves. A streamed answer ends with the client.
+/// A handler runs to its end even if its client leaves, unless it watches the [`Hangup`] in the request's
+/// extensions. A streamed answer ends with the client.
 pub async fn connection<C, A, F>(stream: C, hangup: Hangup, answer: A)
 where
     C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -75,10 +76,11 @@ where
     F: Future<Output = Result<Response, Infallible>> + Send + 'static,
 {
     let (takeovers, mut requested) = mpsc::channel::<Takeover>(1);
-    let for_bodies = hangup.clone();
+    let for_requests = hangup.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(takeovers.clone());
-        let hangup = for_bodies.clone();
+        request.extensions_mut().insert(for_requests.clone());
+        let hangup = for_requests.clone();
         answer(request).map_ok(|response| response.map(|body| hangup.guard(body)))
     });
     let mut served = http1::Builder::new()

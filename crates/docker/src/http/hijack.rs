@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::http::header::UPGRADE;
 use axum::http::request::Parts;
 use swarm_http::takeover::Takeover;
-pub(crate) use swarm_http::takeover::{Connection, Reader, Writer, send};
+pub(crate) use swarm_http::takeover::{Connection, Writer, send};
 use tokio::sync::{mpsc, oneshot};
 
 use super::ApiError;

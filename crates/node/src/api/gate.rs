@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
@@ -28,6 +29,8 @@ use swarm_types::Principal;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -45,6 +48,8 @@ use first_message::Opened;
 const MAX_CALLS: u32 = 256;
 /// Interval of pings on a connection, and the time for their answers.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
+/// How long the calls of a client within this process outlive it, so that its last messages arrive.
+const LAST_MESSAGES: Duration = Duration::from_secs(5);
 
 /// The node's gRPC services. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -108,12 +113,28 @@ impl Gate {
         })
     }
 
+    /// A client within this process. Keep a clone while a call runs, because the connection ends with the last one.
+    ///
+    /// hyper cannot cancel a call whose request waits for flow control, such as input that a container doesn't
+    /// read. Only the end of the connection releases that call.
     pub(super) fn client(self) -> Client {
         let gate = self.clone();
-        let handler: Handler = Arc::new(move |request| gate.clone().answer(request));
+        let dropped = CancellationToken::new();
+        let guard = dropped.clone().drop_guard();
+        let handler: Handler = Arc::new(move |request| {
+            let _held = &guard;
+            gate.clone().answer(request)
+        });
         let connect = move || {
             let pair = UnixStream::pair().map(|(ours, theirs)| {
-                self.api.daemon.tracker.spawn(self.clone().serve(theirs));
+                let unused = dropped.clone().cancelled_owned().then(|()| sleep(LAST_MESSAGES));
+                let served = self.clone().serve(theirs);
+                self.api.daemon.tracker.spawn(async move {
+                    tokio::select! {
+                        () = served => {}
+                        () = unused => {}
+                    }
+                });
                 ours
             });
             std::future::ready::<io::Result<_>>(pair)

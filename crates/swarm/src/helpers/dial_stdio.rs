@@ -11,10 +11,14 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::global_options::DEFAULT_SOCKET;
+
+/// How long the daemon may take to read the input of a client that has left.
+const LAST_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The first argument of `swarm` for this command.
 pub(crate) const COMMAND: &str = "dial-stdio";
@@ -67,6 +71,14 @@ fn relay(socket: &Path) -> io::Result<()> {
         // The client may still read. If it has left, a quiet daemon would keep this process waiting.
         if await_hangup(io::stdout()).is_ok() {
             let _ = requests.shutdown(Shutdown::Both);
+        }
+    });
+    // The thread above notices nothing while it waits for a container that doesn't read.
+    let blocked = daemon.try_clone()?;
+    std::thread::spawn(move || {
+        if await_hangup(io::stdout()).is_ok() {
+            std::thread::sleep(LAST_INPUT_TIMEOUT);
+            let _ = blocked.shutdown(Shutdown::Both);
         }
     });
     copy(&daemon, output);

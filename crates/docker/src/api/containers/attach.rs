@@ -1,5 +1,7 @@
 //! `POST /containers/{id}/attach`: the streams of a container's first process.
 
+use std::time::Duration;
+
 use axum::extract::{Extension, Path};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
@@ -10,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::super::{Api, Shared};
 use super::detach::{Typed, in_effect, read_keys};
-use super::exec::{CHUNK, LAST_INPUT_TIMEOUT, LINGER, spawn};
+use super::exec::{CHUNK, LINGER, spawn};
 use super::{find_local, of_service};
 use crate::http::hijack::{self, Connection, Hijack};
 use crate::http::path::Version;
@@ -18,6 +20,9 @@ use crate::http::query::Query;
 use crate::http::reply::Outcome;
 use crate::http::stream::{self, Channel};
 use crate::http::{ApiError, websocket};
+
+/// How long a container may take to read the input of a client that has left.
+const LAST_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How the client is attached.
 struct AttachOptions {

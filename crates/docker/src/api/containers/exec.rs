@@ -8,17 +8,16 @@ use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use swarm_client::{Exec, ExecCommand, ExecInput, ExecOutput, ExecSender, TerminalSize};
-use swarm_http::hangup::Hangup;
 use swarm_types::{IdSource, StartFailure, TaskId};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{sleep, timeout};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 
 use super::super::{Api, Shared};
 use super::detach::{Typed, in_effect, read_keys};
 use super::exec_table::{Command, Stage};
 use crate::http::ApiError;
 use crate::http::body::Json;
-use crate::http::hijack::{self, Connection, Hijack, Reader, Writer};
+use crate::http::hijack::{self, Connection, Hijack, Writer};
 use crate::http::path::Version;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
@@ -33,10 +32,8 @@ const END_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const CHUNK: usize = 16 << 10;
 /// How long a client may take to close its connection after the command has ended.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
-/// How long a command outlives its client. It may have to act on the last keys.
-const ABANDONED_GRACE: Duration = Duration::from_secs(2);
-/// How long a process may take to read the input of a client that has left.
-pub(super) const LAST_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Bytes of input that are kept after a client has left. A socket's buffer is smaller by default.
+const MAX_LAST_INPUT: u64 = 32 << 20;
 
 /// Fails unless the caller may run commands in the container.
 pub(super) async fn authorize(api: &Api, task: TaskId) -> Result<(), ApiError> {
@@ -140,7 +137,7 @@ pub(crate) async fn start(
     if detach {
         let (output, input) = begin(&api, &command).await?;
         input.send(ExecInput::Background).await;
-        await_exit(&api, command, output);
+        await_exit(&api, command, output, None, Vec::new());
         return reply::done();
     }
     let connection = hijack.take(stream::content_type(tty, version));
@@ -190,7 +187,9 @@ async fn begin(api: &Api, command: &Command) -> Result<(Exec, Arc<ExecSender>), 
 
 /// Serves a connection that was taken over, until `work` ends or the connection has to.
 pub(crate) fn spawn(api: &Arc<Api>, work: impl Future<Output = ()> + Send + 'static) {
-    api.running.spawn(api.closed.clone().run_until_cancelled_owned(work));
+    // The task holds the client, without which the calls of `work` would end.
+    let held = api.clone();
+    api.running.spawn(async move { held.closed.run_until_cancelled(work).await });
 }
 
 /// `ConsoleSize`: lines, then characters per line.
@@ -201,15 +200,38 @@ fn size(console_size: &[u16]) -> Option<TerminalSize> {
     }
 }
 
-/// Records the exit of a command that goes on without its client.
-fn await_exit(api: &Arc<Api>, command: Command, mut output: Exec) {
+/// Records the exit of a command that continues without its client. Its input ends after `last_input`.
+fn await_exit(
+    api: &Arc<Api>,
+    command: Command,
+    mut output: Exec,
+    input: Option<Arc<ExecSender>>,
+    last_input: Vec<u8>,
+) {
     let watched = api.clone();
     let exit = async move {
-        while next(&watched, &command, &mut output).await.is_some() {}
+        let feed = async {
+            let _ = watched.execs.with(&command.id, |it| it.input = None);
+            if let Some(input) = input {
+                listen(&mut last_input.as_slice(), &mut Vec::new(), &command, &input).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = feed => {}
+            () = async { while next(&watched, &command, &mut output).await.is_some() {} } => {}
+        }
         // The connection to its node broke: clients that wait for the exit must not wait for ever.
         watched.execs.left(&command.id);
     };
     api.running.spawn(api.stopping.clone().run_until_cancelled_owned(exit));
+}
+
+/// Why a client is no longer attached to its command.
+enum End {
+    Exited,
+    Detached,
+    ClientLeft,
 }
 
 /// Passes bytes both ways until the command has ended, or its user detaches or leaves.
@@ -219,51 +241,60 @@ async fn converse(api: &Arc<Api>, command: Command, connection: Connection) {
         Ok(started) => started,
         Err(error) => return refuse(writer, command.is_raw, error.message).await,
     };
+    let mut input = command.command.stdin.then_some(input);
+    let mut unsent = Vec::new();
     let detached = async {
-        let detaches = command.command.stdin && listen(&mut reader, &command, &input).await;
+        let detaches = match &input {
+            Some(input) => listen(&mut reader, &mut unsent, &command, input).await,
+            None => false,
+        };
         // Dropping the last sender closes the input of the command.
-        drop(input);
+        input = None;
         let _ = api.execs.with(&command.id, |it| it.input = None);
         if !detaches {
             std::future::pending::<()>().await;
         }
     };
-    let is_detached = tokio::select! {
-        () = speak(api, &command, &mut output, &mut writer) => false,
-        () = abandoned(&command, &hangup) => false,
-        () = detached => true,
+    let end = tokio::select! {
+        end = speak(api, &command, &mut output, &mut writer) => end,
+        () = hangup.closed() => End::ClientLeft,
+        () = detached => End::Detached,
     };
     let _ = writer.shutdown().await;
-    if is_detached {
-        return await_exit(api, command, output);
+    match end {
+        End::Exited => {
+            drop((output, input));
+            api.execs.left(&command.id);
+            // Unread input would reset a TCP connection, and the end of the output would be lost.
+            let _ = timeout(LINGER, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
+        }
+        End::Detached => await_exit(api, command, output, None, Vec::new()),
+        End::ClientLeft => {
+            // The socket is released now, although the command may read this input much later.
+            let _ = timeout(LINGER, reader.take(MAX_LAST_INPUT).read_to_end(&mut unsent)).await;
+            await_exit(api, command, output, input, unsent);
+        }
     }
-    drop(output);
-    api.execs.left(&command.id);
-    // Unread input would reset a TCP connection, and the end of the output would be lost.
-    let _ = timeout(LINGER, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
-}
-
-/// Resolves when the command has to end because its client has left.
-async fn abandoned(command: &Command, hangup: &Hangup) {
-    let ExecCommand { stdin, tty, .. } = command.command;
-    if !(stdin || command.stdout || command.stderr) {
-        // A client without streams has no reason to stay.
-        return std::future::pending().await;
-    }
-    hangup.closed().await;
-    sleep(if stdin && !tty { LAST_INPUT_TIMEOUT } else { ABANDONED_GRACE }).await;
 }
 
 /// Passes input on until it ends. Returns true if the user has detached from the command.
-async fn listen(reader: &mut Reader, command: &Command, input: &ExecSender) -> bool {
+///
+/// If this is cancelled, `unsent` has the bytes that were read but not passed on.
+async fn listen(
+    reader: &mut (impl AsyncRead + Unpin),
+    unsent: &mut Vec<u8>,
+    command: &Command,
+    input: &ExecSender,
+) -> bool {
     let keys = in_effect(&command.detach_keys, command.command.tty);
-    let mut chunk = vec![0; CHUNK];
     let mut typed = Typed::new(keys);
-    while let Ok(read @ 1..) = reader.read(&mut chunk).await {
-        let (data, detaches) = typed.take(&chunk[..read]);
+    unsent.reserve(CHUNK);
+    while let Ok(1..) = reader.read_buf(unsent).await {
+        let (data, detaches) = typed.take(unsent);
         if !input.send(ExecInput::Data(data)).await {
             break;
         }
+        unsent.clear();
         if detaches {
             return input.send(ExecInput::Background).await;
         }
@@ -271,12 +302,13 @@ async fn listen(reader: &mut Reader, command: &Command, input: &ExecSender) -> b
     false
 }
 
-async fn speak(api: &Api, command: &Command, output: &mut Exec, to: &mut Writer) {
+async fn speak(api: &Api, command: &Command, output: &mut Exec, to: &mut Writer) -> End {
     while let Some(frame) = next(api, command, output).await {
         if hijack::send(to, &frame).await.is_err() {
-            return;
+            return End::ClientLeft;
         }
     }
+    End::Exited
 }
 
 /// The next output that the caller asked for; `None` when the command has ended.

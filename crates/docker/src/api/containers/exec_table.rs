@@ -106,7 +106,7 @@ impl Execs {
         Ok(())
     }
 
-    /// A command that has not ended is killed once its caller is gone.
+    /// A command that has not ended is killed once its call has ended.
     pub(super) fn left(&self, id: &str) {
         if self.with(id, |it| it.stage) == Ok(Stage::Running) {
             self.ended(id, KILLED);

@@ -10,14 +10,15 @@ use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::Value;
 use swarm_client::{Client, ClientError, Image};
+use swarm_http::hangup::Hangup;
 use swarm_proto::v1::PullProgress;
 use swarm_proto::v1::pull_progress::Phase;
 use swarm_types::Sensitive;
 use swarm_types::image::ImageRef;
 use tokio::sync::mpsc;
 
-use super::super::Shared;
 use super::super::services::registry_auth;
+use super::super::{Api, Shared};
 use super::import::import;
 use super::{find, is_repository, reference};
 use crate::http::ApiError;
@@ -37,6 +38,7 @@ const PLATFORM_WORDS: &str = "aix android darwin dragonfly freebsd hurd illumos 
 
 pub(crate) async fn create(
     Extension(api): Shared,
+    Extension(hangup): Extension<Hangup>,
     query: Query,
     headers: HeaderMap,
     body: Body,
@@ -44,11 +46,19 @@ pub(crate) async fn create(
     if query.text("fromImage").is_empty() && !query.text("fromSrc").is_empty() {
         return import(&api, &query, body).await;
     }
+    // The answer begins only with the first download, and a silent registry delays that for minutes.
+    tokio::select! {
+        answer = pull(&api, &query, &headers) => answer,
+        () = hangup.closed() => Err(ApiError::invalid("the client has left")),
+    }
+}
+
+async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Outcome {
     check_platform(query.text("platform"))?;
     let image = query.text("fromImage");
     let tag = query.text("tag");
     let wanted = reference(image, tag)?;
-    let auth = login(&headers);
+    let auth = login(headers);
     let mut shown = wanted.to_string();
     let mut names = vec![wanted];
     if is_repository(image, tag) {
