@@ -12,6 +12,7 @@ use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::{Status, Streaming};
 
 use crate::tar::{CHUNK, upload};
+use crate::transport::finish;
 use crate::{Client, ClientError};
 
 /// The progress of a build.
@@ -47,7 +48,10 @@ impl RunningBuild {
             });
             match answer.map_err(|status| ClientError::of(&self.target, status))? {
                 What::Output(line) => return Ok(BuildStep::Output(line)),
-                What::Digest(digest) => return Ok(BuildStep::Digest(digest)),
+                What::Digest(digest) => {
+                    finish(&mut self.answers).await;
+                    return Ok(BuildStep::Digest(digest));
+                }
                 What::Session(bytes) => {
                     let Some(session) = &mut self.session else { continue };
                     // The builder reports a session that has ended.

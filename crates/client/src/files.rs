@@ -10,7 +10,7 @@ use tokio::io::AsyncRead;
 use tonic::Status;
 
 use crate::tar::{Tar, download, upload};
-use crate::transport::Transport;
+use crate::transport::{Transport, finish};
 use crate::{CALL_DEADLINE, Client, ClientError, MAX_ANSWER};
 
 impl Client {
@@ -86,8 +86,7 @@ impl Client {
         let write = |parts| async move {
             let mut answers = service.write(parts).await?.into_inner();
             let confirmed = answers.message().await?;
-            // The audit log counts a call as interrupted if its client leaves before the status.
-            answers.trailers().await?;
+            finish(&mut answers).await;
             confirmed
                 .map(drop)
                 .ok_or_else(|| Status::data_loss("the node did not confirm the files"))

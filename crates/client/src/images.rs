@@ -16,7 +16,7 @@ use v1::load_request::{Header, Import, OmittedMember, Part};
 
 use crate::retry::call;
 use crate::tar::{Tar, download, upload};
-use crate::transport::Transport;
+use crate::transport::{Transport, finish};
 use crate::{CALL_DEADLINE, Client, ClientError};
 
 /// An image of the node.
@@ -214,7 +214,10 @@ impl Client {
         let mut answers = self.image_store().pull(request).await.map_err(failed)?.into_inner();
         while let Some(answer) = answers.message().await.map_err(failed)? {
             match answer.what {
-                Some(What::Image(image)) => return Ok(image.into()),
+                Some(What::Image(image)) => {
+                    finish(&mut answers).await;
+                    return Ok(image.into());
+                }
                 Some(What::Progress(step)) => progress(step),
                 None => {}
             }
@@ -241,7 +244,10 @@ impl Client {
         let mut answers = self.image_store().push(request).await.map_err(failed)?.into_inner();
         while let Some(answer) = answers.message().await.map_err(failed)? {
             match answer.what {
-                Some(What::Image(image)) => return Ok(image),
+                Some(What::Image(image)) => {
+                    finish(&mut answers).await;
+                    return Ok(image);
+                }
                 Some(What::Progress(step)) => progress(step),
                 None => {}
             }

@@ -14,7 +14,7 @@ use tonic::Streaming;
 
 use crate::retry::call;
 use crate::services::request_id;
-use crate::transport::Transport;
+use crate::transport::{Transport, finish};
 use crate::{CALL_DEADLINE, Client, ClientError, LogAddresses};
 
 /// Maximum number of messages to a command that wait for the daemon.
@@ -144,6 +144,8 @@ pub struct Exec {
     stream: Streaming<v1::ExecResponse>,
     target: String,
     pid: u32,
+    /// The exit, until the call has ended. It is stored here so that [`Self::next`] is cancel-safe.
+    exit: Option<ExecOutput>,
 }
 
 /// Sends input to a command. Dropping it closes the input.
@@ -318,7 +320,7 @@ impl Client {
         let mut service = self.task_service();
         let call = service.exec(ReceiverStream::new(receiver));
         let stream = self.call_once(call, CALL_DEADLINE).await?;
-        Ok((Exec { stream, target: self.target.clone(), pid: 0 }, ExecSender(sender)))
+        Ok((Exec { stream, target: self.target.clone(), pid: 0, exit: None }, ExecSender(sender)))
     }
 
     /// Restarts a task: it stops, and its service starts a new task in the same slot.
@@ -449,7 +451,7 @@ impl Exec {
     /// [`ClientError::Interrupted`] if the daemon stopped.
     pub async fn next(&mut self) -> Result<Option<ExecOutput>, ClientError> {
         use v1::exec_response::Part;
-        loop {
+        while self.exit.is_none() {
             let message = self.stream.message().await;
             let message = message.map_err(|status| ClientError::of(&self.target, status))?;
             let Some(message) = message else { return Ok(None) };
@@ -461,9 +463,14 @@ impl Exec {
                 }
                 Some(Part::Stdout(bytes)) => ExecOutput::Stdout(bytes),
                 Some(Part::Stderr(bytes)) => ExecOutput::Stderr(bytes),
-                Some(Part::Exit(exit)) => ExecOutput::Exit { code: exit.code, why: exit.why },
+                Some(Part::Exit(exit)) => {
+                    self.exit = Some(ExecOutput::Exit { code: exit.code, why: exit.why });
+                    continue;
+                }
             }));
         }
+        finish(&mut self.stream).await;
+        Ok(self.exit.take())
     }
 }
 

@@ -3,13 +3,25 @@
 use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use swarm_proto::version::Version;
+use tonic::Streaming;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::transport::{Channel, Error};
 use tower::Service;
+
+/// How long the status of a call may take after its last message.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Waits for the status that follows a call's result. The audit log lists a call as interrupted if its client
+/// leaves earlier.
+pub(crate) async fn finish<M>(answers: &mut Streaming<M>) {
+    // The caller has its result, whatever follows.
+    let _ = tokio::time::timeout(STATUS_TIMEOUT, answers.message()).await;
+}
 
 /// Answers a gRPC request within this process.
 pub type Handler = Arc<dyn Fn(Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;

@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tonic::{Response, Status, Streaming};
 
 use crate::tar::{CHUNK, Tar, download};
+use crate::transport::finish;
 use crate::{CALL_DEADLINE, Client, ClientError};
 
 /// How long restic may take to list the snapshots of a repository.
@@ -160,7 +161,9 @@ fn chunks(
 }
 
 async fn only_message<M>(answer: Response<Streaming<M>>) -> Result<M, Status> {
-    let message = answer.into_inner().message().await?;
+    let mut answers = answer.into_inner();
+    let message = answers.message().await?;
+    finish(&mut answers).await;
     message.ok_or_else(|| Status::data_loss("the node has ended the call without an answer"))
 }
 

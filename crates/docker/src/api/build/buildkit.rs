@@ -25,6 +25,8 @@ const UPGRADED: &str =
     "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n";
 /// Total timeout for all refused calls of one client.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the node may take to end a call whose client has closed its connection.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The upgrade succeeds also without a builder. Otherwise buildx would build in a container of its own, and exit
 /// with 0 without an image. It shows the error of its first call instead.
@@ -56,17 +58,25 @@ async fn relay(
 ) -> Outcome {
     let client = hijack.take_with(UPGRADED.to_owned());
     spawn(api, async move {
-        let Ok(mut client) = client.await else { return };
+        let Ok(client) = client.await else { return };
         match builder {
-            // Each side learns of a failure from the end of its connection.
-            Ok(mut builder) => tokio::select! {
-                _ = tokio::io::copy(&mut builder.reader, &mut client.writer) => {}
-                _ = tokio::io::copy(&mut client.reader, &mut builder.writer) => {}
-            },
+            Ok(builder) => pass(client, builder).await,
             Err(error) => refuse(client, Status::failed_precondition(error.message)).await,
         }
     });
     hijack::no_answer().await
+}
+
+/// Each side learns of a failure from the end of its connection.
+async fn pass(mut client: Connection, builder: BuilderConnection) {
+    let BuilderConnection { mut reader, mut writer } = builder;
+    tokio::select! {
+        _ = tokio::io::copy(&mut reader, &mut client.writer) => {}
+        _ = tokio::io::copy(&mut client.reader, &mut writer) => {}
+    }
+    drop((client, writer));
+    // The client always closes first. Leaving before the call's status would log each build as interrupted.
+    let _ = timeout(STATUS_TIMEOUT, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await;
 }
 
 async fn refuse(client: Connection, refusal: Status) {

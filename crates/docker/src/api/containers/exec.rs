@@ -26,8 +26,6 @@ use crate::schema::decode;
 use crate::schema::exec::{ExecConfig, ExecCreated, ExecInspect, ExecStart, ProcessConfig};
 use crate::view::json;
 
-/// How long the end of a call may take after the exit code of its command.
-const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes of input that are read at a time.
 pub(super) const CHUNK: usize = 16 << 10;
 /// How long a client may take to close its connection after the command has ended.
@@ -335,8 +333,6 @@ async fn next(api: &Api, command: &Command, output: &mut Exec) -> Option<bytes::
                 };
                 api.execs.ended(&command.id, code);
                 if why.is_empty() {
-                    // Without reading its end, the audit log would list the call as interrupted.
-                    let _ = timeout(END_TIMEOUT, output.next()).await;
                     return None;
                 }
                 return Some(stream::frame(is_raw, Channel::Stdout, (why + "\r\n").as_bytes()));

@@ -4,6 +4,7 @@ use netns_test::Cluster;
 use node_test::{Ran, Stream, until};
 use serde_json::Value;
 use tempfile::TempDir;
+use testbed::{Front, Registry};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docker");
 /// Is in arguments, variables and secrets, and must be in no log.
@@ -19,6 +20,7 @@ impl Hosts {
         let script = format!(". {FOLDER}/audit.sh; {line}");
         let mut command = self.cluster.command(&["exec", node, "--", "bash", "-c", &script]);
         command.env("HOME", self.home.path()).env("NODE", self.cluster.dir().join(node));
+        command.env("DOCKER_CONFIG", docker_test::plugins());
         command
     }
 
@@ -93,6 +95,7 @@ fn calls_of_each_api_are_logged_and_survive_floods_and_kills() {
     hosts.expect("w1|local root||docker|Volumes/Create|done|on-worker");
     println!("{}", hosts.on("m1", "swarm audit").ok());
 
+    successful_streams_are_done(&hosts);
     flood_hides_no_other_refusal(&hosts);
     open_call_survives_a_kill(&hosts);
     for node in ["m1", "w1"] {
@@ -100,6 +103,23 @@ fn calls_of_each_api_are_logged_and_survive_floods_and_kills() {
         assert_eq!(found.code, Some(1), "{found}");
     }
     silent_node_is_named(&hosts);
+}
+
+fn successful_streams_are_done(hosts: &Hosts) {
+    hosts.cluster.load_builder("m1");
+    let dir = hosts.home.path();
+    let registry = hosts.cluster.netns("m1").run(|| Registry::start(dir, &Front::default()));
+
+    let _ = hosts.on("m1", &format!("use_streams {}/built", registry.host())).ok();
+
+    for call in ["Build", "ConnectBuilder", "Push", "Pull"] {
+        hosts.expect(&format!("m1|local root||docker|Images/{call}|done"));
+    }
+    let log = until("all calls have ended", || {
+        let log = hosts.on("m1", "swarm audit").ok().to_owned();
+        if log.contains("started") { Err(log) } else { Ok(log) }
+    });
+    assert!(!log.contains("interrupted"), "{log}");
 }
 
 fn flood_hides_no_other_refusal(hosts: &Hosts) {

@@ -38,6 +38,19 @@ flood() (
     seq --format volume%g "$1" | xargs docker volume rm
 )
 
+# use_streams IMAGE: makes calls whose result precedes their status, often enough to lose a race between the two.
+use_streams() (
+    set -e
+    echo 'FROM busybox:test' | docker build --quiet -
+    for _ in 1 2 3 4 5; do
+        echo 'FROM busybox:test' | DOCKER_BUILDKIT=0 docker build --quiet --tag "$1" -
+        docker push "$1"
+        docker pull "$1"
+        docker exec plain true
+        swarm exec web true
+    done
+)
+
 page() {
     curl --silent --show-error --fail-with-body --insecure --noproxy '*' --cookie ~/cookies --cookie-jar ~/cookies --header "Origin: $PAGE" "${@:2}" "$PAGE$1"
 }
