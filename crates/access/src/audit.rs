@@ -16,8 +16,8 @@ pub(crate) use containers::{
 };
 pub use names::Names;
 
-/// Describes the first message of a request. `None` if this request needs no entry, unless it is refused.
-pub type Describe = fn(&Names<'_>, &[u8]) -> Option<Subject>;
+/// Describes the first message of a request.
+pub type Describe = fn(&Names<'_>, &[u8]) -> Subject;
 
 /// When a call gets an entry in the audit log.
 #[derive(Clone, Copy, Debug)]
@@ -37,11 +37,17 @@ pub struct Subject {
     pub object: String,
     /// For example a path, a signal, or the name of a program.
     pub detail: String,
+    /// Whether this request needs no entry unless it is refused.
+    pub is_harmless: bool,
 }
 
 impl Subject {
     pub(crate) const fn new(object: String) -> Self {
-        Self { object, detail: String::new() }
+        Self { object, detail: String::new(), is_harmless: false }
+    }
+
+    fn harmless(self) -> Self {
+        Self { is_harmless: true, ..self }
     }
 
     pub(crate) fn with(self, detail: impl Into<String>) -> Self {
@@ -50,11 +56,11 @@ impl Subject {
 }
 
 /// A message that cannot be decoded gets an entry without an object.
-pub(crate) fn of<T: Message + Default, S: Into<Option<Subject>>>(
+pub(crate) fn of<T: Message + Default>(
     encoded: &[u8],
-    describe: impl FnOnce(T) -> S,
-) -> Option<Subject> {
-    T::decode(encoded).map_or_else(|_| Some(Subject::default()), |it| describe(it).into())
+    describe: impl FnOnce(T) -> Subject,
+) -> Subject {
+    T::decode(encoded).map(describe).unwrap_or_default()
 }
 
 pub(crate) fn spec(annotations: Option<v1::Annotations>) -> Subject {
@@ -89,7 +95,7 @@ pub(crate) fn role(rights: Option<v1::Rights>) -> &'static str {
 }
 
 /// `swarm run --like` and `swarm debug` run their command as a service.
-pub(crate) fn create_service(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn create_service(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::CreateServiceRequest| {
         let v1::ServiceSpec { annotations, task, .. } = request.spec.unwrap_or_default();
         let like = request.like.map(|it| format!(", like {}", names.service(&it).object));
@@ -97,7 +103,7 @@ pub(crate) fn create_service(names: &Names<'_>, bytes: &[u8]) -> Option<Subject>
     })
 }
 
-pub(crate) fn update_node(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn update_node(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::UpdateNodeRequest| {
         let spec = request.spec.unwrap_or_default();
         let role = field::word(spec.role, "role").map_or("", NodeRole::as_str);
@@ -107,7 +113,7 @@ pub(crate) fn update_node(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
     })
 }
 
-pub(crate) fn volume_operation(_: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn volume_operation(_: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::StartVolumeOperationRequest| {
         let detail = match field::word(request.kind, "kind") {
             Ok(OperationKind::RestoreAs) => format!("restore as {}", request.new_volume),
@@ -119,21 +125,21 @@ pub(crate) fn volume_operation(_: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
     })
 }
 
-pub(crate) fn import_volume(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn import_volume(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::ImportVolumeRequest| match request.part {
         Some(v1::import_volume_request::Part::Header(it)) => names.node_volume(it.name, &it.node),
         _ => Subject::default(),
     })
 }
 
-pub(crate) fn load_images(_: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn load_images(_: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::LoadRequest| match request.part {
         Some(v1::load_request::Part::Header(it)) => Subject::new(it.name),
         _ => Subject::default(),
     })
 }
 
-pub(crate) fn build(_: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn build(_: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::BuildRequest| match request.part {
         Some(v1::build_request::Part::Options(it)) => {
             Subject::new(it.tags.join(", ")).with(it.stack)
@@ -142,6 +148,9 @@ pub(crate) fn build(_: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
     })
 }
 
-pub(crate) fn build_cache(_: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
-    of(bytes, |it: v1::BuildCacheRequest| it.prune.then(|| Subject::default().with("prune")))
+pub(crate) fn build_cache(_: &Names<'_>, bytes: &[u8]) -> Subject {
+    of(bytes, |it: v1::BuildCacheRequest| Subject {
+        is_harmless: !it.prune,
+        ..flag(it.prune, "prune")
+    })
 }

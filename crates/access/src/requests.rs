@@ -48,6 +48,15 @@ pub(crate) fn logs(cx: &Context<'_>, request: &mut v1::LogsRequest) -> Checked {
     Ok(())
 }
 
+/// Only admins get a node's past events. Other callers can still follow the new ones.
+pub(crate) fn local_events(cx: &Context<'_>, request: &mut v1::ListLocalEventsRequest) -> Checked {
+    request.since_ns = None;
+    if request.follow {
+        return Ok(());
+    }
+    Err(cx.caller.deny("read a node's past events", Grant::Advice("use `swarm events --since`")))
+}
+
 pub(crate) fn usage(cx: &Context<'_>, request: &v1::UsageRequest) -> Checked {
     request.stack.iter().try_for_each(|stack| cx.authorize(Action::Read(stack)))?;
     read_tasks(cx, &request.tasks)

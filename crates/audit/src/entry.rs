@@ -35,6 +35,12 @@ impl Actor {
         Self { group: Self::STRANGERS.to_owned(), name: "stranger".to_owned(), address, api }
     }
 
+    /// A user who has proved their identity.
+    #[must_use]
+    pub fn user(name: &str, address: Option<IpAddr>, api: &'static str) -> Self {
+        Self { group: format!("user-{name}"), name: format!("user {name}"), address, api }
+    }
+
     /// A daemon of the cluster.
     #[must_use]
     pub fn node(name: String, address: Option<IpAddr>) -> Self {

@@ -40,6 +40,14 @@ impl AuditLog {
 }
 
 impl Record {
+    /// Names the user as whom a stranger has logged in. Call it before the entry is written.
+    #[must_use]
+    pub fn by_user(mut self, name: &str) -> Self {
+        self.actor = Actor::user(name, self.actor.address, self.actor.api);
+        self.entry.caller = shortened(&self.actor.name);
+        self
+    }
+
     /// Names the object of the call.
     #[must_use]
     pub fn object(mut self, object: &str) -> Self {

@@ -28,7 +28,8 @@ impl LocalEvents {
 }
 
 impl Client {
-    /// The past events from `since` on, and those that follow them without a gap.
+    /// The past events from `since` on, and those that follow them without a gap. If `until` has passed,
+    /// none follow.
     ///
     /// # Errors
     ///
@@ -36,12 +37,13 @@ impl Client {
     pub fn local_events(
         &self,
         since: Option<Timestamp>,
+        until: Option<Timestamp>,
     ) -> BoxFuture<'_, Result<(Vec<v1::LocalEvent>, LocalEvents), ClientError>> {
         Box::pin(async move {
             let mut service =
                 EventsClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER);
-            let request =
-                v1::ListLocalEventsRequest { since_ns: since.map(|it| it.0), follow: true };
+            let follow = until.is_none_or(|it| it > Timestamp::now());
+            let request = v1::ListLocalEventsRequest { since_ns: since.map(|it| it.0), follow };
             let stream = self.call_once(service.list(request), CALL_DEADLINE).await?;
             let mut events = LocalEvents { stream, target: self.target.clone() };
             let past = events.next().await?.unwrap_or_default();

@@ -28,7 +28,7 @@ use crate::control::Control;
 pub fn actor(caller: &Caller, address: Option<IpAddr>, api: &'static str) -> Actor {
     let group = match caller.principal {
         Principal::LocalAdmin => "local".to_owned(),
-        Principal::User(_) => format!("user-{}", caller.name),
+        Principal::User(_) => return Actor::user(&caller.name, address, api),
         // A deployer can start any number of containers, so they share their limits.
         Principal::Container(_) => format!("{}-containers", caller.rights.role.as_str()),
     };

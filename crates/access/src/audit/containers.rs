@@ -44,10 +44,10 @@ pub(super) fn describe(names: &Names<'_>, task: Option<v1::TaskSpec>) -> String 
     parts.join(", ")
 }
 
-pub(crate) fn exec(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn exec(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::ExecRequest| {
         let Some(v1::exec_request::Part::Start(start)) = request.part else {
-            return Some(Subject::default());
+            return Subject::default();
         };
         let detail = if start.port != 0 {
             format!("forward port {}", start.port)
@@ -55,17 +55,17 @@ pub(crate) fn exec(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
             "attach to the first process".to_owned()
         } else if start.args.is_empty() {
             // The Docker API asks in this way whether the caller may enter the container.
-            return None;
+            return names.container(&start.task).harmless();
         } else if start.privileged {
             format!("{}, privileged", program(&start.args))
         } else {
             program(&start.args).to_owned()
         };
-        Some(names.container(&start.task).with(detail))
+        names.container(&start.task).with(detail)
     })
 }
 
-pub(crate) fn write_files(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn write_files(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::WriteFilesRequest| match request.part {
         Some(v1::write_files_request::Part::Header(it)) => {
             names.container(&it.container).with(it.path)
@@ -74,17 +74,19 @@ pub(crate) fn write_files(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
     })
 }
 
-pub(crate) fn create_container(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn create_container(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::CreateContainerRequest| {
         let settings = request.settings.unwrap_or_default();
         Subject::new(settings.name).with(describe(names, settings.spec))
     })
 }
 
-pub(crate) fn change_container(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn change_container(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::ChangeContainerRequest| {
         let detail = match request.change {
-            Some(Change::Resize(_)) => return None,
+            Some(Change::Resize(_)) => {
+                return names.container(&request.container).with("resize").harmless();
+            }
             Some(Change::Start(_)) => "start".to_owned(),
             Some(Change::Stop(_)) => "stop".to_owned(),
             Some(Change::Restart(_)) => "restart".to_owned(),
@@ -99,18 +101,18 @@ pub(crate) fn change_container(names: &Names<'_>, bytes: &[u8]) -> Option<Subjec
             Some(Change::Unlink(alias)) => format!("unlink {alias}"),
             None => String::new(),
         };
-        Some(names.container(&request.container).with(detail))
+        names.container(&request.container).with(detail)
     })
 }
 
-pub(crate) fn attach(names: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn attach(names: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::AttachRequest| match request.part {
         Some(v1::attach_request::Part::Start(it)) => names.container(&it.container),
         _ => Subject::default(),
     })
 }
 
-pub(crate) fn attach_network(_: &Names<'_>, bytes: &[u8]) -> Option<Subject> {
+pub(crate) fn attach_network(_: &Names<'_>, bytes: &[u8]) -> Subject {
     of(bytes, |request: v1::AttachContainerRequest| {
         let settings = request.settings.unwrap_or_default();
         Subject::new(settings.container).with(settings.network)

@@ -339,7 +339,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Containers/Attach", Admin)
         .audit(audit::attach),
     Call::new("Events/List", Viewer)
-        .request(|_, bytes| filter(bytes, |it: &mut v1::ListLocalEventsRequest| it.since_ns = None))
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::ListLocalEventsRequest| requests::local_events(cx, it)))
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListLocalEventsResponse| {
             answers::local_events(cx, it)
         })),

@@ -9,15 +9,15 @@ use swarm_types::spec::task::{TaskRuntime, TaskSpec};
 
 const SECRET: &str = "hunter2";
 
-fn describe(name: &str, encoded: &[u8]) -> Option<Subject> {
+fn describe(name: &str, encoded: &[u8]) -> Subject {
     let Audit::Described(describe) = call(&format!("/swarm.v1.{name}")).audit else {
         panic!("{name} names no object");
     };
     describe(&Names { state: None, local_container: &|_| Some("web.1".to_owned()) }, encoded)
 }
 
-fn subject(object: &str, detail: &str) -> Option<Subject> {
-    Some(Subject { object: object.to_owned(), detail: detail.to_owned() })
+fn subject(object: &str, detail: &str) -> Subject {
+    Subject { object: object.to_owned(), detail: detail.to_owned(), is_harmless: false }
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn copy_names_task_and_path() {
 #[test]
 fn damaged_request_still_gets_an_entry() {
     for call in CALLS.iter().filter(|it| matches!(it.audit, Audit::Described(_))) {
-        assert_eq!(describe(call.name, &[0xff]), Some(Subject::default()), "{}", call.name);
+        assert_eq!(describe(call.name, &[0xff]), Subject::default(), "{}", call.name);
     }
 }
 

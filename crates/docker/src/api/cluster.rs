@@ -25,12 +25,8 @@ pub(crate) async fn inspect(Extension(api): Shared, headers: HeaderMap) -> Outco
     // `docker swarm join-token` would print a command with an empty token.
     let agent = headers.get(USER_AGENT);
     let needs_tokens = agent.is_some_and(|it| it.as_bytes().starts_with(b"Docker-Client/"));
-    let tokens = match tokens(&api).await {
-        Ok(tokens) => Some(tokens),
-        // Dashboards see the swarm without its tokens.
-        Err(error) if error.status == StatusCode::FORBIDDEN && !needs_tokens => None,
-        Err(error) => return Err(error),
-    };
+    // Dashboards see the swarm without its tokens.
+    let tokens = if needs_tokens || api.is_admin() { Some(tokens(&api).await?) } else { None };
     reply::json(&json::cluster(
         &cluster,
         tokens.as_ref().map(|[worker, manager]| [worker, manager]),

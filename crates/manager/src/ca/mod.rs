@@ -116,7 +116,7 @@ impl v1::ca_server::Ca for Ca {
         let (mut record, key) = self.record("Ca/IssueUserCertificate", peer, &request.csr);
         let issued = async { self.certify_user(key?, request).await }.await;
         if let Ok(issued) = &issued {
-            record = record.object(&issued.name);
+            record = record.by_user(&issued.name).object(&issued.name);
         }
         record.end(issued.as_ref().err());
         issued.map(Response::new)

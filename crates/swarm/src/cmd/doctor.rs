@@ -139,14 +139,12 @@ async fn gather(client: &Client, out: &mut Printer) -> Result<Facts, ClientError
         let crashing = crashing.map(|it| CrashingContainer { name: it.task.name() }).collect();
         return Ok(Facts { nodes: vec![node], crashing, ..Facts::default() });
     }
-    // This call needs the same role as the checks of the nodes.
-    let images = match client.image_copies().await {
-        Err(error) if error.is_denied() => {
-            out.warn("The checks of the nodes need an admin, and were left out.");
-            return Ok(Facts { problems: client.problems().await?, ..Facts::default() });
-        }
-        images => images?,
-    };
+    // Only admins have host access. Trying a check would leave a refusal in the audit log.
+    if info.denies_host_access {
+        out.warn("The checks of the nodes need an admin, and were left out.");
+        return Ok(Facts { problems: client.problems().await?, ..Facts::default() });
+    }
+    let images = client.image_copies().await?;
     // Stale answers also show a cluster without a leader.
     let nodes = client.nodes(Stale).await?.value;
     let managers = client.managers().await?;

@@ -33,11 +33,11 @@ pub(super) const LINGER: Duration = Duration::from_secs(5);
 /// Bytes of input that are kept after a client has left. A socket's buffer is smaller by default.
 const MAX_LAST_INPUT: u64 = 32 << 20;
 
-/// Fails unless the caller may run commands in the container.
-pub(super) async fn authorize(api: &Api, task: TaskId) -> Result<(), ApiError> {
+/// Fails unless the caller may run such a command, which must have no program.
+pub(super) async fn authorize(api: &Api, command: ExecCommand) -> Result<(), ApiError> {
     if !api.is_admin() {
         // The node authorizes the call first, and then finds nothing to start.
-        api.client.exec(without_program(task)).await?;
+        api.client.exec(command).await?;
     }
     Ok(())
 }
@@ -71,7 +71,7 @@ pub(crate) async fn create(
         return Err(ApiError::new(StatusCode::CONFLICT, text));
     }
     let task = super::if_running(local.task)?;
-    authorize(&api, task.id).await?;
+    authorize(&api, without_program(task.id)).await?;
     let command = ExecCommand {
         task: task.id,
         args: body.cmd,

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use axum::extract::{Extension, Path};
 use axum::http::StatusCode;
+use swarm_client::ExecCommand;
 use swarm_types::Task;
 use tokio::process::Command;
 
 use super::super::{Api, Shared};
+use super::exec::{authorize, without_program};
 use crate::http::ApiError;
 use crate::http::query::Query;
 use crate::http::reply::{self, Outcome};
@@ -21,17 +23,14 @@ const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) async fn top(Extension(api): Shared, Path(name): Path<String>, query: Query) -> Outcome {
     let task = super::running(&api, &name).await?;
-    // The list shows the arguments of all commands in the container, as `ps` in there would.
-    super::exec::authorize(&api, task.id).await?;
     let options = match query.text("ps_args") {
-        "" | "-ef" => "-ef",
-        // `ps` runs as root on the host, and options such as `eww` show environments.
-        options if api.is_admin() => options,
-        _ => {
-            let text = "options of ps need the role admin: run docker top without them";
-            return Err(ApiError::new(StatusCode::FORBIDDEN, text));
-        }
+        "" => "-ef",
+        options => options,
     };
+    // The list shows the arguments of all commands in the container, as `ps` in there would. But `ps` runs as
+    // root on the host, where options such as `eww` show environments.
+    authorize(&api, ExecCommand { privileged: options != "-ef", ..without_program(task.id) })
+        .await?;
     let pids = pids(&api, &task).await?;
     let mut command = Command::new("ps");
     command.args(options.split_whitespace()).stdin(Stdio::null()).kill_on_drop(true);

@@ -1,7 +1,6 @@
 //! Answers `GET /events`.
 
 use axum::extract::Extension;
-use axum::http::StatusCode;
 use swarm_client::LocalEvents;
 use swarm_types::Timestamp;
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -51,11 +50,7 @@ pub(crate) async fn events(Extension(api): Shared, query: Query, version: Versio
         return Err(ApiError::invalid(text));
     }
     let shared = api.is_admin().then(|| api.events.subscribe(since));
-    if shared.is_none() && until.is_some_and(|it| it <= Timestamp::now()) {
-        let text = "permission denied: past events are for admins; use `swarm events --since`";
-        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
-    }
-    let (past, local) = api.client.local_events(since).await?;
+    let (past, local) = api.client.local_events(since, until).await?;
     let (mut all, cluster) = shared.map_or((Vec::new(), None), |(past, live)| (past, Some(live)));
     all.extend(past.into_iter().map(Event::from));
     all.sort_by_key(|event| event.at);

@@ -64,10 +64,9 @@ impl Gate {
             Ok(opened) => opened,
             Err(status) => return (record(), Err(status)),
         };
-        let record = match self.describe(describe, &opened.message) {
-            Some(subject) => record().object(&subject.object).detail(&subject.detail),
-            None => record().only_if_refused(),
-        };
+        let subject = self.describe(describe, &opened.message);
+        let record = record().object(&subject.object).detail(&subject.detail);
+        let record = if subject.is_harmless { record.only_if_refused() } else { record };
         (record, Ok(opened.close()))
     }
 
@@ -83,7 +82,7 @@ impl Gate {
         swarm_manager::actor(&Caller { name, ..Caller::local_admin() }, address, api)
     }
 
-    fn describe(&self, describe: Describe, message: &[u8]) -> Option<Subject> {
+    fn describe(&self, describe: Describe, message: &[u8]) -> Subject {
         let state = self.manager().map(|manager| manager.raft().snapshot());
         let member =
             self.api.view.borrow().as_ref().and_then(|it| Some(it.member.as_ref()?.parts.clone()));

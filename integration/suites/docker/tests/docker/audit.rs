@@ -47,7 +47,7 @@ impl Hosts {
 }
 
 /// A command on m1, and its entry. `*` ends the beginning of a value.
-const CALLS: [(&str, &str); 13] = [
+const CALLS: [(&str, &str); 16] = [
     (
         "as ann cp web:/run/secrets/pw ~/pw",
         "m1|user ann|127.0.0.1|swarm|Files/Read|done|web.1.*|/run/secrets/pw",
@@ -67,9 +67,12 @@ const CALLS: [(&str, &str); 13] = [
     ("docker cp plain:/bin/sh ~/sh", "m1|local root||docker|Files/Read|done|plain|/bin/sh"),
     ("docker cp ~/pw plain:/tmp", "m1|local root||docker|Files/Write|done|plain|/tmp*"),
     (
-        "tls docker exec plain true hunter2",
+        "docker_as ann exec plain true hunter2",
         "m1|user ann|127.0.0.1|docker|Tasks/Exec|done|plain|true",
     ),
+    ("! docker_as eve exec plain id", "m1|user eve|*|docker|Tasks/Exec|refused|plain"),
+    ("! docker_as eve events --since 1h --until 1s", "m1|user eve|*|docker|Events/List|refused"),
+    ("! log_in_as_removed_user", "m1|stranger|*|cluster|Ca/IssueUserCertificate|refused"),
     ("scale_on_page", "m1|user ann|127.0.0.1|page|Control/UpdateService|done|web"),
     ("swarm join-token worker", "m1|local root||swarm|Control/GetJoinToken|done|worker"),
     (
@@ -90,11 +93,12 @@ fn calls_of_each_api_are_logged_and_survive_floods_and_kills() {
         hosts.expect(entry);
     }
     hosts.expect("m1|user ann|127.0.0.1|page|LogIn|done");
-    hosts.expect("m1|stranger|*|cluster|Ca/IssueUserCertificate|done|ann");
+    hosts.expect("m1|user ann|*|cluster|Ca/IssueUserCertificate|done|ann");
     let _ = hosts.on("w1", "docker volume create on-worker").ok();
     hosts.expect("w1|local root||docker|Volumes/Create|done|on-worker");
     println!("{}", hosts.on("m1", "swarm audit").ok());
 
+    viewers_doctor_logs_no_refusal(&hosts);
     successful_streams_are_done(&hosts);
     flood_hides_no_other_refusal(&hosts);
     open_call_survives_a_kill(&hosts);
@@ -103,6 +107,14 @@ fn calls_of_each_api_are_logged_and_survive_floods_and_kills() {
         assert_eq!(found.code, Some(1), "{found}");
     }
     silent_node_is_named(&hosts);
+}
+
+fn viewers_doctor_logs_no_refusal(hosts: &Hosts) {
+    let checked = hosts.on("m1", "as bob doctor");
+
+    assert!(checked.stderr.contains("need an admin"), "{checked}");
+    let log = hosts.on("m1", "swarm audit | grep 'user bob'");
+    assert!(!log.ok().contains("refused"), "{log}");
 }
 
 fn successful_streams_are_done(hosts: &Hosts) {

@@ -24,11 +24,17 @@ prepare() (
 # as USER ARGUMENT...
 as() { env -u SWARM_SOCKET swarm --context "$@"; }
 
-# tls COMMAND...: runs `docker` as ann.
-tls() {
+# docker_as USER ARGUMENT...
+docker_as() (
     # shellcheck source=/dev/null
-    . ~/ann.env
-    "$@"
+    . ~/"$1.env"
+    docker "${@:2}"
+)
+
+log_in_as_removed_user() {
+    token=$(swarm user create --quiet gone --role admin)
+    swarm user rm gone
+    swarm context create gone --token "$token" 127.0.0.1:2377
 }
 
 # flood COUNT: makes refused calls as eve.
