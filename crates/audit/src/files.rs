@@ -3,7 +3,7 @@
 //! `START` is 0 for a group's first file, and otherwise the time of the file's creation in nanoseconds. A
 //! group's newest file is never removed, so the names alone tell up to which time entries were deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -57,11 +57,19 @@ pub(crate) struct Files {
     newest: BTreeMap<String, i64>,
     /// Bytes that were written since the total size was checked.
     unchecked_bytes: u64,
+    /// The files and directories that have changed since the last sync.
+    unsynced: BTreeSet<PathBuf>,
 }
 
 impl Files {
     pub(crate) const fn new(dir: PathBuf, limits: Limits) -> Self {
-        Self { dir, limits, newest: BTreeMap::new(), unchecked_bytes: limits.file_bytes }
+        Self {
+            dir,
+            limits,
+            newest: BTreeMap::new(),
+            unchecked_bytes: limits.file_bytes,
+            unsynced: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn append(&mut self, group: &str, entry: &Entry) -> io::Result<()> {
@@ -82,6 +90,19 @@ impl Files {
         file.write_all(&line)
     }
 
+    /// Makes all lines survive a power failure. An error in one file doesn't skip the other files.
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        let mut result = Ok(());
+        while let Some(path) = self.unsynced.pop_last() {
+            match File::open(path).and_then(|file| file.sync_all()) {
+                // `trim` has removed the file.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                synced => result = result.and(synced),
+            }
+        }
+        result
+    }
+
     fn newest(&mut self, group: &str) -> io::Result<i64> {
         if let Some(start) = self.newest.get(group) {
             return Ok(*start);
@@ -97,7 +118,14 @@ impl Files {
         let start = self.newest(group)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let path = self.dir.join(format!("{group}.{start}.jsonl"));
-        OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)
+        let file =
+            OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path)?;
+        if file.metadata()?.len() == 0 {
+            // The directory may be as new as the file.
+            self.unsynced.extend(self.dir.ancestors().take(2).map(Path::to_owned));
+        }
+        self.unsynced.insert(path);
+        Ok(file)
     }
 
     fn rotate(&mut self, group: &str) -> io::Result<File> {

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 
 use http_body_util::{BodyExt, Empty};
@@ -234,4 +235,27 @@ async fn failed_write_is_reported_once_the_disk_works_again() {
 
     let expected = ["omitted earlier lines that could not be written: 1"];
     assert_eq!(outcomes(&read_since(&log, None).await.unwrap()), expected);
+}
+
+/// A copy of a loop device's file has only what the file system has sent to the device.
+#[tokio::test]
+#[ignore = "needs root"]
+async fn entry_survives_a_power_failure_during_its_call() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |line: &str| {
+        let status = Command::new("sh").args(["-ec", line]).current_dir(&dir).status();
+        assert!(status.unwrap().success(), "{line}");
+    };
+    run("mkdir mnt; mkfs.ext4 -q disk 8M; mount -o loop,commit=600 disk mnt");
+    let log = AuditLog::open(dir.path().join("mnt/audit")).unwrap();
+    let mut record = log.record(user("ann"), "Exec");
+
+    record.begin().await;
+    run("cp disk cut; umount -l mnt; mount -o loop cut mnt; cp -r mnt found; umount mnt");
+
+    let found = on_disk(&dir.path().join("found/audit")).await.unwrap();
+    assert_eq!(outcomes(&found), ["Exec started"]);
+    // The outcome must not create the directory again after its removal.
+    drop(record);
+    log.ask(Message::Flush).await;
 }

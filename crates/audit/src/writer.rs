@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use tokio::sync::{mpsc, oneshot};
 
+use crate::BACKLOG;
 use crate::entry::Entry;
 use crate::files::Files;
 use crate::refusals::Refusals;
@@ -41,18 +42,35 @@ pub(crate) struct Writer {
     files: Files,
     refusals: BTreeMap<String, Refusals>,
     lost: Arc<AtomicU64>,
+    /// The calls that may run after the next sync.
+    waiting: Vec<oneshot::Sender<bool>>,
 }
 
 impl Writer {
     pub(crate) const fn new(files: Files, lost: Arc<AtomicU64>) -> Self {
-        Self { files, refusals: BTreeMap::new(), lost }
+        Self { files, refusals: BTreeMap::new(), lost, waiting: Vec::new() }
     }
 
     pub(crate) fn run(mut self, mut messages: mpsc::Receiver<Message>) {
-        while let Some(message) = messages.blocking_recv() {
-            self.handle(message, Instant::now());
+        // The lines that arrive during one sync share the next one.
+        let mut batch = Vec::new();
+        while messages.blocking_recv_many(&mut batch, BACKLOG) > 0 {
+            for message in batch.drain(..) {
+                self.handle(message, Instant::now());
+            }
+            self.sync();
         }
         self.report_omitted(|_| true);
+        self.sync();
+    }
+
+    fn sync(&mut self) {
+        if let Err(error) = self.files.sync() {
+            tracing::error!(%error, "cannot sync the audit log");
+        }
+        for reply in self.waiting.drain(..) {
+            let _ = reply.send(true);
+        }
     }
 
     pub(crate) fn handle(&mut self, message: Message, now: Instant) {
@@ -61,11 +79,12 @@ impl Writer {
         self.refusals.retain(|_, it| !it.is_over(now));
         match message {
             Message::Begin(line, reply) => {
-                let is_written = !self.refusals.get(&line.group).is_some_and(Refusals::is_full);
-                if is_written {
+                if self.refusals.get(&line.group).is_some_and(Refusals::is_full) {
+                    let _ = reply.send(false);
+                } else {
                     self.write(&line.group, &line.entry);
+                    self.waiting.push(reply);
                 }
-                let _ = reply.send(is_written);
             }
             Message::Accepted(line) => self.write(&line.group, &line.entry),
             Message::RefusedLate(line) => {
