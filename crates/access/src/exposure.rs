@@ -27,9 +27,14 @@ pub fn exposure_refusal(state: &Snapshot, exposure: &Exposure) -> Option<String>
         let mut deployers = state.users().filter(|it| it.rights.role == Role::Deployer);
         reasons.push(deployers.find_map(|user| opening(state, &exposure, user))?);
     }
+    let export = if exposure.volumes.is_empty() {
+        ""
+    } else {
+        "; to save a volume, use `swarm volume export`"
+    };
     Some(format!(
         "a deployer would get the host access of this container ({setting}): {}; leave out that \
-         setting, or what the container shares with the deployer",
+         setting, or what the container shares with the deployer{export}",
         reasons.join(", and ")
     ))
 }

@@ -57,6 +57,20 @@ pub(crate) fn local_events(cx: &Context<'_>, request: &mut v1::ListLocalEventsRe
     Err(cx.caller.deny("read a node's past events", Grant::Advice("use `swarm events --since`")))
 }
 
+/// The refusal advises no grant, because users often omit the stack, or name a service or a host instead.
+pub(crate) fn access_log(cx: &Context<'_>, stack: &str) -> Checked {
+    if let Stacks::Only(stacks) = &cx.caller.rights.stacks
+        && let Some(own) = stacks.first()
+        && !cx.reads(stack)
+    {
+        let whose =
+            if stack.is_empty() { "outside of stacks" } else { &format!("of stack {stack}") };
+        let advice = format!("name one of your stacks, as in `swarm route logs {own}`");
+        return Err(cx.caller.deny(format!("read requests {whose}"), Grant::Advice(&advice)));
+    }
+    cx.authorize(Action::Read(stack))
+}
+
 pub(crate) fn usage(cx: &Context<'_>, request: &v1::UsageRequest) -> Checked {
     request.stack.iter().try_for_each(|stack| cx.authorize(Action::Read(stack)))?;
     read_tasks(cx, &request.tasks)

@@ -296,7 +296,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Tasks/Usage", Viewer)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::UsageRequest| requests::usage(cx, it))),
     Call::new("Tasks/AccessLog", Viewer)
-        .request(|cx, bytes| filter(bytes, |it: &mut v1::AccessLogRequest| cx.authorize(Read(&it.stack)))),
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::AccessLogRequest| requests::access_log(cx, &it.stack))),
     Call::new("Tasks/Exec", Deployer)
         .audit(audit::exec)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::ExecRequest| requests::exec(cx, it))),

@@ -610,3 +610,18 @@ fn a_network_is_visible_while_an_own_service_is_on_it() {
 
     assert!(contains(&passed, "bank_data") && !contains(&passed, "shop_loose"));
 }
+
+#[test]
+fn refused_access_log_advises_the_callers_stack() {
+    let world = World::new();
+    let read = |stack: &str| {
+        let message = v1::AccessLogRequest { stack: stack.into(), ..Default::default() };
+        request(&world, &ann(), "Tasks/AccessLog", &message.encode_to_vec())
+    };
+
+    assert!(read("shop").is_ok());
+    for name in ["", "shop_web", "shop.example", "bank"] {
+        let refusal = read(name).unwrap_err().to_string();
+        assert!(refusal.ends_with("as in `swarm route logs shop`"), "{refusal}");
+    }
+}

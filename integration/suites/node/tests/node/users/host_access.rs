@@ -46,6 +46,7 @@ fn deployer_gets_no_host_access_from_an_admins_container() {
     let dora = Laptop::of_user(&manager, other.netns(), "dora --role deployer --stack blog");
 
     assert_refused(&worker.docker("start early", &[]), "user dora may write to its volume");
+    guide_shows_the_real_refusal(&worker);
     refuses_each_way(&worker, &task, &bind);
     let of_manager = manager.docker(&format!("{RUN} {bind} {VOLUME}"), &SCRIPT);
     assert_refused(&of_manager, "user dora may write");
@@ -68,6 +69,19 @@ fn deployer_gets_no_host_access_from_an_admins_container() {
     assert_refused(&worker.docker("start early", &[]), "through volume blog_data");
     let _ = worker.docker(&format!("{RUN} {bind} -v own:/own busybox:test true"), &[]).ok();
     assert_eq!(fs::read_dir(host.path()).unwrap().count(), 0);
+}
+
+fn guide_shows_the_real_refusal(node: &Node) {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/guides/security.md");
+    let guide = fs::read_to_string(path).unwrap();
+    let example = guide.split("```").find_map(|it| it.strip_prefix("\n$ docker ")).unwrap();
+    let (line, shown) = example.split_once('\n').unwrap();
+    node.load(&testbed::busybox("busybox:latest", &Config::default(), Layers::Plain));
+
+    let ran = node.docker(line, &[]);
+
+    assert_refused(&ran, "`swarm volume export`");
+    assert_eq!(ran.stderr.lines().next(), shown.lines().next());
 }
 
 fn refuses_each_way(node: &Node, task: &str, bind: &str) {
