@@ -8,6 +8,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 
+use mkimage::App;
 use node_test::{Netns, Ran, program, until};
 use serde_json::Value;
 use testbed::{Format, Layers};
@@ -199,6 +200,23 @@ impl Cluster {
     #[track_caller]
     pub fn load_image(&self) {
         let _ = self.try_load_image().ok();
+    }
+
+    /// Loads an application's image into these nodes.
+    ///
+    /// # Panics
+    ///
+    /// When the image cannot be made.
+    #[track_caller]
+    pub fn load_app(&self, app: App, name: &str, nodes: &[&str]) {
+        let archive = tempfile::NamedTempFile::new().unwrap_or_else(|why| panic!("{why}"));
+        let image = app.image(name, Layers::Plain);
+        let written = image.and_then(|it| it.write(Format::DockerArchive, archive.as_file()));
+        written.unwrap_or_else(|why| panic!("make {name}: {why}"));
+        let path = archive.path().display().to_string();
+        for node in nodes {
+            let _ = self.swarm(node, &["image", "load", "--input", &path]).ok();
+        }
     }
 
     /// Loads the image that a node needs to build.

@@ -10,7 +10,6 @@ use std::path::PathBuf;
 
 use mkimage::App;
 use node_test::{Ran, until};
-use testbed::{Format, Layers};
 
 use crate::Cluster;
 
@@ -34,10 +33,15 @@ impl<'a> Database<'a> {
     #[must_use]
     pub fn start(cluster: &'a Cluster, workers: &[&str], rate: u32) -> Self {
         let database = Self { cluster, witness: cluster.dir().join("witness") };
-        let prepared = database.load_image(workers).and_then(|()| database.create_witness());
-        prepared.unwrap_or_else(|why| panic!("prepare the database: {why}"));
+        cluster.load_app(App::Postgres, POSTGRES_IMAGE, workers);
+        database.create_witness().unwrap_or_else(|why| panic!("prepare the database: {why}"));
         let options = format!("--env RATE={rate} --mount source=pg,target=/data");
-        database.create_service("db", &options, include_str!("database/postgres.sh"));
+        database.create_service(
+            "db",
+            POSTGRES_IMAGE,
+            &options,
+            include_str!("database/postgres.sh"),
+        );
         until("PostgreSQL answers", || match database.exec("db", "psql -c 'SELECT 1'") {
             ran if ran.code == Some(0) => Ok(()),
             ran => Err(format!("{ran}{}", cluster.swarm("m1", &["logs", "db"]))),
@@ -45,17 +49,6 @@ impl<'a> Database<'a> {
         let schema = "CREATE EXTENSION amcheck; CREATE TABLE acks (token uuid PRIMARY KEY)";
         let _ = database.exec("db", &format!("psql -c '{schema}'")).ok();
         database
-    }
-
-    fn load_image(&self, workers: &[&str]) -> Result<(), Box<dyn std::error::Error>> {
-        let archive = tempfile::NamedTempFile::new()?;
-        let image = App::Postgres.image(POSTGRES_IMAGE, Layers::Plain)?;
-        image.write(Format::DockerArchive, archive.as_file())?;
-        let path = archive.path().display().to_string();
-        for worker in workers {
-            let _ = self.cluster.swarm(worker, &["image", "load", "--input", &path]).ok();
-        }
-        Ok(())
     }
 
     fn create_witness(&self) -> Result<(), Box<dyn std::error::Error>> {
@@ -67,18 +60,18 @@ impl<'a> Database<'a> {
         Ok(())
     }
 
-    /// Creates a service on a worker that runs a shell script in the image, with `/witness`.
+    /// Creates a service on a worker that runs a shell script in an image, with `/witness`.
     ///
     /// # Panics
     ///
     /// When the service is refused.
     #[track_caller]
-    pub fn create_service(&self, name: &str, options: &str, script: &str) {
+    pub fn create_service(&self, name: &str, image: &str, options: &str, script: &str) {
         let line = format!(
             "service create --detach --name {name} --constraint node.role==worker --restart-delay \
              500ms --entrypoint sh {options} --mount type=bind,source={},target=/witness \
              --label swarm.shared-folders=/witness \
-             {POSTGRES_IMAGE} -c",
+             {image} -c",
             self.witness.display()
         );
         let words: Vec<_> = line.split(' ').chain([script]).collect();

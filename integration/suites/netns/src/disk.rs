@@ -6,16 +6,16 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use node_test::Ran;
+use node_test::{Ran, until};
 
 use crate::Cluster;
 
 /// The file system of a [`Disk`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileSystem {
-    /// Has no reflinks.
+    /// Debian's default.
     Ext4,
-    /// Has reflinks.
+    /// Red Hat's default.
     Xfs,
 }
 
@@ -58,7 +58,7 @@ impl Disk {
         created.and_then(|()| fs::create_dir(&mount)).unwrap_or_else(|why| panic!("{why}"));
         let format: &[&str] = match kind {
             FileSystem::Ext4 => &["mkfs.ext4", "-q", "-m", "0"],
-            FileSystem::Xfs => &["mkfs.xfs", "-q", "-m", "reflink=1"],
+            FileSystem::Xfs => &["mkfs.xfs", "-q"],
         };
         run(Command::new(format[0]).args(&format[1..]).arg(&image));
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&mount));
@@ -90,7 +90,43 @@ impl Disk {
     pub fn fill(&self) -> Filler {
         // Otherwise the filler would take the disk of this machine.
         run(Command::new("mountpoint").arg(&self.mount));
-        let path = self.mount.join("filler");
+        Filler::take_all(self.mount.join("filler"))
+    }
+
+    /// Cuts the power of the disk's node. The disk and a pool on it lose what was not synced.
+    ///
+    /// # Panics
+    ///
+    /// When the disk cannot be mounted again.
+    pub fn cut_power(&self, cluster: &Cluster, node: &str) {
+        // No process may see the errors of the stopped file system.
+        let _ = cluster.dev(&["pause", node]).ok();
+        run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(&self.mount));
+        let _ = cluster.dev(&["kill", "--all", node]).ok();
+        run(Command::new("umount").args(["--lazy", "--no-canonicalize"]).arg(&self.mount));
+        // This also unmounts it in the mount namespaces of other tests.
+        let renewed = fs::remove_dir(&self.mount).and_then(|()| fs::create_dir(&self.mount));
+        renewed.unwrap_or_else(|why| panic!("renew {:?}: {why}", self.mount));
+        let image = self.mount.with_extension("img");
+        until("the disk is released", || {
+            let devices = run(Command::new("losetup").arg("--associated").arg(&image));
+            if devices.is_empty() { Ok(()) } else { Err(devices) }
+        });
+        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&self.mount));
+    }
+
+    /// Makes all files on the disk durable.
+    pub fn sync(&self) {
+        run(Command::new("sync").arg("--file-system").arg(&self.mount));
+    }
+}
+
+/// Keeps a [`Disk`] or a pool full until it is dropped.
+#[derive(Debug)]
+pub struct Filler(PathBuf);
+
+impl Filler {
+    pub(crate) fn take_all(path: PathBuf) -> Self {
         let file = File::options().create(true).append(true).open(&path);
         let mut file = file.unwrap_or_else(|why| panic!("fill the disk: {why}"));
         // Allocated space needs no writes, so the loop file stays sparse.
@@ -104,13 +140,9 @@ impl Disk {
             }
         }
         while file.write_all(&[0; 4096]).is_ok() {}
-        Filler(path)
+        Self(path)
     }
 }
-
-/// Keeps a [`Disk`] full until it is dropped.
-#[derive(Debug)]
-pub struct Filler(PathBuf);
 
 impl Drop for Filler {
     fn drop(&mut self) {

@@ -2,11 +2,13 @@
 //!
 //! Each round starts one operation, makes one [`cut`] at a random time, undoes it, and then compares
 //! the databases and their copies with what clients have seen ([`ledger`]). A power cut ends all
-//! processes of a node, but loses no page cache: the tests on virtual machines do that.
+//! processes of a node, and its volumes lose what was not synced.
 
 mod cut;
 mod ledger;
+mod operation;
 mod rig;
+mod steps;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -18,15 +20,26 @@ use rand::{RngExt, SeedableRng};
 
 use super::setting;
 use cut::{Cut, Fault};
-use rig::{Operation, Rig};
+use operation::Operation;
+use rig::Rig;
 
-/// Set by `SWARM_VOLUME_SEED` and `SWARM_VOLUME_CUTS`.
 #[test]
 #[ignore = "needs root"]
-fn databases_and_their_copies_survive_random_cuts() {
+fn plain_databases_and_their_copies_survive_random_cuts() {
+    cut_randomly(&[Operation::Move, Operation::Backup, Operation::Restore]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn pooled_databases_and_their_copies_survive_random_cuts() {
+    cut_randomly(&Operation::ALL);
+}
+
+/// Set by `SWARM_VOLUME_SEED` and `SWARM_VOLUME_CUTS`. Each of the two tests makes half of the cuts.
+fn cut_randomly(operations: &[Operation]) {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() % 1_000_000;
     let seed = setting("SWARM_VOLUME_SEED").unwrap_or_else(now);
-    let rounds = setting("SWARM_VOLUME_CUTS").unwrap_or(5);
+    let rounds = setting("SWARM_VOLUME_CUTS").unwrap_or(5).div_ceil(2);
     println!("seed {seed}, {rounds} cuts");
     let mut random = StdRng::seed_from_u64(seed);
     let cluster = Cluster::of(3, 2);
@@ -34,7 +47,7 @@ fn databases_and_their_copies_survive_random_cuts() {
 
     // Without a cut, each operation succeeds. Its duration is the range for the time of its cuts.
     let mut durations = BTreeMap::new();
-    for operation in Operation::ALL {
+    for &operation in operations {
         let ended = rig.round(operation, None);
         println!("{operation:?} without a cut: {} ms", ended.duration.as_millis());
         durations.insert(operation, ended.duration);
@@ -45,7 +58,7 @@ fn databases_and_their_copies_survive_random_cuts() {
     for round in 1..=rounds {
         // Every fault hits every operation before a pair repeats.
         if pairs.is_empty() {
-            pairs.extend(Operation::ALL.iter().flat_map(|it| Fault::ALL.map(|fault| (*it, fault))));
+            pairs.extend(operations.iter().flat_map(|it| Fault::ALL.map(|fault| (*it, fault))));
             pairs.shuffle(&mut random);
         }
         let (operation, fault) = pairs.pop().unwrap();

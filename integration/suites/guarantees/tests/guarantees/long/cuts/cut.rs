@@ -52,7 +52,11 @@ impl Cut {
         match self.fault {
             Fault::Daemon => outage(&["kill", worker], &["start", worker]),
             Fault::Containerd => outage(&["kill", "--containerd", worker], &["start", worker]),
-            Fault::Power => outage(&["kill", "--all", worker], &["start", worker]),
+            Fault::Power => {
+                disk.cut_power(cluster, worker);
+                sleep(self.length);
+                dev(&["start", worker]);
+            }
             Fault::Partition => outage(&["partition", worker], &["heal"]),
             Fault::FullDisk => {
                 let _filler = disk.fill();

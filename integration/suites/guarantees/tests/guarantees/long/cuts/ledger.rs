@@ -6,22 +6,26 @@ use std::path::Path;
 use netns_test::{Cluster, Database, POSTGRES_IMAGE};
 use node_test::{Ran, until};
 
+pub(crate) const MARIADB_IMAGE: &str = "mariadb:10";
+
 pub(crate) type Tokens = BTreeSet<String>;
 
 /// A kind of database, with its service and its volume.
 pub(crate) struct Engine {
     pub(crate) volume: &'static str,
-    service: &'static str,
+    pub(crate) service: &'static str,
+    image: &'static str,
     /// Shell commands that make a copy in `/data` ready for `query`.
     open: &'static str,
     /// Shell commands that print `sound` if indexes and sums are right, and then all tokens.
     query: &'static str,
 }
 
-pub(crate) const ENGINES: [Engine; 2] = [
+pub(crate) const ENGINES: [Engine; 3] = [
     Engine {
         volume: "pg",
         service: "db",
+        image: POSTGRES_IMAGE,
         open: "rm -f /data/pg/postmaster.pid; pg_ctl start -t 600 -o '-c fsync=off' >&2",
         query: "psql -qAt -v ON_ERROR_STOP=1 -c \"
             SELECT CASE WHEN count(*) = 100000 AND sum(abalance) = ALL (ARRAY[
@@ -36,11 +40,25 @@ pub(crate) const ENGINES: [Engine; 2] = [
     Engine {
         volume: "lite",
         service: "lite",
+        image: POSTGRES_IMAGE,
         open: "test -e /data/db",
         query: "sqlite3 -bail -cmd '.timeout 10000' /data/db \"
             SELECT iif(integrity_check <> 'ok', integrity_check, iif(
                 (SELECT count(*) = 2000 AND sum(balance) = (SELECT sum(amount) FROM acks)
                 FROM accounts), 'sound', 'wrong sums')) FROM pragma_integrity_check;
+            SELECT token FROM acks\"",
+    },
+    Engine {
+        volume: "maria",
+        service: "maria",
+        image: MARIADB_IMAGE,
+        open:
+            "test -e /data/maria; start-mariadb >&2 &
+            for _ in $(seq 600); do mariadb -e '' 2>/dev/null && break; kill -0 $!; sleep 0.2; done",
+        query: "mariadb -Ne 'CHECK TABLE accounts, acks' app | grep -v 'status.OK$' ||
+            mariadb -N app -e \"
+            SELECT if(count(*) = 2000 AND sum(balance) = (SELECT sum(amount) FROM acks)
+                AND @@innodb_flush_method = 'O_DIRECT', 'sound', 'wrong sums') FROM accounts;
             SELECT token FROM acks\"",
     },
 ];
@@ -52,7 +70,7 @@ impl Engine {
         let mount = format!("{}:/data", folder.display());
         let script = format!("set -e; {}; {}", self.open, self.query);
         let run = ["run", "--rm", "--network", "none", "--entrypoint", "sh", "--volume", &mount];
-        self.tokens(&cluster.swarm("w1", &[&run[..], &[POSTGRES_IMAGE, "-c", &script]].concat()))
+        self.tokens(&cluster.swarm("w1", &[&run[..], &[self.image, "-c", &script]].concat()))
     }
 
     /// The tokens in the database that runs.

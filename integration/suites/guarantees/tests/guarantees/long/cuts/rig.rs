@@ -1,67 +1,26 @@
-//! PostgreSQL and SQLite in one group of volumes, and one round with them.
+//! PostgreSQL, SQLite and MariaDB in one group of volumes, and one round with them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use netns_test::{Cluster, Database, Disk, FileSystem, Repository};
+use mkimage::App;
+use netns_test::{Cluster, Database, Disk, FileSystem, POSTGRES_IMAGE, Pool, Repository};
 use node_test::{Ran, until};
 use serde_json::Value;
 
 use super::cut::Cut;
-use super::ledger::{ENGINES, Ledger, Tokens, assert_contains};
+use super::ledger::{ENGINES, Ledger, MARIADB_IMAGE, Tokens, assert_contains};
+use super::operation::Operation;
 
-/// Copies take both paths: w1 has no reflinks, w2 has them.
-const WORKERS: [(&str, FileSystem); 2] = [("w1", FileSystem::Ext4), ("w2", FileSystem::Xfs)];
-/// Holds some copies of both volumes, and the reserve of 512 MiB.
-const DISK_BYTES: u64 = 2 << 30;
+pub(crate) const WORKERS: [(&str, FileSystem); 2] =
+    [("w1", FileSystem::Ext4), ("w2", FileSystem::Xfs)];
+/// Holds some copies of the volumes, a pool, and the reserve of 512 MiB.
+const DISK_BYTES: u64 = 4 << 30;
 /// Transactions of `pgbench` per second.
 const RATE: u32 = 30;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Operation {
-    Move,
-    Backup,
-    Restore,
-    Standby,
-    Failover,
-    /// A failover while the source is cut off, and its tasks still write.
-    ForcedFailover,
-}
-
-impl Operation {
-    /// In an order in which a backup precedes the restore.
-    pub(crate) const ALL: [Self; 6] = [
-        Self::Move,
-        Self::Backup,
-        Self::Restore,
-        Self::Standby,
-        Self::Failover,
-        Self::ForcedFailover,
-    ];
-
-    pub(crate) const fn has_target(self) -> bool {
-        !matches!(self, Self::Backup | Self::Restore)
-    }
-
-    const fn is_failover(self) -> bool {
-        matches!(self, Self::Failover | Self::ForcedFailover)
-    }
-
-    /// Its last outcome in the status of a volume; null without one.
-    fn outcome(self, status: &Value) -> Value {
-        let kind = match self {
-            Self::Move => "move",
-            Self::Backup => "backup",
-            Self::Restore => "restore",
-            Self::Standby => "standby copy",
-            Self::Failover | Self::ForcedFailover => "failover",
-        };
-        let mut outcomes = status["Outcomes"].as_array().into_iter().flatten();
-        outcomes.find(|it| it["Kind"] == kind).cloned().unwrap_or_default()
-    }
-}
 
 /// The result of an operation.
 pub(crate) struct Ended {
@@ -77,31 +36,42 @@ struct Verified {
 }
 
 pub(crate) struct Rig<'a> {
-    cluster: &'a Cluster,
-    disks: [Disk; 2],
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) disks: [Disk; 2],
     database: Database<'a>,
     repository: Repository,
     /// This array and the next two have the order of [`ENGINES`].
-    ledgers: [Ledger; 2],
-    backups: [Verified; 2],
-    standbys: [Verified; 2],
+    ledgers: [Ledger; 3],
+    backups: [Verified; 3],
+    standbys: [Verified; 3],
     opened_copies: usize,
     restores: usize,
 }
 
 impl<'a> Rig<'a> {
     pub(crate) fn new(cluster: &'a Cluster) -> Self {
-        let disks = WORKERS.map(|(node, kind)| Disk::attach(cluster, node, kind, DISK_BYTES));
+        Self::with_disks(cluster, DISK_BYTES)
+    }
+
+    pub(crate) fn with_disks(cluster: &'a Cluster, bytes: u64) -> Self {
+        let disks = WORKERS.map(|(node, kind)| Disk::attach(cluster, node, kind, bytes));
         let database = Database::start(cluster, &WORKERS.map(|(node, _)| node), RATE);
         database.fill(1);
-        let mounts = "--mount source=lite,target=/data --mount source=pg,target=/pg,readonly";
-        database.create_service("lite", mounts, include_str!("sqlite.sh"));
+        cluster.load_app(App::Mariadb, MARIADB_IMAGE, &WORKERS.map(|(node, _)| node));
+        for (name, image, script) in [
+            ("lite", POSTGRES_IMAGE, include_str!("sqlite.sh")),
+            ("maria", MARIADB_IMAGE, include_str!("mariadb.sh")),
+        ] {
+            let mounts =
+                format!("--mount source={name},target=/data --mount source=pg,target=/pg,readonly");
+            database.create_service(name, image, &mounts, script);
+        }
         let rig = Self {
             cluster,
             disks,
             database,
             repository: Repository::set_up(cluster),
-            ledgers: [&ENGINES[0], &ENGINES[1]].map(Ledger::new),
+            ledgers: [&ENGINES[0], &ENGINES[1], &ENGINES[2]].map(Ledger::new),
             backups: Default::default(),
             standbys: Default::default(),
             opened_copies: 0,
@@ -115,7 +85,52 @@ impl<'a> Rig<'a> {
                 engine.volume
             ));
         }
+        // The start scripts don't sync the files that they create.
+        rig.disks.iter().for_each(Disk::sync);
         rig
+    }
+
+    pub(crate) fn pool(&self, worker: usize) -> Pool {
+        Pool::of(self.cluster, WORKERS[worker].0)
+    }
+
+    pub(crate) fn start_rounds(&self) {
+        self.run("volume update --label-add swarm.volume.standby=10s pg");
+    }
+
+    pub(crate) fn stop_rounds(&self) {
+        until("the label is removed", || {
+            let ran = self.swarm("volume update --label-rm swarm.volume.standby pg");
+            if ran.code == Some(0) { Ok(()) } else { Err(ran.to_string()) }
+        });
+    }
+
+    /// Moves the plain volumes into the pool, and checks everything.
+    pub(crate) fn convert(&mut self) {
+        let required = self.required();
+        self.start_rounds();
+        self.await_status("pg", "the volumes are in the pool", |_| self.is_pooled());
+        self.stop_rounds();
+        self.check(&required);
+    }
+
+    fn is_pooled(&self) -> bool {
+        let pool = self.pool(self.home());
+        ENGINES.iter().all(|it| pool.contains(it.volume))
+    }
+
+    /// The inserts that each later copy must have.
+    pub(crate) fn required(&self) -> [Tokens; 3] {
+        self.ledgers.each_ref().map(|it| it.required(&self.database))
+    }
+
+    /// Checks the databases and their standby copies. A new copy must have the `required` inserts.
+    pub(crate) fn check(&mut self, required: &[Tokens; 3]) {
+        self.settle();
+        for (index, required) in required.iter().enumerate() {
+            self.ledgers[index].check(&self.database);
+            self.check_standby(index, required, false);
+        }
     }
 
     pub(crate) fn summary(&self) -> String {
@@ -129,9 +144,13 @@ impl<'a> Rig<'a> {
         if operation.is_failover() && !ENGINES.iter().all(|it| self.has_standby(it.volume)) {
             self.round(Operation::Standby, None);
         }
+        if operation == Operation::Standby && !self.is_pooled() {
+            self.convert();
+        }
         self.restores += usize::from(operation == Operation::Restore);
-        let subject = if operation == Operation::Restore { self.restores % 2 } else { 0 };
-        let required = self.ledgers.each_ref().map(|it| it.required(&self.database));
+        let subject =
+            if operation == Operation::Restore { self.restores % ENGINES.len() } else { 0 };
+        let required = self.required();
         let source = self.home();
 
         let ended = self.carry_out(operation, subject, cut);
@@ -155,6 +174,9 @@ impl<'a> Rig<'a> {
         for (index, required) in required.iter().enumerate() {
             self.check_backup(index, required, succeeded && operation == Operation::Backup);
             self.check_standby(index, required, succeeded && operation == Operation::Standby);
+        }
+        if operation == Operation::Standby {
+            self.await_no_former_standby();
         }
         self.remove_old_copies();
         if operation == Operation::Backup && cut.is_some() {
@@ -213,21 +235,18 @@ impl<'a> Rig<'a> {
         }
         let duration = start.elapsed();
         if operation == Operation::Standby {
-            until("the label is removed", || {
-                let ran = self.swarm("volume update --label-rm swarm.volume.standby pg");
-                if ran.code == Some(0) { Ok(()) } else { Err(ran.to_string()) }
-            });
+            self.stop_rounds();
         }
         let error = operation.outcome(&status)["Error"].as_str().map(str::to_owned);
         Ended { duration, error: error.filter(|it| !it.is_empty()) }
     }
 
-    /// Waits until the cluster is whole and idle, and both databases write on one node.
+    /// Waits until the cluster is whole and idle, and all databases write on one node.
     fn settle(&self) {
         until("all nodes are ready", || {
             let ran = self.swarm("node ls --format {{.Status}}{{.ManagerStatus}}");
-            let is_fit = |it: &&str| ["Ready", "ReadyLeader", "ReadyReachable"].contains(it);
-            if ran.stdout.lines().filter(is_fit).count() == 5 {
+            let is_fit = |it: &str| ["Ready", "ReadyLeader", "ReadyReachable"].contains(&it);
+            if ran.code == Some(0) && ran.stdout.lines().all(is_fit) {
                 Ok(())
             } else {
                 Err(ran.to_string())
@@ -246,6 +265,24 @@ impl<'a> Rig<'a> {
                 .iter()
                 .flat_map(|(node, _)| entries(&self.cluster.volume_dir(node).join(".work")))
         });
+        self.pool(0).await_no_leak();
+        self.pool(1).await_no_leak();
+    }
+
+    fn await_no_former_standby(&self) {
+        await_none("former standby copies", || {
+            let copies = |volume| [self.pool(0), self.pool(1)].map(|it| it.standbys(volume));
+            ENGINES
+                .iter()
+                .flat_map(move |it| copies(it.volume))
+                .flatten()
+                .filter(|it| !self.is_standby(it))
+        });
+    }
+
+    fn is_standby(&self, name: &str) -> bool {
+        name.split_once(".standby-")
+            .is_some_and(|(volume, _)| self.status(volume)["Standby"]["Name"] == name)
     }
 
     fn await_writes(&self) {
@@ -254,10 +291,9 @@ impl<'a> Rig<'a> {
             until(&format!("the database on {volume} acknowledges an insert"), || {
                 let has_written = self.database.progress(volume) > before;
                 let events = self.database.events();
-                assert!(
-                    "empty start on pg\nempty start on lite\n".starts_with(&events),
-                    "{events}"
-                );
+                let mut expected =
+                    BTreeSet::from(ENGINES.map(|it| format!("empty start on {}", it.volume)));
+                assert!(events.lines().all(|it| expected.remove(it)), "{events}");
                 has_written.then_some(()).ok_or_else(|| self.swarm("ps --no-trunc").to_string())
             });
         }
@@ -290,7 +326,7 @@ impl<'a> Rig<'a> {
         let (Some(node), Some(name)) = (node.as_str(), name.as_str()) else { return };
         let scratch = tempfile::tempdir_in(self.cluster.dir()).unwrap();
         let files = self.cluster.volume_dir(node).join(name).join("_data");
-        let copied = Command::new("cp").arg("-a").arg(files).arg(scratch.path()).status();
+        let copied = Command::new("cp").arg("-aH").arg(files).arg(scratch.path()).status();
         assert!(copied.unwrap().success(), "{node} lacks the standby copy {name}");
         let tokens = engine.read_copy(self.cluster, &scratch.path().join("_data"));
         let required = if is_new { required } else { &self.standbys[index].tokens };
@@ -301,12 +337,9 @@ impl<'a> Rig<'a> {
 
     /// Frees the disks. The old copy of a failover keeps its name and stays, so that a move meets it.
     fn remove_old_copies(&self) {
-        let is_standby = |name: &str| {
-            name.split_once(".standby-").is_some_and(|(volume, _)| self.has_standby(volume))
-        };
         for (node, _) in WORKERS {
             let names = self.swarm(&format!("volume ls --quiet --node {node}"));
-            let is_old = |it: &&str| it.contains('.') && !is_standby(it);
+            let is_old = |it: &&str| it.contains('.') && !self.is_standby(it);
             for name in names.ok().lines().filter(is_old) {
                 // The container of an ended task may hold the copy for a moment.
                 until(&format!("{name} is removed"), || {
@@ -321,16 +354,16 @@ impl<'a> Rig<'a> {
         !self.status(volume)["Standby"].is_null()
     }
 
-    /// Index of the worker that has both volumes.
+    /// Index of the worker that has the volumes.
     #[track_caller]
-    fn home(&self) -> usize {
-        let [node, other] = ENGINES.map(|it| self.status(it.volume)["Node"].clone());
-        assert_eq!(node, other, "the volumes of one group are on two nodes");
+    pub(crate) fn home(&self) -> usize {
+        let [node, others @ ..] = ENGINES.map(|it| self.status(it.volume)["Node"].clone());
+        assert!(others.iter().all(|it| *it == node), "the volumes of one group are on two nodes");
         WORKERS.iter().position(|(name, _)| node == *name).unwrap()
     }
 
     #[track_caller]
-    fn status(&self, volume: &str) -> Value {
+    pub(crate) fn status(&self, volume: &str) -> Value {
         self.cluster.volume_status(volume)
     }
 
@@ -344,7 +377,7 @@ impl<'a> Rig<'a> {
 
     /// Runs a command line on m1. Its words are separated by spaces.
     #[track_caller]
-    fn swarm(&self, line: &str) -> Ran {
+    pub(crate) fn swarm(&self, line: &str) -> Ran {
         self.cluster.swarm("m1", &line.split(' ').collect::<Vec<_>>())
     }
 
