@@ -37,6 +37,10 @@ impl Rig {
         let labeled = rig
             .swarm("m1", &format!("volume update --label-add {} pg", LABELS.join(" --label-add ")));
         assert!(labeled.stderr.contains("have no quorum"), "{labeled}");
+        until("a task writes to the converted volume", || match rig.writers() {
+            writers if writers.len() == 2 => Ok(()),
+            writers => Err(format!("{writers:?}")),
+        });
         rig
     }
 
@@ -192,6 +196,7 @@ fn task_outlives_a_restart_of_its_daemon_and_returns_with_the_quorum() {
     let rig = Rig::new();
     let home = rig.protected();
     let task = rig.task_cgroup();
+    let known = rig.writers().len();
     rig.dev(&format!("kill {home}"));
     rig.dev(&format!("start {home}"));
     rig.protected();
@@ -205,12 +210,12 @@ fn task_outlives_a_restart_of_its_daemon_and_returns_with_the_quorum() {
     rig.dev(&format!("start {others}"));
     let returned_at = Instant::now();
     until("a minute has passed without a writer", || {
-        assert_eq!(rig.writers().len(), 1);
+        assert_eq!(rig.writers().len(), known);
         (returned_at.elapsed() > Duration::from_secs(60)).then_some(()).ok_or_else(String::new)
     });
     rig.dev(&format!("start {home}"));
 
     let writer =
-        until("the task returns", || rig.writers().get(1).cloned().ok_or_else(String::new));
+        until("the task returns", || rig.writers().get(known).cloned().ok_or_else(String::new));
     assert!(writer.starts_with(home), "{writer}");
 }

@@ -8,13 +8,13 @@ use node_test::until;
 use super::{Rig, other_worker};
 
 impl Rig {
-    fn write_row(&self, node: &str, text: &str) {
+    pub(super) fn write_row(&self, node: &str, text: &str) {
         fs::write(self.file(node, "pg", "row"), text).unwrap();
     }
 
     /// Waits until a volume of a node has that row.
     #[track_caller]
-    fn has_row(&self, node: &str, volume: &str, expected: &str) {
+    pub(super) fn has_row(&self, node: &str, volume: &str, expected: &str) {
         until(&format!("{volume} on {node} has the row {expected}"), || {
             match fs::read_to_string(self.file(node, volume, "row")) {
                 Ok(row) if row == expected => Ok(()),
@@ -24,7 +24,7 @@ impl Rig {
     }
 
     #[track_caller]
-    fn set_label(&self, label: &str) {
+    pub(super) fn set_label(&self, label: &str) {
         let _ = self.folder.swarm(&["volume", "update", "--label-add", label, "pg"]).ok();
     }
 }
@@ -55,6 +55,7 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
 
     rig.set_label("swarm.volume.max-pause=1ms");
     rig.refuses("volume backup pg", "pause limit exceeded");
+    rig.shows("doctor", "swarm.volume.standby");
     rig.set_label("swarm.volume.max-pause=60s");
     rig.set_label("swarm.backup.before=echo no dump; exit 3");
     rig.refuses("volume backup pg", "exit code 3: no dump");
@@ -68,20 +69,15 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     }
     rig.refuses("volume restore --snapshot 0123abcd pg", "0123abcd");
 
-    // The third round reuses the first copy.
+    // The conversion stops the task once, and the rounds never.
     rig.set_label("swarm.volume.standby=1s");
-    for row in ["one", "two", "six"] {
+    rig.runs_on(home, 2);
+    for row in ["one", "six"] {
         rig.write_row(home, row);
-        until("the standby copy has the row", || {
-            let name = rig.swarm("volume inspect --format {{.Cluster.Standby.Name}} pg");
-            match fs::read_to_string(rig.file(other, name.stdout.trim(), "row")) {
-                Ok(found) if found == row => Ok(()),
-                found => Err(format!("{found:?} {}", rig.swarm("volume inspect pg"))),
-            }
-        });
+        rig.standby_has_row(other, row);
     }
     rig.run("volume update --label-rm swarm.volume.standby pg");
-    rig.runs_on(home, 1);
+    rig.runs_on(home, 2);
     let _ = rig.cluster.swarm(other, &["volume", "prune", "-af"]).ok();
     let _ = rig.cluster.dev(&["partition", home]).ok();
     rig.shows("service ps --no-trunc db", "add --force if");
@@ -95,7 +91,7 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     rig.has_row(other, "pg", "six");
     let _ = rig.cluster.dev(&["heal"]).ok();
     until("the returning node stops its task", || match rig.log(home, "pg") {
-        log if log == "start end" => Ok(()),
+        log if log == "start end start end" => Ok(()),
         log => Err(log),
     });
     rig.has_row(home, "pg", "not copied");

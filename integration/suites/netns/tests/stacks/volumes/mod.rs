@@ -4,6 +4,8 @@ mod auto_failover;
 mod backups;
 mod moves;
 mod placement;
+mod pool_faults;
+mod standby;
 
 use std::fs;
 use std::path::PathBuf;
