@@ -176,13 +176,9 @@ async fn a_node_of_a_follower_is_reported_also_to_the_next_leader_and_is_down_wh
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
     let (mut many, worker) = world().await;
-    let mut spec = many.seats[0].snapshot().cluster().unwrap().spec.clone();
-    spec.heartbeat_period = PERIOD / 4;
-    spec.node_stop_grace = GRACE;
-    many.change(Change::UpdateCluster(Box::new(spec))).await;
     let leader = many.leader().await.node;
     let seat = many.of_node(leader);
-    let Session { id, mut client, messages, .. } = Session::open(&many, seat, worker).await;
+    let Session { id, client, messages, .. } = Session::open(&many, seat, worker).await;
     // An agent that stops ends its streams first.
     drop(messages);
     let carried = || seat.manager.core.sessions.session(&worker);
@@ -191,9 +187,21 @@ async fn a_node_that_announced_its_stop_is_down_after_its_grace() {
     let began = Instant::now();
     let notice = field::put_word(StopNotice::Daemon);
     let request = v1::AnnounceStopRequest { session_id: id, epoch: 1, notice };
-    client.announce_stop(request).await.unwrap();
+    let announced = patiently(|| {
+        let mut client = client.clone();
+        let request = request.clone();
+        async move { client.announce_stop(request).await }
+    });
+    announced.await.unwrap();
 
     assert_eq!(state(seat, worker), NodeState::Disconnected);
+    // This node sends no heartbeats. With a short period from the start, it could be declared down
+    // before its announcement.
+    let mut spec = many.seats[0].snapshot().cluster().unwrap().spec.clone();
+    spec.heartbeat_period = PERIOD / 4;
+    spec.node_stop_grace = GRACE;
+    many.change(Change::UpdateCluster(Box::new(spec))).await;
+    let seat = many.of_node(leader);
     eventually("it is down", || state(seat, worker) == NodeState::Down).await;
     assert!(began.elapsed() >= GRACE, "{:?}", began.elapsed());
     many.end().await;
