@@ -41,7 +41,8 @@ fn only_plain_volumes_are_converted_and_rounds_wait_for_them() {
 
         rig.write();
         rig.finish();
-        rig.wait(5 * SECOND);
+        // If `pg` itself was not converted, its first round waits until the new task stays healthy.
+        rig.wait(10 * SECOND);
         rig.finish();
 
         assert_has(&warnings.concat(), "stops them once");
