@@ -30,6 +30,7 @@ mod nodes;
 mod process;
 mod remote;
 mod stacks;
+mod standby;
 mod start;
 mod tasks;
 mod throughput;
@@ -64,7 +65,7 @@ struct Bench {
     run: fn(Effort) -> Outcome,
 }
 
-const BENCHES: [Bench; 32] = [
+const BENCHES: [Bench; 33] = [
     Bench { name: "start", run: start::run },
     Bench { name: "create", run: create::run },
     Bench { name: "throughput", run: throughput::run },
@@ -78,6 +79,7 @@ const BENCHES: [Bench; 32] = [
     Bench { name: "ready", run: networks::ready },
     Bench { name: "conntrack", run: conntrack::run },
     Bench { name: "volumes", run: volumes::run },
+    Bench { name: "standby", run: standby::run },
     Bench { name: "image-guard", run: image_guard::run },
     Bench { name: "images", run: images::run },
     Bench { name: "builds", run: builds::run },

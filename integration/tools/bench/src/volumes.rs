@@ -1,8 +1,7 @@
-//! Moves, backups and standby copies between the workers of one cluster.
+//! Moves and backups of plain volumes between the workers of one cluster.
 //!
 //! [`files`] compares times with those of plain `rsync` and `restic`, on a volume that nothing writes.
-//! [`pauses`] measures how long PostgreSQL under `pgbench` stands still. The workers w1 and w2 use the
-//! disk of this machine, which should have no reflinks. w3 has xfs on a loop file.
+//! [`pauses`] measures how long PostgreSQL under `pgbench` stands still.
 
 mod files;
 mod pauses;
@@ -22,7 +21,7 @@ type Measured<T> = Result<T, Box<dyn Error>>;
 
 pub(crate) fn run(effort: Effort) -> Outcome {
     let host = HostLoad::look()?;
-    let rig = Rig { cluster: Cluster::up(3) };
+    let rig = Rig { cluster: Cluster::up(2) };
     let _ = Repository::set_up(&rig.cluster);
     files::run(&rig, effort)?;
     pauses::run(&rig, effort)?;

@@ -38,10 +38,10 @@ pub(super) fn run(rig: &Rig, effort: Effort) -> Outcome {
     rig.cluster.load_image();
     rig.run(&format!(
         "service create --name idle --network host --stop-signal KILL --constraint \
-         node.hostname!=w3 --constraint node.role==worker --mount source={VOLUME},target=/data \
+         node.role==worker --mount source={VOLUME},target=/data \
          busybox:test sleep 1000000"
     ));
-    // Without reflinks, the last pass over many files can exceed the default limit.
+    // The last pass over many files can exceed the default limit.
     rig.run(&format!("volume update --label-add swarm.volume.max-pause=100s {VOLUME}"));
     let plain = Plain::new(rig)?;
     // Creates the repository, as `Plain` has done for its own.
