@@ -123,7 +123,7 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     "interrupt=40000ms swarm volume move {volume}",
     "interrupt=40000ms swarm volume backup {volume}",
     "interrupt=40000ms swarm volume backup {volume}; interrupt=40000ms swarm volume restore {volume}",
-    "swarm volume update --label-add swarm.volume.standby=10s {volume}; set {service} value={n}; {deploy}; interrupt=40000ms swarm volume failover {volume}",
+    "swarm volume update --label-add swarm.volume.standby=10s {volume}; set {service} value={n}; {deploy}; await-standby {volume}; interrupt=40000ms swarm volume failover {volume}",
     "swarm volume update --label-add swarm.volume.standby=10s --label-add swarm.volume.auto-failover=90s {volume}",
     "swarm volume update --label-add swarm.volume.shared=true {volume}; swarm service scale --timeout 30s STACK_{service}=2",
     "swarm volume {move|backup} --detach {volume}; swarm volume cancel {volume}",

@@ -44,6 +44,8 @@ pub(crate) enum StackAction {
     Visit(u16),
     /// Waits until the alert about the last release is due.
     AwaitAlert,
+    /// Waits until this volume has a standby copy.
+    AwaitStandby(String),
     /// The tag of this service's image gets another build.
     MoveTag(String),
     /// The registry refuses the user's login, and those that the cluster has stored for her.
@@ -223,6 +225,7 @@ fn parse_stack_action(words: &[&str]) -> Option<StackAction> {
         ["rename", old, new] => StackAction::Edit(Edit::Rename(old.into(), new.into())),
         ["remove", service] => StackAction::Edit(Edit::Remove(service.into())),
         ["crash", service] => StackAction::Crash(service.into()),
+        ["await-standby", volume] => StackAction::AwaitStandby(volume.into()),
         ["move-tag", service] => StackAction::MoveTag(service.into()),
         ["expire-login"] => StackAction::ExpireLogin,
         ["log-in"] => StackAction::LogIn,

@@ -1,10 +1,10 @@
 //! One stack in a run: its files, and the record of its commands.
 
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use guarantees::Release;
-use netns_test::Load;
+use netns_test::{Load, Pool};
 
 use crate::hosts::Hosts;
 use crate::outcomes::{self, Outcome};
@@ -19,6 +19,9 @@ use crate::{alerts, isolation, members, pulls, releases, within};
 
 /// Output of a command that has switched a volume or continued a deployment. The history lacks both.
 const SIGNS_OF_WORK: [&str; 3] = [" is now ", " tasks run\n", "\nRevision "];
+
+/// Time for a conversion and a first round.
+const FIRST_STANDBY: Duration = Duration::from_secs(60);
 
 /// The [`Event::name`] of a deploy with `--dry-run`.
 const DRY_RUN: &str = "dry run";
@@ -174,6 +177,17 @@ impl Stack {
         self.events.iter().any(|it| it.name.starts_with("volume") && !it.is_final())
     }
 
+    /// The plain volumes that have got a standby label. Their conversion will stop their tasks once.
+    fn unconverted(&self, hosts: &Hosts) -> Vec<&str> {
+        let commands = self.events.iter().filter(|it| !it.is_refused).map(|it| &it.command);
+        let labeled = commands.filter(|it| {
+            it.values("--label-add").any(|it| it.starts_with("swarm.volume.standby="))
+        });
+        let is_pooled =
+            |volume| hosts.addresses.keys().any(|it| Pool::of(&hosts.cluster, it).contains(volume));
+        labeled.map(Command::object).filter(|it| !is_pooled(*it)).collect()
+    }
+
     pub(crate) fn act(&mut self, hosts: &Hosts, action: &StackAction) -> Verdict {
         match action {
             StackAction::Edit(edit) => self.project.edit(edit),
@@ -202,6 +216,14 @@ impl Stack {
                 if let Some(outcome) = &self.outcome {
                     alerts::await_release(&hosts.webhook, outcome)?;
                 }
+            }
+            StackAction::AwaitStandby(volume) => {
+                let line =
+                    format!("volume inspect --format {{{{.Cluster.Standby.Name}}}} {volume}");
+                // In a random script, the volume may not exist or may have no second node.
+                let _ = within(FIRST_STANDBY, || {
+                    hosts.admin(&line).stdout.contains(".standby-").then_some(()).ok_or(())
+                });
             }
             StackAction::MoveTag(service) => {
                 hosts.registry.iter().for_each(|it| it.move_tag(&self.project, service));
@@ -283,9 +305,11 @@ impl Stack {
                 && hosts.faulty.is_empty()
                 && !self.may_operate_on_volumes()
             {
+                let unconverted = self.unconverted(hosts);
                 let healthy = hosts.serving(&name).into_iter().filter(|it| {
                     it.release.mode.is_healthy()
                         && event.project.services.contains_key(&it.release.service)
+                        && !unconverted.contains(&it.release.store.as_str())
                 });
                 self.undisturbed = healthy.map(|it| it.id).collect();
             }
