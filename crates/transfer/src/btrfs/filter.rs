@@ -8,8 +8,8 @@ use std::path::Path;
 use super::DATA;
 use super::ioctl::Info;
 use super::numbers::{
-    CLONE, CLONE_PATH, CLONE_UUID, END, MKFILE, MKSOCK, PATH, REMOVE_XATTR, SET_XATTR, SNAPSHOT,
-    SUBVOL, UUID, XATTR_NAME,
+    CLONE, CLONE_PATH, CLONE_UUID, END_OF_STREAM, MKFILE, MKSOCK, PATH, REMOVE_XATTR, SET_XATTR,
+    SNAPSHOT, SUBVOL, UUID, XATTR_NAME,
 };
 use super::stream::{Attributes, Command, MAGIC, encode, malformed, refused};
 use crate::Error;
@@ -69,7 +69,7 @@ impl Filter {
                 Ok(command.bytes)
             }
             MKFILE..=MKSOCK if self.has_default_acl => create_without_acls(&command),
-            MKFILE..=END => Ok(command.bytes),
+            MKFILE..=END_OF_STREAM => Ok(command.bytes),
             kind => Err(refused(format!("command {kind} is not supported"))),
         }
     }

@@ -12,7 +12,7 @@ pub(super) const CLONE: u16 = 16;
 pub(super) const CHMOD: u16 = 18;
 pub(super) const CHOWN: u16 = 19;
 pub(super) const UTIMES: u16 = 20;
-pub(super) const END: u16 = 21;
+pub(super) const END_OF_STREAM: u16 = 21;
 
 // Types of attributes.
 pub(super) const UUID: u16 = 1;

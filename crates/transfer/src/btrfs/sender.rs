@@ -11,7 +11,9 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
 use tokio::time::Instant;
 
-use super::numbers::{ATIME, CHMOD, CHOWN, CTIME, END, MODE, MTIME, PATH, SYMLINK, UTIMES};
+use super::numbers::{
+    ATIME, CHMOD, CHOWN, CTIME, END_OF_STREAM, MODE, MTIME, PATH, SYMLINK, UTIMES,
+};
 use super::stream::{Attributes, MAGIC, MIN_RATE, Reader, STALL_TIMEOUT, STEP_BYTES, encode};
 use crate::process::{Process, piped, within};
 use crate::sandbox::Sandbox;
@@ -71,7 +73,7 @@ impl<W: AsyncWrite + Unpin> Sender<W> {
             match command.kind {
                 SYMLINK => is_new_link = true,
                 CHOWN => is_new_link = false,
-                END => break,
+                END_OF_STREAM => break,
                 _ => {}
             }
             self.write(&command.bytes).await?;
@@ -111,7 +113,7 @@ impl<W: AsyncWrite + Unpin> Sender<W> {
     }
 
     pub(super) async fn end(mut self) -> Result<u64, Error> {
-        self.write(&encode(END, &Attributes::new())?).await?;
+        self.write(&encode(END_OF_STREAM, &Attributes::new())?).await?;
         unless_stalled(SEND, self.output.shutdown()).await?;
         Ok(self.bytes)
     }

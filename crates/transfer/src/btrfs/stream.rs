@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::time::Instant;
 
-use super::numbers::END;
+use super::numbers::END_OF_STREAM;
 use crate::Error;
 use crate::process::within;
 
@@ -102,13 +102,13 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         self.command().await
     }
 
-    /// Returns [`END`] only if the input ends there, and `None` after that.
+    /// Returns [`END_OF_STREAM`] only if the input ends there, and `None` after that.
     pub(super) async fn next(&mut self) -> Result<Option<Command>, Error> {
         if self.has_ended {
             return Ok(None);
         }
         let command = self.command().await?;
-        self.has_ended = command.kind == END;
+        self.has_ended = command.kind == END_OF_STREAM;
         if self.has_ended && self.read(&mut [0]).await? > 0 {
             return Err(refused("it continues after its end"));
         }
@@ -175,7 +175,7 @@ mod tests {
     /// A stream of about 2 MiB.
     fn stream() -> Vec<u8> {
         let command = frame(15, &[0; 48 << 10]).unwrap();
-        [MAGIC.to_vec(), command.repeat(43), frame(END, &[]).unwrap()].concat()
+        [MAGIC.to_vec(), command.repeat(43), frame(END_OF_STREAM, &[]).unwrap()].concat()
     }
 
     async fn send(stream: &[u8], to: DuplexStream, rate: Option<u64>) -> Result<u64, Error> {
@@ -199,7 +199,7 @@ mod tests {
             ([CHMOD, SYMLINK, CHOWN], false),
             ([SYMLINK, CHOWN, CHOWN], true),
         ] {
-            let kinds = [SNAPSHOT].into_iter().chain(kinds).chain([END]);
+            let kinds = [SNAPSHOT].into_iter().chain(kinds).chain([END_OF_STREAM]);
             let mut stream = MAGIC.to_vec();
             stream.extend(kinds.flat_map(|kind| frame(kind, &[]).unwrap()));
             let mut sender = Sender::new(tokio::io::sink(), None, Progress::default());
