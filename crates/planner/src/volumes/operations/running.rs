@@ -170,8 +170,10 @@ fn continued(
         activity.moved_from.push(MovedCopy { node: volume.node?, copy, moved_at: now });
         activity.moved_from.drain(..activity.moved_from.len().saturating_sub(MAX_MOVED));
     } else if operation.kind == OperationKind::Failover {
+        // The source of a later move has writes that the standby copy lacks, so it must not expire.
+        let standby_at = activity.standby.as_ref().map(|it| it.round_started_at);
+        activity.moved_from.retain(|it| Some(it.moved_at) <= standby_at);
         obsolete::leave_current(&mut activity, volume);
-        activity.moved_from.clear();
         activity.orphaned_writer = None;
     } else {
         return None;

@@ -153,3 +153,25 @@ fn old_copy_of_a_failover_goes_after_the_next_round_unless_it_has_later_writes()
         assert_eq!(rig.stale_count(), usize::from(has_writes));
     }
 }
+
+#[test]
+fn source_of_a_move_expires_after_a_failover_only_if_the_standby_was_newer() {
+    for has_round in [false, true] {
+        let (mut rig, db) = Rig::with_standby();
+        let third = 3 - rig.number(rig.standby().node);
+        rig.world.scale(db, 0);
+        rig.wait(super::operations::SECOND);
+        rig.begin(Move, "pg", Some(third));
+        rig.finish();
+        if has_round {
+            rig.next_round();
+            rig.finish();
+        }
+
+        rig.world.down(rig.nodes[third]);
+        rig.begin(Failover, "pg", None);
+        rig.finish();
+
+        assert_eq!(rig.activity("pg").moved_from.len(), usize::from(has_round));
+    }
+}
