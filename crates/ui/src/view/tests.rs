@@ -296,7 +296,8 @@ fn pooled_cluster() -> Cluster {
         failover_node: None,
         restore_node: None,
     };
-    Cluster { nodes: nodes.into(), volumes: vec![listed], ..Cluster::default() }
+    let node_indexes = [(nodes[0].id, 0), (nodes[1].id, 1)].into();
+    Cluster { nodes: nodes.into(), node_indexes, volumes: vec![listed], ..Cluster::default() }
 }
 
 #[tokio::test]
