@@ -72,6 +72,8 @@ pub struct Fleet {
     wall: ClusterTime,
     ticks: u64,
     faults: bool,
+    /// A script makes all requests, so its labels stay until it ends.
+    follows_script: bool,
     /// Whether nodes are removed, join and get other labels, and go in the midst of updates.
     churn: bool,
     /// Whether the operator makes all requests. Otherwise the next two fields are unused.
@@ -118,6 +120,7 @@ impl Fleet {
             wall,
             ticks: 0,
             faults: true,
+            follows_script: false,
             churn,
             has_operator: stacks,
             operator: Operator::new(&mut Dice(!seed)),
@@ -133,7 +136,7 @@ impl Fleet {
         if self.faults {
             self.fault();
         }
-        if self.cluster.has_volumes {
+        if self.cluster.has_volumes && !self.follows_script {
             self.use_volumes();
         }
         self.elect();
@@ -215,6 +218,7 @@ impl Fleet {
     /// Brings back what stands aside, with the right time.
     fn heal_faults(&mut self) {
         self.faults = false;
+        self.follows_script = false;
         // After a leader with a fast clock, the cluster's clock continues from the time that it has written.
         self.wall = self.wall.max(self.cluster.view().at());
         for manager in &mut self.managers {

@@ -93,6 +93,7 @@ impl Fleet {
     pub(super) fn after_script(script: &str) -> Self {
         let mut fleet = Self::new(&"seed 0 managers 1 nodes 4 steps 0 stacks".parse().unwrap());
         fleet.faults = false;
+        fleet.follows_script = true;
         for line in ["wait 15"].into_iter().chain(script.split(';').map(str::trim)) {
             let seconds = line.strip_prefix("wait ").map(|it| it.parse::<u64>().unwrap());
             fleet.operator.queue.extend(seconds.is_none().then(|| line.to_owned()));
