@@ -102,15 +102,16 @@ pub(crate) struct Device {
     pub(crate) unallocated: u64,
 }
 
+/// A positive code is a success too: Debian's kernels return 1 with a subvolume's information.
 fn call<T>(dir: &File, request: libc::Ioctl, argument: &mut T) -> io::Result<()> {
+    code_of(dir, request, argument).map(drop)
+}
+
+fn code_of<T>(dir: &File, request: libc::Ioctl, argument: &mut T) -> io::Result<libc::c_int> {
     // SAFETY: each request in this file encodes the size of its argument, so the kernel accesses only
     // that memory. The arguments consist of integers, and hold no pointers.
     let code = unsafe { libc::ioctl(dir.as_raw_fd(), request, std::ptr::from_mut(argument)) };
-    match Errno::result(code)? {
-        0 => Ok(()),
-        // A resize returns a positive code during another exclusive operation, such as a balance.
-        _ => Err(Errno::EBUSY.into()),
-    }
+    Ok(Errno::result(code)?)
 }
 
 fn padded<const N: usize>(name: &OsStr) -> io::Result<[u8; N]> {
@@ -147,7 +148,12 @@ pub(crate) fn destroy(parent: &File, name: &OsStr) -> io::Result<()> {
 }
 
 pub(crate) fn resize_to_device(root: &File) -> io::Result<()> {
-    call_with_name(root, 3, OsStr::new("max"))
+    let mut args = VolArgs { fd: 0, name: padded(OsStr::new("max"))? };
+    match code_of(root, _IOW::<VolArgs>(MAGIC, 3), &mut args)? {
+        0 => Ok(()),
+        // Another exclusive operation is running, such as a balance.
+        _ => Err(Errno::EBUSY.into()),
+    }
 }
 
 /// Commits a transaction, so the snapshot is durable.
