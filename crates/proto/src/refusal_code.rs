@@ -47,9 +47,11 @@ pub enum RefusalCode {
     CommandNotFound,
     /// The container's command cannot be executed.
     CommandNotExecutable,
+    /// The cluster has no backup repository.
+    NoRepository,
 }
 
-const WORDS: [(RefusalCode, &str); 17] = [
+const WORDS: [(RefusalCode, &str); 18] = [
     (RefusalCode::OutOfSequence, "out-of-sequence"),
     (RefusalCode::TasksEnd, "tasks-end"),
     (RefusalCode::BudgetExceeded, "budget-exceeded"),
@@ -67,6 +69,7 @@ const WORDS: [(RefusalCode, &str); 17] = [
     (RefusalCode::FileMissing, "file-missing"),
     (RefusalCode::CommandNotFound, "command-not-found"),
     (RefusalCode::CommandNotExecutable, "command-not-executable"),
+    (RefusalCode::NoRepository, "no-repository"),
 ];
 
 impl RefusalCode {

@@ -1,7 +1,10 @@
 //! A snapshot in the backup repository.
 
+use std::ops::RangeInclusive;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::Timestamp;
+use crate::history::StackRevision;
 use crate::object::volume_image::ImageRecord;
 
 /// One saved state of a volume or of the cluster, as restic lists it.
@@ -11,7 +14,12 @@ pub struct BackupSnapshot {
     pub id: String,
     /// When the backup started, on the clock of its node.
     pub time: SystemTime,
-    /// The id of the backup, which all volumes of a group share; empty if the snapshot has none.
+    /// It has every write that was acknowledged before this span, and none that began after it. `None` if
+    /// it shows no single moment, like a dump.
+    pub taken: Option<RangeInclusive<Timestamp>>,
+    /// The release that the data belongs to; `None` if the stack had no recorded deployment.
+    pub revision: Option<StackRevision>,
+    /// The id of the backup, which all its volumes share; empty if the snapshot has none.
     pub backup: String,
     /// The folder that was saved, or `None` for the whole volume.
     pub path: Option<String>,
@@ -40,6 +48,8 @@ impl Default for BackupSnapshot {
         Self {
             id: String::new(),
             time: UNIX_EPOCH,
+            taken: None,
+            revision: None,
             backup: String::new(),
             path: None,
             bytes: 0,

@@ -1,45 +1,89 @@
-//! The history of the cluster: which specs changed, who asked for it, and the specs before. Also, which
-//! nodes went down or returned.
+//! The earlier states of a volume that its nodes keep as snapshots.
+//!
+//! Nodes own the list. Managers only send a [`HistoryPolicy`], and name a [`RestoreSource`] in a restore.
 
 use std::time::Duration;
 
-use crate::{ObjectId, RequestId, Timestamp};
+use crate::{DeploymentId, NodeId, OperationId, Timestamp, Volume, VolumeId};
 
-/// Longest pause between two changes of a command that names no run, such as `docker stack deploy`.
-const MAX_PAUSE: Duration = Duration::from_secs(10);
-
-/// Where a group of changes comes from.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Origin {
-    /// The user, node or client that asked for it; empty for a decision of the managers.
-    pub caller: String,
-    /// The command that made several groups, such as `stack deploy`; empty without one.
-    pub command: String,
-    /// The same for all groups of one run of the command.
-    pub run: Option<RequestId>,
-    /// Whether the caller is not an admin.
-    pub is_deployer: bool,
-}
-
-/// A history entry: a spec changed, or a node went down or returned.
+/// A read-only state of a volume in a node's pool.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PastChange {
-    /// Index of the log entry that made it.
-    pub index: u64,
-    /// When, by the wall clock.
-    pub at: Timestamp,
-    /// Where it came from.
-    pub origin: Origin,
-    /// The object.
-    pub object: ObjectId,
-    /// The encoded object before, without data of secrets and configs. Empty if it did not exist.
-    pub before: Vec<u8>,
+pub struct HistorySnapshot {
+    /// The same for all volumes that were saved together, and on all nodes that have them.
+    pub id: OperationId,
+    /// The volume, which may have been removed since.
+    pub volume: VolumeId,
+    /// The volume's name.
+    pub name: String,
+    /// The volume's stack; empty without one.
+    pub stack: String,
+    /// The volume's generation.
+    pub generation: u64,
+    /// Why it was taken.
+    pub reason: SnapshotReason,
+    /// It has every write that was acknowledged before this time, by its first node's wall clock.
+    pub taken_at: Timestamp,
+    /// It has no write that began after this time. Equals `taken_at` if no writer was running.
+    pub completed_at: Timestamp,
+    /// The release that the data belongs to; `None` if the stack had no recorded deployment.
+    pub revision: Option<StackRevision>,
 }
 
-impl PastChange {
-    /// Whether one command made this change and a later one, which came from `origin` at the time `at`.
-    #[must_use]
-    pub fn is_same_command(&self, origin: &Origin, at: Timestamp) -> bool {
-        self.origin == *origin && (origin.run.is_some() || at.since(self.at) <= MAX_PAUSE)
-    }
+/// Why a snapshot was taken. All but the periodic ones are restore points, which are never thinned.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SnapshotReason {
+    /// Its time had come.
+    Periodic,
+    /// A migration or a new image was about to start.
+    Release,
+    /// A user asked for it, such as for a fork.
+    Manual,
+    /// A restore set this state aside.
+    Replaced,
+    /// A user removed the volume.
+    Removed,
+}
+
+/// A deployment of a stack.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StackRevision {
+    /// Identifies it, because the numbers start again after `swarm stack rm`.
+    pub deployment: DeploymentId,
+    /// The number that users know.
+    pub number: u64,
+}
+
+/// The history that a node keeps of one group of volumes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HistoryPolicy {
+    /// Sorted by name, and without their activity. Their node takes the snapshots; a standby node only
+    /// keeps them.
+    pub volumes: Vec<Volume>,
+    /// How long snapshots are kept.
+    pub period: Duration,
+    /// As [`HistorySnapshot::revision`], for new snapshots.
+    pub revision: Option<StackRevision>,
+}
+
+/// The saved state from which a restore makes a new copy.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestoreSource {
+    /// Name of the volume that was saved.
+    pub volume: String,
+    /// Where the state is kept.
+    pub kind: SourceKind,
+    /// Id of the snapshot, the old copy or the backup.
+    pub id: String,
+    /// The node that has the state, and gets the copy. Any node can read a backup, so `None` then means
+    /// the volume's node.
+    pub node: Option<NodeId>,
+}
+
+/// Where an earlier state of a volume is kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SourceKind {
+    /// On a node: in a [`HistorySnapshot`], or in an old copy, which may become one under the same id.
+    Local,
+    /// In the backup repository.
+    Backup,
 }

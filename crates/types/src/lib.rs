@@ -61,13 +61,15 @@ pub mod disruption;
 pub mod drill;
 pub mod fault;
 pub mod forecast;
+pub mod fork;
 pub mod health;
-mod history;
+pub mod history;
 pub mod host;
 pub mod host_access;
 mod id;
 pub mod image;
 pub mod image_metadata;
+pub mod isolation;
 pub mod labels;
 pub mod log;
 pub mod lookup;
@@ -75,6 +77,7 @@ pub mod names;
 pub mod notice;
 pub mod object;
 pub mod oom_score;
+mod past_change;
 mod principal;
 pub mod problem;
 pub mod provenance;
@@ -104,7 +107,6 @@ pub use change::{
     AbortReason, AssignTask, Change, CreateTask, Entry, Expect, Expected, Group, HashCheck, LEVEL,
     NewTemplate, ObserveTask, OpenSession, Refusal, act_as_level, known_level,
 };
-pub use history::{Origin, PastChange};
 pub use id::{
     CertificateId, ClusterId, ConfigId, CopyId, DeploymentId, FreshId, ID_LEN, IdSource, InvalidId,
     NetworkId, NodeId, ObjectId, OperationId, RequestId, SecretId, ServiceId, SessionId, TaskId,
@@ -124,6 +126,7 @@ pub use object::service::Service;
 pub use object::task::{Task, TaskStatus, Template};
 pub use object::user::User;
 pub use object::volume::Volume;
+pub use past_change::{Origin, PastChange};
 pub use principal::{ContainerPrincipal, Principal, Rights, Role, StackPattern, Stacks};
 pub use reason::Reason;
 pub use record::{Record, RememberedRequest, SnapshotHeader};

@@ -198,13 +198,15 @@ kinds! {
     VolumeUnavailable "volume_unavailable" Volume,
     /// A backup of a volume has failed or is overdue.
     Backup "backup" Volume,
+    /// A volume gets no snapshots, or its history is shorter than its label says.
+    History "history" Volume,
     /// A standby copy has failed or is overdue, or an automatic failover could not use it.
     Standby "standby" Volume,
     /// A volume has failed over by itself, and its last writes are only in the old copy.
     Failover "failover" Volume,
-    /// A volume has no schedule for backups.
+    /// A volume without a stack has no schedule for backups.
     NoBackup "no_backup" Volume,
-    /// A stack writes to host folders or to volumes with options, which no backup contains.
+    /// A stack has volumes without a backup schedule, or writes to places that no backup can contain.
     NotSaved "not_saved" Stack,
     /// A node has a copy of a volume that no task uses.
     StaleCopy "stale_copy" Volume,

@@ -22,6 +22,8 @@ pub const BACKUP_BEFORE_LABEL: &str = "swarm.backup.before";
 pub const BACKUP_SERVICE_LABEL: &str = "swarm.backup.service";
 /// Label with the only folder of the volume that is saved.
 pub const BACKUP_PATH_LABEL: &str = "swarm.backup.path";
+/// Label with the period for which snapshots are kept.
+pub const HISTORY_LABEL: &str = "swarm.volume.history";
 /// Label with the interval of standby copies.
 pub const STANDBY_LABEL: &str = "swarm.volume.standby";
 /// Label with the longest period of writes that an automatic failover may lose.
@@ -51,6 +53,8 @@ pub struct VolumePolicy {
     pub service: Option<String>,
     /// See [`BACKUP_PATH_LABEL`]. Relative to the volume, and without `..`.
     pub path: Option<String>,
+    /// See [`HISTORY_LABEL`]. [`crate::Volume::history`] has the period in force.
+    pub history: Option<Duration>,
     /// See [`STANDBY_LABEL`].
     pub standby: Option<Duration>,
     /// See [`AUTO_FAILOVER_LABEL`]. Only set together with `standby`.
@@ -67,7 +71,7 @@ impl VolumePolicy {
     /// Whether the volume must be in its node's pool.
     #[must_use]
     pub const fn needs_pool(&self) -> bool {
-        self.standby.is_some()
+        self.standby.is_some() || self.history.is_some()
     }
 
     /// Whether the command before a backup may run in the tasks of a service that mounts the volume.
@@ -123,6 +127,7 @@ mod tests {
             (BACKUP_BEFORE_LABEL, &["pg_dump"], &[""]),
             (BACKUP_SERVICE_LABEL, &[], &["db"]),
             (BACKUP_PATH_LABEL, &["dumps", "a/b/"], &["", ".", "/data/dumps", "a/../../b"]),
+            (HISTORY_LABEL, &["1m", "24h"], &["", "59s", "true"]),
             (STANDBY_LABEL, &["5m"], &["", "0s", "true"]),
             (MAX_PAUSE_LABEL, &["500ms"], &["0s", "2"]),
             (RATE_LIMIT_LABEL, &["50m"], &["0", "fast"]),

@@ -1,5 +1,6 @@
 //! Stacks and their deployments.
 
+use swarm_types::fork::ForkRequest;
 use swarm_types::object::deployment::{
     DataEffect, DataEffectKind, DeployAction, DeployedService, Deployment, DeploymentFailure,
     DeploymentState, DeploymentStatus, DeploymentView, PlannedObject, ReleaseStage, RolloutState,
@@ -33,6 +34,7 @@ mirror!(Deployment {
     caller: same,
     provenance: filled,
     is_first: same,
+    retains_all_specs: same,
     is_rollback: same,
     target_revision: same,
     services: list,
@@ -55,7 +57,7 @@ mirror!(DeployedService {
 mirror!(VersionChange { name: same, before: need, after: need });
 mirror!(DeploymentStatus { state: word, services: list, progress: same, failures: list }
     as { progressed_at_ns = progressed_at: time });
-mirror!(ServiceStatus { state: word, is_irreversible: same, watch: maybe, lagging_volumes: same }
+mirror!(ServiceStatus { state: word, is_irreversible: same, is_undone: same, watch: maybe, lagging_volumes: same }
     as { drained_at_ns = drained_at: time, completed_at_ns = completed_at: maybe_time });
 mirror!(DeploymentFailure {
     fault: fault,
@@ -89,6 +91,7 @@ mirror!(DeploymentView {
     failures: list,
     services: list,
     drifted_services: same,
+    offers_data_rollback: same,
     stopped_services: same,
     lost_images: same,
     index: same,
@@ -118,7 +121,11 @@ mirror!(StackSpec {
     inactive_services: same,
     external_volumes: same,
     images_from: same,
+    data_from: maybe,
     provenance: filled,
+});
+mirror!(ForkRequest { fork: need, states: list, revision: maybe } as {
+    taken_at_ns = taken_at: time
 });
 mirror!(StackNetwork { id: id, spec: need, is_external: same });
 mirror!(StackServiceSpec {

@@ -1,5 +1,6 @@
 //! The settings in labels.
 
+use swarm_types::fork::Fork;
 use swarm_types::labels::LabelFields;
 use swarm_types::readiness::ReadinessCheck;
 use swarm_types::route::{ForwardAuth, OwnCertificate, Route, RouteOptions, Scheme};
@@ -15,6 +16,7 @@ words! {
 
 mirror!(LabelFields {
     stack: same,
+    fork: maybe,
     outlives_stack: same,
     compose_names: same,
     version_of: same,
@@ -39,6 +41,7 @@ mirror!(LabelFields {
     scope: maybe_word,
     policy: filled,
 } as { job_timeout_ns = job_timeout: maybe_span });
+mirror!(Fork { source: same, allows_outbound: same });
 mirror!(Route {
     host: addr,
     path: same,
@@ -68,6 +71,7 @@ mirror!(VolumePolicy {
     rate_limit: same,
     is_shared: same,
 } as {
+    history_ns = history: maybe_span,
     standby_ns = standby: maybe_span,
     auto_failover_ns = auto_failover: maybe_span,
     max_pause_ns = max_pause: maybe_span,

@@ -13,6 +13,7 @@ mod container;
 mod convergence;
 mod deployment;
 mod fault;
+mod history;
 mod labels;
 mod mount;
 mod network;

@@ -25,7 +25,7 @@ words! {
     Severity { Fault, Warning }
     ProblemKind {
         Drill, SkippedInDrill, DisruptionBudget, Memory, ExposedPort, OomKill, Recovering,
-        ContainerCrashLoop,
+        ContainerCrashLoop, History,
         NoQuorum, QuorumAtRisk, NodeDown, ManagerUnreachable, Host, Disk, NodeCertificate, NotReady,
         RootCertificate, Clock, ClusterBackup, VolumeUnavailable, Backup, Standby, Failover, NoBackup,
         StaleCopy, ShortOfTasks, CrashLoop, Unhealthy, UpdatePaused, DeploymentFailed, JobFailed,

@@ -3,7 +3,7 @@
 use swarm_types::Volume;
 use swarm_types::object::folder::{FolderTie, HostFolder};
 use swarm_types::object::lease::VolumeLease;
-use swarm_types::object::pool::PoolReport;
+use swarm_types::object::pool::{HistoryShortfall, PoolReport};
 use swarm_types::object::volume::{
     CopyMark, CurrentCopy, ReportedVolume, RequiredCopy, TaskVolume, VolumeMount, VolumeScope,
 };
@@ -40,7 +40,11 @@ mirror!(PoolReport {
     room: same,
     is_full: same,
     fault: maybe_fault,
-    unavailable: same
+    unavailable: same,
+    histories: list,
+});
+mirror!(HistoryShortfall { volume: id, name: same, fault: maybe_fault, is_cut: same } as {
+    oldest_ns = oldest: maybe_time,
 });
 mirror!(ReportedVolume {
     name: same,

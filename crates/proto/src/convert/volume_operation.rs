@@ -4,21 +4,26 @@ use swarm_types::object::old_copy::{LostWrites, OldCopy, SupersededCopy};
 use swarm_types::object::volume_job::{BackupRepository, ImagePull, ObsoleteCopy, VolumeJob};
 use swarm_types::object::volume_operation::{
     BackupRecord, MovedCopy, Operation, OperationKind, OperationOutcome, OperationPhase,
-    OperationProgress, OrphanedWriter, PhaseResult, StandbyCopy, VolumeActivity,
+    OperationProgress, OrphanedWriter, PhaseResult, ReleasePoint, StandbyCopy, VolumeActivity,
 };
+use swarm_types::object::volume_restore::{Restore, StackRestore};
 
 use crate::codec::{mirror, words};
 
 words! {
     OperationKind {
-        Move, Convert, Backup, Check, Expire, Restore, RestoreAs, Import, Standby, Failover, Cleanup
+        Move, Convert, Backup, Check, Expire, Restore, RestoreAs, Import, Standby, Failover, Cleanup,
+        Snapshot
     }
-    OperationPhase { Copying, Stopping, Finishing }
+    OperationPhase { Preparing, Freezing, Copying, Stopping, Finishing }
 }
 
 mirror!(VolumeActivity {
     operation: maybe,
     standby_round: maybe,
+    snapshot: maybe,
+    release_point: maybe,
+    backup_group: same,
     outcomes: list,
     last_backup: maybe,
     lineage: same,
@@ -31,22 +36,41 @@ mirror!(VolumeActivity {
     superseded: list,
     failed_targets: ids,
     orphaned_writer: maybe,
-} as { quorum_returned_at_ns = quorum_returned_at: maybe_time, retry_delay_ns = retry_delay: span });
+} as {
+    quorum_returned_at_ns = quorum_returned_at: maybe_time,
+    retry_delay_ns = retry_delay: span,
+    min_history_ns = min_history: maybe_span,
+});
 mirror!(OrphanedWriter { service: same } as { lease_ends_at_ns = lease_ends_at: maybe_time });
+mirror!(ReleasePoint { first: same, last: same, warning: maybe_fault });
 mirror!(Operation {
     id: id,
     kind: word,
     failover_began_as: maybe_word,
+    group: same,
+    data_revision: maybe,
+    nodes: ids,
+    reported: maybe,
     phase: word,
     node: id,
     copy: same,
     snapshot: same,
+    restore: maybe,
     new_volume: same,
     is_scheduled: same,
     by_deployer: same,
     force: same,
     progress: filled,
 } as { started_at_ns = started_at: time, stopping_since_ns = stopping_since: maybe_time });
+mirror!(Restore { source: need, owner: same, old_copy: maybe_id, needs_pool: same, stack: maybe });
+mirror!(StackRestore {
+    name: same,
+    revision: maybe,
+    is_before_release: same,
+    principal: need,
+    caller: same,
+    stopped: ids,
+} as { taken_at_ns = taken_at: maybe_time, progress_deadline_ns = progress_deadline: span });
 mirror!(OperationProgress { bytes: same, total_bytes: same, rate: same }
     as { expected_pause_ns = expected_pause: span });
 mirror!(OperationOutcome { id: id, kind: word, fault: maybe_fault, warnings: faults }
@@ -58,17 +82,25 @@ mirror!(StandbyCopy { node: id, name: same, snapshot: same } as {
     clock_ahead_ns = clock_ahead: span
 });
 mirror!(MovedCopy { node: id, copy: id } as { moved_at_ns = moved_at: time });
-mirror!(OldCopy { generation: same, name: same, reason: same, lost_writes: maybe }
-    as { left_at_ns = left_at: time });
+mirror!(OldCopy {
+    generation: same,
+    name: same,
+    reason: same,
+    lost_writes: maybe,
+    replaced_by: maybe_id,
+    cause: maybe_word,
+    revision: maybe,
+} as { left_at_ns = left_at: time });
 mirror!(SupersededCopy {
     node: id,
     generation: same,
     name: same,
     snapshot: same,
     awaits_round: same,
+    joins_history: same,
     is_unfinished: same
 });
-mirror!(ObsoleteCopy { name: same, copy: id, snapshot: same });
+mirror!(ObsoleteCopy { name: same, copy: id, snapshot: same, keep_as: maybe });
 mirror!(LostWrites { node: id } as { since_ns = since: time, until_ns = until: time });
 mirror!(VolumeJob {
     id: id,

@@ -6,9 +6,10 @@ use super::copy::SET_REPOSITORY;
 use super::table::faults;
 use super::words::{in_words, unless_advised};
 use super::{CopyFault, FailoverFault, OperationFault, OperationWarning, Remedy};
+use crate::volume_policy::HISTORY_LABEL;
 
 faults! {
-    /// What is wrong with a volume's backups or its standby copy.
+    /// What is wrong with a volume's backups, its history or its standby copy.
     ProtectionFault {
         /// The last backup, repository check, cleanup, conversion or standby round failed `age` ago.
         Failed "volume_operation_failed"
@@ -35,6 +36,32 @@ faults! {
         NoRepository "backup_without_repository" { volume: String }
             => format!("volume {volume} gets no backups yet, because the cluster has no backup repository"),
             SET_REPOSITORY;
+        /// The volume has a history label, but its group is not in the pool yet.
+        HistoryAwaitsConversion "history_awaits_conversion" { volume: String }
+            => format!(
+                "volume {volume} gets no history before its conversion, which starts when its \
+                 services have settled and may be stopped"
+            );
+        /// The last attempt to move the volume's group into the pool failed.
+        HistoryNotConverted "history_conversion_failed" { volume: String, cause: Box<OperationFault> }
+            => format!("volume {volume} gets no history, because its conversion failed");
+        /// The volume's node could not take the last periodic snapshot.
+        HistoryFailing "history_failing" { volume: String, cause: Box<OperationFault> }
+            => format!("volume {volume} gets no new snapshots");
+        /// The node has removed snapshots early to make room. `reach` is the age of the oldest one left.
+        HistoryCutShort "history_cut_short"
+            { volume: String, node: String, period: Duration, reach: Option<Duration> }
+            => match reach {
+                Some(reach) => format!(
+                    "the history of volume {volume} reaches back {} instead of {}, because the pool \
+                     on {node} ran short of space",
+                    in_words(*reach), in_words(*period)
+                ),
+                None => format!(
+                    "volume {volume} has no history left, because the pool on {node} ran short of space"
+                ),
+            },
+            format!("free disk space on {node}, or lower {HISTORY_LABEL}");
         /// The volume asks for a standby copy, but the cluster has a single host.
         NoSecondNode "standby_without_second_node" { volume: String, remedy: Remedy }
             => format!("volume {volume} gets no standby copy until a second node takes tasks");

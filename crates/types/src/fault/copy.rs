@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::table::faults;
 use super::{Fault, Output, Remedy};
-use crate::volume_policy::{MAX_PAUSE_LABEL, STANDBY_LABEL};
+use crate::volume_policy::{HISTORY_LABEL, MAX_PAUSE_LABEL, STANDBY_LABEL};
 
 /// The advice for a cluster without a backup repository.
 pub(super) const SET_REPOSITORY: &str =
@@ -42,7 +42,10 @@ faults! {
         /// The node cannot have a btrfs pool, as without `btrfs-progs`, kernel support or loop devices.
         PoolUnsupported "pool_unsupported" { output: Output }
             => "the host cannot have a btrfs pool",
-            format!("install btrfs-progs and run `swarm daemon --check` on it, or remove the label {STANDBY_LABEL}");
+            format!(
+                "install btrfs-progs and run `swarm daemon --check` on it, or remove the labels \
+                 {HISTORY_LABEL} and {STANDBY_LABEL}"
+            );
         /// Volumes of the node are in a pool whose file or disk is gone.
         PoolMissing "pool_missing" { path: String }
             => format!("the pool {path} is missing"),
@@ -62,6 +65,13 @@ faults! {
         /// The copy needs a snapshot, but the volume is a plain directory.
         NotPooled "volume_not_pooled" { volume: String }
             => format!("volume {volume} is not in the pool"), "wait for its conversion";
+        /// The volume's history has the maximum number of restore points of this kind. The older ones stay.
+        TooManySnapshots "too_many_snapshots" { volume: String, limit: u64 }
+            => format!("volume {volume} already has {limit} snapshots of this kind"),
+            format!("wait until some expire, or let an admin run `swarm volume expire {volume} SNAPSHOT`");
+        /// The volume's history has another state under this id, which is never overwritten.
+        SnapshotExists "snapshot_exists" { volume: String, snapshot: String }
+            => format!("volume {volume} already has a snapshot {snapshot:.12}");
         /// A file has a `trusted.*` extended attribute, which the copy would lose.
         TrustedAttribute "trusted_attribute" { path: String, name: String }
             => format!("cannot copy extended attribute {name} of {path:?}: trusted.* is not supported");

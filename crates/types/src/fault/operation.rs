@@ -7,7 +7,7 @@ use super::words::in_words;
 use super::{CopyFault, FailoverFault, Output, Remedy, TaskFault, VolumeFault};
 use crate::disruption::BUDGET_EXCEEDED;
 use crate::volume_policy::{
-    BACKUP_PATH_LABEL, BACKUP_SERVICE_LABEL, MAX_PAUSE_LABEL, STANDBY_LABEL,
+    BACKUP_PATH_LABEL, BACKUP_SERVICE_LABEL, HISTORY_LABEL, MAX_PAUSE_LABEL,
 };
 
 faults! {
@@ -47,6 +47,13 @@ faults! {
         /// During the move, a service began to mount another volume, which would stay behind.
         GroupGrew "volume_group_grew" { volume: String }
             => format!("a service now also mounts volume {volume}"), "run the move again";
+        /// A restore would put a volume on another node than the volumes that share services with it.
+        RestoreSplitsGroup "restore_splits_group" { volume: String, node: String, other: String }
+            => format!("volume {volume} would be restored on {node}, apart from volume {other}, which shares services with it"),
+            "restore both from the same node";
+        /// The specs that belong to the restored data can no longer be written, so the data stays too.
+        SpecsRefused "restore_specs_refused" { why: String }
+            => format!("cannot return to the earlier specs: {why}");
         /// The name for the restored volume is not valid.
         InvalidName "volume_name_invalid" { volume: String }
             => format!("invalid volume name {volume:?}"), "use 2 to 255 letters, digits, _ . and -";
@@ -107,6 +114,12 @@ faults! {
             => format!("node {node} does not have the copy {copy}");
         /// The node reported a backup that lacks a snapshot for some volumes of the group.
         NotAllSaved "backup_incomplete" => "the node has not saved all volumes";
+        /// Some nodes didn't finish their part of a restore point or a stack's backup in time.
+        NodesLate "operation_nodes_late" { nodes: Vec<String>, limit: Duration }
+            => format!("node {} did not finish within {} s", nodes.join(", "), limit.as_secs());
+        /// The scheduled backup of several groups failed. Each group is saved separately next.
+        StackBackupFailed "stack_backup_failed" { cause: Box<OperationFault> }
+            => "the backup with the stack's other volumes failed";
         /// A failover was requested for a volume without a standby copy.
         NoStandby "failover_without_standby" { volume: String }
             => format!("volume {volume} has no standby copy"),
@@ -157,13 +170,15 @@ faults! {
         /// A standby round was restarted after a part of its copies was complete.
         RoundInterrupted "standby_round_interrupted"
             => "the round was interrupted: the next one starts again";
+        /// The node's daemon restarted after the moment of a restore point had passed.
+        PointInterrupted "restore_point_interrupted" => "the node was interrupted";
         /// The node doesn't know how to reach the other node.
         NoPeer "peer_without_port" => "the other node has no port for peers", "`swarm doctor` shows why";
         /// A consistent copy of a plain directory would freeze its writers for longer than they allow.
         PlainPauseExceeded "plain_pause_exceeded" { limit: Duration }
             => format!("pause limit exceeded: the copy needs to freeze the writers for more than {limit:?}"),
             format!(
-                "add the label {STANDBY_LABEL}, which puts the volume in a pool with snapshots, or allow a \
+                "add the label {HISTORY_LABEL}, which puts the volume in a pool with snapshots, or allow a \
                  longer pause with the label {MAX_PAUSE_LABEL}"
             );
         /// A consistent copy of a plain directory needs as much space again as the volume.
@@ -193,6 +208,10 @@ faults! {
                 services.join(" and ")
             ),
             format!("choose one with the label {BACKUP_SERVICE_LABEL}");
+        /// The snapshot or the old copy has expired or was removed, or is on another node.
+        NoSnapshot "restore_source_missing" { snapshot: String, volume: String }
+            => format!("the node has no snapshot {snapshot} of volume {volume}"),
+            format!("choose one from `swarm volume snapshots {volume}`");
         /// A deployer tried to restore a snapshot that another stack saved.
         ForeignSnapshot "snapshot_of_other_stack" { snapshot: String, volume: String }
             => format!(
@@ -231,6 +250,18 @@ faults! {
         /// The new snapshot is readable, but the repository's check failed.
         OlderBackupsDamaged "older_backups_damaged" { cause: Box<CopyFault> }
             => "older backups failed their check";
+        /// A node thawed its tasks before all other nodes had taken their snapshots.
+        NotOneInstant "not_one_instant" { volumes: Vec<String> }
+            => format!(
+                "volume {} was not saved at the same instant as the stack's other volumes", volumes.join(", ")
+            ),
+            format!("if this repeats, allow a longer pause with the label {MAX_PAUSE_LABEL}");
+        /// The volume was saved separately, because the scheduled backup of its stack had failed.
+        SavedAlone "saved_alone" { cause: Box<OperationFault> }
+            => "the stack's volumes could not be saved together";
+        /// A release started although a volume with history got no restore point.
+        NoRestorePoint "no_restore_point" { volume: String, cause: Box<OperationFault> }
+            => format!("this release started without a restore point of volume {volume}");
         /// The new snapshot is saved, but expired ones are still in the repository.
         NotPruned "backups_not_pruned" { cause: Box<CopyFault> } => "old backups were not removed";
         /// The backup found that all earlier snapshots are gone.

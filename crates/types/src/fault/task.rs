@@ -93,8 +93,13 @@ faults! {
         Unsupported "unsupported_setting" { field: String } => format!("not supported yet: {field}");
         /// The node cannot decode the task, usually because a newer version created it. Upgrade the node.
         Unreadable "unreadable_task" { reason: String } => format!("the node cannot read the task: {reason}");
-        /// The cluster is a restore drill, and a setting of the task would break the drill's isolation.
-        DrillBreach "drill_breach" { breach: String } => breach;
+        /// The task is part of a restore drill or a fork, and one of its settings would break that isolation.
+        IsolationBreach "isolation_breach" { breach: String } => breach;
+        /// The copy for a fork's volume has failed or was cancelled. The task doesn't start on an empty volume.
+        ForkNotCopied "fork_not_copied" { volume: String, stack: String } => format!(
+            "volume {volume} got no data: see why with `swarm volume inspect {volume}`, then remove stack \
+             {stack} and its volumes, and fork again"
+        );
         /// containerd doesn't answer on the task's node. The node keeps trying.
         RuntimeAway "containerd_unavailable" { output: Output } => "containerd does not answer";
         /// containerd, runc or the kernel refused a step for a reason that may pass, such as a full disk. The

@@ -40,6 +40,8 @@ const MAX_QUOTED: usize = 64;
 pub struct LabelFields {
     /// The stack that may use the object; empty without one.
     pub stack: String,
+    /// The object is part of a fork.
+    pub fork: Option<crate::fork::Fork>,
     /// The object is not removed with its stack.
     pub outlives_stack: bool,
     /// The object may have any name that Docker Compose allows.

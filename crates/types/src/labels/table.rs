@@ -8,6 +8,7 @@ use super::Kind::{
 use super::{Kind, LabelFields};
 use crate::compose_labels::{CONTAINER_NAME, ENV_TEMPLATES, is_container_name};
 use crate::constraint::{Constraint, WAIVER_LABEL};
+use crate::fork::{self, Fork};
 use crate::object::volume::{COMPOSE_RULES, RULES_LABEL, SCOPE_LABEL, VolumeScope};
 use crate::readiness::{self, ReadinessCheck};
 use crate::route::requests::{self, ErrorLimit};
@@ -79,6 +80,26 @@ pub const LABELS: &[Label] = &[
         field: "commit",
         effect: "`swarm up` records the commit from which it has built the image.",
         set: |it, _, text| some(&mut it.commit, text.parse().ok()),
+    },
+    Label {
+        key: fork::SOURCE_LABEL,
+        kinds: &[Service, Volume, Payload],
+        value: "the name of a stack",
+        field: "fork",
+        effect: "The managers record which stack's data a fork has. Users cannot change it.",
+        set: |it, _, text| {
+            some(&mut it.fork, name(text).map(|source| Fork { source, allows_outbound: false }))
+        },
+    },
+    Label {
+        key: fork::OUTBOUND_LABEL,
+        kinds: &[Service, Volume],
+        value: "true or false",
+        field: "fork.allows_outbound",
+        effect: "The managers record whether a fork was created with `--allow-outbound`.",
+        set: |it, _, text| {
+            set(&mut need(&mut it.fork, fork::SOURCE_LABEL)?.allows_outbound, text.parse().ok())
+        },
     },
     Label {
         key: spec::VERSION_OF_LABEL,
@@ -477,6 +498,14 @@ pub const LABELS: &[Label] = &[
         field: "scope",
         effect: "The cluster has one copy of the volume, or each node has its own.",
         set: |it, _, text| some(&mut it.scope, VolumeScope::parse(text)),
+    },
+    Label {
+        key: policy::HISTORY_LABEL,
+        kinds: &[Volume],
+        value: "1m or more, such as 24h",
+        field: "policy.history",
+        effect: "The volume can go back to a time within this period. This is not a backup. The volume is in its node's pool; existing data is converted with one short stop. Only an admin can shorten the period.",
+        set: |it, _, text| some(&mut it.policy.history, duration(text, Duration::from_secs(60))),
     },
     Label {
         key: policy::STANDBY_LABEL,

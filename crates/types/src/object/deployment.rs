@@ -40,6 +40,8 @@ pub struct Deployment {
     pub provenance: Provenance,
     /// The stack has no earlier state that a rollback could restore.
     pub is_first: bool,
+    /// The stack has history, so a restore may return to these specs even if they have failed.
+    pub retains_all_specs: bool,
     /// Whether `swarm stack rollback` ordered it.
     pub is_rollback: bool,
     /// The revision to which a rollback returns; 0 for a state that no deployment recorded.
@@ -77,8 +79,10 @@ impl Deployment {
     /// The specs that a rollback may write again. Their networks, secrets, configs and images must stay.
     pub fn retained_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         let state = self.status.state;
-        let keeps_after = matches!(state, DeploymentState::Running | DeploymentState::Completed);
-        let keeps_before = !state.is_settled();
+        let keeps_after = self.retains_all_specs
+            || matches!(state, DeploymentState::Running | DeploymentState::Completed);
+        let keeps_before =
+            !state.is_settled() || self.retains_all_specs && state != DeploymentState::Completed;
         self.services.iter().flat_map(move |service| {
             let after = service.spec.as_ref().filter(|_| keeps_after);
             after.into_iter().chain(service.before.as_ref().filter(|_| keeps_before))
@@ -314,6 +318,8 @@ pub struct ServiceStatus {
     pub drained_at: ClusterTime,
     /// A job has started, and a rollback cannot undo its work.
     pub is_irreversible: bool,
+    /// A restore has taken the data back to before the job's run, so the next deploy runs it again.
+    pub is_undone: bool,
     /// `None` unless the deployment watches its requests.
     pub watch: Option<RequestWatch>,
     /// When the leader saw that the job had completed. A standby round of the stack's volumes follows.
@@ -424,6 +430,8 @@ pub struct DeploymentView {
     /// Services of the stack that were created, changed or removed since, by name. Scaling, forced
     /// restarts and rotations do not count. Empty unless the deployment has completed.
     pub drifted_services: Vec<String>,
+    /// It has failed after it may have changed data, and `swarm stack rollback --data` can undo that.
+    pub offers_data_rollback: bool,
     /// Services of the stack that are stopped now, by name. Empty unless the deployment is the newest.
     pub stopped_services: Vec<String>,
     /// The images that a rollback to it needs, and that neither a node nor a registry has. Only the list of a

@@ -25,6 +25,7 @@ pub mod volume;
 pub mod volume_image;
 pub mod volume_job;
 pub mod volume_operation;
+pub mod volume_restore;
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
 //! When and why the cluster stopped using a copy of a volume.
 
 use super::volume::{CopyMark, Volume};
-use super::volume_operation::{StandbyCopy, VolumeActivity};
+use super::volume_operation::{OperationKind, StandbyCopy, VolumeActivity};
+use crate::history::StackRevision;
 use crate::volume_names::is_incoming_copy;
-use crate::{ClusterTime, NodeId, Timestamp};
+use crate::{ClusterTime, FreshId, NodeId, OperationId, Timestamp};
 
 /// A former current copy or standby copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,10 +19,16 @@ pub struct OldCopy {
     pub reason: String,
     /// `None` unless an automatic failover has left the copy.
     pub lost_writes: Option<LostWrites>,
+    /// The operation that replaced it; `None` for a standby copy, and after a reset or an adoption.
+    pub replaced_by: Option<OperationId>,
+    /// The kind of that operation. A failover that ran as a move counts as a move.
+    pub cause: Option<OperationKind>,
+    /// The release that its data belongs to.
+    pub revision: Option<StackRevision>,
 }
 
-/// A copy that the current copy has made unnecessary. A reset, a restore and an adoption drop these records,
-/// because the copy may then be the only trace of the earlier data.
+/// A copy that the current copy has made unnecessary. A reset, an adoption and a restore without history drop
+/// these records, because the copy may then be the only trace of the earlier data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SupersededCopy {
     /// Its node.
@@ -37,6 +44,8 @@ pub struct SupersededCopy {
     pub awaits_round: bool,
     /// Its operation did not finish, so its node may report it late, or never.
     pub is_unfinished: bool,
+    /// A restore has replaced it, and its node keeps its data as a snapshot.
+    pub joins_history: bool,
 }
 
 impl SupersededCopy {
@@ -71,6 +80,19 @@ impl LostWrites {
 }
 
 impl OldCopy {
+    const fn new(generation: u64, name: String, left_at: ClusterTime, reason: String) -> Self {
+        Self {
+            generation,
+            name,
+            left_at,
+            reason,
+            lost_writes: None,
+            replaced_by: None,
+            cause: None,
+            revision: None,
+        }
+    }
+
     /// True if this is the record of the volume's copy with that name and mark.
     #[must_use]
     pub fn describes(&self, name: &str, mark: &CopyMark) -> bool {
@@ -87,24 +109,38 @@ impl VolumeActivity {
         self.leave_standby(event, left_at);
         let name = String::new();
         let reason = format!("replaced by {event}");
-        self.old_copies.push(OldCopy { generation, name, left_at, reason, lost_writes: None });
+        self.old_copies.push(OldCopy::new(generation, name, left_at, reason));
+    }
+
+    /// The record of the copy that was current in that generation.
+    pub fn old_copy_mut(&mut self, generation: u64) -> Option<&mut OldCopy> {
+        self.old_copies.iter_mut().find(|it| it.generation == generation)
     }
 
     /// Records the event that ends the present standby copy.
     fn leave_standby(&mut self, event: &str, left_at: ClusterTime) {
         let Some(StandbyCopy { name, .. }) = self.standby.clone() else { return };
         self.old_copies.retain(|it| it.name != name);
-        self.old_copies.push(OldCopy {
-            generation: 0,
-            name,
-            left_at,
-            reason: format!("standby copy until {event}"),
-            lost_writes: None,
-        });
+        self.old_copies.push(OldCopy::new(0, name, left_at, format!("standby copy until {event}")));
     }
 }
 
 impl Volume {
+    /// The id by which a user restores an old copy. Copies that one operation replaced share it. `None` for a
+    /// former standby copy, whose time is unknown.
+    #[must_use]
+    pub fn old_copy_id(&self, old: &OldCopy) -> Option<OperationId> {
+        let derived = || {
+            // Users type only the start of an id, so the generation goes there.
+            let mut bytes = *self.id.bytes();
+            for (byte, digit) in bytes.iter_mut().zip(format!("{}g", old.generation).bytes()) {
+                *byte = digit;
+            }
+            OperationId::fresh(bytes)
+        };
+        (old.generation != 0).then(|| old.replaced_by.unwrap_or_else(derived))
+    }
+
     /// The record of the old copy with that name and mark; `None` if the cluster has never used it.
     #[must_use]
     pub fn old_copy(&self, name: &str, mark: Option<CopyMark>) -> Option<&OldCopy> {

@@ -1,6 +1,7 @@
 //! The btrfs pool of a node, which holds the volumes that need snapshots.
 
-use crate::fault::CopyFault;
+use crate::fault::{CopyFault, OperationFault};
+use crate::{Timestamp, VolumeId};
 
 /// The state of a pool. Its node reports new numbers only when they have moved notably.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -17,6 +18,23 @@ pub struct PoolReport {
     pub fault: Option<CopyFault>,
     /// Names of the local volumes that this fault hides.
     pub unavailable: Vec<String>,
+    /// The volumes whose history on this node is incomplete, sorted by id.
+    pub histories: Vec<HistoryShortfall>,
+}
+
+/// Why a node has less history of a volume than its period asks for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HistoryShortfall {
+    /// The volume.
+    pub volume: VolumeId,
+    /// Its name.
+    pub name: String,
+    /// Why the node takes no new snapshots; `None` if it does.
+    pub fault: Option<OperationFault>,
+    /// Snapshots within the period were deleted to free space.
+    pub is_cut: bool,
+    /// Roughly how far back the history reaches, by the node's wall clock; `None` without a snapshot.
+    pub oldest: Option<Timestamp>,
 }
 
 impl PoolReport {

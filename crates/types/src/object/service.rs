@@ -77,6 +77,14 @@ pub struct PendingRemoval {
 }
 
 impl Service {
+    /// The schedule from which to show the next run; `None` while the job is stopped, and in a fork.
+    #[must_use]
+    pub fn active_schedule(&self) -> Option<crate::schedule::Schedule> {
+        self.spec
+            .schedule()
+            .filter(|_| !self.is_stopped() && self.spec.annotations.fields.fork.is_none())
+    }
+
     /// A service for [`Change::CreateService`](crate::Change::CreateService), with nothing
     /// allocated yet. `spec` should come from [`validate()`](crate::validate()).
     #[must_use]

@@ -4,11 +4,12 @@
 //! task only on the recorded one. See `docs/decisions/0027-volumes.md`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::Meta;
 use super::lease::VolumeLease;
 use super::volume_image::{ImageGuard, ImageRecord};
-use super::volume_operation::{Operation, OperationPhase, VolumeActivity};
+use super::volume_operation::{Operation, OperationKind, OperationPhase, VolumeActivity};
 use crate::spec::Annotations;
 use crate::volume_policy::{SHARED_LABEL, VolumePolicy};
 use crate::{CopyId, NodeId, VolumeId};
@@ -73,6 +74,19 @@ impl Volume {
         &self.annotations.fields.policy
     }
 
+    /// How long its snapshots are kept; `None` unless it asks for history itself.
+    #[must_use]
+    pub fn history(&self) -> Option<Duration> {
+        let period = self.policy().history.max(self.activity.min_history);
+        period.filter(|_| self.scope == VolumeScope::Single)
+    }
+
+    /// True if it, and so its group, must be in its node's pool.
+    #[must_use]
+    pub fn needs_pool(&self) -> bool {
+        self.policy().needs_pool() || self.history().is_some()
+    }
+
     /// True if the mark is of a later generation of this volume, as after a restore of the cluster.
     /// A generation that no sequence of commands reaches is forged, and does not count.
     #[must_use]
@@ -88,7 +102,7 @@ impl Volume {
             volume: self.id,
             generation: self.generation,
             copy: self.copy.clone(),
-            needs_pool: self.policy().needs_pool(),
+            needs_pool: self.needs_pool(),
         })
     }
 
@@ -132,9 +146,10 @@ impl Volume {
         operation.map(|_| CopyRole::Incoming)
     }
 
-    /// The running operations. A standby round is the last.
+    /// The running operations. A standby round and a restore point come last.
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
-        self.activity.operation.iter().chain(&self.activity.standby_round)
+        let activity = &self.activity;
+        activity.operation.iter().chain(&activity.standby_round).chain(&activity.snapshot)
     }
 
     /// The first of [`Self::operations`].
@@ -151,11 +166,12 @@ impl Volume {
         self.operation().filter(|it| it.kind.switches_copy()).filter(blocks)
     }
 
-    /// Why the volume accepts no other change now, for the user; `None` without an operation.
+    /// Why the volume accepts no other change now, for the user; `None` without an operation. A restore
+    /// point delays nothing: it fails if the volume changes.
     #[must_use]
     pub fn busy_reason(&self) -> Option<String> {
         let name = self.name();
-        let kind = self.operation()?.kind.as_str();
+        let kind = self.operation().filter(|it| it.kind != OperationKind::Snapshot)?.kind.as_str();
         Some(format!(
             "volume {name} is busy: its {kind} is in progress; wait for it, or run `swarm volume \
              cancel {name}`"
@@ -233,8 +249,13 @@ pub fn is_volume_option(key: &str) -> bool {
 /// The key of a label about backups, standby copies or moves. Those need one current copy.
 #[must_use]
 pub fn copy_option(labels: &BTreeMap<String, String>) -> Option<&str> {
-    let mut keys = labels.keys().map(String::as_str);
-    keys.find(|key| is_volume_option(key) && !matches!(*key, SCOPE_LABEL | SHARED_LABEL))
+    labels.keys().map(String::as_str).find(|key| is_copy_option(key))
+}
+
+/// True for a key that [`copy_option`] finds.
+#[must_use]
+pub fn is_copy_option(key: &str) -> bool {
+    is_volume_option(key) && !matches!(key, SCOPE_LABEL | SHARED_LABEL)
 }
 
 /// The authoritative copy of a `single` volume.

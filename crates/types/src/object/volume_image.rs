@@ -9,6 +9,8 @@ use crate::fault::TaskFault;
 pub const MAX_RECORDS: usize = 32;
 /// Maximum number of predecessors in a record.
 pub const MAX_IMAGES: usize = 8;
+/// Maximum length of the name of a service or an image in a record, in bytes.
+const MAX_NAME: usize = 1024;
 
 /// The log entry in which a user chose an image. The default value sorts before all others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -49,6 +51,15 @@ pub struct Predecessor {
 }
 
 impl ImageRecord {
+    /// True if a record from a node is within its bounds, and its names are safe to print.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        let earlier = self.predecessors.iter().map(|it| &it.image);
+        let mut names = earlier.chain([&self.service, &self.writer, &self.image]);
+        self.predecessors.len() <= MAX_IMAGES
+            && names.all(|it| it.len() <= MAX_NAME && !it.chars().any(char::is_control))
+    }
+
     /// True if the files have changed since `image` ran, and no user has ordered it since.
     #[must_use]
     pub fn refuses(&self, image: &str, order: ImageOrder) -> bool {

@@ -2,6 +2,7 @@
 
 use super::volume::Volume;
 use crate::fault::CopyFault;
+use crate::history::HistorySnapshot;
 use crate::{CopyId, NodeId, OperationId, Sensitive};
 
 /// The part of an operation that one node carries out.
@@ -21,7 +22,7 @@ pub struct VolumeJob {
     pub is_receiver: bool,
     /// Images that the node needs before the tasks stop.
     pub images: Vec<ImagePull>,
-    /// For operations with restic: the repository of each volume.
+    /// The repository for each volume whose operation uses restic.
     pub repositories: Vec<BackupRepository>,
     /// Why the managers cannot name these repositories; `None` if they can.
     pub repository_fault: Option<CopyFault>,
@@ -36,6 +37,8 @@ pub struct ObsoleteCopy {
     pub copy: CopyId,
     /// If not empty, the node keeps a copy that has changed since this snapshot.
     pub snapshot: String,
+    /// If set, the node first adds the copy to the history, as this snapshot.
+    pub keep_as: Option<HistorySnapshot>,
 }
 
 /// An image and the login for its registry.

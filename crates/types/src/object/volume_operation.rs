@@ -7,17 +7,23 @@
 use std::time::Duration;
 
 use super::old_copy::{OldCopy, SupersededCopy};
+use super::volume_restore::Restore;
 use crate::fault::{OperationFault, OperationWarning};
+use crate::history::StackRevision;
 use crate::volume_policy::Retention;
 use crate::{ClusterTime, CopyId, NodeId, OperationId, Timestamp};
 
 /// The running operation of a volume, and the results of earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VolumeActivity {
-    /// Any operation but a standby round. So the backup repository has one job at a time.
+    /// Any operation but a standby round or a snapshot. So the backup repository has one job at a time.
     pub operation: Option<Operation>,
     /// The running standby round, which does not wait for a backup.
     pub standby_round: Option<Operation>,
+    /// The running [`OperationKind::Snapshot`], which waits for no other operation.
+    pub snapshot: Option<Operation>,
+    /// The last restore point before a release.
+    pub release_point: Option<ReleasePoint>,
     /// The last outcome of each kind of operation.
     pub outcomes: Vec<OperationOutcome>,
     /// The newest backup.
@@ -28,6 +34,11 @@ pub struct VolumeActivity {
     /// The rules under which backups were saved. They apply until an admin changes the label,
     /// even after a rollback of the label or a change of the group.
     pub min_retention: Option<Retention>,
+    /// Its [`Operation::group`] in the last backup.
+    pub backup_group: u32,
+    /// The history period that a deployer or an automatic rollback has tried to shorten. It applies until
+    /// an admin changes the label.
+    pub min_history: Option<Duration>,
     /// The snapshot whose restore found damage in the repository, or the newest one when a check did;
     /// empty for none. While it is set, each backup is read back.
     pub damaged_snapshot: String,
@@ -51,6 +62,17 @@ pub struct VolumeActivity {
     pub is_retired: bool,
 }
 
+/// The releases for which the leader has started, or given up, a volume's restore point.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReleasePoint {
+    /// Index of the log entry that wrote the first of these releases.
+    pub first: u64,
+    /// A release in a later log entry needs another restore point.
+    pub last: u64,
+    /// Why the restore point is missing or imperfect.
+    pub warning: Option<OperationWarning>,
+}
+
 /// An orphaned task that may still write to a volume. The record outlives the task and its service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OrphanedWriter {
@@ -65,6 +87,7 @@ impl VolumeActivity {
     pub const fn running_mut(&mut self, kind: OperationKind) -> &mut Option<Operation> {
         match kind {
             OperationKind::Standby => &mut self.standby_round,
+            OperationKind::Snapshot => &mut self.snapshot,
             _ => &mut self.operation,
         }
     }
@@ -113,8 +136,10 @@ pub enum OperationKind {
     Move,
     /// Copies the plain volumes of a group into their node's pool, and makes those copies current.
     Convert,
-    /// Saves one moment of a group in the backup repositories.
+    /// Saves one moment of a group or a stack in the backup repositories.
     Backup,
+    /// Keeps one moment of a stack as a restore point in its volumes' history.
+    Snapshot,
     /// Runs `restic check` on the repository of the volume.
     Check,
     /// Removes snapshots from the repository of the volume, by the order of an admin.
@@ -141,6 +166,7 @@ impl OperationKind {
             Self::Move => "move",
             Self::Convert => "conversion",
             Self::Backup => "backup",
+            Self::Snapshot => "restore point",
             Self::Check => "repository check",
             Self::Expire => "snapshot removal",
             Self::Restore | Self::RestoreAs => "restore",
@@ -167,7 +193,8 @@ impl OperationKind {
     #[must_use]
     pub const fn excludes(self, other: Self) -> bool {
         match (self, other) {
-            (Self::Standby, Self::Standby) => true,
+            (Self::Standby, Self::Standby) | (Self::Snapshot, Self::Snapshot) => true,
+            (Self::Snapshot, _) | (_, Self::Snapshot) => false,
             (Self::Standby, kind) | (kind, Self::Standby) => kind.switches_copy(),
             _ => true,
         }
@@ -189,6 +216,10 @@ impl OperationKind {
 /// The step of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OperationPhase {
+    /// Each node of a backup or a restore point gets ready to freeze its tasks.
+    Preparing,
+    /// Each node takes its snapshots, and keeps its tasks frozen until the other nodes have theirs.
+    Freezing,
     /// A node works, and the tasks run.
     Copying,
     /// The leader stops the tasks that mount the volume.
@@ -206,14 +237,24 @@ pub struct Operation {
     pub kind: OperationKind,
     /// For a user's failover: its first `kind`, which is a move if the current copy could be read.
     pub failover_began_as: Option<OperationKind>,
+    /// In a backup or a restore point: the number of this volume's group, counted from 0.
+    pub group: u32,
+    /// In a backup or a restore point: the release that the data belongs to.
+    pub data_revision: Option<StackRevision>,
     /// Its step.
     pub phase: OperationPhase,
     /// The node with the other copy. For a backup and a check, the node of the volume.
     pub node: NodeId,
-    /// Name of the other copy on that node. For a cleanup, the id in its mark. Empty for a backup and a
+    /// The `node` of each of its volumes, if they differ; otherwise empty. Each gets a job with its own volumes.
+    pub nodes: Vec<NodeId>,
+    /// The result of this volume's node for the current phase, while other nodes still work.
+    pub reported: Option<PhaseResult>,
+    /// Name of the other copy on `node`. For a cleanup, the id in its mark. Empty for a backup and a
     /// check.
     pub copy: String,
-    /// For a restore: the id of the snapshot. For [`OperationKind::Expire`]: an id or an origin.
+    /// `None` unless it is a restore.
+    pub restore: Option<Restore>,
+    /// For [`OperationKind::Expire`]: an id or an origin.
     pub snapshot: String,
     /// For [`OperationKind::RestoreAs`]: the name of the new volume.
     pub new_volume: String,

@@ -6,6 +6,7 @@ use super::network::NetworkSpec;
 use super::secret::{ConfigSpec, SecretSpec};
 use super::service::{FailureAction, ServiceSpec};
 use super::task::Platform;
+use crate::fork::ForkRequest;
 use crate::provenance::Provenance;
 use crate::{NetworkId, NodeId, defaults};
 
@@ -45,6 +46,8 @@ pub struct StackSpec {
     pub external_volumes: Vec<String>,
     /// The stack whose images the services get; empty for none.
     pub images_from: String,
+    /// Makes a new stack a fork.
+    pub data_from: Option<ForkRequest>,
     /// The commit of the files, and the author's message.
     pub provenance: Provenance,
 }

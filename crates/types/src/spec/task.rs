@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use super::Driver;
 use super::container::ContainerSpec;
+use super::mount::MountKind;
 use crate::{ConfigId, NetworkId, ObjectId, SecretId};
 
 /// Settings of a task: its container, resources, placement and restart policy.
@@ -63,6 +64,13 @@ impl Default for TaskRuntime {
 }
 
 impl TaskSpec {
+    /// The sources of its named volumes, which may have placeholders.
+    pub fn volume_sources(&self) -> impl Iterator<Item = &str> {
+        let mounts = self.container().into_iter().flat_map(|it| &it.mounts);
+        let volumes = mounts.filter(|it| it.kind == MountKind::Volume && !it.source.is_empty());
+        volumes.map(|it| it.source.as_str())
+    }
+
     /// How long its health check may fail after the start without counting, by the spec or else by the image.
     #[must_use]
     pub fn start_period(&self) -> Duration {

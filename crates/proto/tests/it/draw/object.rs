@@ -2,6 +2,7 @@
 
 use swarm_types::cdi::CdiDevice;
 use swarm_types::fault::{Output, RolloutFault, TaskFault};
+use swarm_types::history::*;
 use swarm_types::object::alert::*;
 use swarm_types::object::certificate::*;
 use swarm_types::object::cluster::*;
@@ -15,7 +16,7 @@ use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::node::*;
 use swarm_types::object::old_copy::{LostWrites, OldCopy, SupersededCopy};
 use swarm_types::object::page_session::PageSession;
-use swarm_types::object::pool::PoolReport;
+use swarm_types::object::pool::{HistoryShortfall, PoolReport};
 use swarm_types::object::revision::{Revision, RevisionKind};
 use swarm_types::object::service::*;
 use swarm_types::object::task::*;
@@ -23,6 +24,7 @@ use swarm_types::object::user::*;
 use swarm_types::object::volume::*;
 use swarm_types::object::volume_image::*;
 use swarm_types::object::volume_operation::*;
+use swarm_types::object::volume_restore::{Restore, StackRestore};
 use swarm_types::problem::Severity;
 use swarm_types::provenance::{Commit, Provenance};
 use swarm_types::route::requests::{RequestWatch, Tally};
@@ -142,34 +144,42 @@ fields! {
     }
     Deployment {
         id, meta, annotations, revision, principal, caller, is_first, is_rollback, target_revision,
-        progress_deadline, services, versions, status, provenance
+        progress_deadline, services, versions, status, provenance, retains_all_specs
     }
     Provenance { commit, subject, message }
     Commit { id, is_dirty }
     DeployedService { name, action, spec, before, keeps_scale, failure_action, kind, deployer, is_declared }
     VersionChange { name, before, after }
     DeploymentStatus { state, services, progress, progressed_at, failures }
-    ServiceStatus { state, drained_at, is_irreversible, watch, completed_at, lagging_volumes }
+    ServiceStatus { state, drained_at, is_irreversible, is_undone, watch, completed_at, lagging_volumes }
     RequestWatch { baseline, counts_from, rolled_out_at, has_ended, warning }
     Tally { requests, errors }
     DeploymentFailure { fault, service, task, is_of_rollback, warnings }
     VolumeActivity {
         operation, standby_round, outcomes, last_backup, standby, moved_from, old_copies,
         orphaned_writer, lineage, min_retention, damaged_snapshot, quorum_returned_at, is_retired,
-        retry_delay, failed_targets, superseded
+        retry_delay, failed_targets, superseded, min_history, snapshot, release_point, backup_group
     }
+    ReleasePoint { first, last, warning }
     OrphanedWriter { service, lease_ends_at }
     Operation {
-        id, kind, phase, node, copy, snapshot, new_volume, is_scheduled, force, started_at,
-        stopping_since, progress, failover_began_as, by_deployer
+        id, kind, phase, node, copy, restore, snapshot, new_volume, is_scheduled, force, started_at,
+        stopping_since, progress, failover_began_as, by_deployer, nodes, reported,
+        group, data_revision
     }
+    PhaseResult { phase, pause, age, snapshots, warnings }
     OperationProgress { bytes, total_bytes, rate, expected_pause }
     OperationOutcome { id, kind, ended_at, fault, warnings, pause }
     BackupRecord { snapshot, taken_at, is_partial }
     StandbyCopy { node, name, snapshot, round_started_at, taken_at, clock_ahead }
-    OldCopy { generation, name, left_at, reason, lost_writes }
-    SupersededCopy { node, generation, name, snapshot, awaits_round, is_unfinished }
-    PoolReport { size, used, room, is_full, fault, unavailable }
+    OldCopy { generation, name, left_at, reason, lost_writes, replaced_by, cause, revision }
+    Restore { source, owner, old_copy, needs_pool, stack }
+    RestoreSource { volume, kind, id, node }
+    StackRestore { name, revision, taken_at, is_before_release, progress_deadline, principal, caller, stopped }
+    StackRevision { deployment, number }
+    SupersededCopy { node, generation, name, snapshot, awaits_round, is_unfinished, joins_history }
+    PoolReport { size, used, room, is_full, fault, unavailable, histories }
+    HistoryShortfall { volume, name, fault, is_cut, oldest }
     LostWrites { node, since, until }
     MovedCopy { node, copy, moved_at }
     CopyMark { volume, generation, id, revision }
@@ -195,6 +205,7 @@ cases! {
     ]
     AlertKind [|_| AlertKind::Json, |_| AlertKind::Text, |_| AlertKind::Heartbeat]
     Severity [|_| Severity::Fault, |_| Severity::Warning]
+    SourceKind [|_| SourceKind::Local, |_| SourceKind::Backup]
     StopNotice [|_| StopNotice::Daemon, |_| StopNotice::Host]
     Reason [
         |_| Reason::Removable, |_| Reason::History, |_| Reason::Orphaned, |_| Reason::NeverAssigned,
@@ -229,11 +240,12 @@ cases! {
         |_| OperationKind::Move, |_| OperationKind::Backup, |_| OperationKind::Check,
         |_| OperationKind::Restore, |_| OperationKind::RestoreAs, |_| OperationKind::Import,
         |_| OperationKind::Standby, |_| OperationKind::Failover, |_| OperationKind::Cleanup,
-        |_| OperationKind::Convert,
+        |_| OperationKind::Convert, |_| OperationKind::Snapshot,
         |_| OperationKind::Expire,
     ]
     OperationPhase [
         |_| OperationPhase::Copying, |_| OperationPhase::Stopping, |_| OperationPhase::Finishing,
+        |_| OperationPhase::Preparing, |_| OperationPhase::Freezing,
     ]
     RunState [|_| RunState::Started, |_| RunState::Stopped, |_| RunState::Starting]
     UpdateState [

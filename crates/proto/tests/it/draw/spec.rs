@@ -1,6 +1,7 @@
 //! Specs.
 
 use swarm_types::cdi::DeviceRequest;
+use swarm_types::fork::Fork;
 use swarm_types::image_metadata::{ImageMetadata, InspectedImage, Uncompared};
 use swarm_types::labels::LabelFields;
 use swarm_types::object::host_facts::OomCause;
@@ -39,14 +40,15 @@ fields! {
         stack, outlives_stack, compose_names, version_of, predefined, file_image, commit, routes, schedule,
         job_timeout, shares_names, keeps_unhealthy, keeps_binds, compose_volumes, scope, policy,
         waived_constraints, error_limit, has_access_log, route_options, shared_folders,
-        placeholder_binds, macvlan_parents
+        placeholder_binds, macvlan_parents, fork
     }
+    Fork { source, allows_outbound }
     Route { host, path, port, scheme, certificate, redirect_to }
     RouteOptions { allow, basic_auth, forward_auth, headers, compress, sticky, response_timeout }
     ForwardAuth { service, path, headers }
     OwnCertificate { chain, key }
     ScheduleSpec { line, zone, overlap }
-    VolumePolicy { schedule, retention, before, service, path, standby, auto_failover, max_pause, rate_limit, is_shared }
+    VolumePolicy { schedule, retention, before, service, path, history, standby, auto_failover, max_pause, rate_limit, is_shared }
     Retention { within, last, hourly, daily, weekly, monthly, yearly }
     Driver { name, options }
     ServiceSpec { annotations, task, mode, update, rollback, endpoint, depends_on }

@@ -1,0 +1,45 @@
+//! The history of the cluster: which specs changed, who asked for it, and the specs before. Also, which
+//! nodes went down or returned.
+
+use std::time::Duration;
+
+use crate::{ObjectId, RequestId, Timestamp};
+
+/// Longest pause between two changes of a command that names no run, such as `docker stack deploy`.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+
+/// Where a group of changes comes from.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Origin {
+    /// The user, node or client that asked for it; empty for a decision of the managers.
+    pub caller: String,
+    /// The command that made several groups, such as `stack deploy`; empty without one.
+    pub command: String,
+    /// The same for all groups of one run of the command.
+    pub run: Option<RequestId>,
+    /// Whether the caller is not an admin.
+    pub is_deployer: bool,
+}
+
+/// A history entry: a spec changed, or a node went down or returned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PastChange {
+    /// Index of the log entry that made it.
+    pub index: u64,
+    /// When, by the wall clock.
+    pub at: Timestamp,
+    /// Where it came from.
+    pub origin: Origin,
+    /// The object.
+    pub object: ObjectId,
+    /// The encoded object before, without data of secrets and configs. Empty if it did not exist.
+    pub before: Vec<u8>,
+}
+
+impl PastChange {
+    /// Whether one command made this change and a later one, which came from `origin` at the time `at`.
+    #[must_use]
+    pub fn is_same_command(&self, origin: &Origin, at: Timestamp) -> bool {
+        self.origin == *origin && (origin.run.is_some() || at.since(self.at) <= MAX_PAUSE)
+    }
+}
