@@ -93,6 +93,34 @@ struct FsInfo {
     rest: [u64; 124],
 }
 
+#[repr(C)]
+struct Search {
+    tree: u64,
+    objects: [u64; 2],
+    offsets: [u64; 2],
+    transactions: [u64; 2],
+    kinds: [u32; 2],
+    count: u32,
+    unused: [u32; 9],
+    found: [u8; 3992],
+}
+
+/// The position of an item in a tree.
+#[derive(Clone, Copy, Hash, Default)]
+pub(crate) struct Key {
+    pub(crate) object: u64,
+    pub(crate) kind: u8,
+    pub(crate) offset: u64,
+}
+
+impl Key {
+    fn next(self) -> Option<Self> {
+        let (offset, carry) = self.offset.overflowing_add(1);
+        let (kind, carry) = self.kind.overflowing_add(carry.into());
+        Some(Self { object: self.object.checked_add(carry.into())?, kind, offset })
+    }
+}
+
 /// A block device of a file system.
 pub(crate) struct Device {
     pub(crate) path: PathBuf,
@@ -202,6 +230,61 @@ pub(crate) fn first_nested(subvolume: &File) -> io::Result<Option<PathBuf>> {
     Ok(Some(
         named.map(|()| unpadded(&lookup.path).join(unpadded(&lookup.name))).unwrap_or_default(),
     ))
+}
+
+/// Visits some items of a tree, starting at `from`, and returns where to continue. Skips the blocks that
+/// were written before the transaction `since`.
+pub(crate) fn search(
+    dir: &File,
+    tree: u64,
+    from: Key,
+    since: u64,
+    mut visit: impl FnMut(Key, &[u8]),
+) -> io::Result<Option<Key>> {
+    let mut search = Search {
+        tree,
+        objects: [from.object, u64::MAX],
+        offsets: [from.offset, u64::MAX],
+        transactions: [since, u64::MAX],
+        kinds: [from.kind.into(), u8::MAX.into()],
+        count: u32::MAX,
+        unused: [0; 9],
+        found: [0; 3992],
+    };
+    call(dir, _IOWR::<Search>(MAGIC, 17), &mut search)?;
+    let mut rest = &search.found[..];
+    let mut last = None;
+    for _ in 0..search.count {
+        let (key, data) = take_item(&mut rest).ok_or(Errno::EBADMSG)?;
+        visit(key, data);
+        last = Some(key);
+    }
+    Ok(last.and_then(Key::next))
+}
+
+fn take_item<'a>(rest: &mut &'a [u8]) -> Option<(Key, &'a [u8])> {
+    let header = rest.split_off(..32)?;
+    let key = Key {
+        object: u64::from_ne_bytes(bytes_at(header, 8)?),
+        offset: u64::from_ne_bytes(bytes_at(header, 16)?),
+        kind: u32::from_ne_bytes(bytes_at(header, 24)?).try_into().ok()?,
+    };
+    let length = usize::try_from(u32::from_ne_bytes(bytes_at(header, 28)?)).ok()?;
+    Some((key, rest.split_off(..length)?))
+}
+
+pub(crate) fn bytes_at<const N: usize>(bytes: &[u8], start: usize) -> Option<[u8; N]> {
+    bytes.get(start..)?.first_chunk().copied()
+}
+
+/// True while the blocks of a destroyed subvolume have not all been freed.
+pub(crate) fn is_cleaning(root: &File) -> io::Result<bool> {
+    const ROOT_TREE: u64 = 1;
+    const ORPHANS: u64 = u64::MAX - 4;
+    let mut has_orphan = false;
+    let from = Key { object: ORPHANS, ..Key::default() };
+    search(root, ROOT_TREE, from, 0, |key, _| has_orphan |= key.object == ORPHANS)?;
+    Ok(has_orphan)
 }
 
 pub(crate) fn first_device(root: &File) -> io::Result<Device> {

@@ -13,6 +13,7 @@
 
 mod btrfs;
 mod error;
+mod held;
 mod image;
 mod loop_device;
 mod mount_point;
@@ -23,6 +24,7 @@ pub mod subvolume;
 
 pub use btrfs::is_subvolume;
 pub use error::Error;
+pub use held::held_bytes;
 pub use pool::Pool;
 pub use sizing::Usage;
 

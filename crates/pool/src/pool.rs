@@ -18,6 +18,9 @@ use crate::{Error, FOLDER, Usage, btrfs, mount_point, program, subvolume};
 const ON_OTHER_DISK: &str = "swarm-pool";
 /// By itself, btrfs takes up to a minute to free the blocks of a destroyed subvolume.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a caller waits for these blocks, and how often it checks.
+const CLEANING_TIMEOUT: Duration = Duration::from_secs(15);
+const CLEANING_POLL: Duration = Duration::from_millis(200);
 
 /// The pool of one volume directory. Dropping it leaves the pool mounted.
 #[derive(Debug)]
@@ -124,7 +127,27 @@ impl Pool {
         if is_full {
             upkeep.reclaim(&now.root);
         }
-        Ok(Usage { size: now.size, used: now.used, room: now.room, is_full })
+        let is_short = now.free + now.room < now.margin() / 2 * 3;
+        Ok(Usage { size: now.size, used: now.used, room: now.room, is_full, is_short })
+    }
+
+    /// Waits until the blocks of all destroyed subvolumes count as free, but at most for 15 s.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::maintain`].
+    pub fn await_freed_space(&self) -> Result<(), Error> {
+        const ACTION: &str = "free the space of snapshots";
+        let root = self.read()?.root;
+        let deadline = Instant::now() + CLEANING_TIMEOUT;
+        loop {
+            let is_cleaning = btrfs::is_cleaning(&root).map_err(Error::io(ACTION))?;
+            btrfs::sync(&root).map_err(Error::io(ACTION))?;
+            if !is_cleaning || Instant::now() >= deadline {
+                return Ok(());
+            }
+            std::thread::sleep(CLEANING_POLL);
+        }
     }
 
     /// Grows the pool so that a copy of `bytes` fits and live data keeps a margin. Other writers can

@@ -17,6 +17,8 @@ pub struct Usage {
     pub room: u64,
     /// Little is free, and growth cannot change that.
     pub is_full: bool,
+    /// It is full, or nearly so. Snapshots should give way now, before copies are refused.
+    pub is_short: bool,
 }
 
 /// What the disk below can give to the pool file.

@@ -11,13 +11,66 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, fstatfs};
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, ResolveFlags, openat2, syncfs, unlinkat};
+use rustix::fs::{
+    AtFlags, Dir, FlockOperation, Mode, OFlags, ResolveFlags, XattrFlags, flock, getxattr, openat2,
+    setxattr, syncfs, unlinkat,
+};
 use rustix::io::Errno;
 
 use crate::Error;
 use crate::btrfs::{self, Access};
 
 const DATA: &str = "data";
+/// The attribute of the folder `<key>` that stores its subvolume's [`Quiet`] range.
+const QUIET: &str = "trusted.swarm.quiet";
+
+/// The transactions after `since`, up to `until`, in which only [`snapshot`] raised a subvolume's
+/// generation unless its `ctransid` rose too. Losing this note only makes the subvolume count as changed.
+#[derive(Clone, Copy)]
+struct Quiet {
+    since: u64,
+    until: u64,
+}
+
+impl Quiet {
+    fn read(source: &Path) -> Option<Self> {
+        let mut bytes = [0_u8; 16];
+        getxattr(folder_of(source).ok()?, QUIET, &mut bytes).ok()?;
+        let number = |start| btrfs::bytes_at(&bytes, start).map(u64::from_le_bytes);
+        Some(Self { since: number(0)?, until: number(8)? })
+    }
+
+    /// The range, if nothing has written to the subvolume's tree after its end.
+    fn ongoing(source: &Path) -> Option<Self> {
+        let generation = btrfs::info(&open(source).ok()?).ok()?.generation;
+        Self::read(source).filter(|it| generation <= it.until)
+    }
+
+    fn extend(ongoing: Option<Self>, source: &Path, snapshot: &Path) -> io::Result<()> {
+        let until = btrfs::info(&open(snapshot)?)?.created_in;
+        let since = ongoing.map_or(until, |it| it.since);
+        let bytes = [since.to_le_bytes(), until.to_le_bytes()].concat();
+        Ok(setxattr(folder_of(source)?, QUIET, &bytes, XattrFlags::empty())?)
+    }
+}
+
+/// Held from a snapshot until its [`Quiet`] note is written, so that nothing takes the snapshot for a write.
+struct NoteLock(File);
+
+impl NoteLock {
+    fn take(source: &Path) -> Option<Self> {
+        let folder = File::open(folder_of(source).ok()?).ok()?;
+        flock(&folder, FlockOperation::LockExclusive).ok()?;
+        Some(Self(folder))
+    }
+}
+
+impl Drop for NoteLock {
+    fn drop(&mut self) {
+        // A child process that is just starting shares the descriptor, so closing it is not enough.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
 
 /// Creates an empty subvolume.
 ///
@@ -35,6 +88,8 @@ pub fn create(path: &Path) -> Result<(), Error> {
 /// [`Error::NestedSubvolume`], and those of [`create`].
 pub fn snapshot(source: &Path, path: &Path) -> Result<(), Error> {
     refuse_nested(source)?;
+    let _lock = NoteLock::take(source);
+    let quiet = Quiet::ongoing(source);
     let take = || clone(source, path, Access::ReadOnly);
     with_folder(path, || take().map_err(Error::io("take a snapshot")))?;
     // Without copy-on-write, a direct write that began during the snapshot may still go to blocks that
@@ -47,6 +102,8 @@ pub fn snapshot(source: &Path, path: &Path) -> Result<(), Error> {
     let complete = settled.and_then(|()| refuse_nested(source));
     if complete.is_err() {
         destroy(path)?;
+    } else if let Err(error) = Quiet::extend(quiet, source, path) {
+        tracing::debug!(%error, "this snapshot counts as a change of its volume");
     }
     complete
 }
@@ -72,7 +129,7 @@ pub fn destroy(path: &Path) -> Result<(), Error> {
 }
 
 /// Whether `snapshot` was taken from `source`, and nothing in `source` has changed since.
-/// A later snapshot of `source`, or a balance, counts as a change.
+/// A snapshot by another program, or a balance, counts as a change.
 ///
 /// # Errors
 ///
@@ -81,13 +138,17 @@ pub fn is_unchanged(source: &Path, snapshot: &Path) -> Result<bool, Error> {
     compare(source, snapshot).map_err(Error::io("compare a volume with its snapshot"))
 }
 
-fn compare(source: &Path, snapshot: &Path) -> io::Result<bool> {
-    let source = open(source)?;
+fn compare(path: &Path, snapshot: &Path) -> io::Result<bool> {
     let snapshot = btrfs::info(&open(snapshot)?)?;
+    let source = open(path)?;
     let looks_unchanged = || {
+        let _lock = NoteLock::take(path);
+        let quiet = Quiet::read(path).filter(|it| it.since <= snapshot.created_in);
+        let last_snapshot = snapshot.created_in.max(quiet.map_or(0, |it| it.until));
         btrfs::info(&source).map(|now| {
             now.uuid == snapshot.parent_uuid
-                && now.changed_in.max(now.generation) <= snapshot.created_in
+                && now.changed_in <= snapshot.created_in
+                && now.generation <= last_snapshot
         })
     };
     if !looks_unchanged()? {
@@ -96,6 +157,14 @@ fn compare(source: &Path, snapshot: &Path) -> io::Result<bool> {
     // A write counts only when it has reached the disk.
     syncfs(&source)?;
     looks_unchanged()
+}
+
+/// Whether both subvolumes descend from the same one, through snapshots, forks and incremental transfers.
+/// Only then do equal inode numbers mean the same file. Each descendant keeps the top folder's birth time.
+#[must_use]
+pub fn are_related(one: &Path, other: &Path) -> bool {
+    let birth = |path: &Path| fs::metadata(path).and_then(|it| it.created()).ok();
+    birth(one).is_some_and(|it| Some(it) == birth(other))
 }
 
 fn open(subvolume: &Path) -> io::Result<File> {

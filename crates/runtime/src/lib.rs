@@ -104,4 +104,5 @@ pub use stats::{BlockCounter, Counters, HostLoad, InterfaceCounters, Stats, Traf
 pub use trial::{FirstProcess, TrialError};
 pub use volumes::activity::FreezeTurn;
 pub use volumes::clear::remove as remove_tree;
+pub use volumes::history::{HistorySettings, KeptSnapshot, LastSnapshot};
 pub use volumes::{NewVolume, StagingDir, Volume, VolumeSize, VolumeSnapshot};

@@ -37,6 +37,11 @@ pub type Turn = Arc<dyn Send + Sync>;
 pub trait FreezeGate: Sync {
     /// Waits until the writers may be frozen for at most `limit`.
     fn turn(&self, limit: Duration) -> BoxFuture<'_, Turn>;
+
+    /// Runs after the work has succeeded. The writers stay frozen until it returns, but not past the deadline.
+    fn hold(&self, _deadline: Instant) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
 }
 
 /// Freezes the writers, runs `work` and thaws them. Returns the result and the pause.
@@ -59,7 +64,9 @@ pub async fn frozen<T>(
     let turn = gate.turn(limit).await;
     let cgroups = writers.cgroups()?;
     if cgroups.is_empty() {
-        return Ok((work.await?, Duration::ZERO));
+        let value = work.await?;
+        gate.hold(Instant::now() + limit).await;
+        return Ok((value, Duration::ZERO));
     }
     let start = Instant::now();
     let watchdog = Watchdog::spawn(&cgroups, limit, Arc::clone(&turn))?;
@@ -71,6 +78,9 @@ pub async fn frozen<T>(
         all_frozen(&cgroups)?.then_some(value).ok_or(Error::PauseExceeded { limit })
     };
     let result = tokio::time::timeout(limit, guarded).await;
+    if matches!(result, Ok(Ok(_))) {
+        gate.hold(start + limit).await;
+    }
     watchdog.thaw().await;
     let value = result.map_err(|_| Error::PauseExceeded { limit })??;
     Ok((value, start.elapsed()))

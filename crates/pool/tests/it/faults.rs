@@ -87,6 +87,9 @@ fn power_cut_loses_no_acknowledged_write() {
 
         rig.assert_row(&round.to_string());
         assert!(!subvolume::is_unchanged(&volume, &rig.path(&round.to_string())).unwrap());
+        // A later snapshot must not hide the writes that the log has restored.
+        subvolume::snapshot(&volume, &rig.path(&format!("after {round}"))).unwrap();
+        assert!(!subvolume::is_unchanged(&volume, &rig.path(&round.to_string())).unwrap());
         let log = File::open(path).unwrap();
         for number in last + 1 - SLOTS..=last {
             let mut found = [0; 8];

@@ -7,10 +7,10 @@ use std::{ptr, thread};
 
 use rustix::fs::{Mode, OFlags, XattrFlags, mkdirat, openat, setxattr};
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
-use swarm_pool::Error;
-use swarm_pool::subvolume::{create, destroy, fork, is_unchanged, snapshot};
+use swarm_pool::subvolume::{are_related, create, destroy, fork, is_unchanged, snapshot};
+use swarm_pool::{Error, held_bytes};
 
-use crate::rig::{Block, Rig, sh};
+use crate::rig::{Block, MIB, Rig, sh};
 
 #[test]
 #[ignore = "needs root"]
@@ -38,6 +38,7 @@ fn every_kind_of_change_is_noticed() {
     let volume = rig.volume();
     let table = volume.join("table");
     fs::write(&table, [1; 16384]).unwrap();
+    fs::write(volume.join("spare"), "").unwrap();
     let file = File::options().read(true).write(true).open(&table).unwrap();
     let direct = File::options().write(true).custom_flags(libc::O_DIRECT).open(&table).unwrap();
     // SAFETY: a new mapping of the file's first page.
@@ -52,6 +53,15 @@ fn every_kind_of_change_is_noticed() {
         assert!(is_unchanged(&volume, &taken).unwrap(), "before {name}");
         change();
         assert!(!is_unchanged(&volume, &taken).unwrap(), "after {name}");
+
+        // Later snapshots are not a change, and hide none.
+        let [first, second, third] = [1, 2, 3].map(|it| rig.path(&format!("{name} {it}")));
+        snapshot(&volume, &first).unwrap();
+        snapshot(&volume, &second).unwrap();
+        assert!(is_unchanged(&volume, &first).unwrap(), "between snapshots, {name}");
+        change();
+        snapshot(&volume, &third).unwrap();
+        assert!(!is_unchanged(&volume, &first).unwrap(), "before a snapshot, {name}");
     };
 
     check("buffered", &|| file.write_all_at(b"x", 5000).unwrap());
@@ -62,9 +72,13 @@ fn every_kind_of_change_is_noticed() {
         check(&format!("mmap {value}"), &|| unsafe { page.cast::<u8>().write_volatile(value) });
     }
     check("xattr", &|| setxattr(&table, "user.a", b"b", XattrFlags::empty()).unwrap());
-    for script in
-        ["chmod 600 row", "chown 1 .", "mv row old", "rm old", "fallocate -p -l 4096 table"]
-    {
+    for script in [
+        "chmod 600 row",
+        "chown 1 .",
+        "mv row old || mv old row",
+        "rm row || rm spare",
+        "fallocate -p -l 4096 table",
+    ] {
         check(script, &|| drop(sh(&volume, script)));
     }
     // SAFETY: the page is no longer used.
@@ -162,4 +176,63 @@ fn destroy_removes_a_hostile_tree_and_nothing_else() {
 
     assert_eq!(sh(rig.pool.root(), "ls"), "volume");
     rig.assert_row("volume");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn snapshots_and_forks_are_related_only_to_their_origin() {
+    let rig = Rig::ext4(320);
+    let volume = rig.volume();
+    let [taken, forked, other] = ["snapshot", "fork", "other"].map(|key| rig.path(key));
+
+    snapshot(&volume, &taken).unwrap();
+    fork(&taken, &forked).unwrap();
+    create(&other).unwrap();
+
+    assert!(are_related(&volume, &taken) && are_related(&volume, &forked));
+    assert!(!are_related(&volume, &other));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn snapshots_hold_what_was_overwritten_or_deleted_and_their_removal_frees_it() {
+    let rig = Rig::ext4(320);
+    let live = [rig.volume()];
+    let mut taken = Vec::new();
+    for (change, expected) in [
+        ("head -c 20M /dev/urandom >table; head -c 10M /dev/urandom >log", 0),
+        ("head -c 30M /dev/urandom >added", 0),
+        ("head -c 20M /dev/urandom >table", 20),
+        ("rm log", 30),
+        ("rm added", 60),
+    ] {
+        let path = rig.path(&taken.len().to_string());
+        snapshot(&live[0], &path).unwrap();
+        taken.push(path);
+        sh(&live[0], &format!("{change}; sync -f ."));
+
+        let held = held_bytes(&taken, &live).unwrap();
+
+        assert!(held.abs_diff(expected * MIB) < 3 * MIB, "{change}: {held}");
+    }
+    let used = rig.pool.maintain().unwrap().used;
+    taken.iter().for_each(|path| destroy(path).unwrap());
+    rig.pool.await_freed_space().unwrap();
+    assert!(rig.pool.maintain().unwrap().used < used - 55 * MIB);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn snapshot_in_progress_is_not_a_change() {
+    let rig = Rig::ext4(320);
+    let volume = rig.volume();
+    snapshot(&volume, &rig.path("first")).unwrap();
+
+    thread::scope(|scope| {
+        let take = |key: u8| snapshot(&volume, &rig.path(&key.to_string())).unwrap();
+        let later = scope.spawn(move || (0..20).for_each(take));
+        while !later.is_finished() {
+            assert!(is_unchanged(&volume, &rig.path("first")).unwrap());
+        }
+    });
 }

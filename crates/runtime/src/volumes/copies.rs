@@ -202,7 +202,7 @@ impl Runtime {
         Box::pin(self.change_stale_copy(name, copy, set_aside))
     }
 
-    async fn change_stale_copy(
+    pub(super) async fn change_stale_copy(
         &self,
         name: &str,
         copy: CopyId,

@@ -232,7 +232,7 @@ struct Stored {
 }
 
 #[derive(Serialize, Deserialize)]
-struct StoredRecord {
+pub(super) struct StoredRecord {
     service: String,
     writer: String,
     image: String,
@@ -245,7 +245,7 @@ struct StoredRecord {
 }
 
 impl StoredRecord {
-    fn of(record: ImageRecord) -> Self {
+    pub(super) fn of(record: ImageRecord) -> Self {
         let ImageRecord { service, writer, image, order, checkpoint, predecessors, targets } =
             record;
         let predecessors = predecessors.into_iter().map(|it| (it.image, it.checkpoint)).collect();
@@ -253,7 +253,7 @@ impl StoredRecord {
         Self { service, writer, image, epoch, index, checkpoint, predecessors, targets }
     }
 
-    fn into_record(self) -> ImageRecord {
+    pub(super) fn into_record(self) -> ImageRecord {
         let Self { service, writer, image, epoch, index, checkpoint, predecessors, targets } = self;
         let predecessor = |(image, checkpoint)| Predecessor { image, checkpoint };
         let predecessors = predecessors.into_iter().map(predecessor).collect();

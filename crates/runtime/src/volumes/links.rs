@@ -78,7 +78,15 @@ pub(super) fn empty_trash(dir: &Path) -> io::Result<()> {
     }
     links.retain(|link| target(dir, link).is_some_and(|it| destroy(&it)));
     rustix::fs::syncfs(File::open(pool)?)?;
-    links.iter().try_for_each(fs::remove_file)
+    links.iter().try_for_each(|link| remove_file(link))
+}
+
+/// An absent file is not an error.
+pub(super) fn remove_file(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(absent) if absent.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 /// Returns `false` if [`empty_trash`] must try again, as for a snapshot that is still being sent.

@@ -9,6 +9,7 @@
 //! - [`images`]: records which images ran on a copy. [`checkpoint`] finds changes since then.
 //! - [`staging`]: folders in which copies are made. [`activity`] counts starts and freezes for them.
 //! - [`pooled`]: keeps volumes in the btrfs pool, where they have [`snapshots`]. [`links`] own both.
+//! - [`history`]: keeps the earlier states of pooled volumes.
 //! - [`options`]: mounts the file system that a volume's options name, while containers use it.
 //! - [`fill`]: copies an image's files into an empty volume.
 //! - [`fingerprint`]: tells whether two folders have the same files.
@@ -28,6 +29,7 @@ mod copies;
 pub(crate) mod counters;
 pub(crate) mod fill;
 pub(crate) mod fingerprint;
+pub(crate) mod history;
 mod images;
 mod links;
 pub(crate) mod options;

@@ -45,6 +45,8 @@ impl Runtime {
                 never = runtime.keep_pool_ready() => never,
                 never = runtime.keep_trash_emptied() => never,
                 never = runtime.keep_snapshots_expired() => never,
+                never = runtime.keep_history_thinned() => never,
+                never = runtime.keep_space_free() => never,
             }
         })
     }
@@ -84,7 +86,8 @@ impl Runtime {
     /// The state of the pool; `None` while this node has never needed one.
     #[must_use]
     pub fn pool_report(&self) -> Option<PoolReport> {
-        self.pool_report.borrow().clone()
+        let report = self.pool_report.borrow().clone()?;
+        Some(PoolReport { histories: self.shortfalls.list(), ..report })
     }
 
     /// Mounts and grows the pool if that is due, and updates its report.
@@ -94,7 +97,7 @@ impl Runtime {
             Ok(found) => found,
             Err(error) => return warn!(%error, "cannot check the pool"),
         };
-        let known = self.pool_report();
+        let known = self.pool_report.borrow().clone();
         if found == known || found.iter().zip(&known).any(|(new, old)| is_close(new, old)) {
             return;
         }
@@ -141,7 +144,7 @@ impl Runtime {
 
 fn inspect(dir: &Path, pool: &Pool) -> Result<Option<PoolReport>, Error> {
     match pool.open().and_then(|()| pool.maintain()) {
-        Ok(Usage { size, used, room, is_full }) => {
+        Ok(Usage { size, used, room, is_full, .. }) => {
             Ok(Some(PoolReport { size, used, room, is_full, ..PoolReport::default() }))
         }
         Err(error) => {

@@ -18,7 +18,7 @@ use crate::{Error, Runtime};
 
 const PREFIX: &str = "snapshot.";
 /// The link to a snapshot that is still being received.
-const PARTIAL: &str = "partial";
+pub(super) const PARTIAL: &str = "partial";
 /// How long a parent is kept for a node that does not return. It holds every block overwritten since.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -33,7 +33,7 @@ pub struct VolumeSnapshot {
     pub created_at: SystemTime,
     /// The other node that has it.
     peer: Option<NodeId>,
-    link: PathBuf,
+    pub(super) link: PathBuf,
 }
 
 impl VolumeSnapshot {
@@ -222,6 +222,22 @@ impl StagingDir {
             let renamed = fs::rename(path.join(PARTIAL), path.join(format!("{PREFIX}{id}")));
             renamed.map_err(Error::io("keep a snapshot"))?;
             earlier.iter().try_for_each(|old| links::remove(dir, &old.link))
+        })
+        .await
+    }
+
+    /// Stages a volume with the files of a pooled one. Both share their blocks.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::stage`], and [`Error::Pool`].
+    pub async fn stage_clone(&self, volume: NewVolume, source: &Volume) -> Result<(), Error> {
+        let snapshot = self.take_snapshot(source).await?;
+        self.discard(&volume.name).await?;
+        self.change(move |path, dir| {
+            let folder = path.join(store::create(path, &volume)?.name);
+            pooled::replace_empty(dir, &folder, Some(&snapshot.path))?;
+            links::remove(dir, &snapshot.link)
         })
         .await
     }

@@ -1,6 +1,10 @@
 //! Snapshots, their tags, and the rules that select one.
 
+use std::ops::RangeInclusive;
+
 use serde::Deserialize;
+use swarm_types::Timestamp;
+use swarm_types::history::StackRevision;
 use swarm_types::object::volume_image::{ImageOrder, ImageRecord};
 
 use super::{DATA, Snapshot};
@@ -20,6 +24,10 @@ const SERIES_TAG: &str = "swarm.series=";
 const IMAGE_TAG: &str = "swarm.image=";
 /// Its value is `SERVICE WRITER EPOCH INDEX IMAGE`.
 const RECORD_TAG: &str = "swarm.record=";
+/// Its value is `NUMBER DEPLOYMENT`.
+const REVISION_TAG: &str = "swarm.revision=";
+/// Its value is `FROM UNTIL`, in nanoseconds since the Unix epoch.
+const TAKEN_TAG: &str = "swarm.taken=";
 
 /// The tags that a backup gives its snapshot.
 #[derive(Clone, Copy, Default, Debug)]
@@ -38,6 +46,10 @@ pub struct Tags<'a> {
     pub images: &'a [String],
     /// See [`Snapshot::records`].
     pub records: &'a [ImageRecord],
+    /// See [`Snapshot::revision`].
+    pub revision: Option<StackRevision>,
+    /// See [`Snapshot::taken`].
+    pub taken: Option<&'a RangeInclusive<Timestamp>>,
 }
 
 impl Tags<'_> {
@@ -55,6 +67,10 @@ impl Tags<'_> {
         let tags = tags.into_iter().chain(self.images.iter().map(|it| (IMAGE_TAG, it.as_str())));
         let records: Vec<String> = self.records.iter().map(format_record).collect();
         let tags = tags.chain(records.iter().map(|it| (RECORD_TAG, it.as_str())));
+        let revision = self.revision.map(|it| format!("{} {}", it.number, it.deployment.as_str()));
+        let tags = tags.chain(revision.as_deref().map(|it| (REVISION_TAG, it)));
+        let taken = self.taken.map(|it| format!("{} {}", it.start().0, it.end().0));
+        let tags = tags.chain(taken.as_deref().map(|it| (TAKEN_TAG, it)));
         // restic begins another tag at each comma.
         tags.map(|(tag, value)| format!("--tag={tag}{}", value.replace(',', ";"))).collect()
     }
@@ -70,6 +86,16 @@ fn parse_record(tag: &str) -> Option<ImageRecord> {
     let order = ImageOrder { epoch: epoch.parse().ok()?, index: index.parse().ok()? };
     let [service, writer, image] = [service, writer, image].map(str::to_owned);
     Some(ImageRecord { service, writer, image, order, ..ImageRecord::default() })
+}
+
+fn parse_revision(tag: &str) -> Option<StackRevision> {
+    let (number, deployment) = tag.split_once(' ')?;
+    Some(StackRevision { deployment: deployment.parse().ok()?, number: number.parse().ok()? })
+}
+
+fn parse_taken(tag: &str) -> Option<RangeInclusive<Timestamp>> {
+    let (from, until) = tag.split_once(' ')?;
+    Some(Timestamp(from.parse().ok()?)..=Timestamp(until.parse().ok()?))
 }
 
 #[derive(Deserialize)]
@@ -93,6 +119,8 @@ pub(super) fn parse_list(json: &str) -> Option<Vec<Snapshot>> {
         Some(Snapshot {
             time: listed.time.parse::<jiff::Timestamp>().ok()?.try_into().ok()?,
             backup: text(BACKUP_TAG),
+            taken: tag(TAKEN_TAG).and_then(parse_taken),
+            revision: tag(REVISION_TAG).and_then(parse_revision),
             path: path.map(|path| path.strip_prefix("/data/").unwrap_or(path).to_owned()),
             bytes: number(BYTES_TAG),
             cluster: text(CLUSTER_TAG),
@@ -204,6 +232,20 @@ mod tests {
         let list = serde_json::json!([{"id": "1", "time": "2026-01-01T11:00:00Z", "tags": tags}]);
 
         assert_eq!(parse_list(&list.to_string()).unwrap()[0].records, [record]);
+    }
+
+    #[test]
+    fn revision_and_moment_return_from_the_tags() {
+        let deployment = swarm_types::IdSource::seeded(1).draw();
+        let revision = Some(StackRevision { deployment, number: 7 });
+        let taken = Timestamp(5)..=Timestamp(9);
+        let arguments = Tags { revision, taken: Some(&taken), ..Tags::default() }.arguments("a");
+        let tags = Vec::from_iter(arguments.iter().filter_map(|it| it.strip_prefix("--tag=")));
+        let list = serde_json::json!([{"id": "1", "time": "2026-01-01T11:00:00Z", "tags": tags}]);
+
+        let snapshot = parse_list(&list.to_string()).unwrap().remove(0);
+
+        assert_eq!((snapshot.revision, snapshot.taken), (revision, Some(taken)));
     }
 
     #[test]
