@@ -76,6 +76,7 @@ async fn cluster(net: &Net, count: u32) -> Result<(), Failure> {
     let address = |number: u32| Ipv4Addr::from(0x0a01_0100 + number);
     let endpoint = |number: u32| Endpoint {
         node_addr: Ipv4Addr::UNSPECIFIED,
+        other_node_addrs: Vec::new(),
         ipv6: None,
         mac: None,
         task: Some(format!("c{number}")),

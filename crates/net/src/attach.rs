@@ -41,7 +41,7 @@ pub struct AttachRequest {
     /// Ports of the host that lead to the task. None with [`Mode::None`].
     pub ports: Vec<HostPort>,
     /// Cluster networks in the order of the task's links. The first one is `eth0`. The ingress
-    /// network comes last, followed by the link to the gateway bridge. None with [`Mode::None`].
+    /// network comes last, followed by the link to the gateway bridge.
     pub networks: Vec<NetworkAttachment>,
     /// Whether the ports of the routing mesh count as taken. Managers check that for tasks, whose
     /// predecessor may still have the port in the mesh.
@@ -61,7 +61,9 @@ pub enum Mode {
         /// Hardware address on the gateway bridge; `None` for [`MacAddress::of`] the address.
         mac: Option<MacAddress>,
     },
-    /// Loopback only.
+    /// As [`Mode::Gateway`], but the task opens no connection to this host or to another node.
+    Outbound,
+    /// No link to the gateway bridge.
     None,
 }
 

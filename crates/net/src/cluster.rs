@@ -193,6 +193,9 @@ impl Default for DataPath {
 pub struct Endpoint {
     /// Data-path address of its node.
     pub node_addr: Ipv4Addr,
+    /// For a node's own endpoint: its advertised and public addresses, if they differ from `node_addr`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_node_addrs: Vec<Ipv4Addr>,
     /// The IPv6 address of the same link, on a network with IPv6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ipv6: Option<Ipv6Addr>,
@@ -315,6 +318,7 @@ mod tests {
     fn a_network_survives_its_file() {
         let endpoint = Endpoint {
             node_addr: Ipv4Addr::new(192, 0, 2, 1),
+            other_node_addrs: Vec::new(),
             ipv6: None,
             mac: None,
             task: Some("t".to_owned()),

@@ -31,8 +31,7 @@ use crate::networks::state::Networks;
 use crate::observe::{self, Kernel};
 use crate::retired::Retired;
 use crate::{
-    datagrams, firewall, hairpin, host_settings, ipv6, isolation, names, netns, ports, reset,
-    ruleset, subnet,
+    datagrams, firewall, hairpin, host_settings, ipv6, names, netns, ports, reset, ruleset, subnet,
 };
 
 #[derive(Debug)]
@@ -166,11 +165,7 @@ impl HostNetwork {
 
     fn repair_with(&self, kernel: &mut Kernel) -> Result<(), NetError> {
         // After a flush of all tables, restore the isolation before outbound access.
-        if self.is_isolated.load(Ordering::Relaxed) {
-            isolation::sync(kernel, &self.bridge)?
-        } else {
-            isolation::remove(kernel)?
-        }
+        self.sync_isolation(kernel)?;
         // The leases do not tell whether tasks use IPv6 before the networks have arrived.
         let has_ipv6 = self.bridge_has_ipv6(kernel)?;
         let settings = diff::settings(&self.bridge).into_iter().map(|(name, _)| name);
@@ -254,6 +249,7 @@ impl HostNetwork {
         self.trim_retired();
         let before = self.leases().get(id).cloned();
         let lease = self.lease(id, &request, ipv6::lead_out(&networks))?;
+        self.sync_isolation_of(&lease)?;
         self.sync_ipv6_if_used(before.iter().chain([&lease]))?;
         let before = before.as_ref().map(ruleset::elements).unwrap_or_default();
         let elements = ruleset::elements(&lease);
@@ -330,7 +326,7 @@ impl HostNetwork {
         let gateway = lease.address.map(|_| IpAddr::V4(self.gateway.ip()));
         let address = first.or(lease.address.map(IpAddr::V4));
         let networks = self.networks.resolve(&lease.networks).unwrap_or_default();
-        let has_ipv6 = gateway.is_some() && ipv6::lead_out(&networks);
+        let has_ipv6 = gateway.is_some() && !lease.is_outbound_only && ipv6::lead_out(&networks);
         Attached { netns, address, gateway, has_ipv6, ports: lease.ports }
     }
 
@@ -383,6 +379,7 @@ impl HostNetwork {
             self.retired.push(id, netns);
             self.trim_retired();
         }
+        lease.iter().try_for_each(|it| self.sync_isolation_of(it))?;
         self.sync_ipv6_if_used(&lease)?;
         if networks.is_empty() { Ok(()) } else { self.remove_unnamed() }
     }

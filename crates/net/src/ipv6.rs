@@ -98,9 +98,12 @@ pub(crate) fn lead_out(networks: &[Arc<ClusterNetwork>]) -> bool {
     networks.iter().any(|network| network.ipv6_gateway.is_some() && !network.internal)
 }
 
-/// Whether a task on these networks has IPv6 on the gateway bridge.
+/// Whether a task on these networks has IPv6 on the gateway bridge. One that must not reach other nodes
+/// has none, because their IPv6 addresses are unknown.
 pub(crate) fn is_routed(lease: &Lease, networks: &[Arc<ClusterNetwork>]) -> bool {
-    lease.address.is_some() && (lead_out(networks) || lease.has_ipv6_port())
+    lease.address.is_some()
+        && !lease.is_outbound_only
+        && (lead_out(networks) || lease.has_ipv6_port())
 }
 
 /// The IPv6 address of a link on the gateway bridge, whose subnet is that of `gateway`.

@@ -25,6 +25,8 @@ pub(crate) struct Lease {
     pub(crate) address: Option<Ipv4Addr>,
     /// Whether it reaches the other containers with this flag on the gateway bridge.
     pub(crate) is_peer: bool,
+    /// Whether it has [`crate::Mode::Outbound`].
+    pub(crate) is_outbound_only: bool,
     /// The hardware address on the gateway bridge, if a user chose it.
     pub(crate) mac: Option<MacAddress>,
     /// Published ports in the order of the request, with the chosen numbers.

@@ -22,7 +22,7 @@
 //! - `ipv6`: the addresses of networks with IPv6, and their way out.
 //! - `external`: containers of other programs on cluster networks.
 //! - `hairpin`: lets containers reach their own host's ports beside Docker.
-//! - `isolation`: keeps the containers of a drill from reaching anything outside the cluster.
+//! - `isolation`: keeps the containers of a drill inside the cluster, and those of a fork away from its nodes.
 //! - `kill_switch`: blocks the traffic of sidecars when their primary has ended.
 //! - `host_facts`: facts about this host for the managers; `host_settings`: its sysctls.
 //! - `paths`: tests the ways to other nodes.

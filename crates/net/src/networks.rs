@@ -124,6 +124,7 @@ impl HostNetwork {
     fn sync_networks(&self, scope: &Scope) -> Result<(), NetError> {
         let mut outcome = Outcome(Ok(()));
         outcome.note(self.guard_data_port(&scope.named));
+        outcome.note(self.isolate_from_new_nodes());
         outcome.note(self.sync_encryption(&scope.named));
         if self.underlay_mtu.load(Ordering::Relaxed) == 0 {
             outcome.note(self.read_underlay_mtu().map(drop));

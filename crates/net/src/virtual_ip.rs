@@ -117,6 +117,7 @@ mod tests {
     fn network(serving: [bool; 2]) -> Arc<ClusterNetwork> {
         let endpoint = |serving| Endpoint {
             node_addr: Ipv4Addr::new(192, 0, 2, 1),
+            other_node_addrs: Vec::new(),
             ipv6: None,
             mac: None,
             task: Some("t".to_owned()),

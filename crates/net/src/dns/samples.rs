@@ -55,6 +55,7 @@ pub(crate) fn add_task(
 ) {
     let endpoint = Endpoint {
         node_addr: Ipv4Addr::new(192, 0, 2, 1),
+        other_node_addrs: Vec::new(),
         ipv6: None,
         mac: None,
         task: Some(format!("task-{}", address[3])),

@@ -2,6 +2,7 @@
 //! for each port and a line `network ID ADDRESS` for each cluster network. A container of another
 //! program has a line `external INTERFACE`, followed by `routed` if it has its own default route.
 //! A container on the network `bridge` has a line `peer`, and may have a line `mac ADDRESS`.
+//! A fork's task may have a line `outbound-only`.
 //!
 //! The files are not synced. The kernel objects that belong to a lease are also lost in a power
 //! failure, and after the boot the node gets new tasks. A file may then be missing or empty. That
@@ -32,7 +33,9 @@ pub(super) fn render(lease: &Lease) -> String {
     });
     let peer = lease.is_peer.then(|| "peer\n".to_owned());
     let mac = lease.mac.map(|mac| format!("mac {mac}\n"));
-    address + &ports.chain(networks).chain(external).chain(peer).chain(mac).collect::<String>()
+    let outbound = lease.is_outbound_only.then(|| "outbound-only\n".to_owned());
+    let lines = ports.chain(networks).chain(external).chain(peer).chain(mac).chain(outbound);
+    address + &lines.collect::<String>()
 }
 
 /// `None` if [`render`] did not write the text. A power failure can leave such a file.
@@ -43,6 +46,7 @@ pub(super) fn parse(text: &str) -> Option<Lease> {
         match words.as_slice() {
             ["address", address] => lease.address = Some(address.parse().ok()?),
             ["peer"] => lease.is_peer = true,
+            ["outbound-only"] => lease.is_outbound_only = true,
             ["mac", mac] => lease.mac = Some(mac.parse().ok()?),
             ["port", protocol, target, published, address @ ..] => lease.ports.push(HostPort {
                 protocol: protocol_of(protocol)?,
@@ -120,6 +124,7 @@ mod tests {
             networks: std::collections::BTreeMap<u32, std::net::Ipv4Addr>,
             external in proptest::option::of(("[a-z]{1,15}", any::<bool>())),
             is_peer: bool,
+            is_outbound_only: bool,
             mac: Option<std::net::Ipv4Addr>,
         ) {
             let networks = networks.into_iter();
@@ -128,7 +133,7 @@ mod tests {
                 .collect();
             let external = external.map(|(interface, has_route)| External { interface, has_route });
             let mac = mac.map(crate::MacAddress::of);
-            let lease = Lease { address, is_peer, mac, ports, networks, external };
+            let lease = Lease { address, is_peer, is_outbound_only, mac, ports, networks, external };
             prop_assert_eq!(parse(&render(&lease)), Some(lease));
         }
 

@@ -118,7 +118,7 @@ impl Ipam {
         let external = had.external.clone();
         let lease = match request.mode {
             Mode::None => Lease { networks, external, ..Lease::default() },
-            Mode::Gateway | Mode::Bridge { .. } => {
+            Mode::Gateway | Mode::Outbound | Mode::Bridge { .. } => {
                 let mac = if let Mode::Bridge { mac } = request.mode { mac } else { None };
                 mac.map_or(Ok(()), |mac| self.check_mac(id, mac))?;
                 let ports = self.choose_ports(id, &had.ports, &request.ports, free)?;
@@ -127,7 +127,16 @@ impl Ipam {
                     None => self.choose_address()?,
                 };
                 let is_peer = request.mode.is_bridge();
-                Lease { address: Some(address), is_peer, mac, ports, networks, external }
+                let is_outbound_only = request.mode == Mode::Outbound;
+                Lease {
+                    address: Some(address),
+                    is_peer,
+                    is_outbound_only,
+                    mac,
+                    ports,
+                    networks,
+                    external,
+                }
             }
         };
         if old.as_ref() == Some(&lease) {

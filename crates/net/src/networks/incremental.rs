@@ -34,6 +34,7 @@ impl HostNetwork {
     pub(super) fn update_networks(&self, before: &Named, scope: &Scope) -> Result<(), NetError> {
         let mut outcome = Outcome(Ok(()));
         outcome.note(self.guard_data_port(&scope.named));
+        outcome.note(self.isolate_from_new_nodes());
         outcome.note(self.sync_encryption(&scope.named));
         for (network, before) in scope.changed.iter().map(|id| (&scope.named[id], &before[id])) {
             if network.macvlan.is_none() {

@@ -22,6 +22,8 @@ pub(crate) struct Networks {
     pub(crate) turn: Mutex<()>,
     /// Locked while IPv6 of the gateway bridge is compared and changed.
     pub(crate) ipv6_turn: Mutex<()>,
+    /// Locked while the table `swarm-isolation` is compared and changed.
+    pub(crate) isolation_turn: Mutex<()>,
     /// Locked during a sweep.
     pub(super) sweep_turn: Mutex<()>,
     /// Whether the last call succeeded completely.

@@ -13,6 +13,7 @@ const AWAY: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 4);
 fn network() -> ClusterNetwork {
     let endpoint = |node| Endpoint {
         node_addr: Ipv4Addr::new(192, 0, 2, node),
+        other_node_addrs: Vec::new(),
         ipv6: None,
         mac: None,
         task: None,

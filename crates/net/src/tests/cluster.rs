@@ -241,6 +241,7 @@ pub(super) fn network(number: u8) -> ClusterNetwork {
 pub(super) fn endpoint(node: &Node, task: &str, service: &str) -> Endpoint {
     Endpoint {
         node_addr: node.address,
+        other_node_addrs: Vec::new(),
         ipv6: None,
         mac: None,
         task: Some(task.to_owned()),
