@@ -18,7 +18,7 @@ use crate::RequestHistory;
 use crate::comparison::Comparison;
 use crate::fit::node_info::NodeSet;
 use crate::mounts::Mounter;
-use crate::plan_builder::task_of;
+use crate::plan_builder::{NO_SERVICE, task_of};
 use crate::scale_up_cursor::ScaleUpCursor;
 use crate::schedule::{Failures, Goal, SchedulerContext, arrival};
 use crate::verdicts::VerdictQueue;
@@ -69,6 +69,8 @@ pub struct Dirty {
     // Volumes whose operation may go on or start.
     volumes: BTreeSet<VolumeId>,
     all_volumes: bool,
+    // A spec has changed, so volumes with history may need a restore point.
+    has_new_spec: bool,
     // Names of services whose volumes may refuse the image of a waiting task now.
     guarded: BTreeSet<String>,
     volume_wakes: BTreeMap<VolumeId, ClusterTime>,
@@ -168,6 +170,7 @@ impl Dirty {
             self.follow_globals(event);
             self.follow_short(event);
             self.follow_awaited(event);
+            self.has_new_spec |= writes_spec(event);
             match event {
                 Event::Removed(Object::Service(service)) => {
                     self.gone.insert(service.id);
@@ -232,7 +235,10 @@ impl Dirty {
         if self.awaited.is_empty() {
             return;
         }
-        let name = match event {
+        let name: &str = match event {
+            Event::Updated { new: Object::Volume(_), .. } | Event::Removed(Object::Volume(_)) => {
+                NO_SERVICE
+            }
             Event::Created(Object::Service(service))
             | Event::Updated { new: Object::Service(service), .. } => {
                 &service.spec.annotations.name
@@ -444,6 +450,9 @@ impl Dirty {
         if std::mem::take(&mut self.all_volumes) || self.all {
             work.volumes.extend(view.volumes().map(|volume| volume.id));
         }
+        if std::mem::take(&mut self.has_new_spec) {
+            work.volumes.extend(view.volumes().filter(|it| it.history().is_some()).map(|it| it.id));
+        }
         self.volume_wakes.retain(|volume, at| {
             work.volumes.extend((*at <= now).then_some(*volume));
             !work.volumes.contains(volume)
@@ -545,6 +554,16 @@ impl Dirty {
         }
         let node_set = self.node_set.get_or_insert_with(|| NodeSet::of(view));
         (SchedulerContext { node_set, failures: &self.failures }, counted)
+    }
+}
+
+fn writes_spec(event: &Event) -> bool {
+    match event {
+        Event::Created(Object::Service(_) | Object::Deployment(_)) => true,
+        Event::Updated { old: Object::Service(old), new: Object::Service(new) } => {
+            old.meta.spec_version != new.meta.spec_version
+        }
+        _ => false,
     }
 }
 

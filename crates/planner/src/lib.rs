@@ -86,14 +86,15 @@ mod constraint;
 mod deployment;
 mod dirty;
 mod disruption;
-mod drill;
 mod ended;
 mod evict;
 mod fencing;
 mod first_run;
 mod fit;
 mod forecast;
+mod fork;
 mod given;
+mod isolation;
 mod known_image;
 mod mounts;
 mod needs;
@@ -127,6 +128,7 @@ mod versions;
 mod volumes;
 
 pub use admission::image_metadata::{ImageReadings, images_to_read};
+pub use admission::restore::{StackRestorePlan, StackRestoreRequest, admit_restore};
 pub use admission::{
     AdmissionContext, Rejection, Submission, Submitted, admit, admit_spec, authorize_write,
     retry_warnings,
@@ -138,7 +140,7 @@ pub use deployment::{
     service_progress, start_stack, stop_stack, upload_payload,
 };
 pub use deployment::{ImageNeeds, OldImage, image_needs, specs_with_earlier_images};
-pub use deployment::{ImageUse, Urgency, image_uses};
+pub use deployment::{ImageUse, Urgency, image_uses, revisions_in_history};
 pub use dirty::{Dirty, Scope};
 pub use disruption::{OverBudget, check_disruption, drain_members};
 pub use forecast::forecast;
@@ -163,6 +165,8 @@ pub use schedule::{Evens, Move, NodeVerdict, Verdict, explain, moves};
 pub use sidecars::review_sidecars;
 pub use slots::TaskCounts;
 pub use versions::{Rotation, Version, rotation};
+pub use volumes::history::history_policies;
+pub use volumes::history_status::{HistoryStatus, history_statuses};
 pub use volumes::members::{check_per_node, check_reset};
 pub use volumes::operations::auto_failover::delay_failovers;
 pub use volumes::recovery::lost_with;

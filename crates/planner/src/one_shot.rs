@@ -1,7 +1,7 @@
 //! Which runs of jobs and migrations must not start.
 
 use swarm_state::Snapshot;
-use swarm_types::object::deployment::RolloutState;
+use swarm_types::object::deployment::{RolloutState, ServiceStatus};
 use swarm_types::object::task::SpecDiff;
 use swarm_types::{Service, Template};
 
@@ -14,15 +14,25 @@ pub(crate) fn is_migration(view: &Snapshot, service: &Service) -> bool {
 
 /// Whether a rollback has cancelled the run of the job, and no user has ordered another one.
 pub(crate) fn is_cancelled(view: &Snapshot, service: &Service) -> bool {
+    run_status(view, service).is_some_and(|it| it.state == RolloutState::Cancelled)
+}
+
+/// Whether a restore has taken the data back to before the job's run, and no user has ordered another one.
+pub(crate) fn is_undone(view: &Snapshot, service: &Service) -> bool {
+    run_status(view, service).is_some_and(|it| it.is_undone)
+}
+
+/// The job's status in the newest deployment, if that has cancelled or undone its current run.
+fn run_status<'v>(view: &'v Snapshot, service: &Service) -> Option<&'v ServiceStatus> {
     let annotations = &service.spec.annotations;
     if annotations.stack().is_empty() {
-        return false;
+        return None;
     }
-    let entry = newest(view, annotations.stack()).and_then(|it| it.service(&annotations.name));
-    let cancelled = entry.filter(|(_, status)| status.state == RolloutState::Cancelled);
-    cancelled.and_then(|(entry, _)| entry.spec.as_ref()).is_some_and(|spec| {
-        spec.task.force_update == service.spec.task.force_update && is_same_release(service, spec)
-    })
+    let (entry, status) = newest(view, annotations.stack())?.service(&annotations.name)?;
+    let is_marked = status.state == RolloutState::Cancelled || status.is_undone;
+    let spec = entry.spec.as_ref().filter(|_| is_marked)?;
+    let is_same_run = spec.task.force_update == service.spec.task.force_update;
+    (is_same_run && is_same_release(service, spec)).then_some(status)
 }
 
 /// Whether a task must not get a node or the order to start: a rollback has cancelled its run, or it

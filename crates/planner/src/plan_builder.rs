@@ -89,6 +89,9 @@ pub(crate) enum TargetGroup {
 /// wait belongs to a normal start.
 pub(crate) type Missing = Option<TaskFault>;
 
+/// The [`UnmetDependency::service`] of a wait that ends with a change of a volume.
+pub(crate) const NO_SERVICE: &str = "";
+
 /// A dependency that is not ready.
 pub(crate) struct UnmetDependency {
     /// Name of the service to wait for.

@@ -12,6 +12,7 @@ use crate::orchestrate::Filled;
 use crate::orchestrate::dependencies::{missing_primary, unmet_dependency};
 use crate::plan_builder::PlanBuilder;
 use crate::rebalance::rebalance;
+use crate::volumes::operations::release_point;
 use crate::{
     Dirty, Plan, Scope, allocate, deployment, evict, first_run, orchestrate, proxy, reap, removal,
     restore, schedule, sidecars, volumes,
@@ -48,7 +49,8 @@ pub fn round(view: &Snapshot, dirty: &mut Dirty, ids: &mut IdSource, now: Cluste
     allocate_networks(&mut builder, &work, &mut rest);
     restore::release_devices(&mut builder);
     let evicting = evict(&mut builder, &mut work);
-    dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes));
+    let add_specs = deployment::restore::add_specs;
+    dirty.wake_volumes(volumes::operations::plan(&mut builder, &work.volumes, add_specs));
     let slots = complete(view, &mut work);
     // A removed service can have tasks for many plans, so a round does not visit the rest.
     while let Some(task) = work.loose.first().copied()
@@ -214,7 +216,9 @@ fn plan_tasks(
             return;
         }
         let cancelled = deployment::jobs::cancellation(builder.view, &found);
-        let unmet = cancelled.or_else(|| unmet_dependency(builder.view, &found));
+        let unmet = cancelled
+            .or_else(|| release_point::awaited(builder.view, &found))
+            .or_else(|| unmet_dependency(builder.view, &found));
         if let Some(unmet) = unmet.or_else(|| missing_primary(builder.view, &found)) {
             builder.hold_back(service, unmet);
         }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use swarm_proto::canonical;
+use swarm_types::fork::Fork;
 use swarm_types::object::alert::Alert;
 use swarm_types::object::cluster::ClusterBackupStatus;
 use swarm_types::object::node::NodeState;
@@ -133,6 +134,12 @@ impl Snapshot {
         self.cluster().is_some_and(|cluster| cluster.is_drill)
     }
 
+    /// The record of a fork. A stack is a fork until its services and its copied volumes are gone.
+    #[must_use]
+    pub fn fork_of(&self, stack: &str) -> Option<&Fork> {
+        self.0.tables.fork_of(stack)
+    }
+
     /// The alerts, sorted by name.
     #[must_use]
     pub fn alerts(&self) -> &[Alert] {
@@ -215,6 +222,12 @@ impl Snapshot {
         apply::changes(&mut txn, changes)?;
         let after = View { tables: txn.tables, requests: self.0.requests.clone(), applied, at };
         Ok((Self::new(after), txn.events))
+    }
+
+    /// Why the stack's services must not change now; `None` unless the stack is being restored.
+    #[must_use]
+    pub fn restore_in_progress(&self, stack: &str) -> Option<String> {
+        self.0.tables.restore_in_progress(stack)
     }
 
     /// The volume of exactly that name.

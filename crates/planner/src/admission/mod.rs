@@ -4,6 +4,7 @@
 //!
 //! | step | looks at | file |
 //! |---|---|---|
+//! | rewriting | each submitted spec of a fork | [`crate::fork`] |
 //! | sizes | each submitted spec | [`crate::sizes`] |
 //! | labels to fields, defaults, validation | each submitted spec | `spec` |
 //! | image metadata | each submitted spec | `image_metadata` |
@@ -16,6 +17,7 @@
 //! second writer, and never opens a route.
 
 pub(crate) mod image_metadata;
+pub(crate) mod restore;
 pub(crate) mod rights;
 mod spec;
 mod templates;
@@ -166,8 +168,9 @@ fn plan(
                 warnings.extend(image_metadata::attach(cx, &mut service.spec));
             }
             let binds = BindRestarts::of(cx.view, &stack, cx.caller, cx.binds);
-            let draft = DeployDraft::new(cx.view, &stack, &options, binds, ids, cx.now)?;
-            screen(cx, &draft.changes())?;
+            let mut draft = DeployDraft::new(cx.view, &stack, &options, binds, ids, cx.now)?;
+            let effect = screen(cx, &draft.changes())?;
+            draft.copy_data(&effect.after, cx.caller, ids, cx.now)?;
             warnings.extend(external_volumes::check(cx.view, &stack, cx.caller)?);
             let mut plan = draft.finish(origin, cx.policy)?;
             plan.warnings.extend(warnings.lines());

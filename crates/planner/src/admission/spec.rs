@@ -16,6 +16,7 @@ use swarm_types::validate::{Spec, Validated, validate};
 use swarm_types::{IdSource, Service, defaults};
 
 use super::{AdmissionContext, Rejection, Submission};
+use crate::fork::files::{rewrite_service, rewrite_stack};
 use crate::review::effect::is_scaled_down;
 use crate::sizes;
 
@@ -62,7 +63,8 @@ pub(super) fn complete(
     submission: &mut Submission,
     ids: &mut IdSource,
 ) -> Result<Vec<String>, Rejection> {
-    match submission {
+    let mut warnings = rewrite_for_fork(cx, submission).map_err(Rejection::Conflict)?.lines();
+    let completed = match submission {
         Submission::Deploy(_, DeployOptions { progress_deadline, .. }, _)
         | Submission::RollBackStack(_, _, progress_deadline, _)
             if progress_deadline.is_zero() =>
@@ -76,6 +78,21 @@ pub(super) fn complete(
         Submission::CreateNetwork(_, spec) => admit_spec(spec, ids),
         Submission::Deploy(spec, ..) => stack(cx, spec, ids),
         Submission::RollBackService(..) | Submission::RollBackStack(..) => Ok(Vec::new()),
+    };
+    warnings.extend(completed?);
+    Ok(warnings)
+}
+
+fn rewrite_for_fork(
+    cx: AdmissionContext<'_>,
+    submission: &mut Submission,
+) -> Result<Notices, String> {
+    match submission {
+        Submission::CreateService(_, spec) | Submission::UpdateService(_, _, spec) => {
+            rewrite_service(cx.view, spec)
+        }
+        Submission::Deploy(stack, ..) => rewrite_stack(cx.view, cx.caller, stack),
+        _ => Ok(Notices::default()),
     }
 }
 
@@ -118,6 +135,7 @@ fn stack(
         inactive_services,
         external_volumes,
         images_from,
+        data_from: _,
         provenance,
     } = stack;
     if name.is_empty() {

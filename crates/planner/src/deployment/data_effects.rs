@@ -1,5 +1,5 @@
-//! What a release does to data: the writers that it stops, the volumes that start empty, and the backups
-//! and standby copies that end. Admission finds the data that services leave behind.
+//! What a release does to data: the writers that it stops, the volumes that start empty, and the backups,
+//! history and standby copies that end. Admission finds the data that services leave behind.
 
 use std::collections::BTreeSet;
 
@@ -66,7 +66,10 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
             let added = planned_volumes(view, new.id, &new.spec)
                 .into_iter()
                 .filter(|it| !known.contains(it));
-            let empty = added.filter(|it| !has_data(view, it)).map(Data::Volume);
+            let is_copied = |name: &str| {
+                after.volume_by_name(name).is_some_and(|it| it.blocking_operation().is_some())
+            };
+            let empty = added.filter(|it| !has_data(view, it) && !is_copied(it)).map(Data::Volume);
             effects.extend(empty.map(|it| effect(DataEffectKind::StartsEmpty, it)));
         }
     }
@@ -77,7 +80,7 @@ pub(super) fn of(view: &Snapshot, after: &Snapshot, objects: &[PlannedObject]) -
 
 /// The running services that the pending conversions will stop.
 fn conversions(view: &Snapshot) -> BTreeSet<DataEffect> {
-    let labeled = view.volumes().filter(|it| it.policy().needs_pool());
+    let labeled = view.volumes().filter(|it| it.needs_pool());
     let mut effects = BTreeSet::new();
     for volume in labeled.flat_map(|it| VolumeGroup::of(view, it).unconverted(view)) {
         let tasks = view.tasks_mounting(volume.name()).filter(|it| runs(it));
@@ -117,6 +120,8 @@ fn dropped_options(old: &VolumePolicy, new: &VolumePolicy) -> Vec<&'static str> 
         ("backup schedule", old.schedule.is_some() && !has_backups),
         ("backup retention", has_backups && old.schedule.is_some() && keeps_less),
         ("pre-backup command", has_backups && old.before.is_some() && new.before.is_none()),
+        ("history", old.history.is_some() && new.history.is_none()),
+        ("older history", new.history.is_some() && new.history < old.history),
         ("standby copy", old.standby.is_some() && !has_standby),
         (
             "automatic failover",

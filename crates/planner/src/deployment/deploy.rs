@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_access::Caller;
 use swarm_state::Snapshot;
 use swarm_types::host_access::gains_host_access;
 use swarm_types::notice::{Notice, Notices};
@@ -24,8 +25,9 @@ use super::replaced_binds::BindRestarts;
 use super::restarts::restarts_with;
 use super::run_state::stays_stopped;
 use super::{DeployError, DeployPlan, DeploymentOrigin, declarations, jobs, partial};
+use crate::fork;
 use crate::known_image::is_paused_unread;
-use crate::one_shot::{is_cancelled, is_migration};
+use crate::one_shot::{is_cancelled, is_migration, is_undone};
 use crate::review::conflicts::ConflictPolicy;
 use crate::slots::{ServiceSlots, has_stopped_slot};
 use crate::stack::{is_same_release, newest, services_of};
@@ -87,6 +89,23 @@ impl<'v> DeployDraft<'v> {
         release.objects.warnings.extend(folders.warnings);
         release.objects.warnings.extend(binds.warnings);
         Ok(Self { release, stack, options: *options, replaced_binds: binds.sources })
+    }
+
+    /// Adds the volumes of a new fork. `after` is the state with [`Self::changes`].
+    pub(crate) fn copy_data(
+        &mut self,
+        after: &Snapshot,
+        caller: &Caller,
+        ids: &mut IdSource,
+        now: ClusterTime,
+    ) -> Result<(), DeployError> {
+        let Some(request) = &self.stack.data_from else { return Ok(()) };
+        let object = format!("cannot fork stack {}", request.fork.source);
+        let copies = fork::copies::start(after, &self.stack.name, request, caller, ids, now)
+            .map_err(|message| DeployError::Conflict { object, message })?;
+        self.release.changes.extend(copies.changes);
+        self.release.objects.warnings.extend(copies.warnings);
+        Ok(())
     }
 
     pub(crate) fn changes(&self) -> Vec<Change> {
@@ -262,6 +281,7 @@ impl<'a> Candidate<'a> {
         inherit(&mut spec, &present.spec);
         let is_open = release.unfinished(name, Some(present)).is_some()
             || is_cancelled(release.view, present)
+            || is_undone(release.view, present)
             || present.is_updating() && !present.blocks_release()
             || present.is_paused()
             || order_again(release.view, present, &spec).is_some();
@@ -382,6 +402,7 @@ impl<'a> Candidate<'a> {
         let has_new_data =
             is_same_release(present, &self.spec) && !present.runs_alike(&present.spec, &self.spec);
         cut_short(present).is_some()
+            || is_undone(view, present)
             || has_given_up(view, present, self.action, now)
             || (options.run_ended || has_new_data) && slots.exhausted().next().is_some()
     }

@@ -25,6 +25,7 @@ use crate::slots::granted::Drain;
 use crate::slots::{ServiceSlots, Slot, serves};
 use crate::timing::is_over;
 use crate::verdicts;
+use crate::volumes::operations::release_point;
 
 /// The slots of a service, with their failures since a change.
 pub(super) struct Health<'v> {
@@ -239,8 +240,8 @@ impl<'v> Health<'v> {
         Drain::current(view, self.tasks().chain(theirs).filter(|task| !follows_crash(task)), now)
     }
 
-    /// The warning of a task that was created since the change, with its node, and that no task is ready.
-    /// Empty without either.
+    /// The warning of a task that was created since the change, with its node, that no task is ready,
+    /// and that the release lacks its restore point. Empty without any of these.
     pub(super) fn warning(&self) -> String {
         let mut new = self.slots.fresh_tasks().filter(|it| it.meta.created_at >= self.since);
         let text = new.find(|it| !it.status.warnings.is_empty()).and_then(|task| {
@@ -259,7 +260,8 @@ impl<'v> Health<'v> {
                 "no task passes its readiness check yet, so connections are refused; see `swarm service ps {name}`"
             )
         });
-        Vec::from_iter(text.into_iter().chain(not_ready)).join("; ")
+        let of_point = release_point::warnings(self.view, self.service);
+        Vec::from_iter(text.into_iter().chain(not_ready).chain(of_point)).join("; ")
     }
 
     /// When all slots are stable; `None` while one is not ready.

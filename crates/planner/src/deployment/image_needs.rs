@@ -9,7 +9,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{ClusterTime, Deployment, DeploymentId};
 
 use super::rollback::with_current_login;
-use super::{previous, service_of};
+use super::{previous, revisions_in_history, service_of};
 
 /// The images that specs name, by their [`ImageRef::lookup_name`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -65,13 +65,20 @@ pub fn image_needs(view: &Snapshot) -> ImageNeeds {
 }
 
 /// The `newest` deployment of a stack, the last completed one, and the target of `swarm stack rollback`.
-/// After a rollback also the restored revision, from which jobs take their images.
+/// After a rollback also the restored revision, from which jobs take their images. With history, also
+/// the revisions that its snapshots belong to.
 fn protected_revisions(view: &Snapshot, newest: &Deployment) -> Vec<DeploymentId> {
     let all: Vec<&Deployment> = view.deployments_of(newest.stack()).map(AsRef::as_ref).collect();
     let completed = all.iter().copied().rfind(|it| it.status.state == DeploymentState::Completed);
     let restored = all.iter().copied().find(|it| it.revision == newest.target_revision);
     let target = previous::revision(&all).ok().flatten();
-    [Some(newest), completed, restored, target].into_iter().flatten().map(|it| it.id).collect()
+    let in_history = revisions_in_history(view, newest.stack(), view.at());
+    [Some(newest), completed, restored, target]
+        .into_iter()
+        .flatten()
+        .chain(in_history)
+        .map(|it| it.id)
+        .collect()
 }
 
 /// The specs for which a rollback to `deployment` needs another image, with the logins that it would use.

@@ -12,6 +12,7 @@ use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::stack::{StackServiceSpec, StackSpec};
 
+use super::restore::spec_at_fork;
 use super::view::drifted_services;
 use super::{DeployError, is_undone, moved_tags, service_of};
 use crate::stack::{newest, services_of};
@@ -44,7 +45,7 @@ pub(crate) fn resolve(view: &Snapshot, stack: &mut StackSpec) -> Result<Notices,
     }
     for (file, source) in stack.services.iter_mut().zip(sources) {
         if let Some(source) = source {
-            file.spec.take_image(source);
+            file.spec.take_image(&source);
             file.tag_lookup = None;
         }
     }
@@ -72,22 +73,29 @@ fn check_tested(view: &Snapshot, stack: &str) -> Result<(), DeployError> {
 }
 
 /// The stored spec whose image the service gets; `None` if the request names the image.
-fn source<'v>(
-    view: &'v Snapshot,
+fn source(
+    view: &Snapshot,
     stack: &StackSpec,
     file: &StackServiceSpec,
-) -> Result<Option<&'v ServiceSpec>, String> {
+) -> Result<Option<ServiceSpec>, String> {
     let source = match stack.images_from.as_str() {
+        "" if stack.data_from.is_some() => match forked(view, stack, file) {
+            Some(source) => source,
+            None if file.keeps_image => {
+                return Err("the fork's source has no image for it; add --build".to_owned());
+            }
+            None => return Ok(None),
+        },
         "" if !file.keeps_image => return Ok(None),
-        "" => spec_with_image(view, &stack.name, &file.spec).ok_or_else(|| {
+        "" => spec_with_image(view, &stack.name, &file.spec).cloned().ok_or_else(|| {
             format!(
                 "the stack has no image {}; build it with `swarm up --build`",
                 file.spec.image()
             )
         })?,
-        other => promoted(view, other, &stack.name, file)?,
+        other => promoted(view, other, &stack.name, file)?.clone(),
     };
-    if !may_take(view, stack, &file.spec, source) {
+    if !may_take(view, stack, &file.spec, &source) {
         return Err(format!(
             "it gets host access, and a deployer may have chosen the image of service {}; build it \
              again with `swarm up --build`",
@@ -106,6 +114,26 @@ fn spec_with_image<'v>(
     let own = service_of(view, stack, &spec.annotations.name);
     let services = own.into_iter().chain(services_of(view, stack).into_values());
     services.filter_map(|it| released_spec(view, it)).find(|it| it.has_pinned_image_of(spec))
+}
+
+/// The spec that the same service had in a new fork's source, at the time of the data. `None` if the request
+/// names another image, or asks for a new one.
+fn forked(view: &Snapshot, stack: &StackSpec, file: &StackServiceSpec) -> Option<ServiceSpec> {
+    let request = stack.data_from.as_ref()?;
+    let source = request.fork.source.as_str();
+    let name = format!("{source}{}", file.spec.annotations.name.strip_prefix(&stack.name)?);
+    let mut spec = spec_at_fork(view, request, &name)?;
+    // A rollback leaves the spec of a rejected migration in place, and the fork would run it.
+    let is_newest =
+        newest(view, source).map(|it| it.id) == request.revision.map(|it| it.deployment);
+    if let Some(present) = service_of(view, source, &name)
+        && is_newest
+        && present.spec.image() == spec.image()
+    {
+        spec.clone_from(released_spec(view, present)?);
+    }
+    let keeps_digest = file.tag_lookup.as_ref().is_some_and(|it| !it.pulls);
+    (file.keeps_image || keeps_digest && spec.has_pinned_image_of(&file.spec)).then_some(spec)
 }
 
 /// The spec of the same service in the stack `other`.

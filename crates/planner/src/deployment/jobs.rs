@@ -28,7 +28,7 @@ pub(crate) fn cancellation(view: &Snapshot, service: &Service) -> Option<UnmetDe
 /// # Errors
 ///
 /// A sentence about a migration that runs, or may run on a node that is down.
-pub(super) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expect>, String> {
+pub(crate) fn no_migration_runs(view: &Snapshot, stack: &str) -> Result<Vec<Expect>, String> {
     let mut expect = Vec::new();
     let services = services_of(view, stack).into_iter();
     for (name, service) in services.filter(|(_, service)| is_migration(view, service)) {

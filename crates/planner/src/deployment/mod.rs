@@ -30,6 +30,8 @@ mod renames;
 mod replaced_binds;
 pub(crate) mod request_watch;
 mod restarts;
+pub(crate) mod restore;
+mod retention;
 mod rollback;
 mod rollback_rules;
 mod run_state;
@@ -49,6 +51,7 @@ pub use image_uses::{ImageUse, Urgency, image_uses};
 pub use objects::upload_payload;
 pub(crate) use replaced_binds::BindRestarts;
 pub use replaced_binds::{ReplacedBinds, binds_to_check};
+pub use retention::revisions_in_history;
 pub(crate) use rollback::draft_rollback;
 pub use rollback::{EarlierSpec, RollbackTarget};
 pub use run_state::{RunStateError, RunStatePlan, start_stack, stop_stack};
@@ -56,7 +59,8 @@ pub(crate) use run_state::{is_stack_stopped, stays_stopped};
 pub use serving::release_stage;
 pub use view::deployment_view;
 
-/// Number of deployments of a stack that managers store. The newest completed one is always retained.
+/// Number of deployments of a stack that managers store. The newest completed one is always retained, and
+/// so are those that the stack's history needs.
 pub const REVISION_HISTORY_LIMIT: usize = 10;
 
 /// The author of a new deployment.

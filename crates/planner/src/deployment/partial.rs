@@ -6,7 +6,7 @@ use swarm_types::spec::service::DependencyCondition;
 use swarm_types::spec::stack::StackSpec;
 
 use super::{DeployError, DeploymentState, service_of};
-use crate::one_shot::is_cancelled;
+use crate::one_shot::{is_cancelled, is_undone};
 use crate::slots::{ServiceSlots, is_finished};
 use crate::stack::{is_same_release, newest, services_of};
 
@@ -84,7 +84,8 @@ pub(super) fn check_unnamed(
         let Some(job) = view.service_by_name(&dependency.service) else { continue };
         let slots = ServiceSlots::of(view, job);
         let has_stopped = is_cancelled(view, job) || is_finished(view, job);
-        if has_stopped && slots.ready() < slots.desired && !is_named(stack, &dependency.service) {
+        let is_missing = has_stopped && slots.ready() < slots.desired || is_undone(view, job);
+        if is_missing && !is_named(stack, &dependency.service) {
             return refuse(&dependency.service, "this migration has not completed");
         }
     }

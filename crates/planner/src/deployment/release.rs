@@ -19,9 +19,9 @@ use swarm_types::{
 
 use super::objects::{ObjectChanges, remove_unused_archives, remove_unused_versions};
 use super::run_state::is_stack_stopped;
-use super::{DeployError, DeployPlan, DeploymentOrigin, REVISION_HISTORY_LIMIT, data_effects};
+use super::{DeployError, DeployPlan, DeploymentOrigin, data_effects, retention};
 use crate::first_run::corrected_kind;
-use crate::one_shot::is_cancelled;
+use crate::one_shot::{is_cancelled, is_undone};
 use crate::orchestrate::desired::replaced_tasks;
 use crate::review::conflicts::{Conflict, ConflictPolicy, Review, review};
 use crate::review::effect::{Effect, Files};
@@ -114,6 +114,7 @@ impl<'v> Release<'v> {
         entry.deployer =
             present.map(|it| &it.deployer).or_else(recorded).cloned().unwrap_or_default();
         if entry.action == DeployAction::Keep {
+            status.is_undone = present.is_some_and(|service| is_undone(self.view, service));
             if present.is_some_and(|service| is_cancelled(self.view, service)) {
                 status.state = RolloutState::Cancelled;
             }
@@ -217,6 +218,7 @@ impl<'v> Release<'v> {
         }
         let is_same = plan.objects.is_empty()
             && self.services.values().all(|(entry, _)| entry.action == DeployAction::Keep)
+            && !self.changes_undone_jobs()
             && !self.declares_more_writers();
         let entries = self.services.values().map(|(entry, _)| planned(view, &after, entry));
         plan.objects.extend(entries.flatten());
@@ -240,7 +242,8 @@ impl<'v> Release<'v> {
             plan.expect.push(Expect { object: ObjectId::Deployment(last.id), what });
             changes.push(supersede(last, revision, &header.origin.caller));
         }
-        changes.extend(expired(view, stack).map(|it| Change::RemoveDeployment(it.id)));
+        let expired = retention::expired(view, stack, self.now);
+        changes.extend(expired.iter().map(|it| Change::RemoveDeployment(it.id)));
         changes.push(Change::CreateDeployment(Box::new(self.deployment(header, revision))));
         let recorded = after.after(&changes)?;
         let mut unused = remove_unused_versions(&recorded, stack);
@@ -286,6 +289,14 @@ impl<'v> Release<'v> {
                 );
             }
         }
+    }
+
+    /// Whether a restore undoes the run of a job, or brings its work back. Only a deployment records that.
+    pub(super) fn changes_undone_jobs(&self) -> bool {
+        self.services.iter().any(|(name, (_, status))| {
+            let job = self.view.service_by_name(name);
+            job.is_some_and(|it| is_undone(self.view, it) != status.is_undone)
+        })
     }
 
     /// Whether the files declare writers that a user has added by hand. Only a deployment records that.
@@ -359,6 +370,7 @@ impl<'v> Release<'v> {
             caller,
             provenance: header.provenance,
             is_first,
+            retains_all_specs: retention::history_period(self.view, self.stack).is_some(),
             is_rollback: header.target_revision.is_some(),
             target_revision: header.target_revision.unwrap_or_default(),
             progress_deadline: header.progress_deadline,
@@ -421,13 +433,4 @@ fn supersede(last: &Deployment, revision: u64, caller: &str) -> Change {
     let fault = RolloutFault::Superseded { revision, caller: caller.to_owned() };
     status.failures.push(DeploymentFailure::new("", fault));
     Change::SetDeploymentStatus(last.id, Box::new(status))
-}
-
-/// The deployments that make room for a new one. The newest completed one stays as a rollback target.
-fn expired<'v>(view: &'v Snapshot, stack: &str) -> impl Iterator<Item = &'v Deployment> {
-    let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
-    let target = all.iter().rfind(|it| it.status.state == DeploymentState::Completed);
-    let target = target.map(|it| it.id);
-    let surplus = (all.len() + 1).saturating_sub(REVISION_HISTORY_LIMIT);
-    all.into_iter().take(surplus).filter(move |it| Some(it.id) != target)
 }

@@ -36,7 +36,7 @@ use crate::review::conflicts::{self, ConflictPolicy};
 use crate::review::effect::Effect;
 use crate::review::rollback_rights::check_rollback;
 use crate::slots::ServiceSlots;
-use crate::stack::{is_same_release, services_of, was_only_awaited};
+use crate::stack::{is_same_release, newest, services_of, was_only_awaited};
 use crate::volumes::images::{order_again, return_warning, successor};
 
 /// The state to which a user returns a stack.
@@ -74,8 +74,21 @@ pub(crate) fn draft_rollback<'v>(
     ids: &mut IdSource,
     now: ClusterTime,
 ) -> Result<(Release<'v>, Header), DeployError> {
-    let Resolved { revision, specs, undone } = Resolved::of(view, stack, target)
+    let resolved = Resolved::of(view, stack, target)
         .map_err(|message| DeployError::NoRollbackTarget { stack: stack.to_owned(), message })?;
+    draft_resolved(view, stack, resolved, progress_deadline, origin, ids, now)
+}
+
+pub(super) fn draft_resolved<'v>(
+    view: &'v Snapshot,
+    stack: &'v str,
+    target: Resolved,
+    progress_deadline: Duration,
+    origin: DeploymentOrigin,
+    ids: &mut IdSource,
+    now: ClusterTime,
+) -> Result<(Release<'v>, Header), DeployError> {
+    let Resolved { revision, specs, undone, restores_data } = target;
     let mut release = Release::new(view, stack, ObjectChanges::undoing(view, undone.iter()), now);
     release.declared = declarations::of_revision(view, stack, revision);
     let bound = view.after(&release.objects.changes)?;
@@ -87,7 +100,8 @@ pub(crate) fn draft_rollback<'v>(
     for (name, earlier) in specs {
         let present = service_of(view, stack, &name);
         if is_one_shot(&release, &name, present, earlier.spec.as_ref()) {
-            leave(&mut release, present, earlier.spec.as_ref());
+            let warning = present.and_then(|job| leave(&mut release, job, earlier.spec.as_ref()));
+            release.objects.warnings.extend(warning.filter(|_| !restores_data));
             continue;
         }
         let mut spec = restored(&bound, &earlier, present)?;
@@ -117,7 +131,7 @@ pub(crate) fn draft_rollback<'v>(
         }
         let warning =
             present.zip(spec.as_ref()).and_then(|(it, spec)| return_warning(view, it, spec));
-        release.objects.warnings.extend(warning);
+        release.objects.warnings.extend(warning.filter(|_| !restores_data));
         release.changes.extend(order);
         let keeps_scale = earlier.keeps_scale;
         let failure_action = FailureAction::Continue;
@@ -250,18 +264,22 @@ pub(super) fn pause(
 }
 
 /// A [`RollbackTarget`] in terms of services.
-struct Resolved {
-    revision: u64,
-    specs: BTreeMap<String, EarlierSpec>,
+pub(super) struct Resolved {
+    pub(super) revision: u64,
+    pub(super) specs: BTreeMap<String, EarlierSpec>,
     /// The rotations by deployments since the target, newest first.
-    undone: Vec<VersionChange>,
+    pub(super) undone: Vec<VersionChange>,
+    /// The volumes go back too.
+    pub(super) restores_data: bool,
 }
 
 impl Resolved {
     fn of(view: &Snapshot, stack: &str, target: RollbackTarget) -> Result<Self, String> {
         let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
         let target = match target {
-            RollbackTarget::Specs(specs, undone) => return Ok(Self { revision: 0, specs, undone }),
+            RollbackTarget::Specs(specs, undone) => {
+                return Ok(Self { revision: 0, specs, undone, restores_data: false });
+            }
             RollbackTarget::Previous => previous::revision(&all)?,
             RollbackTarget::Revision(revision) => Some(*completed_revision(&all, stack, revision)?),
         };
@@ -269,13 +287,7 @@ impl Resolved {
             return Err("no deploy of it is recorded; deploy its earlier files".to_owned());
         };
         let earlier = |name: &str, spec: Option<&ServiceSpec>| {
-            let keeps_scale = last.service(name).is_some_and(|(entry, status)| {
-                let is_undone =
-                    matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack);
-                let written = if is_undone { &entry.before } else { &entry.spec };
-                is_scaled_by_hand(entry, written.as_ref(), service_of(view, stack, name))
-            });
-            (name.to_owned(), EarlierSpec { spec: spec.cloned(), keeps_scale })
+            (name.to_owned(), earlier_spec(view, stack, name, spec))
         };
         let Some(target) = target else {
             if last.is_first {
@@ -284,15 +296,37 @@ impl Resolved {
             // The stack is older than its recorded deployments.
             let changed = last.services.iter().filter(|it| it.action != DeployAction::Keep);
             let specs = changed.map(|it| earlier(&it.name, it.before.as_ref())).collect();
-            return Ok(Self { revision: 0, specs, undone: last.versions.clone() });
+            return Ok(Self {
+                revision: 0,
+                specs,
+                undone: last.versions.clone(),
+                restores_data: false,
+            });
         };
         let newer = services_of(view, stack).into_keys().map(|name| earlier(name, None));
         let specs = target.services.iter().map(|it| earlier(&it.name, it.spec.as_ref()));
         let undone = all.iter().rev().take_while(|it| it.revision > target.revision);
         let specs = newer.chain(specs).collect();
         let undone = undone.flat_map(|it| it.versions.clone()).collect();
-        Ok(Self { revision: target.revision, specs, undone })
+        Ok(Self { revision: target.revision, specs, undone, restores_data: false })
     }
+}
+
+/// The return of a service to `spec`.
+pub(super) fn earlier_spec(
+    view: &Snapshot,
+    stack: &str,
+    name: &str,
+    spec: Option<&ServiceSpec>,
+) -> EarlierSpec {
+    let keeps_scale =
+        newest(view, stack).and_then(|it| it.service(name)).is_some_and(|(entry, status)| {
+            let is_undone =
+                matches!(status.state, RolloutState::RollingBack | RolloutState::RolledBack);
+            let written = if is_undone { &entry.before } else { &entry.spec };
+            is_scaled_by_hand(entry, written.as_ref(), service_of(view, stack, name))
+        });
+    EarlierSpec { spec: spec.cloned(), keeps_scale }
 }
 
 /// The deployment with that revision among `all` of its stack.
@@ -341,16 +375,13 @@ fn is_one_shot(
         || earlier.is_some_and(|spec| spec.mode.is_job() && !spec.is_scheduled())
 }
 
-/// Leaves a job in place, and cancels a run that an unfinished deployment has ordered.
-fn leave(release: &mut Release<'_>, job: Option<&Service>, earlier: Option<&ServiceSpec>) {
-    let Some(job) = job else { return };
+/// Leaves a job in place, and cancels a run that an unfinished deployment has ordered. Returns a warning.
+fn leave(
+    release: &mut Release<'_>,
+    job: &Service,
+    earlier: Option<&ServiceSpec>,
+) -> Option<Notice> {
     let name = &job.spec.annotations.name;
-    if earlier.is_none_or(|spec| !is_same_release(job, spec)) {
-        let warning = Notice::about(name, |name| {
-            format!("job {name} keeps its newer spec, because a rollback starts no job")
-        });
-        release.objects.warnings.push(warning);
-    }
     let slots = ServiceSlots::of(release.view, job);
     let is_open = release.unfinished(name, Some(job)).is_some() && slots.ready() < slots.desired;
     release.keep(job);
@@ -358,6 +389,11 @@ fn leave(release: &mut Release<'_>, job: Option<&Service>, earlier: Option<&Serv
         status.state = RolloutState::Cancelled;
         status.is_irreversible = slots.any_fresh(Task::may_have_started);
     }
+    earlier.is_none_or(|spec| !is_same_release(job, spec)).then(|| {
+        Notice::about(name, |name| {
+            format!("job {name} keeps its newer spec, because a rollback starts no job")
+        })
+    })
 }
 
 /// The earlier spec, with the present secrets, configs and credentials.

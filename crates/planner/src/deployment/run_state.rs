@@ -34,7 +34,7 @@ pub enum RunStateError {
     /// The stack with this name has no service.
     #[error("nothing found in stack: {0}")]
     NotFound(String),
-    /// A migration or the removal of the stack must end first.
+    /// A migration, a restore or the removal of the stack must end first.
     #[error("{0}")]
     Busy(String),
 }
@@ -104,8 +104,9 @@ pub(crate) fn stays_stopped(service: &Service) -> Option<Notice> {
 
 /// The services that stop and start with the stack. As in Compose, a user's one-off command continues.
 fn members<'v>(view: &'v Snapshot, stack: &str) -> Result<Vec<&'v Service>, RunStateError> {
-    if let Some(removal) = removal::in_progress(view, stack) {
-        return Err(RunStateError::Busy(removal));
+    if let Some(why) = removal::in_progress(view, stack).or_else(|| view.restore_in_progress(stack))
+    {
+        return Err(RunStateError::Busy(why));
     }
     let all = Vec::from_iter(services_of(view, stack).into_values().filter(|it| !it.is_attached()));
     // Services outside of any stack have the empty name.

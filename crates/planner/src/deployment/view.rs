@@ -13,6 +13,7 @@ use swarm_types::provenance::Commit;
 use swarm_types::spec::service::ServiceSpec;
 
 use super::health::Health;
+use super::restore::offers_data_rollback;
 use super::service_of;
 use crate::slots::ServiceSlots;
 use crate::stack::{is_same_release, newest, services_of};
@@ -47,6 +48,7 @@ pub fn deployment_view(view: &Snapshot, deployment: &Deployment) -> DeploymentVi
         services: services
             .map(|(entry, status)| service_view(view, deployment, entry, status))
             .collect(),
+        offers_data_rollback: offers_data_rollback(view, deployment),
         drifted_services: drifted_services(view, deployment),
         stopped_services: stopped_services(view, deployment),
         lost_images: Vec::new(),

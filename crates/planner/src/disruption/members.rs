@@ -208,10 +208,10 @@ pub(super) fn freezes(
     is_whole && !is_atomic
 }
 
-/// The number of volumes in a running operation.
+/// The number of volumes in a running operation. Each other node counts as one.
 fn group_size(view: &Snapshot, operation: &Operation) -> usize {
     let all = view.volumes_concerning(operation.node).flat_map(|it| it.operations());
-    all.filter(|it| it.id == operation.id).count()
+    all.filter(|it| it.id == operation.id).count() + operation.nodes.len().saturating_sub(1)
 }
 
 pub(super) fn volumes_of<'v>(

@@ -40,7 +40,8 @@ pub(super) fn decide(builder: &mut PlanBuilder<'_>, service: &Service, run: Run)
     if has_run && let Some(outcome) = outcome(builder, service, &job, run) {
         record(&mut next, outcome, wall);
     }
-    if let Some(schedule) = service.spec.schedule().filter(|_| !builder.view.is_drill()) {
+    let runs_schedule = crate::isolation::runs_schedule(builder.view, &service.spec.annotations);
+    if let Some(schedule) = service.spec.schedule().filter(|_| runs_schedule) {
         let is_over = !has_run || run.is_idle || next.outcome() == Some(RunOutcome::TimedOut);
         if scheduled_runs::decide(&schedule, &mut next, is_over, wall) {
             if has_run && next.outcome().is_none() {

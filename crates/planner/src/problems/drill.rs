@@ -7,21 +7,21 @@ use swarm_types::drill::{ENDING, LIMITS};
 use swarm_types::problem::{Problem, ProblemKind, Severity, Subject};
 
 use super::wording::{fault, service_fault};
-use crate::drill::skipped;
+use crate::isolation::skipped_in_drill;
 
 /// Replaces the problems that follow from a drill by warnings that name it.
 pub(super) fn revise(view: &Snapshot, all: &mut Vec<Problem>) {
-    use ProblemKind::{ClusterBackup, Drill, NoBackup, SkippedInDrill, Standby};
+    use ProblemKind::{ClusterBackup, Drill, History, SkippedInDrill, Standby};
     if !view.is_drill() {
         return;
     }
     let services = view.services().filter_map(|service| {
-        Some(service_fault(service, SkippedInDrill, skipped(view, &service.spec)?.text()))
+        Some(service_fault(service, SkippedInDrill, skipped_in_drill(view, &service.spec)?.text()))
     });
     let mut warnings: Vec<Problem> = services.collect();
     let names: BTreeSet<String> = warnings.iter().map(|it| it.object.clone()).collect();
     all.retain(|it| match it.kind {
-        ClusterBackup | NoBackup | Standby => false,
+        ClusterBackup | History | Standby => false,
         kind => kind.subject() != Subject::Service || !names.contains(&it.object),
     });
     let text = format!("this swarm is a drill: {LIMITS}");

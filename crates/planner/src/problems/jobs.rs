@@ -41,7 +41,7 @@ fn failed(view: &Snapshot, job: &Service, wall: Timestamp) -> Option<Problem> {
     if run.succeeded_at != Timestamp::default() {
         text += &format!("; the last success was {} ago", in_words(wall.since(run.succeeded_at)));
     }
-    let schedule = job.spec.schedule();
+    let schedule = job.active_schedule();
     let next = schedule.and_then(|it| Some(it.local(it.next_run(&status, wall)?)));
     text.extend(next.map(|next| format!("; next run: {next}")));
     let advice = format!(

@@ -27,9 +27,8 @@ pub(super) fn cause(view: &Snapshot, id: NodeId) -> Option<String> {
 /// As [`cause`], for the pool that has or must get the volume's current copy.
 pub(super) fn cause_of(view: &Snapshot, volume: &Volume) -> Option<String> {
     let node = view.node(&volume.node?)?;
-    let needs_pool = volume.policy().needs_pool()
-        || is_pooled(view, volume)
-        || node.pool_fault(volume.name()).is_some();
+    let needs_pool =
+        volume.needs_pool() || is_pooled(view, volume) || node.pool_fault(volume.name()).is_some();
     cause(view, node.id).filter(|_| needs_pool)
 }
 

@@ -20,6 +20,7 @@ use super::wording::{
 };
 use super::{nodes, proxy, volumes};
 use crate::deployment::jobs::cancellation;
+use crate::deployment::restore::offers_data_rollback;
 use crate::node_names::node_name;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
@@ -62,7 +63,7 @@ pub(super) fn add_problems(
     }
     let keys: BTreeSet<String> = all.iter().map(|problem| problem.key.clone()).collect();
     all.extend(waiting.into_iter().filter(|it| it.cause.iter().any(|key| keys.contains(key))));
-    all.extend(view.newest_deployments().filter_map(|it| failed_deployment(it, &keys)));
+    all.extend(view.newest_deployments().filter_map(|it| failed_deployment(view, it, &keys)));
 }
 
 enum Verdict {
@@ -346,7 +347,11 @@ pub(super) fn closed_route(view: &Snapshot, service: &Service) -> Option<Problem
 }
 
 /// A fault while the service that failed still has a problem. `keys` are those of the other problems.
-fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option<Problem> {
+fn failed_deployment(
+    view: &Snapshot,
+    deployment: &Deployment,
+    keys: &BTreeSet<String>,
+) -> Option<Problem> {
     let stack = deployment.stack();
     let revision = deployment.revision;
     let status = &deployment.status;
@@ -363,7 +368,9 @@ fn failed_deployment(deployment: &Deployment, keys: &BTreeSet<String>) -> Option
         let failure = DeploymentFailure { fault: without_output(&it.fault), ..it.clone() };
         text += &format!("; {failure}");
     }
-    let advice = if status.state == DeploymentState::RolledBack
+    let advice = if offers_data_rollback(view, deployment) {
+        format!("deploy a fix, or return code and data with `swarm stack rollback --data {stack}`")
+    } else if status.state == DeploymentState::RolledBack
         || deployment.is_first
         || deployment.is_rollback
     {

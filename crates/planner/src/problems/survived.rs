@@ -75,7 +75,10 @@ pub(super) fn downgrade(
             ProblemKind::Backup => status(&problem.object)
                 .is_some_and(|it| it.volume.activity.damaged_snapshot.is_empty()),
             // These stop no service by themselves.
-            ProblemKind::NodeDown | ProblemKind::Standby | ProblemKind::DeploymentFailed => true,
+            ProblemKind::NodeDown
+            | ProblemKind::History
+            | ProblemKind::Standby
+            | ProblemKind::DeploymentFailed => true,
             _ => false,
         };
         if is_harmless {

@@ -13,7 +13,6 @@ use swarm_types::{ClockReading, Volume, VolumeId};
 use super::observations::Observations;
 use super::wording::{fault, in_words, of_faults};
 use super::{failovers, members, nodes, pools};
-use crate::volumes::group::VolumeGroup;
 use crate::volumes::standby::{MAX_FIRST_DELAY, first_round_delayed_until};
 use crate::{VolumeState, VolumeStatus, missing_repository};
 
@@ -59,8 +58,6 @@ pub(super) fn problems(
         ];
         let faults = faults.into_iter().filter_map(|(it, cause)| Some(Problem { cause, ..it? }));
         all.extend(faults.map(|it| members::explain_delay(view, observed, volume, it)));
-        all.extend(status.lacks_backup().then(|| no_backup(volume)));
-        all.extend(no_schedule(view, observed, status));
         let waiting = no_second_node(view, status).or_else(|| no_standby(view, observed, status));
         all.extend(waiting.or_else(|| no_conversion(view, status).filter(|_| standby.is_empty())));
         all.extend(failovers::problems(view, status, observed.now));
@@ -97,37 +94,19 @@ fn unavailable(status: &VolumeStatus) -> Option<Problem> {
     Some(problem.with_fault(fault))
 }
 
-fn failed(volume: &Volume, kind: ProblemKind, faults: &[ProtectionFault]) -> Option<Problem> {
-    let key = format!("{}/{}", key(volume), kind.as_str());
+/// Key of the problem of the volume's backups, history or standby copy.
+pub(super) fn failure_key(volume: &Volume, kind: ProblemKind) -> String {
+    format!("{}/{}", key(volume), kind.as_str())
+}
+
+pub(super) fn failed(
+    volume: &Volume,
+    kind: ProblemKind,
+    faults: &[ProtectionFault],
+) -> Option<Problem> {
+    let key = failure_key(volume, kind);
     let problem = of_faults(key, kind, volume.name(), faults.iter().map(Fault::from))?;
     Some(Problem { stack: volume.stack.clone(), ..problem })
-}
-
-fn no_backup(volume: &Volume) -> Problem {
-    let name = volume.name();
-    let key = format!("{}/no_backup", key(volume));
-    let advice = format!(
-        "run `swarm volume update --label-add swarm.backup.schedule='0 3 * * *' {name}`; this needs \
-         a repository: `swarm update --backup-repository ADDRESS --backup-secret SECRET`"
-    );
-    let text = format!("volume {name} has no backup");
-    let missing = of_volume(volume, key, ProblemKind::NoBackup, &text, &advice);
-    Problem { severity: Severity::Warning, ..missing }
-}
-
-/// The schedule of any volume saves its whole group.
-fn no_schedule(view: &Snapshot, observed: &Observations, status: &VolumeStatus) -> Option<Problem> {
-    let volume = &*status.volume;
-    let name = status.volume.name();
-    let last = volume.activity.last_backup.as_ref().filter(|_| status.lacks_schedule())?;
-    if VolumeGroup::of(view, volume).volumes.iter().any(|it| it.policy().schedule.is_some()) {
-        return None;
-    }
-    let age = in_words(observed.wall_now().since(last.taken_at));
-    let text = format!("volume {name} has no schedule for backups, and was last saved {age} ago");
-    let advice =
-        format!("run `swarm volume update --label-add swarm.backup.schedule='0 3 * * *' {name}`");
-    Some(Problem { text, advice, ..no_backup(volume) })
 }
 
 /// It has the key of [`no_standby`], which may follow it.

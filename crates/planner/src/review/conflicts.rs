@@ -141,6 +141,7 @@ impl Review {
         let name = &new.spec.annotations.name;
         let period = view.cluster().map_or(Duration::ZERO, |it| it.spec.heartbeat_period);
         for checked in [
+            crate::fork::check_service(view, spec),
             check_cluster_ports(view, old, spec, &policy.manager_ports),
             if policy.allow_port_conflict { Ok(()) } else { hosts::check_ports(view, spec, old) },
             check_heartbeat(spec, period),
@@ -265,7 +266,7 @@ pub(crate) fn warnings(view: &Snapshot, old: Option<&ServiceSpec>, spec: &Servic
         warnings.extend(hosts::firewalls(view, spec));
     }
     warnings.extend(shared_ports(spec));
-    warnings.extend(crate::drill::skipped(view, spec));
+    warnings.extend(crate::isolation::skipped_in_drill(view, spec));
     warnings.extend(hosts::proxy_ports(view, spec));
     warnings.extend(spec_warnings(spec).without(&known));
     warnings.extend(old.into_iter().flat_map(|old| changed_volumes(old, spec)));

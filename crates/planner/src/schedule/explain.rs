@@ -11,12 +11,12 @@ use swarm_types::{ClusterTime, Node, NodeId, Task};
 
 use super::Failures;
 use crate::bindings::NewBindings;
-use crate::drill;
 use crate::fit::filter::{first_refusal, has_plugin, is_free, volume_refusal};
 use crate::fit::generic;
 use crate::fit::node_info::{NodeInfo, NodeSet, Port, host_ports};
 use crate::fit::requirements::Requirements;
 use crate::fit::volume_rule::TaskVolumes;
+use crate::isolation;
 
 /// Whether one node can run a task.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,7 +57,7 @@ pub fn explain(view: &Snapshot, task: &Task, now: ClusterTime) -> Vec<NodeVerdic
     let volumes = TaskVolumes::of(view, &task.template, task.slot, &NewBindings::new());
     let requirements = Requirements::of(&task.template, view).with_volumes(&volumes);
     let preset = task.node.filter(|_| task.template.global);
-    let breach = drill::breach(view, task.spec());
+    let breach = isolation::breach(view, &task.template.service_annotations, task.spec());
     let concerned = view.nodes().filter(|node| preset.is_none_or(|preset| preset == node.id));
     concerned
         .map(|node| {

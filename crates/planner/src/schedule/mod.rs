@@ -27,10 +27,10 @@ pub use explain::{NodeVerdict, Verdict, explain};
 pub(crate) use failures::Failures;
 pub(crate) use in_place::has_capacity;
 
-use crate::drill;
 use crate::fit::filter::{first_refusal, given, has_capacity as fits, unplaced};
 use crate::fit::node_info::{NodeInfo, NodeSet, Overlap, UNUSED, Use};
 use crate::fit::requirements::Requirements;
+use crate::isolation;
 use crate::plan_builder::{PendingTask, PlanBuilder, TargetGroup, decided_task};
 use crate::sidecars::is_primary;
 use crate::volumes::failover::awaited_tasks;
@@ -68,8 +68,10 @@ pub(crate) fn place(
     mut waiting: Vec<PendingTask>,
 ) {
     waiting.retain(|task| {
-        let Some(breach) = drill::breach(builder.view, &task.template.spec) else { return true };
-        builder.explain(task, &TaskFault::DrillBreach { breach: breach.to_string() });
+        let template = &task.template;
+        let breach = isolation::breach(builder.view, &template.service_annotations, &template.spec);
+        let Some(breach) = breach else { return true };
+        builder.explain(task, &TaskFault::IsolationBreach { breach: breach.to_string() });
         false
     });
     let awaited =

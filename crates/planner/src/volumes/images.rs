@@ -10,6 +10,7 @@ use swarm_types::object::volume_image::{ImageRecord, is_same_image};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::{Change, Service, ServiceId, Task, Volume};
 
+use super::history::period;
 use super::writers::{Data, written};
 use crate::mounts::Mounter;
 
@@ -159,7 +160,11 @@ pub(crate) fn return_warning(
         newer_tasks(view, service, earlier).into_iter().find(|(it, _)| it.may_have_started());
     let volume = refused.map(|(_, volume, _)| volume).or(started.map(|(_, volume)| volume))?;
     let name = volume.name();
+    let stack = &volume.stack;
     let advice = match volume.activity.last_backup {
+        _ if !stack.is_empty() && period(view, volume).is_some() => {
+            format!(": `swarm stack rollback --data {stack}` returns code and data together")
+        }
         Some(_) => format!(
             ": if the service cannot read that, restore a backup with `swarm volume restore \
              --snapshot ID {name}`"

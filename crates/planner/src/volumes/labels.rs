@@ -52,6 +52,7 @@ pub fn update_labels(
         return Err(not_owned(key, name));
     }
     check_scope(name, volume.scope, set)?;
+    check_fork(view, volume, &labels)?;
     if set.contains_key(BACKUP_SCHEDULE_LABEL) {
         warnings.extend(
             missing_repository(view, name, &labels.fields.policy).map(|it| it.with_advice()),
@@ -59,7 +60,9 @@ pub fn update_labels(
     }
     let old = volume.policy();
     let new = &labels.fields.policy;
-    if (old.auto_failover, old.standby) != (new.auto_failover, new.standby) {
+    if (old.auto_failover, old.standby) != (new.auto_failover, new.standby)
+        || old.needs_pool() != new.needs_pool()
+    {
         let group = VolumeGroup::of(view, volume);
         let users =
             Vec::from_iter(group.services.iter().map(|(it, _)| -> &ServiceSpec { &it.spec }));
@@ -76,6 +79,22 @@ pub fn update_labels(
     check_volume_writers(view, name, &change)?;
     decision.changes.push(change);
     Ok(decision)
+}
+
+/// A fork's record never changes, and its data ends with it.
+fn check_fork(view: &Snapshot, volume: &Volume, new: &Annotations) -> Result<(), String> {
+    if new.fields.fork != volume.annotations.fields.fork {
+        return Err(
+            "the labels swarm.fork.* cannot be changed: only --data-from sets them".to_owned()
+        );
+    }
+    match copy_option(&new.labels).filter(|_| view.fork_of(&volume.stack).is_some()) {
+        Some(key) => Err(format!(
+            "label {key} is not allowed in a fork: to keep its data, run `swarm volume export {}`",
+            volume.name()
+        )),
+        None => Ok(()),
+    }
 }
 
 /// The changes for the options that differ between two specs of a service. An option that stays the

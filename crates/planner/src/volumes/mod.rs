@@ -16,6 +16,8 @@ pub(crate) mod failover;
 pub(crate) mod folders;
 pub(crate) mod group;
 pub(crate) mod handover;
+pub(crate) mod history;
+pub(crate) mod history_status;
 pub(crate) mod images;
 pub(crate) mod instances;
 mod labels;

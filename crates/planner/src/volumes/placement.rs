@@ -10,7 +10,7 @@ use swarm_state::Snapshot;
 use swarm_types::fault::{TaskFault, Tie, VolumeFault};
 use swarm_types::object::folder::HostFolder;
 use swarm_types::object::node::NodeState;
-use swarm_types::object::volume::VolumeScope;
+use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::{Change, ClusterTime, IdSource, Node, NodeId, Service, Task, Template, Volume};
 
 use super::creation::new_volume;
@@ -125,6 +125,10 @@ fn pinned(
                 volume: volume.name().to_owned(),
                 operation: operation.kind.as_str().to_owned(),
             });
+        }
+        if volume.annotations.fields.fork.is_some() && volume.copy == CurrentCopy::Initial {
+            let stack = volume.stack.clone();
+            return Err(TaskFault::ForkNotCopied { volume: volume.name().to_owned(), stack });
         }
         let node = match new.get(volume.name()) {
             Some(node) => view.node(node).map(AsRef::as_ref),

@@ -35,14 +35,19 @@ impl<'v> VolumeGroup<'v> {
         self.volumes.iter().filter_map(|it| it.policy().standby).min()
     }
 
-    /// The volumes that need a conversion before the group's next round.
+    /// True if one of its volumes has a standby label or history.
+    pub(crate) fn needs_pool(&self) -> bool {
+        self.volumes.iter().any(|it| it.needs_pool())
+    }
+
+    /// The volumes that need a conversion before the group's next snapshot.
     pub(crate) fn unconverted(&self, view: &Snapshot) -> Vec<&'v Volume> {
-        let needs_pool = self.standby_interval().is_some();
+        let needs_pool = self.needs_pool();
         self.volumes.iter().copied().filter(|it| needs_pool && is_plain(view, it)).collect()
     }
 }
 
-/// Announces the conversion of a volume whose group gets a standby label; `None` if it has no plain data.
+/// Announces the conversion of a volume whose group now needs the pool; `None` if it has no plain data.
 pub(super) fn announcement(view: &Snapshot, name: &str) -> Option<Notice> {
     let mut copies = view.nodes_reporting(name).filter_map(|node| node.volume(name));
     let has_plain_data = match view.volume_by_name(name) {
@@ -54,9 +59,11 @@ pub(super) fn announcement(view: &Snapshot, name: &str) -> Option<Notice> {
         _ => copies.any(|it| !it.is_pooled),
     };
     has_plain_data.then(|| {
-        Notice::about(name, |name| format!(
-            "a standby copy needs volume {name} in its node's pool: Swarm copies it there while its \
+        Notice::about(name, |name| {
+            format!(
+                "snapshots need volume {name} in its node's pool: Swarm copies it there while its \
              services run, and then stops them once for a short time"
-        ))
+            )
+        })
     })
 }

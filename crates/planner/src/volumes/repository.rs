@@ -40,9 +40,13 @@ pub(super) fn record_damage(
     let has_failed_check = activity.outcome(Check).is_some_and(shows_damage);
     let damaged = &mut activity.damaged_snapshot;
     let is_ok = outcome.fault.is_none();
+    let restored = operation.backup_source().filter(|it| it.volume == volume.name());
+    let restored = restored.map(|it| it.id.as_str()).unwrap_or_default();
     match outcome.kind {
-        Restore | RestoreAs if shows_damage(outcome) => damaged.clone_from(&operation.snapshot),
-        Restore | RestoreAs if is_ok && !has_failed_check && *damaged == operation.snapshot => {
+        Restore | RestoreAs if shows_damage(outcome) && !restored.is_empty() => {
+            restored.clone_into(damaged)
+        }
+        Restore | RestoreAs if is_ok && !has_failed_check && *damaged == restored => {
             damaged.clear();
         }
         Check if has_failed_check => {

@@ -394,7 +394,7 @@ fn failover_policy<'a>(view: &'a Snapshot, mount: &'a TrackedMount) -> &'a Volum
 fn conversions(view: &Snapshot, mounts: &[TrackedMount]) -> Vec<Notice> {
     let needs_pool = mounts.iter().any(|mount| {
         mount.fields.policy.needs_pool()
-            || view.volume_by_name(&mount.name).is_some_and(|it| it.policy().needs_pool())
+            || view.volume_by_name(&mount.name).is_some_and(|it| it.needs_pool())
     });
     mounts.iter().filter(|_| needs_pool).filter_map(|it| announcement(view, &it.name)).collect()
 }

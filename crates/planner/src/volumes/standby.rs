@@ -117,10 +117,7 @@ pub(crate) fn affected_by(view: &Snapshot, changed: &BTreeSet<VolumeId>) -> Vec<
     let nodes = BTreeSet::from_iter(changed.filter_map(|it| it.node));
     let on_node = |node| view.volumes_concerning(node).filter(move |it| it.node == Some(node));
     let nearby = nodes.into_iter().flat_map(on_node);
-    nearby
-        .filter(|it| it.activity.standby.is_some() || it.policy().needs_pool())
-        .map(|it| it.id)
-        .collect()
+    nearby.filter(|it| it.activity.standby.is_some() || it.needs_pool()).map(|it| it.id).collect()
 }
 
 pub(super) fn is_reported(view: &Snapshot, copy: &StandbyCopy) -> bool {

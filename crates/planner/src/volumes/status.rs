@@ -151,7 +151,7 @@ pub fn volume_statuses(view: &Snapshot) -> Vec<VolumeStatus> {
         let node = found.map(|node| node.id).or_else(|| view.volume_node(volume));
         let standby_problem = standby_problem(view, volume);
         let missing_second_node = missing_second_node(view, volume.name(), volume.policy());
-        let group = (volume.policy().needs_pool() && !users.is_empty())
+        let group = (volume.policy().standby.is_some() && !users.is_empty())
             .then(|| VolumeGroup::of(view, volume));
         let unconverted = group.iter().flat_map(|it| it.unconverted(view)).cloned().collect();
         let volume = Arc::clone(volume);

@@ -44,6 +44,18 @@ pub(super) fn check_target(
     group: &VolumeGroup<'_>,
     id: NodeId,
 ) -> Result<(), OperationFault> {
+    match ready(view, id).filter(|it| it.takes_tasks() && it.peer_addr().is_none()) {
+        Some(node) => Err(OperationFault::TargetWithoutPort { node: hostname(node).to_owned() }),
+        None => check_host(view, group, id),
+    }
+}
+
+/// Checks that a node can run the services of the volumes.
+pub(super) fn check_host(
+    view: &Snapshot,
+    group: &VolumeGroup<'_>,
+    id: NodeId,
+) -> Result<(), OperationFault> {
     let node = ready(view, id).ok_or_else(|| not_ready(view, id, ""))?;
     let host = || hostname(node).to_owned();
     if node.status.host_stops {
@@ -54,9 +66,6 @@ pub(super) fn check_target(
             node: host(),
             remedy: Remedy(activation(view, node)),
         });
-    }
-    if node.peer_addr().is_none() {
-        return Err(OperationFault::TargetWithoutPort { node: host() });
     }
     check_move(view, &group.services, id)?;
     match group_refusal(view, &mut NodeSet::of(view), &group.services, node) {

@@ -10,6 +10,7 @@ mod container_names;
 mod deployment;
 mod drill;
 mod folder;
+mod fork;
 mod host_access;
 mod hostname;
 mod network;
@@ -25,6 +26,7 @@ mod service;
 mod service_kind;
 mod session;
 mod slot;
+mod stack_restore;
 mod task;
 mod user;
 mod verdict;
@@ -113,6 +115,7 @@ pub(crate) fn changes(txn: &mut Txn, changes: &[Change]) -> Result<(), Refusal> 
     // The leader's rollbacks have no origin, and must not be refused.
     if origin.is_some() {
         txn.check_host_access(first)?;
+        txn.check_stack_restores(first)?;
     }
     txn.update_kinds(first)?;
     txn.remove_empty_stacks(first)

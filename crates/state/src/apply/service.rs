@@ -18,6 +18,7 @@ impl Txn {
     pub(super) fn create_service(&mut self, service: &Service) -> Result<(), Refusal> {
         self.need_no_leftover(service.id)?;
         self.need_referenced(&service.spec)?;
+        self.need_same_fork(None, &service.spec.annotations)?;
         self.need_endpoint(&service.endpoint)?;
         let job = service.spec.mode.is_job().then(|| {
             if service.spec.is_scheduled() {
@@ -61,6 +62,7 @@ impl Txn {
         let old = self.need::<Service>(id)?;
         self.need_new_version(old)?;
         self.need_referenced(spec)?;
+        self.need_same_fork(Some(&old.spec.annotations), &spec.annotations)?;
         let mut service = Service {
             endpoint: retained_endpoint(old, spec),
             job: self.next_run(old, spec),
@@ -95,6 +97,7 @@ impl Txn {
             return invalid(format!("service {id} does not have a previous spec"));
         };
         self.need_referenced(&target.spec)?;
+        self.need_same_fork(Some(&old.spec.annotations), &target.spec.annotations)?;
         let kind = if status.state.is_rollback() {
             RevisionKind::Rollback
         } else {

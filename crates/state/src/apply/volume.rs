@@ -3,16 +3,18 @@
 
 use std::sync::Arc;
 
+use swarm_types::history::StackRevision;
 use swarm_types::object::lease::VolumeLease;
 use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{
     CurrentCopy, ReportedVolume, TaskVolume, VolumeMount, VolumeScope,
 };
 use swarm_types::object::volume_image::inherit;
-use swarm_types::object::volume_operation::VolumeActivity;
+use swarm_types::object::volume_operation::{OperationKind, VolumeActivity};
 use swarm_types::volume_names::SLOT;
 use swarm_types::{Node, NodeId, ObjectId, Refusal, SessionId, Task, TaskId, Volume, VolumeId};
 
+use super::volume_operation::no_point_until;
 use super::{Txn, Writer, invalid};
 
 impl Txn {
@@ -219,6 +221,19 @@ impl Txn {
         };
         let mut activity = old.activity.clone();
         activity.leave_generation(old.generation, command, self.at);
+        if let Some(left) = activity.old_copy_mut(old.generation) {
+            let newest = self.tables.deployments_of(&old.stack).last();
+            left.revision =
+                newest.map(|it| StackRevision { deployment: it.id, number: it.revision });
+        }
+        if old.history().is_some() {
+            // A restore's own deployment needs no restore point. Any other switch leaves a release waiting.
+            let cause = activity.old_copy_mut(old.generation).and_then(|it| it.cause);
+            if cause == Some(OperationKind::Restore) {
+                activity.release_point = Some(no_point_until(self.index));
+            }
+            activity.release_point.get_or_insert(no_point_until(old.meta.spec_version));
+        }
         self.forget_removed_copies(old.id, &mut activity);
         activity.forget_failures();
         let lineage =

@@ -7,7 +7,7 @@ use swarm_types::fault::OperationFault;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::{
     OperationKind, OperationOutcome, OperationPhase, OperationProgress, OrphanedWriter,
-    VolumeActivity,
+    ReleasePoint, VolumeActivity,
 };
 use swarm_types::spec::Annotations;
 use swarm_types::volume_policy::Retention;
@@ -19,6 +19,11 @@ use super::{Txn, Writer, invalid};
 /// again.
 const RECENT_OLD_COPIES: usize = 8;
 
+/// Says that the releases up to that log entry need no restore point.
+pub(super) const fn no_point_until(index: u64) -> ReleasePoint {
+    ReleasePoint { first: index, last: index, warning: None }
+}
+
 impl Txn {
     /// The spec version stays, because it marks a user's choice of a copy.
     pub(super) fn set_volume_labels(
@@ -29,6 +34,16 @@ impl Txn {
         let mut volume = Volume::clone(self.need::<Volume>(id)?);
         let was_shared = volume.policy().is_shared;
         let old_retention = volume.policy().retention;
+        let is_by_admin = self.author.is_some() && self.deployer.is_none();
+        let history = labels.fields.policy.history;
+        if history != volume.policy().history {
+            let shortened = volume.history().filter(|it| Some(*it) > history);
+            volume.activity.min_history = shortened.filter(|_| !is_by_admin);
+        }
+        if history.is_some() && volume.history().is_none() {
+            // Earlier releases have started, so it is too late for their restore points.
+            volume.activity.release_point = Some(no_point_until(self.index.saturating_sub(1)));
+        }
         volume.annotations.copy_labels(labels);
         // This is how a user retries after fixing the cause.
         volume.activity.forget_failures();
@@ -38,7 +53,6 @@ impl Txn {
         }
         self.update(volume.clone(), Writer::Planner)?;
         self.update_leases(&volume)?;
-        let is_by_admin = self.author.is_some() && self.deployer.is_none();
         if is_by_admin && volume.policy().retention != old_retention {
             self.reset_min_retention(&volume)?;
         }
@@ -47,9 +61,11 @@ impl Txn {
         services.into_iter().try_for_each(|service| self.renew_image_guards(service))
     }
 
-    /// Applies an admin's new retention to the volume, and to those that were last saved with it.
+    /// Applies an admin's new retention to the volume, and to those of its group in the last backup.
     fn reset_min_retention(&mut self, labeled: &Volume) -> Result<(), Refusal> {
-        let backup = |it: &Volume| it.activity.outcome(OperationKind::Backup).map(|it| it.id);
+        let backup = |it: &Volume| {
+            Some((it.activity.outcome(OperationKind::Backup)?.id, it.activity.backup_group))
+        };
         let neighbors = labeled.node.into_iter().flat_map(|it| self.tables.volumes_concerning(it));
         let mut volumes: Vec<Volume> = neighbors.map(|it| Volume::clone(it)).collect();
         volumes.retain(|it| {
@@ -71,6 +87,10 @@ impl Txn {
     ) -> Result<(), Refusal> {
         let old = self.need::<Volume>(id)?;
         let mut activity = activity.clone();
+        if activity.release_point.is_none() {
+            // A switch earlier in this group may have made the first record.
+            activity.release_point.clone_from(&old.activity.release_point);
+        }
         if activity.old_copies != old.activity.old_copies {
             self.forget_removed_copies(id, &mut activity);
         }
@@ -84,6 +104,7 @@ impl Txn {
         if is_last_pass && let Some(task) = self.tables.tasks_of_volume(&volume).next() {
             return invalid(format!("task {} may still write to volume {name}", task.name()));
         }
+        self.resume_after_restore(&volume)?;
         self.update(volume, Writer::Planner)
     }
 
@@ -196,9 +217,11 @@ impl Txn {
         };
         for mut volume in volumes.filter(affected).collect::<Vec<_>>() {
             volume.activity.operation = None;
+            self.resume_after_restore(&volume)?;
             volume.activity.moved_from = Vec::new();
             volume.activity.superseded = Vec::new();
             volume.activity.standby_round = None;
+            volume.activity.snapshot = None;
             self.update(volume, Writer::Planner)?;
         }
         Ok(())

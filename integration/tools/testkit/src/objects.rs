@@ -3,10 +3,12 @@
 //!
 //! For services and networks, use `Service::new` and `Network::new`.
 
+use swarm_types::history::{RestoreSource, SourceKind};
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, OperationProgress, StandbyCopy,
 };
+use swarm_types::object::volume_restore::StackRestore;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::node::{NodeRole, NodeSpec};
 use swarm_types::spec::secret::SecretSpec;
@@ -112,10 +114,15 @@ pub fn operation(kind: OperationKind, node: NodeId) -> Operation {
         id: OperationId::MIN,
         kind,
         failover_began_as: None,
+        group: 0,
+        data_revision: None,
+        nodes: Vec::new(),
+        reported: None,
         phase: OperationPhase::Copying,
         node,
         copy: String::new(),
         snapshot: String::new(),
+        restore: None,
         new_volume: String::new(),
         is_scheduled: true,
         by_deployer: false,
@@ -124,4 +131,26 @@ pub fn operation(kind: OperationKind, node: NodeId) -> Operation {
         stopping_since: None,
         progress: OperationProgress { bytes: 1_000, total_bytes: 4_000, ..Default::default() },
     }
+}
+
+/// An admin's restore of a stack that changes no spec.
+#[must_use]
+pub fn stack_restore(name: &str) -> StackRestore {
+    StackRestore {
+        name: name.to_owned(),
+        revision: None,
+        taken_at: None,
+        is_before_release: false,
+        progress_deadline: swarm_types::defaults::PROGRESS_DEADLINE,
+        principal: swarm_types::Principal::LocalAdmin,
+        caller: "ann".to_owned(),
+        stopped: Vec::new(),
+    }
+}
+
+/// A snapshot in the history of a volume, on the volume's node.
+#[must_use]
+pub fn history_source(volume: &str) -> RestoreSource {
+    let id = OperationId::MAX.to_string();
+    RestoreSource { volume: volume.to_owned(), kind: SourceKind::Local, id, node: None }
 }

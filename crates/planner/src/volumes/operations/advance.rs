@@ -8,9 +8,10 @@ use swarm_types::object::volume_operation::{OperationKind, OperationPhase};
 use swarm_types::{Change, Reason, Task, TaskState};
 
 use super::auto_failover::{awaits_turn, withdraw};
-use super::conversion;
 use super::failover::{follow_source, with_advice};
 use super::running::{Running, Step, VolumeDecision};
+use super::{AddSpecs, stack_stop};
+use super::{conversion, point};
 use crate::disruption::{RETRY, check_disruption};
 use crate::fencing::fenced_at;
 use crate::node_names::node_name;
@@ -21,11 +22,15 @@ use crate::volumes::locate::locate;
 use crate::volumes::orphan::orphan_fenced_at;
 
 /// How long tasks may take to end, in addition to their grace period. Running jobs get this time too.
-const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often an automatic failover checks whether the previous failover has placed its tasks.
 const TURN_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(super) fn step(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
+pub(super) fn step(
+    builder: &mut PlanBuilder<'_>,
+    running: &Running<'_>,
+    add_specs: AddSpecs,
+) -> Step {
     let withdrawn = withdraw(builder.view, running, builder.now)
         .or_else(|| conversion::withdraw(builder.view, running));
     if let Some(decision) = withdrawn.or_else(|| follow_source(builder.view, running, builder.now))
@@ -37,15 +42,16 @@ pub(super) fn step(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
         return Step::Decide(running.fail(fault, builder.now));
     }
     match running.operation.phase {
-        OperationPhase::Stopping => stop_tasks(builder, running),
-        OperationPhase::Copying | OperationPhase::Finishing => Step::Wait(None),
+        OperationPhase::Stopping => stop_tasks(builder, running, add_specs),
+        _ => point::await_nodes(builder.view, running, builder.now),
     }
 }
 
 /// Why the operation cannot go on; `None` if it can.
 pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationFault> {
     let operation = running.operation;
-    let mut nodes = running.worker().into_iter().chain([operation.node]);
+    let mut nodes =
+        running.worker().into_iter().chain([operation.node]).chain(operation.nodes.iter().copied());
     if let Some(node) = nodes.find(|node| view.is_down(*node)) {
         return Some(OperationFault::NodeDown { node: node_name(view, node) });
     }
@@ -58,7 +64,7 @@ pub(super) fn fault(view: &Snapshot, running: &Running<'_>) -> Option<OperationF
     volumes.find_map(|(volume, _)| Some(locate(view, volume, |_| true).err()?.into()))
 }
 
-fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
+fn stop_tasks(builder: &mut PlanBuilder<'_>, running: &Running<'_>, add_specs: AddSpecs) -> Step {
     let view = builder.view;
     let now = builder.now;
     let operation = running.operation;
@@ -84,6 +90,9 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
             Ok(at) => safe_at = safe_at.max(at),
             Err(fault) => return Step::Decide(running.fail(fault, now)),
         }
+    }
+    if let Some(step) = stack_stop::step(view, running, now) {
+        return step;
     }
     if let Err(over) = check_disruption(view, &stop(running, &tasks).changes, now) {
         // The second half of the time is for the stop itself.
@@ -116,14 +125,23 @@ fn stop_tasks(builder: &PlanBuilder<'_>, running: &Running<'_>) -> Step {
         None if safe_at > now => Step::Wait(Some(safe_at)),
         None if has_last_pass => Step::Decide(running.enter(OperationPhase::Finishing, now)),
         None if awaits_turn(view, running, now) => Step::Wait(Some(now.after(TURN_INTERVAL))),
-        None => {
-            let mut switch = running.switch(view, now);
-            // A node that returns during the wait renews its leases, and has all writes.
-            let lost = running.first.node.filter(|node| view.is_down(*node));
-            switch.expect.extend(lost.map(|node| builder.unchanged(node)));
-            Step::Decide(switch)
-        }
+        None => Step::Decide(switch(builder, running, add_specs)),
     }
+}
+
+fn switch(
+    builder: &mut PlanBuilder<'_>,
+    running: &Running<'_>,
+    add_specs: AddSpecs,
+) -> VolumeDecision {
+    let view = builder.view;
+    let now = builder.now;
+    let mut switch = running.switch(view, now);
+    // A node that returns during the wait renews its leases, and has all writes.
+    let homes = running.volumes.iter().filter_map(|(volume, _)| volume.node);
+    switch.expect.extend(homes.filter(|it| view.is_down(*it)).map(|it| builder.unchanged(it)));
+    add_specs(builder, running.operation, switch)
+        .unwrap_or_else(|why| running.fail(OperationFault::SpecsRefused { why }, now))
 }
 
 /// How long the tasks may take to end. A node that does not answer stops a task only after its lease.

@@ -1,4 +1,4 @@
-//! Chooses the moment at which the plain volumes of a group with a standby label move into the pool.
+//! Chooses the moment at which the plain volumes of a group that needs snapshots move into the pool.
 //!
 //! No user has ordered the stop for a certain time, so it gives way to all work that it could break.
 
@@ -61,14 +61,14 @@ pub(super) fn withdraw(view: &Snapshot, running: &Running<'_>) -> Option<VolumeD
         return None;
     }
     let group = VolumeGroup::of(view, running.first);
-    let is_needless = group.standby_interval().is_none();
+    let is_needless = !group.needs_pool();
     let gives_way = match running.operation.phase {
         OperationPhase::Copying => is_needless,
         OperationPhase::Stopping => {
             let tasks = tasks_of(view, running.volumes.iter().map(|(volume, _)| *volume));
             tasks.iter().any(|it| it.wanted()) && (is_needless || is_changing(view, &group))
         }
-        OperationPhase::Finishing => false,
+        OperationPhase::Preparing | OperationPhase::Freezing | OperationPhase::Finishing => false,
     };
     gives_way.then(|| {
         let mut decision = VolumeDecision::default();

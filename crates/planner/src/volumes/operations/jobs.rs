@@ -24,7 +24,9 @@ pub fn volume_jobs(view: &Snapshot, node: NodeId) -> Vec<VolumeJob> {
         volume.operations().filter(move |it| is_home || it.node == node).map(|it| it.id)
     });
     let operations = BTreeSet::from_iter(operations).into_iter();
-    operations.filter_map(|id| job(view, &Running::find(view, node, id)?, node)).collect()
+    operations
+        .filter_map(|id| job(view, &Running::find(view, node, id)?.part(node)?, node))
+        .collect()
 }
 
 fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob> {
@@ -32,8 +34,9 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
     let worker = running.worker()?;
     let is_transfer = operation.kind.is_transfer();
     let is_receiver = is_transfer && operation.node == node;
-    let has_work =
-        is_transfer || operation.kind.has_last_pass() || operation.phase == OperationPhase::Copying;
+    let has_work = is_transfer
+        || operation.kind.has_last_pass()
+        || operation.phase != OperationPhase::Stopping;
     if !has_work || !is_receiver && worker != node || fault(view, running).is_some() {
         return None;
     }
@@ -43,6 +46,8 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
     let peer_keys = peer_node.into_iter().flat_map(|it| [&it.key_fingerprint, &it.manager_key]);
     let needs_images = operation.node == node && operation.kind != OperationKind::Convert;
     let needs_images = needs_images && (is_transfer || operation.kind.switches_copy());
+    // The images of a bad release may be missing, and must not delay the way back.
+    let stays = operation.restore.is_some() && running.first.node == Some(node);
     Some(VolumeJob {
         id: operation.id,
         volumes: running.volumes.iter().map(|(volume, it)| for_job(view, volume, it)).collect(),
@@ -50,7 +55,7 @@ fn job(view: &Snapshot, running: &Running<'_>, node: NodeId) -> Option<VolumeJob
         peer_keys: peer_keys.filter(|key| !key.is_empty()).cloned().collect(),
         peer_addr: peer_addr.map(|addr| addr.to_string()).unwrap_or_default(),
         is_receiver,
-        images: if needs_images { images(view, running.first) } else { Vec::new() },
+        images: if needs_images && !stays { images(view, running.first) } else { Vec::new() },
         repositories: Vec::new(),
         repository_fault: None,
     })
@@ -64,6 +69,7 @@ fn for_node(volume: &Volume) -> Volume {
     volume.activity.superseded.clear();
     volume.activity.operation = None;
     volume.activity.standby_round = None;
+    volume.activity.snapshot = None;
     volume
 }
 

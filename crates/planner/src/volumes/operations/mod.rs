@@ -4,9 +4,12 @@
 //! move, conversion   Copying -> Stopping -> Finishing -> switch
 //! restore, failover  Copying -> Stopping -> switch
 //! import                        Stopping -> switch
+//! restore point      (Preparing ->) Freezing -> Copying -> end
+//! backup             (Preparing -> Freezing ->) Copying -> end
 //! all others         Copying -> end
 //! ```
 //!
+//! The phases in parentheses save several nodes as one [`point`] in time.
 //! A failover copies nothing in its first phase: the standby node checks that it can run the services.
 //! While the source is healthy, a [`failover`] runs as a move. The leader starts an [`auto_failover`] itself.
 //!
@@ -23,26 +26,37 @@ mod conversion;
 mod failover;
 mod jobs;
 mod obsolete;
+mod point;
+pub(crate) mod release_point;
 mod report;
+pub(crate) mod restore;
 mod retry;
 pub(crate) mod running;
+mod stack_stop;
 mod start;
 mod timer;
+mod whole_stack;
 
 use std::collections::BTreeSet;
 
 use swarm_state::Snapshot;
 use swarm_types::fault::OperationFault;
+use swarm_types::object::volume_operation::Operation;
 use swarm_types::{ClusterTime, ObjectId, Reason, Volume, VolumeId};
 
 pub use jobs::{adopted_copies, moved_copies, volume_jobs};
 pub use obsolete::obsolete_copies;
 pub use report::{JobReport, report_job};
+pub(crate) use start::empty_volume;
 pub use start::{OperationRequest, start_operation};
 
 use super::standby::affected_by;
 use crate::plan_builder::PlanBuilder;
 use running::{Running, Step, VolumeDecision};
+
+/// Adds the earlier specs to the switch of a stack's restore. Deployments are a layer above volumes.
+pub(crate) type AddSpecs =
+    fn(&mut PlanBuilder<'_>, &Operation, VolumeDecision) -> Result<VolumeDecision, String>;
 
 /// Ends the operation of a volume and its group. A concurrent standby round continues.
 ///
@@ -64,6 +78,7 @@ pub fn cancel_operation(
 pub(crate) fn plan(
     builder: &mut PlanBuilder<'_>,
     ids: &BTreeSet<VolumeId>,
+    add_specs: AddSpecs,
 ) -> Vec<(VolumeId, ClusterTime)> {
     let view = builder.view;
     let now = builder.now;
@@ -78,8 +93,9 @@ pub(crate) fn plan(
         builder.examined += 1;
         let mut step = Step::Wait(None);
         for running in Running::all_of(view, volume) {
-            step = step.or_else(|| advance::step(builder, &running));
+            step = step.or_else(|| advance::step(builder, &running, add_specs));
         }
+        step = step.or_else(|| release_point::step(builder, volume));
         step = step.or_else(|| auto_failover::step(builder, volume));
         match step.or_else(|| timer::step(builder, volume)) {
             Step::Wait(until) => wakes.extend(until.map(|at| (volume.id, at))),

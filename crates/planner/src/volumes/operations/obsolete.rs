@@ -4,6 +4,7 @@
 //! `swarm doctor` names and a user removes.
 
 use swarm_state::Snapshot;
+use swarm_types::history::{HistorySnapshot, SnapshotReason};
 use swarm_types::object::old_copy::SupersededCopy;
 use swarm_types::object::volume::{CurrentCopy, ReportedVolume};
 use swarm_types::object::volume_job::ObsoleteCopy;
@@ -33,10 +34,29 @@ fn obsolete(view: &Snapshot, node: NodeId, copy: &ReportedVolume) -> Option<Obso
         && is_readable(view, volume)
         && volume.operations().all(|it| !it.kind.switches_copy());
     let is_mounted = view.tasks_mounting(&copy.name).any(|task| task.node == Some(node));
+    let keep_as = if record.joins_history { Some(replaced(volume, copy)?) } else { None };
     (is_safe && !is_mounted && !record.awaits_round).then(|| ObsoleteCopy {
         name: copy.name.clone(),
         copy: mark.id,
         snapshot: record.snapshot.clone(),
+        keep_as,
+    })
+}
+
+/// The snapshot that an old copy becomes. It keeps its id, so the command that undoes the restore stays valid.
+fn replaced(volume: &Volume, copy: &ReportedVolume) -> Option<HistorySnapshot> {
+    let old = volume.old_copy(&copy.name, copy.mark)?;
+    let taken_at = volume.meta.wall_time(old.left_at);
+    Some(HistorySnapshot {
+        id: volume.old_copy_id(old)?,
+        volume: volume.id,
+        name: volume.name().to_owned(),
+        stack: volume.stack.clone(),
+        generation: old.generation,
+        reason: SnapshotReason::Replaced,
+        taken_at,
+        completed_at: taken_at,
+        revision: old.revision,
     })
 }
 
@@ -49,6 +69,7 @@ fn named(node: NodeId, name: String) -> SupersededCopy {
         snapshot,
         awaits_round: false,
         is_unfinished: false,
+        joins_history: false,
     }
 }
 
@@ -63,9 +84,11 @@ fn add(activity: &mut VolumeActivity, record: SupersededCopy) {
     records.drain(..records.len().saturating_sub(MAX_RECORDS));
 }
 
-/// Records the copy that a round or a conversion may have made before it failed or was given up.
+/// Records the copy that an operation may have made before it failed or was given up, if it is cheap to make
+/// again.
 pub(super) fn leave_unfinished(activity: &mut VolumeActivity, operation: &Operation) {
-    if matches!(operation.kind, OperationKind::Standby | OperationKind::Convert) {
+    let is_local = operation.kind == OperationKind::Restore && operation.backup_source().is_none();
+    if is_local || matches!(operation.kind, OperationKind::Standby | OperationKind::Convert) {
         let copy = named(operation.node, operation.copy.clone());
         add(activity, SupersededCopy { is_unfinished: true, ..copy });
     }
@@ -85,6 +108,19 @@ pub(super) fn leave_current(activity: &mut VolumeActivity, volume: &Volume) {
         let generation = volume.generation;
         let copy = named(node, String::new());
         add(activity, SupersededCopy { generation, snapshot, awaits_round: true, ..copy });
+    }
+}
+
+/// Gives up the current copy for a restored one. Its data stays in the history, and is newer than the standby's.
+pub(super) fn leave_to_history(activity: &mut VolumeActivity, volume: &Volume) {
+    leave_standby(activity);
+    activity.orphaned_writer = None;
+    if let Some(node) = volume.node {
+        let copy = named(node, String::new());
+        add(
+            activity,
+            SupersededCopy { generation: volume.generation, joins_history: true, ..copy },
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! Handles the report of a node on its job.
 
 use swarm_state::Snapshot;
-use swarm_types::fault::OperationFault;
+use swarm_types::fault::{OperationFault, OperationWarning};
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
     BackupRecord, OperationKind, OperationOutcome, OperationPhase, OperationProgress, PhaseResult,
@@ -13,8 +13,8 @@ use swarm_types::{Change, ClockReading, IdSource, Meta, NodeId, OperationId, Vol
 
 use super::advance::fault;
 use super::failover::with_advice;
-use super::obsolete;
 use super::running::{Running, VolumeDecision, ended};
+use super::{obsolete, point};
 use crate::volumes::group::VolumeGroup;
 use crate::volumes::standby::is_reported;
 use crate::volumes::target::check_target;
@@ -42,12 +42,13 @@ pub fn report_job(
     clock: ClockReading,
 ) -> VolumeDecision {
     let now = clock.now;
-    let running = Running::find(view, node, id).filter(|running| running.worker() == Some(node));
-    let Some(running) = running else { return VolumeDecision::default() };
+    let Some(running) = Running::find(view, node, id) else { return VolumeDecision::default() };
+    let part = running.part(node).filter(|it| it.worker() == Some(node));
+    let Some(part) = part else { return VolumeDecision::default() };
     let phase = running.operation.phase;
     match report {
         JobReport::Progress(progress) => {
-            let volumes = running.volumes.iter();
+            let volumes = part.volumes.iter();
             let changes = volumes.map(|(it, _)| Change::ReportVolumeProgress(it.id, id, *progress));
             VolumeDecision { changes: changes.collect(), ..VolumeDecision::default() }
         }
@@ -56,48 +57,83 @@ pub fn report_job(
         JobReport::Done(result) if result.phase != phase || phase == OperationPhase::Stopping => {
             VolumeDecision::default()
         }
-        JobReport::Done(result) => done(view, &running, result, ids, clock)
+        JobReport::Done(result) => done(view, &running, &part, result, ids, clock)
             .unwrap_or_else(|fault| running.fail(fault, now)),
     }
 }
 
+/// Ends the phase if the node of `part` is the last one to finish it.
 fn done(
     view: &Snapshot,
     running: &Running<'_>,
+    part: &Running<'_>,
     result: &PhaseResult,
     ids: &mut IdSource,
     clock: ClockReading,
 ) -> Result<VolumeDecision, OperationFault> {
-    let now = clock.now;
     fault(view, running).map_or(Ok(()), Err)?;
-    let kind = running.operation.kind;
-    match kind {
-        OperationKind::Move => check_move(view, running)?,
-        OperationKind::Backup | OperationKind::Standby
-            if result.snapshots.len() != running.volumes.len() =>
-        {
-            return Err(OperationFault::NotAllSaved);
+    check_result(view, part, result)?;
+    let mut results = Vec::new();
+    for other in running.parts() {
+        match other.operation.reported.as_ref() {
+            _ if other.operation.node == part.operation.node => results.push((other, result)),
+            Some(reported) => results.push((other, reported)),
+            None => return Ok(await_others(running, part, result)),
         }
-        OperationKind::Standby if is_idle_round(view, running, result) => {}
-        OperationKind::Restore
-        | OperationKind::RestoreAs
-        | OperationKind::Standby
-        | OperationKind::Failover => {
-            running.missing_copy(view).map_or(Ok(()), Err)?;
-        }
-        _ => {}
     }
+    let kind = running.operation.kind;
     match result.phase {
-        OperationPhase::Finishing => Ok(running.switch(view, now)),
-        _ if kind.switches_copy() => Ok(running.enter(OperationPhase::Stopping, now)),
+        OperationPhase::Preparing => Ok(point::pass_barrier(running, OperationPhase::Freezing)),
+        OperationPhase::Freezing => Ok(point::pass_barrier(running, OperationPhase::Copying)),
+        OperationPhase::Finishing => Ok(running.switch(view, clock.now)),
+        _ if kind.switches_copy() => Ok(running.enter(OperationPhase::Stopping, clock.now)),
         _ => {
-            let mut decision = record(view, running, result, clock);
+            let mut decision = VolumeDecision::default();
+            for (part, result) in results {
+                let recorded = record(view, &part, result, clock);
+                decision.expect.extend(recorded.expect);
+                decision.changes.extend(recorded.changes);
+            }
             if kind == OperationKind::RestoreAs {
                 decision.changes.push(restored_volume(view, running, ids)?);
             }
             Ok(decision)
         }
     }
+}
+
+fn check_result(
+    view: &Snapshot,
+    part: &Running<'_>,
+    result: &PhaseResult,
+) -> Result<(), OperationFault> {
+    use OperationKind::{Backup, Failover, Move, Restore, RestoreAs, Standby};
+    match part.operation.kind {
+        Move => check_move(view, part),
+        Backup if result.phase != OperationPhase::Copying => Ok(()),
+        Backup | Standby if result.snapshots.len() != part.volumes.len() => {
+            Err(OperationFault::NotAllSaved)
+        }
+        Standby if is_idle_round(view, part, result) => Ok(()),
+        Restore | RestoreAs | Standby | Failover => part.missing_copy(view).map_or(Ok(()), Err),
+        _ => Ok(()),
+    }
+}
+
+/// Stores a node's result. The decision depends on all volumes: two nodes that report at the same time
+/// must not both wait for the other.
+fn await_others(running: &Running<'_>, part: &Running<'_>, result: &PhaseResult) -> VolumeDecision {
+    let mut decision = VolumeDecision::default();
+    for &(volume, operation) in &running.volumes {
+        if operation.node == part.operation.node {
+            let mut operation = operation.clone();
+            operation.reported = Some(result.clone());
+            decision.set(volume, volume.activity.with(operation));
+        } else {
+            decision.expect_unchanged(volume);
+        }
+    }
+    decision
 }
 
 /// Services may have changed since the move began.
@@ -147,8 +183,9 @@ fn record(
                 let is_partial = volume.policy().path.is_some();
                 let taken_at = taken_at.wall(clock.ahead);
                 activity.last_backup = Some(BackupRecord { snapshot, taken_at, is_partial });
-                let policies =
-                    Vec::from_iter(running.volumes.iter().map(|it| it.0.policy().clone()));
+                warn_if_alone(volume, &mut activity);
+                let group = running.volumes.iter().filter(|(_, it)| it.group == operation.group);
+                let policies = Vec::from_iter(group.map(|(it, _)| it.policy().clone()));
                 activity.min_retention = Some(activity.retention(Retention::of_group(&policies)));
             }
             OperationKind::Expire => {
@@ -180,6 +217,17 @@ fn record(
         decision.set(volume, activity);
     }
     decision
+}
+
+/// Adds a warning to the new outcome if this backup has replaced a failed one of the whole stack.
+fn warn_if_alone(volume: &Volume, activity: &mut VolumeActivity) {
+    let previous = volume.activity.outcome(OperationKind::Backup).and_then(|it| it.fault.as_ref());
+    if let Some(OperationFault::StackBackupFailed { cause }) = previous
+        && volume.operation().is_some_and(|it| it.is_scheduled)
+        && let Some(outcome) = activity.outcomes.last_mut()
+    {
+        outcome.warnings.push(OperationWarning::SavedAlone { cause: cause.clone() });
+    }
 }
 
 fn restored_volume(

@@ -1,10 +1,11 @@
 //! A running operation, and the decisions that advance or end it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_state::Snapshot;
-use swarm_types::fault::OperationFault;
+use swarm_types::fault::{OperationFault, OperationWarning};
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::object::volume_operation::{
@@ -12,8 +13,9 @@ use swarm_types::object::volume_operation::{
 };
 use swarm_types::{Change, ClusterTime, Expect, Expected, NodeId, ObjectId, OperationId, Volume};
 
-use super::{auto_failover, failover, obsolete, retry};
+use super::{auto_failover, failover, obsolete, restore, retry};
 use crate::node_names::node_name;
+use crate::volumes::history::stack_revision;
 use crate::volumes::repository::record_damage;
 
 /// Maximum number of sources of moves that a volume remembers. A user must remove older ones.
@@ -47,7 +49,7 @@ impl VolumeDecision {
 
 /// A running operation with its volumes.
 pub(super) struct Running<'v> {
-    /// The operation as recorded in the first volume. The volumes differ only in [`Operation::copy`].
+    /// The operation as recorded in the first volume. The volumes differ in their copy and their node.
     pub(super) operation: &'v Operation,
     /// Not empty, and sorted by name.
     pub(super) volumes: Vec<(&'v Volume, &'v Operation)>,
@@ -60,14 +62,32 @@ impl<'v> Running<'v> {
         volume.operations().filter_map(|it| Self::of(view, it)).collect()
     }
 
-    pub(super) fn of(view: &'v Snapshot, &Operation { id, node, .. }: &Operation) -> Option<Self> {
-        let all = view.volumes_concerning(node).map(Arc::as_ref);
+    pub(super) fn of(view: &'v Snapshot, operation: &Operation) -> Option<Self> {
+        let nodes = operation.nodes.iter().chain([&operation.node]);
+        let all = nodes.flat_map(|node| view.volumes_concerning(*node)).map(Arc::as_ref);
         let all = all.flat_map(|volume| volume.operations().map(move |it| (volume, it)));
         let mut volumes: Vec<(&Volume, &Operation)> =
-            all.filter(|(_, operation)| operation.id == id).collect();
+            all.filter(|(_, it)| it.id == operation.id).collect();
         volumes.sort_by(|left, right| left.0.name().cmp(right.0.name()));
+        volumes.dedup_by_key(|(volume, _)| volume.id);
+        Self::new(volumes)
+    }
+
+    fn new(volumes: Vec<(&'v Volume, &'v Operation)>) -> Option<Self> {
         let &(first, operation) = volumes.first()?;
         Some(Self { operation, volumes, first })
+    }
+
+    /// The volumes in a node's job. Both ends of a transfer have all of them.
+    pub(super) fn part(&self, node: NodeId) -> Option<Self> {
+        let volumes = self.volumes.iter().copied();
+        Self::new(volumes.filter(|(_, it)| it.nodes.is_empty() || it.node == node).collect())
+    }
+
+    /// The part of each node that reports a result.
+    pub(super) fn parts(&self) -> Vec<Self> {
+        let nodes = BTreeSet::from_iter(self.volumes.iter().map(|(_, it)| it.node));
+        nodes.into_iter().filter_map(|node| self.part(node)).collect()
     }
 
     /// The operation with that id; `None` if it has ended, or does not concern the node.
@@ -85,7 +105,8 @@ impl<'v> Running<'v> {
         let mut decision = VolumeDecision::default();
         for &(volume, operation) in &self.volumes {
             let stopping_since = operation.stopping_since.or(Some(now));
-            let operation = Operation { phase, stopping_since, ..operation.clone() };
+            let operation =
+                Operation { phase, stopping_since, reported: None, ..operation.clone() };
             decision.set(volume, volume.activity.with(operation));
         }
         decision
@@ -93,6 +114,14 @@ impl<'v> Running<'v> {
 
     pub(super) fn fail(&self, fault: OperationFault, now: ClusterTime) -> VolumeDecision {
         let mut decision = VolumeDecision::default();
+        let is_of_schedule =
+            self.operation.kind == OperationKind::Backup && self.operation.is_scheduled;
+        let has_several_groups = self.volumes.iter().any(|(_, it)| it.group > 0);
+        let fault = if is_of_schedule && has_several_groups && fault != OperationFault::Cancelled {
+            OperationFault::StackBackupFailed { cause: Box::new(fault) }
+        } else {
+            fault
+        };
         let outcome = OperationOutcome { fault: Some(fault), ..self.success(now) };
         self.volumes.iter().for_each(|(volume, _)| decision.set(volume, ended(volume, &outcome)));
         decision
@@ -108,11 +137,12 @@ impl<'v> Running<'v> {
 
     /// Why the node of the new copies does not report all of them; `None` if it does.
     pub(super) fn missing_copy(&self, view: &Snapshot) -> Option<OperationFault> {
-        let node = view.node(&self.operation.node);
-        let mut copies = self.volumes.iter().map(|(_, operation)| &operation.copy);
-        let copy = copies.find(|copy| node.is_none_or(|node| node.volume(copy).is_none()))?;
-        let node = node_name(view, self.operation.node);
-        Some(OperationFault::CopyMissing { node, copy: copy.clone() })
+        let is_missing = |it: &&Operation| {
+            view.node(&it.node).is_none_or(|node| node.volume(&it.copy).is_none())
+        };
+        let missing = self.volumes.iter().map(|(_, it)| *it).find(is_missing)?;
+        let node = node_name(view, missing.node);
+        Some(OperationFault::CopyMissing { node, copy: missing.copy.clone() })
     }
 
     /// Makes the new copies current.
@@ -136,13 +166,18 @@ impl<'v> Running<'v> {
             let name = operation.copy.clone();
             let mut activity = ended(volume, &outcome);
             activity.leave_generation(volume.generation, outcome.kind.as_str(), now);
+            if let Some(left) = activity.old_copy_mut(volume.generation) {
+                left.replaced_by = Some(operation.id);
+                left.cause = Some(operation.kind);
+                left.revision = stack_revision(view, &volume.stack);
+            }
             if let Some(lost) = lost_writes {
                 auto_failover::record_loss(&mut activity, volume.generation, lost);
             }
             decision.set(volume, activity.clone());
             // This also forgets the standby copy and the sources of moves.
             decision.changes.push(Change::AdoptVolume { volume: volume.id, node, name });
-            if let Some(mut activity) = continued(volume, operation, activity, now) {
+            if let Some(mut activity) = continued(view, volume, operation, activity, now) {
                 // The later writes in one old copy of a group, such as a log, are useless without the others.
                 if self.volumes.len() > 1 {
                     activity.superseded.retain(|it| it.snapshot.is_empty());
@@ -154,8 +189,10 @@ impl<'v> Running<'v> {
     }
 }
 
-/// The activity after a switch to a copy of the same data; `None` for a restore and an import.
+/// The activity after a switch to a copy of the same data, or after a restore that the history can undo.
+/// `None` if the other copies may now be the only trace of the earlier data.
 fn continued(
+    view: &Snapshot,
     volume: &Volume,
     operation: &Operation,
     mut activity: VolumeActivity,
@@ -175,6 +212,11 @@ fn continued(
         activity.moved_from.retain(|it| Some(it.moved_at) <= standby_at);
         obsolete::leave_current(&mut activity, volume);
         activity.orphaned_writer = None;
+    } else if operation.kind == OperationKind::Restore && restore::kept_for(view, volume).is_some()
+    {
+        obsolete::leave_to_history(&mut activity, volume);
+        activity.forget_failures();
+        return Some(activity);
     } else {
         return None;
     }
@@ -190,6 +232,17 @@ pub(super) fn ended(volume: &Volume, outcome: &OperationOutcome) -> VolumeActivi
     if let Some(fault) = &outcome.fault {
         retry::record_failure(volume, outcome.kind, fault, &mut activity);
         operation.iter().for_each(|it| obsolete::leave_unfinished(&mut activity, it));
+    }
+    match (&operation, &mut activity.release_point) {
+        (Some(it), _) if it.kind == OperationKind::Backup => activity.backup_group = it.group,
+        (Some(it), Some(point)) if it.kind == OperationKind::Snapshot && it.is_scheduled => {
+            let missing = outcome.fault.clone().map(|fault| OperationWarning::NoRestorePoint {
+                volume: volume.name().to_owned(),
+                cause: Box::new(fault),
+            });
+            point.warning = missing.or_else(|| outcome.warnings.first().cloned());
+        }
+        _ => {}
     }
     activity.outcomes.retain(|it| it.kind != outcome.kind);
     activity.outcomes.push(outcome.clone());

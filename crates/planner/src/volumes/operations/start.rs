@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_state::Snapshot;
 use swarm_types::fault::{CopyFault, OperationFault};
+use swarm_types::history::{RestoreSource, SourceKind};
+use swarm_types::labels::Kind;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope, is_volume_name};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationOutcome, OperationPhase, OperationProgress, VolumeActivity,
@@ -17,13 +19,15 @@ use swarm_types::{
 use super::advance::needs_force;
 use super::budget;
 use super::failover::{as_move, standby_node};
-use super::obsolete;
 use super::running::{Running, VolumeDecision, ended};
+use super::{obsolete, restore, whole_stack};
 use crate::fit::services::best_node_for;
+use crate::mounts::{Mounter, options, users_of};
 use crate::node_names::{hostname, node_name};
 use crate::volumes::backup_hook;
 use crate::volumes::folders::check_move;
 use crate::volumes::group::{VolumeGroup, is_node_unreachable, is_unreachable, tasks_of};
+use crate::volumes::history::stack_revision;
 use crate::volumes::locate::locate;
 use crate::volumes::orphan::{orphan_needs_force, orphaned_writer};
 use crate::volumes::pool::is_plain;
@@ -38,11 +42,14 @@ pub struct OperationRequest {
     /// What it does.
     pub kind: OperationKind,
     /// Name of the volume. A restore and an import create an unknown one.
+    /// Empty for a backup or a restore point of the whole `stack`.
     pub volume: String,
     /// The stack of a volume that the operation creates.
     pub stack: String,
     /// The node of the new copy. Without it, a move chooses one, and a restore takes the volume's.
     pub node: Option<NodeId>,
+    /// For a restore: a state of the volume; `None` for its newest backup.
+    pub source: Option<RestoreSource>,
     /// As [`Operation::snapshot`].
     pub snapshot: String,
     /// As [`Operation::new_volume`].
@@ -69,6 +76,7 @@ impl OperationRequest {
             volume,
             stack: String::new(),
             node: None,
+            source: None,
             snapshot,
             new_volume,
             copy,
@@ -78,11 +86,16 @@ impl OperationRequest {
         }
     }
 
+    pub(super) fn has_local_source(&self) -> bool {
+        self.source.as_ref().is_some_and(|it| it.kind != SourceKind::Backup)
+    }
+
     pub(super) fn operation(&self, volume: &Volume, node: NodeId, now: ClusterTime) -> Operation {
         use OperationKind::{Backup, Check, Cleanup, Expire, Failover, Import};
         let is_copied = self.kind == Import;
         let copy = match self.kind {
             Backup | Check | Cleanup | Expire | Import => self.copy.clone(),
+            OperationKind::Snapshot => String::new(),
             Failover => volume.activity.standby.iter().map(|it| it.name.as_str()).collect(),
             _ => copy_name(volume.name(), self.kind, self.id),
         };
@@ -90,9 +103,14 @@ impl OperationRequest {
             id: self.id,
             kind: self.kind,
             failover_began_as: None,
+            group: 0,
+            data_revision: None,
+            nodes: Vec::new(),
+            reported: None,
             phase: if is_copied { OperationPhase::Stopping } else { OperationPhase::Copying },
             node,
             copy,
+            restore: None,
             snapshot: self.snapshot.clone(),
             new_volume: self.new_volume.clone(),
             is_scheduled: false,
@@ -124,6 +142,9 @@ pub fn start_operation(
     {
         return Err("invalid snapshot or volume name: use at most 255 printable bytes".to_owned());
     }
+    if request.volume.is_empty() || request.kind == OperationKind::Snapshot {
+        return whole_stack::start(view, request, now);
+    }
     let Some(volume) = view.volume_by_name(&request.volume) else {
         return start_on_new_volume(view, request, ids, now);
     };
@@ -133,12 +154,18 @@ pub fn start_operation(
     let Checked { volumes, node, mut warnings } =
         check(view, volume, actual, now).map_err(|it| it.with_advice())?;
     warnings.extend(note);
+    warnings.extend(restore::review(view, request, &volumes, node)?);
     let mut decision = VolumeDecision { warnings, ..VolumeDecision::default() };
     let mut changed = end_other_operations(view, &volumes, request, now)?;
     for &volume in &volumes {
         let activity = &mut changed.entry(volume.id).or_insert_with(|| volume.clone()).activity;
-        *activity =
-            activity.with(Operation { failover_began_as, ..actual.operation(volume, node, now) });
+        let data_revision = stack_revision(view, &volume.stack);
+        *activity = activity.with(Operation {
+            failover_began_as,
+            data_revision,
+            restore: restore::part_in(view, request, volume, node)?,
+            ..actual.operation(volume, node, now)
+        });
     }
     changed.values().for_each(|volume| decision.set(volume, volume.activity.clone()));
     budget::admit(view, actual, &volumes, &mut decision, now)?;
@@ -146,7 +173,7 @@ pub fn start_operation(
 }
 
 /// The volumes whose operations the request replaces, without these operations.
-fn end_other_operations(
+pub(super) fn end_other_operations(
     view: &Snapshot,
     volumes: &[&Volume],
     request: &OperationRequest,
@@ -158,8 +185,9 @@ fn end_other_operations(
         for running in all.iter().filter(|it| it.operation.kind.excludes(request.kind)) {
             let Operation { kind, is_scheduled, phase, .. } = *running.operation;
             // The managers notice a dead host only after its heartbeat has timed out.
-            let is_given_up = is_node_unreachable(view, running.worker())
-                || request.force && !kind.switches_copy();
+            let is_given_up =
+                running.parts().iter().any(|it| is_node_unreachable(view, it.worker()))
+                    || request.force && !kind.switches_copy();
             // A conversion that is replaced now would stop the services a second time.
             let has_stopped = kind == OperationKind::Convert && phase != OperationPhase::Copying;
             let gives_way =
@@ -196,11 +224,33 @@ fn start_on_new_volume(
         return Err(format!("volume {name} not found: `swarm volume ls` lists the volumes"));
     }
     check_free_name(view, name).map_err(|it| it.with_advice())?;
-    let mut volume = Volume {
-        id: ids.draw(),
+    let mut volume = empty_volume(view, ids.draw(), name, &request.stack);
+    let Checked { node, mut warnings, .. } =
+        check(view, &volume, request, now).map_err(|it| it.with_advice())?;
+    warnings.extend(restore::review(view, request, &[&volume], node)?);
+    let restore = restore::part_in(view, request, &volume, node)?;
+    volume.activity.operation =
+        Some(Operation { restore, ..request.operation(&volume, node, now) });
+    let changes = vec![Change::CreateVolume(Box::new(volume))];
+    Ok(VolumeDecision { expect: Vec::new(), changes, warnings })
+}
+
+/// A volume that an operation creates. It has the options of the stack's mounts, and gets its slot from its
+/// first task.
+pub(crate) fn empty_volume(view: &Snapshot, id: VolumeId, name: &str, stack: &str) -> Volume {
+    let mut labels = BTreeMap::new();
+    for user in
+        users_of(view, name, 1).into_iter().filter(|it| it.spec.annotations.stack() == stack)
+    {
+        for mount in Mounter::of_service(user).mounts_of(name, 1) {
+            labels.extend(options(&mount.labels));
+        }
+    }
+    Volume {
+        id,
         meta: Meta::default(),
-        annotations: Annotations { name: name.clone(), ..Annotations::default() },
-        stack: request.stack.clone(),
+        annotations: Annotations::of(Kind::Volume, name.to_owned(), labels),
+        stack: stack.to_owned(),
         scope: VolumeScope::Single,
         slot: 1,
         anonymous_path: String::new(),
@@ -210,12 +260,7 @@ fn start_on_new_volume(
         generation: 1,
         copy: CurrentCopy::Initial,
         activity: VolumeActivity::default(),
-    };
-    let Checked { node, warnings, .. } =
-        check(view, &volume, request, now).map_err(|it| it.with_advice())?;
-    volume.activity.operation = Some(request.operation(&volume, node, now));
-    let changes = vec![Change::CreateVolume(Box::new(volume))];
-    Ok(VolumeDecision { expect: Vec::new(), changes, warnings })
+    }
 }
 
 /// A request that can start.
@@ -223,7 +268,7 @@ pub(super) struct Checked<'v> {
     pub(super) volumes: Vec<&'v Volume>,
     /// As [`Operation::node`].
     pub(super) node: NodeId,
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// Checks everything except other operations.
@@ -243,7 +288,8 @@ pub(super) fn check<'v>(
         return Err(OperationFault::PerNode { volume: name.to_owned() });
     }
     let has_repository = view.cluster().is_some_and(|it| it.spec.backup.is_some());
-    if matches!(kind, Backup | Check | Expire | Restore | RestoreAs) && !has_repository {
+    let reads_backup = matches!(kind, Restore | RestoreAs) && !request.has_local_source();
+    if (reads_backup || kind.writes_repository()) && !has_repository {
         return Err(CopyFault::NoRepository.into());
     }
     if let Some(refusal) = repository_refusal(view).filter(|_| kind.writes_repository()) {
@@ -262,11 +308,13 @@ pub(super) fn check<'v>(
             None => source(view, &group)?.id,
         },
         Convert => source(view, &group)?.id,
+        OperationKind::Snapshot => pooled_source(view, &group)?,
         Failover => standby_node(view, volume, now, &mut warnings)?,
         Check | Cleanup | Expire | Restore | RestoreAs | Import => {
-            let node = request.node.or_else(|| view.volume_node(volume));
+            let node = request.node.or_else(|| request.source.as_ref()?.node);
+            let node = node.or_else(|| view.volume_node(volume));
             let node = node.ok_or_else(|| OperationFault::NoNode { volume: name.to_owned() })?;
-            let has_choice = !matches!(kind, Check | Cleanup);
+            let has_choice = !matches!(kind, Check | Cleanup) && !request.has_local_source();
             let hint = if has_choice { "choose another one with --node" } else { "" };
             ready(view, node).ok_or_else(|| not_ready(view, node, hint))?.id
         }
@@ -275,16 +323,16 @@ pub(super) fn check<'v>(
         check_free_name(view, &request.new_volume)?;
     }
     let takes_part = |it: &&Volume| match kind {
-        Move | Standby | Backup | Failover => true,
+        Move | Standby | Backup | Failover | OperationKind::Snapshot => true,
         Convert => is_plain(view, it),
         // A backup of one folder cannot replace its volume.
-        Restore if request.with_group && it.policy().path.is_none() => true,
+        Restore if request.with_group && (!reads_backup || it.policy().path.is_none()) => true,
         _ => it.id == volume.id,
     };
     let (volumes, others): (Vec<_>, Vec<_>) = group.volumes.iter().copied().partition(takes_part);
     if matches!(kind, Restore | Import | Failover) {
         warnings.extend(check_old_writers(view, &volumes, request)?);
-        if volume.node != Some(node) {
+        if volume.node != Some(node) && kind != Restore {
             warnings.extend(check_target(view, &group, node).err().map(|it| it.with_advice()));
         }
     }
@@ -299,7 +347,7 @@ pub(super) fn check<'v>(
     Ok(Checked { volumes, node, warnings })
 }
 
-fn check_free_name(view: &Snapshot, name: &str) -> Result<(), OperationFault> {
+pub(super) fn check_free_name(view: &Snapshot, name: &str) -> Result<(), OperationFault> {
     if !is_volume_name(name) {
         return Err(OperationFault::InvalidName { volume: name.to_owned() });
     }
@@ -331,6 +379,14 @@ fn source<'v>(view: &'v Snapshot, group: &VolumeGroup<'_>) -> Result<&'v Node, O
         volumes: group.names(),
         node: node_name(view, node),
     })
+}
+
+/// As [`source`], for a group that must be in the node's pool.
+fn pooled_source(view: &Snapshot, group: &VolumeGroup<'_>) -> Result<NodeId, OperationFault> {
+    match group.unconverted(view).first() {
+        Some(plain) => Err(CopyFault::NotPooled { volume: plain.name().to_owned() }.into()),
+        None => Ok(source(view, group)?.id),
+    }
 }
 
 /// The node to which a move or a standby copy goes.

@@ -18,7 +18,7 @@ use swarm_types::{ClockReading, ClusterTime, TaskState, Timestamp, Volume};
 use super::budget::has_turn;
 use super::running::{Step, VolumeDecision, ended};
 use super::start::{OperationRequest, check};
-use super::{conversion, retry};
+use super::{conversion, retry, whole_stack};
 use crate::plan_builder::PlanBuilder;
 use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
@@ -51,17 +51,18 @@ pub(super) fn step(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     start_due(builder, volume).or_else(|| follow_label(builder, volume))
 }
 
-/// Converts the group of a volume with a standby label. Without a label, no round will release the copies
+/// Converts the group of a volume that needs the pool. Without a standby label, no round will release the copies
 /// that wait for one, so they become stale copies.
 fn follow_label(builder: &mut PlanBuilder<'_>, volume: &Volume) -> Step {
     let view = builder.view;
     let awaits_round = volume.activity.superseded.iter().any(|it| it.awaits_round);
-    if !policy(volume).needs_pool() && !awaits_round {
+    let needs_pool = volume.needs_pool() && volume.copy.has_data();
+    if !needs_pool && !awaits_round {
         return Step::Wait(None);
     }
     let group = VolumeGroup::of(view, volume);
     builder.examined += group.examined;
-    if group.standby_interval().is_none() {
+    if awaits_round && group.standby_interval().is_none() {
         let mut activity = volume.activity.clone();
         activity.superseded.retain(|it| !it.awaits_round);
         let mut decision = VolumeDecision::default();
@@ -139,6 +140,13 @@ fn start(
         Ok(checked) if checked.volumes.iter().any(|it| is_busy(it, kind)) => {
             return Step::Wait(Some(now.after(BUSY_RETRY)));
         }
+        Ok(checked) if kind == OperationKind::Backup => {
+            let point = whole_stack::scheduled(view, volume, &checked, &request, now);
+            for (volume, operation) in point.operations(view, &request, now) {
+                let operation = Operation { is_scheduled: true, ..operation };
+                decision.set(volume, volume.activity.with(operation));
+            }
+        }
         Ok(checked) => checked.volumes.into_iter().for_each(|volume| {
             let operation = request.operation(volume, checked.node, now);
             let operation = Operation { is_scheduled: true, ..operation };
@@ -215,7 +223,9 @@ fn due_times(builder: &PlanBuilder<'_>, volume: &Volume) -> Vec<(OperationKind, 
     let activity = &volume.activity;
     let policy = policy(volume);
     let failed_at = |kind| failure(volume, kind).map(|it| it.ended_at);
+    let fault = failure(volume, Backup).and_then(|it| it.fault.as_ref());
     let backup = match (failed_at(Backup), policy.schedule.and_then(|it| it.times())) {
+        (at, Some(_)) if matches!(fault, Some(OperationFault::StackBackupFailed { .. })) => at,
         (Some(at), Some(schedule)) => {
             let next = schedule.next(at.wall(builder.clock_ahead));
             let delay = if failed_during_start(builder.view, volume) { START_RETRY } else { HOUR };
@@ -301,12 +311,6 @@ impl VolumeStatus {
     fn is_used(&self) -> bool {
         let volume = &self.volume;
         volume.scope == VolumeScope::Single && volume.copy.has_data() && !self.services.is_empty()
-    }
-
-    /// True if the volume is in use, and has neither a backup nor a schedule.
-    #[must_use]
-    pub fn lacks_backup(&self) -> bool {
-        self.lacks_schedule() && self.volume.activity.last_backup.is_none()
     }
 
     /// True if the volume is in use, and has no schedule of its own.

@@ -14,7 +14,7 @@ fn digest(build: u8) -> String {
 }
 
 /// The files as `swarm up` sends them: after this build, or without one.
-fn built(mut files: StackSpec, build: Option<u8>) -> StackSpec {
+pub(super) fn built(mut files: StackSpec, build: Option<u8>) -> StackSpec {
     for StackServiceSpec { spec, keeps_image, .. } in &mut files.services {
         spec.annotations.labels.insert(IMAGE_LABEL.to_owned(), spec.image().to_owned());
         *keeps_image = build.is_none();
@@ -36,7 +36,7 @@ fn named(mut files: StackSpec, name: &str) -> StackSpec {
     files
 }
 
-fn assert_build(rig: &Rig, name: &str, build: u8) {
+pub(super) fn assert_build(rig: &Rig, name: &str, build: u8) {
     let spec = &rig.service(name).spec;
     let commit = spec.build_commit().map(|it| it.short());
     assert_eq!(spec.build_digest(), Some(&*digest(build)), "{name}");

@@ -4,8 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use swarm_planner::{JobReport, adopted_copies, report_job, volume_jobs};
 use swarm_types::object::volume::{CopyMark, ReportedVolume};
-use swarm_types::{Change, CopyId, Task, TaskState};
+use swarm_types::object::volume_operation::PhaseResult;
+use swarm_types::volume_names::is_incoming_copy;
+use swarm_types::{Change, CopyId, IdSource, NodeId, Task, TaskState};
 
 use crate::world::World;
 
@@ -22,6 +25,40 @@ impl Disk {
     pub(super) fn raise_epochs(&mut self) {
         for record in self.copies.values_mut().flat_map(|(copy, _)| &mut copy.images) {
             record.order.epoch += 1;
+        }
+    }
+
+    /// Adopts the restored copies, and finishes one phase of each job. A restored copy has no checkpoints.
+    pub(super) fn work(&mut self, world: &mut World) {
+        let view = world.view();
+        let node = view.nodes().next().expect("a node").id;
+        for volume in adopted_copies(&view, node) {
+            let (copy, _) = self.copies.get_mut(volume.name()).expect("it had data");
+            copy.images.clear();
+            copy.mark = copy.mark.map(|it| CopyMark { generation: volume.generation, ..it });
+            self.copies.retain(|name, _| !is_incoming_copy(name, volume.name()));
+            self.report(world, node);
+        }
+        for job in volume_jobs(&view, node) {
+            let operation = job.volumes[0].operation().expect("it has one");
+            if operation.restore.is_some() {
+                let name = operation.copy.clone();
+                self.copies
+                    .insert(name.clone(), (ReportedVolume { name, ..Default::default() }, 0));
+                self.report(world, node);
+            }
+            let (pause, age, warnings) = Default::default();
+            let snapshots = vec![job.id.to_string()];
+            let done = JobReport::Done(PhaseResult {
+                phase: operation.phase,
+                pause,
+                age,
+                snapshots,
+                warnings,
+            });
+            let ids = &mut IdSource::seeded(1);
+            let decision = report_job(&world.view(), node, job.id, &done, ids, world.clock());
+            world.change_all(decision.changes);
         }
     }
 
@@ -57,10 +94,14 @@ impl Disk {
                 *writes += u64::from(!has("flush") && !has("idle"));
             }
         }
-        let node = task.node.expect("the task is assigned");
+        self.report(world, task.node.expect("the task is assigned"));
+        may_go_on
+    }
+
+    fn report(&self, world: &mut World, node: NodeId) {
+        let view = world.view();
         let session = view.node(&node).and_then(|it| it.session.as_ref()).expect("a session").id;
         let volumes = self.copies.values().map(|(copy, _)| copy.clone()).collect();
         world.change(Change::ReportVolumes { node, session, volumes, pool: None });
-        may_go_on
     }
 }

@@ -83,6 +83,7 @@ fn plan_names_each_protection_that_a_volume_loses() {
         ("swarm.backup.schedule", "@daily"),
         ("swarm.backup.keep", "monthly=12"),
         ("swarm.backup.before", "dump"),
+        ("swarm.volume.history", "24h"),
         ("swarm.volume.standby", "5m"),
         ("swarm.volume.auto-failover", "15m"),
     ];
@@ -103,16 +104,23 @@ fn plan_names_each_protection_that_a_volume_loses() {
         (&["keep"], &["backup retention"]),
         (&["before"], &["pre-backup command"]),
         (&["failover"], &["automatic failover"]),
-        (&["swarm"], &["backup schedule", "standby copy"]),
+        (&["history"], &["history"]),
+        (&["swarm"], &["backup schedule", "history", "standby copy"]),
     ] {
         let expected = Vec::from_iter(expected.iter().map(|it| format!("{it} of volume pg")));
         assert_eq!(planned_data(&mut rig, &without(dropped), Unprotected), expected);
     }
-    for (keep, is_loss) in [("last=1", true), ("monthly=12,daily=7", false), ("all", false)] {
+    for (key, value, is_loss) in [
+        ("swarm.backup.keep", "last=1", true),
+        ("swarm.backup.keep", "monthly=12,daily=7", false),
+        ("swarm.backup.keep", "all", false),
+        ("swarm.volume.history", "1h", true),
+        ("swarm.volume.history", "48h", false),
+    ] {
         let mut files = without(&[]);
         let volume = container(&mut files.services[0].spec).mounts[0].volume.as_mut().unwrap();
-        volume.labels.insert("swarm.backup.keep".to_owned(), keep.to_owned());
-        assert_eq!(!planned_data(&mut rig, &files, Unprotected).is_empty(), is_loss, "{keep}");
+        volume.labels.insert(key.to_owned(), value.to_owned());
+        assert_eq!(!planned_data(&mut rig, &files, Unprotected).is_empty(), is_loss, "{value}");
     }
 }
 

@@ -122,7 +122,7 @@ fn backup_counts_only_while_its_repository_is_set() {
 
         rig.world.change(Change::UpdateCluster(Box::new(spec)));
 
-        assert_eq!(rig.status("pg").lacks_backup(), !counts, "{repository:?}");
+        assert_eq!(rig.lacks_backup("pg"), !counts, "{repository:?}");
     }
 }
 
@@ -253,7 +253,7 @@ fn volume_without_a_service_gets_no_scheduled_backup() {
 fn backup_without_a_repository_is_refused_or_fails() {
     let mut rig = Rig::new(1);
     rig.database();
-    assert!(rig.status("pg").lacks_backup());
+    assert!(rig.lacks_backup("pg"));
 
     let warnings = rig.label("pg", BACKUP_SCHEDULE_LABEL, "0 * * * *").expect("it is valid");
     rig.wait(HOUR);

@@ -9,6 +9,7 @@ mod copies;
 mod failovers;
 mod folders;
 mod forecast;
+mod history_problems;
 mod labels;
 mod laws;
 mod members;
@@ -26,6 +27,8 @@ mod rounds;
 mod sidecars;
 mod single_host;
 mod slots;
+mod stack_restores;
+mod stacks;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};

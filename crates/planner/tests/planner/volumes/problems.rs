@@ -3,13 +3,51 @@
 use swarm_types::Change;
 use swarm_types::object::volume_operation::OperationKind::{Import, Restore};
 use swarm_types::problem::ProblemKind::{
-    self, NoBackup, NodeDown, ShortOfTasks, StaleCopy, VolumeUnavailable,
+    self, NoBackup, NodeDown, NotSaved, ShortOfTasks, StaleCopy, VolumeUnavailable,
 };
 use swarm_types::spec::node::Availability;
+use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, HISTORY_LABEL};
 
 use super::Rig;
 use super::operations::assert_has;
 use super::restores::{replace, saved};
+
+impl Rig {
+    pub(super) fn lacks_backup(&self, name: &str) -> bool {
+        self.world.problems().iter().any(|it| it.text == format!("volume {name} has no backup"))
+    }
+}
+
+#[test]
+fn stack_gets_one_piece_of_advice_until_all_its_volumes_have_a_schedule() {
+    let mut rig = Rig::with_repository(1);
+    for (name, mounts) in [("db", &["pg", "wal"][..]), ("web", &["files"])] {
+        rig.service(name, 1, mounts, |spec| {
+            spec.annotations.labels.insert("com.docker.stack.namespace".into(), "shop".into());
+            spec.annotations.fields.stack = "shop".to_owned();
+        });
+    }
+    rig.finish();
+    let advice = |rig: &Rig| {
+        let mut problems = rig.world.problems();
+        problems.retain(|it| matches!(it.kind, NoBackup | NotSaved));
+        assert!(problems.len() <= 1, "{problems:#?}");
+        String::from_iter(problems.iter().map(|it| format!("{}: {}", it.text, it.advice)))
+    };
+    assert_has(&advice(&rig), "stack shop has unprotected data: volumes files, pg, wal have no");
+    assert_has(&advice(&rig), HISTORY_LABEL);
+
+    rig.label("pg", BACKUP_SCHEDULE_LABEL, "@daily").expect("it is valid");
+    rig.label("files", HISTORY_LABEL, "24h").expect("it is valid");
+
+    assert_eq!(
+        advice(&rig),
+        "stack shop has unprotected data: volume files has no backup: run `swarm volume update \
+         --label-add swarm.backup.schedule='0 3 * * *' files`"
+    );
+    rig.label("files", BACKUP_SCHEDULE_LABEL, "@daily").expect("it is valid");
+    assert_eq!(advice(&rig), "");
+}
 
 #[test]
 fn problems_of_a_volume_and_its_service_name_their_first_cause() {

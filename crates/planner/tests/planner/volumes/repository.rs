@@ -2,6 +2,7 @@
 
 use swarm_planner::JobReport;
 use swarm_types::fault::{CopyFault, JobFault, OperationFault, Output};
+use swarm_types::history::RestoreSource;
 use swarm_types::labels::Kind;
 use swarm_types::object::cluster::RepositoryState::{self, Foreign, Missing, Owned};
 use swarm_types::object::volume_operation::OperationKind::{Backup, Expire, Move, Restore};
@@ -130,7 +131,8 @@ fn only_damage_to_its_own_repository_marks_a_volume() {
         (incomplete, true),
     ] {
         let (mut rig, _) = saved();
-        rig.start(Restore, "pg", None, |it| it.snapshot = "bad".into()).expect("it is accepted");
+        rig.start(Restore, "pg", None, |it| it.source = Some(RestoreSource::backup("pg", "bad")))
+            .expect("it is accepted");
         let running = rig.operation("pg");
 
         rig.send(running.node, running.id, &JobReport::Failed(fault.clone()));
@@ -167,12 +169,20 @@ fn damage_is_a_problem_until_the_data_was_read_again() {
         (Expire, "bad", true),
     ] {
         let (mut rig, _) = saved();
-        rig.start(Restore, "pg", None, |it| it.snapshot = "bad".into()).expect("it is accepted");
+        rig.start(Restore, "pg", None, |it| it.source = Some(RestoreSource::backup("pg", "bad")))
+            .expect("it is accepted");
         let running = rig.operation("pg");
 
         rig.send(running.node, running.id, &JobReport::Failed(damaged("pg")));
 
-        rig.start(kind, "pg", None, |it| it.snapshot = snapshot.into()).expect("it is accepted");
+        rig.start(kind, "pg", None, |it| {
+            if kind == Restore {
+                it.source = Some(RestoreSource::backup("pg", snapshot));
+            } else {
+                it.snapshot = snapshot.into();
+            }
+        })
+        .expect("it is accepted");
         rig.finish();
 
         assert_eq!(has_problem(&rig, "of volume pg are damaged"), stays, "{kind:?} {snapshot}");

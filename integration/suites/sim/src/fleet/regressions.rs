@@ -151,6 +151,42 @@ fn new_volume_waits_for_lost_node_of_its_group() {
     assert!(view.unassigned().any(|task| mounts_only_v2(task)));
 }
 
+#[test]
+fn release_and_backup_save_one_instant_of_two_nodes() {
+    let mut fleet = Fleet::after_script(
+        "edit web volume files; up; wait 40; volume data move 0; volume files move 1; wait 60; \
+         stack keep-history; wait 90; stack backup; edit db image good; up; wait 60",
+    );
+
+    let volumes = ["shop_data", "shop_files"].map(|name| fleet.volume(name));
+    assert_ne!(volumes[0].node, volumes[1].node);
+    for kind in [OperationKind::Snapshot, OperationKind::Backup] {
+        let [data, files] = volumes.each_ref().map(|it| it.activity.outcome(kind).unwrap());
+        assert_eq!((data.id, &data.fault), (files.id, &None));
+    }
+    fleet.heal();
+}
+
+#[test]
+fn restore_of_two_nodes_returns_the_image_and_can_be_undone() {
+    for label in ["wait 1", "stack keep-history"] {
+        let restored = format!(
+            "edit web volume files; up; wait 40; volume data move 0; volume files move 1; wait 60; \
+             {label}; wait 90; stack mark; wait 2; edit db image good; up; wait 60; stack restore; wait 60"
+        );
+        for (script, revision) in [(restored.clone(), 2), (restored + "; stack undo; wait 60", 3)] {
+            let mut fleet = Fleet::after_script(&script);
+
+            let view = fleet.cluster.view();
+            let target = view.deployments().find(|it| it.revision == revision).unwrap();
+            let spec = target.service("shop_db").unwrap().0.spec.as_ref().unwrap();
+            assert_eq!(view.service_by_name("shop_db").unwrap().spec.image(), spec.image());
+            assert!(fleet.has_completed(OperationKind::Restore), "{:?}", fleet.guarantees.script);
+            fleet.heal();
+        }
+    }
+}
+
 /// The simulated agents panicked at the cleanup.
 #[test]
 fn fourth_move_removes_oldest_source() {

@@ -67,6 +67,13 @@ impl Guarantees {
         applied: &Applied,
     ) {
         let command = self.in_flight.take_if(|(id, _)| *id == request).map(|(_, it)| it);
+        // The leader writes the specs of a restore, by an earlier order of the user.
+        let is_restored = before.volumes().any(|old| {
+            old.stack_restore().is_some()
+                && after.volume(&old.id).is_some_and(|new| new.generation != old.generation)
+        });
+        let restore = Command { intent: Intent::RollBackStack(0), warnings: Vec::new() };
+        let command = command.or(is_restored.then_some(restore));
         match (&command, &applied.results[0]) {
             (Some(command), Ok(_)) => self.accept(before, after, command),
             (Some(_), Err(refusal)) => self.note_refusal(refusal),

@@ -39,6 +39,17 @@ impl Fleet {
             ["up", ref flags @ ..] => return self.deploy(Dialect::Compose, flags),
             ["deploy", ref flags @ ..] => return self.deploy(Dialect::Stack, flags),
             ["stack", "rollback"] => return self.roll_back_stack(),
+            ["stack", "keep-history"] => {
+                self.label_history();
+                return Ok(());
+            }
+            ["stack", "backup"] => return Ok(self.save_stack(STACK, OperationKind::Backup)?),
+            ["stack", "snapshot"] => return Ok(self.save_stack(STACK, OperationKind::Snapshot)?),
+            ["stack", "mark"] => {
+                self.mark_moment(STACK);
+                return Ok(());
+            }
+            ["stack", verb @ ("restore" | "undo")] => return self.restore_stack(verb),
             ["stack", "stop"] => return self.set_run_state(stop_stack(&view, STACK)?),
             ["stack", "start"] => {
                 return self.set_run_state(start_stack(&view, STACK, self.cluster.now)?);

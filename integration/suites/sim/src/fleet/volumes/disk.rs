@@ -14,6 +14,8 @@ use super::Writes;
 #[derive(Default)]
 pub(crate) struct Disk {
     pub(super) copies: BTreeMap<String, LocalCopy>,
+    /// Snapshots, by their id and the name of their volume.
+    pub(super) history: BTreeMap<[String; 2], Writes>,
     /// The last report that the managers have committed.
     pub(super) reported: Option<(SessionId, Vec<ReportedVolume>)>,
     /// True once it has lost its copies.

@@ -10,6 +10,7 @@ use swarm_types::object::volume_operation::{OperationKind, OperationPhase, Phase
 use swarm_types::{Change, ClockReading, OperationId, Volume};
 
 use super::Writes;
+use super::points::Part;
 use crate::Fleet;
 
 /// The work that the managers have listed for a node. A restart of the daemon forgets it.
@@ -24,11 +25,13 @@ pub(crate) struct Jobs {
 
 /// How far a job is.
 #[derive(Clone, Default)]
-enum Stage {
+pub(super) enum Stage {
     #[default]
     Starting,
     /// A move waits for the phase `Finishing`.
     Precopied,
+    /// A restore point, or a backup on several nodes.
+    Saving(Part),
     /// The receiver must report its new copies, which show these snapshots.
     Sent(OperationPhase, Vec<String>),
     /// The report is repeated until the managers have committed it.
@@ -67,12 +70,15 @@ impl Fleet {
 
     fn remove_obsolete_copies(&mut self, agent: usize) {
         let agent = &mut self.agents[agent];
-        for ObsoleteCopy { name, copy, snapshot } in &agent.jobs.obsolete {
+        for ObsoleteCopy { name, copy, snapshot, keep_as } in &agent.jobs.obsolete {
             let found = agent.disk.copies.get(name).filter(|it| it.mark.id == *copy);
             if found.is_some_and(|it| snapshot.is_empty() || it.snapshot() == *snapshot)
                 && !agent.uses(name)
             {
-                agent.disk.copies.remove(name);
+                let writes = agent.disk.copies.remove(name).unwrap().writes;
+                let kept =
+                    keep_as.as_ref().map(|it| ([it.id.to_string(), it.name.clone()], writes));
+                agent.disk.history.extend(kept);
             }
         }
     }
@@ -121,6 +127,11 @@ impl Fleet {
             }
             (Stage::Starting | Stage::Precopied, Move | Convert, _) => Stage::Precopied,
             (Stage::Starting, Standby, _) => self.send(agent, job, Copying)?,
+            (Stage::Starting, OperationKind::Snapshot, phase) => Stage::Saving(Part::new(phase)),
+            (Stage::Starting, Backup, phase) if !operation.nodes.is_empty() => {
+                Stage::Saving(Part::new(phase))
+            }
+            (Stage::Saving(part), ..) => self.advance_point(agent, job, part)?,
             (Stage::Starting, Backup, _) => {
                 let sources = job.volumes.iter().zip(self.sources(agent, job)?);
                 let now = self.cluster.now;
@@ -131,9 +142,11 @@ impl Fleet {
                 done(Copying, ids)
             }
             (Stage::Starting, Restore, _) => {
-                self.ledger.repository.rehearse_restore(&self.cluster.view());
-                let writes = self.ledger.repository.writes(&operation.snapshot);
-                self.publish(agent, &job.volumes[0], writes, job.volumes[0].policy().needs_pool());
+                for volume in &job.volumes {
+                    let writes = self.read_source(agent, volume)?;
+                    let restore = volume.operation().unwrap().restore.as_ref().unwrap();
+                    self.publish(agent, volume, writes, restore.needs_pool);
+                }
                 done(Copying, Vec::new())
             }
             (Stage::Starting, Failover, _) => done(Copying, Vec::new()),
@@ -161,7 +174,11 @@ impl Fleet {
     }
 
     /// The content of each volume. Fails unless the node has the current copies.
-    fn sources(&self, agent: usize, job: &VolumeJob) -> Result<Vec<Writes>, OperationFault> {
+    pub(super) fn sources(
+        &self,
+        agent: usize,
+        job: &VolumeJob,
+    ) -> Result<Vec<Writes>, OperationFault> {
         let read = |volume: &Volume| {
             let copy = self.agents[agent].disk.accepted(volume.name(), &volume.required_copy()?);
             copy.map(|copy| copy.writes.clone())
@@ -222,7 +239,7 @@ impl Fleet {
     }
 
     /// True once the managers have answered. They decide on a linearizable read.
-    fn report_job(&mut self, agent: usize, id: OperationId, report: &JobReport) -> bool {
+    pub(super) fn report_job(&mut self, agent: usize, id: OperationId, report: &JobReport) -> bool {
         let Some((at, session)) = self.session(agent) else { return false };
         let node = self.agents[agent].node;
         let is_live = self.managers[at].session(node, session).is_some();
@@ -254,7 +271,11 @@ impl Fleet {
     }
 }
 
-fn done(phase: OperationPhase, snapshots: Vec<String>) -> Stage {
+pub(super) fn done(phase: OperationPhase, snapshots: Vec<String>) -> Stage {
+    Stage::Reporting(success(phase, snapshots))
+}
+
+pub(super) fn success(phase: OperationPhase, snapshots: Vec<String>) -> JobReport {
     let (pause, age, warnings) = Default::default();
-    Stage::Reporting(JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings }))
+    JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings })
 }

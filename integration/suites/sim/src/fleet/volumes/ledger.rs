@@ -6,7 +6,9 @@ use swarm_state::Snapshot;
 use swarm_types::object::volume::CurrentCopy;
 use swarm_types::{CopyId, TaskId, Volume, VolumeId};
 
+use super::points::Freezes;
 use super::repository::Repository;
+use super::restores::Moments;
 use super::{Disk, Writes};
 use crate::fleet::agent::Agent;
 
@@ -18,6 +20,8 @@ pub(crate) struct Ledger {
     /// The content of the copies that jobs have made, by name.
     published: BTreeMap<String, Writes>,
     pub(super) repository: Repository,
+    pub(super) moments: Moments,
+    pub(super) freezes: Freezes,
     /// Tasks on nodes that were down at a forced switch. They may write to the old copy.
     given_up: BTreeSet<TaskId>,
     /// The task that made each write. The number of a write is its index.
@@ -47,7 +51,9 @@ impl Ledger {
             let is_switched = after.volume(&old.id).unwrap().generation != old.generation;
             let switch = old.operation().filter(|it| is_switched && !it.kind.has_last_pass());
             let Some(operation) = switch else { continue };
-            self.acknowledged.insert(old.id, self.published[&operation.copy].clone());
+            let replaced =
+                self.acknowledged.insert(old.id, self.published[&operation.copy].clone());
+            self.moments.note_switch(before, after, old, replaced.unwrap_or_default());
             let lost = before.tasks_mounting(old.name()).filter(|task| before.is_lost(task));
             self.given_up.extend(lost.filter(|_| operation.force).map(|task| task.id));
         }

@@ -7,9 +7,12 @@
 mod disk;
 mod jobs;
 mod ledger;
+mod points;
 mod repository;
+mod restores;
 
 use swarm_planner::{OperationRequest, VolumeDecision, cancel_operation, start_operation};
+use swarm_types::history::RestoreSource;
 use swarm_types::labels::Kind;
 use swarm_types::object::volume::{SCOPE_LABEL, VolumeScope};
 use swarm_types::object::volume_operation::OperationKind;
@@ -99,7 +102,7 @@ impl Fleet {
         request.node = Some(self.agents[target].node);
         request.force = self.dice.roll(2) == 0;
         if let Some(backup) = &volume.activity.last_backup {
-            request.snapshot.clone_from(&backup.snapshot);
+            request.source = Some(RestoreSource::backup(volume.name(), &backup.snapshot));
         }
         let view = self.cluster.view();
         let now = self.cluster.now;

@@ -1,0 +1,193 @@
+//! Admits the restore of a stack. Its rollback is checked now, and planned again when the copies are ready.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::history::RestoreSource;
+use swarm_types::object::service::RunState;
+use swarm_types::object::volume::is_volume_name;
+use swarm_types::object::volume_restore::StackRestore;
+use swarm_types::{Change, Expect, Expected, IdSource, ObjectId, OperationId, Volume};
+
+use super::{AdmissionContext, Rejection, check_deployment, screen};
+use crate::deployment::jobs::no_migration_runs;
+use crate::deployment::restore::plan_specs;
+use crate::deployment::{DeployPlan, is_stack_stopped};
+use crate::removal;
+use crate::stack::newest;
+use crate::volumes::VolumeDecision;
+use crate::volumes::group::VolumeGroup;
+use crate::volumes::images::newer_tasks;
+use crate::volumes::operations::empty_volume;
+use crate::volumes::operations::restore::{RestoreRequest, kept_for, start_restore};
+
+/// Maximum number of volumes in one restore. One log entry must hold their switch.
+const MAX_VOLUMES: usize = 128;
+
+/// A user's request to restore a stack.
+#[derive(Clone, Debug)]
+pub struct StackRestoreRequest {
+    /// Id of the new operation.
+    pub id: OperationId,
+    /// The stack, and the moment whose specs it gets.
+    pub stack: StackRestore,
+    /// One for each volume to restore.
+    pub sources: Vec<RestoreSource>,
+    /// Interrupt a migration, and accept that a task on a node that is down may still write to an old copy.
+    pub force: bool,
+}
+
+/// An admitted restore.
+#[derive(Clone, Debug)]
+pub struct StackRestorePlan {
+    /// Starts the operation, and has all warnings.
+    pub start: VolumeDecision,
+    /// The rollback as it would be written now. It is only for the user to review.
+    pub rollback: DeployPlan,
+    /// The revision that will run; `None` if no deployment has recorded those specs.
+    pub revision: Option<u64>,
+    /// How long all of the replaced state is kept; `None` if it stays until a user removes it.
+    pub kept_for: Option<Duration>,
+}
+
+/// Decides on the restore of a stack.
+///
+/// # Errors
+///
+/// The data or the specs cannot go back, or the caller lacks a right for either.
+pub fn admit_restore(
+    cx: AdmissionContext<'_>,
+    request: StackRestoreRequest,
+    ids: &mut IdSource,
+) -> Result<StackRestorePlan, Rejection> {
+    let view = cx.view;
+    let targets = targets(view, &request, ids).map_err(Rejection::Invalid)?;
+    check_idle(view, &request).map_err(Rejection::Conflict)?;
+    let StackRestoreRequest { id, mut stack, force, .. } = request;
+    let name = stack.name.clone();
+    let mut warnings = Vec::from_iter(drop_lost_revision(view, &mut stack));
+    let rollback = plan_specs(view, id, &stack, ids, cx.now)?;
+    screen(cx, &rollback.changes)?;
+    let rollback = check_deployment(cx, rollback)?;
+    let rolls_back = rollback.changes.iter().any(|it| matches!(it, Change::ReviseService(..)));
+    let current = newest(view, &name).filter(|_| !rolls_back).map(|it| it.revision);
+    let revision = stack.revision.map(|it| it.number).or(current);
+    warnings.extend_from_slice(&rollback.warnings);
+    warnings.extend(newer_data(view, &name, &targets, &rollback));
+    if rollback.objects.is_empty() && is_stack_stopped(view, &name) {
+        warnings.push(format!("stack {name} stays stopped; `swarm stack start {name}` starts it"));
+    }
+
+    let by_deployer = !cx.caller.is_admin();
+    let request =
+        RestoreRequest { id, owner: name.clone(), force, by_deployer, stack: Some(stack) };
+    let mut start = start_restore(view, &request, &targets, cx.now).map_err(Rejection::Conflict)?;
+    // The restore stops every service, so the caller must be allowed to do that too.
+    let stops = view.services_in(&name).map(|it| Change::SetRunState(it.id, RunState::Stopped));
+    screen(cx, &Vec::from_iter(start.changes.iter().cloned().chain(stops)))?;
+    start.warnings.append(&mut warnings);
+    start.expect.extend(view.services_in(&name).map(|it| Expect {
+        object: ObjectId::Service(it.id),
+        what: Expected::SpecVersion(it.meta.spec_version),
+    }));
+    // Two restores with different volumes must not both start.
+    view.volumes().filter(|it| it.stack == name).for_each(|it| start.expect_unchanged(it));
+    let kept_for = targets.iter().filter_map(|(volume, _)| kept_for(view, volume)).min();
+    Ok(StackRestorePlan { start, rollback, revision, kept_for })
+}
+
+/// Warns of volumes that keep what the undone images and jobs wrote.
+fn newer_data(
+    view: &Snapshot,
+    stack: &str,
+    targets: &[(Volume, RestoreSource)],
+    rollback: &DeployPlan,
+) -> Vec<String> {
+    let stays = |volume: &Volume| {
+        volume.copy.has_data() && targets.iter().all(|(it, _)| it.id != volume.id)
+    };
+    let mut warnings = BTreeSet::new();
+    for spec in rollback.objects.iter().filter_map(|it| it.spec.as_ref()) {
+        let name = &spec.annotations.name;
+        let Some(service) = view.service_by_name(name) else { continue };
+        for (_, volume) in newer_tasks(view, service, spec).into_iter().filter(|it| stays(it.1)) {
+            warnings.insert(format!(
+                "service {name} returns to an earlier image, but volume {} is not restored, and keeps what \
+                 the newer one wrote",
+                volume.name()
+            ));
+        }
+    }
+    let undoes_job = rollback.changes.iter().any(|change| match change {
+        Change::CreateDeployment(it) => it.status.services.iter().any(|it| it.is_undone),
+        _ => false,
+    });
+    for volume in view.volumes().filter(|it| undoes_job && it.stack == stack && stays(it)) {
+        warnings.insert(format!(
+            "volume {} is not restored, and keeps any work of the jobs that will run again",
+            volume.name()
+        ));
+    }
+    warnings.into_iter().collect()
+}
+
+/// The volume of each source. A removed one is created again.
+fn targets(
+    view: &Snapshot,
+    request: &StackRestoreRequest,
+    ids: &mut IdSource,
+) -> Result<Vec<(Volume, RestoreSource)>, String> {
+    let stack = &request.stack.name;
+    if stack.is_empty() || !is_volume_name(&format!("{stack}_")) {
+        return Err("invalid stack name: see `swarm stack ls`".to_owned());
+    }
+    if request.stack.progress_deadline.is_zero() {
+        return Err("--progress-deadline must be longer than 0s".to_owned());
+    }
+    let names = BTreeSet::from_iter(request.sources.iter().map(|it| &it.volume));
+    if names.len() != request.sources.len() || !(1..=MAX_VOLUMES).contains(&names.len()) {
+        return Err(format!("a restore must name 1 to {MAX_VOLUMES} volumes, each once"));
+    }
+    let is_mounted = |volume: &Volume| {
+        let services = VolumeGroup::of(view, volume).services;
+        services.iter().any(|(it, _)| it.spec.annotations.stack() == stack)
+    };
+    let mut targets = Vec::new();
+    for source in &request.sources {
+        let volume = match view.volume_by_name(&source.volume) {
+            Some(it) if it.stack == *stack || is_mounted(it) => Volume::clone(it),
+            Some(it) => return Err(format!("volume {} is not part of stack {stack}", it.name())),
+            None => empty_volume(view, ids.draw(), &source.volume, stack),
+        };
+        targets.push((volume, source.clone()));
+    }
+    Ok(targets)
+}
+
+fn check_idle(view: &Snapshot, request: &StackRestoreRequest) -> Result<(), String> {
+    let stack = &request.stack.name;
+    if let Some(why) = removal::in_progress(view, stack).or_else(|| view.restore_in_progress(stack))
+    {
+        return Err(why);
+    }
+    match no_migration_runs(view, stack) {
+        Err(why) if !request.force => Err(format!("{why}, or add --force")),
+        _ => Ok(()),
+    }
+}
+
+/// Restores only the data if its specs are gone. Returns the warning.
+fn drop_lost_revision(view: &Snapshot, restore: &mut StackRestore) -> Option<String> {
+    let name = &restore.name;
+    let lost =
+        restore.revision.take_if(|own| view.deployments_of(name).all(|it| it.id != own.deployment));
+    if view.services_in(name).next().is_none() {
+        return Some(format!("stack {name} has no services: deploy it again to use the data"));
+    }
+    let number = lost?.number;
+    restore.taken_at = None;
+    Some(format!(
+        "the data belongs to a revision {number} that is no longer recorded, so the current specs will run on it"
+    ))
+}

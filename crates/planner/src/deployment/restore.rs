@@ -1,0 +1,337 @@
+//! The rollback that goes with the restore of a stack's data.
+//!
+//! It returns to the specs that were in force when the data was saved, whether or not their deployment completed.
+//! Like any rollback it starts no job, but it marks those whose work the data lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::fork::ForkRequest;
+use swarm_types::history::StackRevision;
+use swarm_types::image::distinctive;
+use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
+use swarm_types::object::revision::Revision;
+use swarm_types::object::volume_image::is_same_image;
+use swarm_types::object::volume_operation::Operation;
+use swarm_types::object::volume_restore::{StackRestore, deployment_id};
+use swarm_types::spec::service::ServiceSpec;
+use swarm_types::{
+    Change, ClusterTime, Deployment, FreshId, IdSource, OperationId, Origin, Service, ServiceKind,
+    Task, Timestamp, Volume,
+};
+
+use super::release::Release;
+use super::rollback::{Resolved, draft_resolved, earlier_spec};
+use super::{DeployError, DeployPlan, DeploymentOrigin, service_of};
+use crate::one_shot::is_undone;
+use crate::plan_builder::PlanBuilder;
+use crate::review::conflicts::ConflictPolicy;
+use crate::review::effect::Effect;
+use crate::review::rollback_rights::check_rollback;
+use crate::slots::ServiceSlots;
+use crate::stack::{is_same_release, newest, services_of};
+use crate::volumes::VolumeDecision;
+use crate::volumes::operations::release_point::is_release;
+
+/// An upper bound for the time between a release's write and its restore point.
+const MAX_POINT_DELAY: Duration = Duration::from_secs(60);
+
+/// Adds the rollback to the `switch` of a stack's restore, so that one write changes data and code.
+pub(crate) fn add_specs(
+    builder: &mut PlanBuilder<'_>,
+    operation: &Operation,
+    mut switch: VolumeDecision,
+) -> Result<VolumeDecision, String> {
+    let Some(restore) = operation.stack_restore() else { return Ok(switch) };
+    let view = builder.view;
+    let now = builder.now;
+    let switched = view.after(&switch.changes).map_err(|it| it.to_string())?;
+    let plan = plan_specs(&switched, operation.id, restore, builder.ids(), now);
+    let plan = plan.map_err(|it| it.to_string())?;
+    // Only a user's order lets an older image start on a volume.
+    let origin = Origin {
+        caller: restore.caller.clone(),
+        command: "stack restore".to_owned(),
+        run: Some(FreshId::fresh(*operation.id.bytes())),
+        is_deployer: operation.by_deployer,
+    };
+    switch.changes.insert(0, Change::Origin(Box::new(origin)));
+    switch.changes.extend(image_orders(view, &restore.name));
+    switch.changes.extend(plan.changes);
+    switch.expect.extend(plan.expect);
+    let effect = Effect::of(view, &switch.changes).map_err(|it| it.to_string())?;
+    if let Some(deployment) = effect.after.deployment(&deployment_id(operation.id)) {
+        check_rollback(&effect, deployment).map_err(|it| it.to_string())?;
+    }
+    Ok(switch)
+}
+
+/// The rollback for a restore. It has no changes if the current specs belong to the data.
+pub(crate) fn plan_specs(
+    view: &Snapshot,
+    id: OperationId,
+    restore: &StackRestore,
+    ids: &mut IdSource,
+    now: ClusterTime,
+) -> Result<DeployPlan, DeployError> {
+    let stack = restore.name.as_str();
+    let moment = Moment::of(view, restore)?;
+    let origin = DeploymentOrigin {
+        id: deployment_id(id),
+        principal: restore.principal.clone(),
+        caller: restore.caller.clone(),
+    };
+    let deadline = restore.progress_deadline;
+    let (mut release, header) =
+        draft_resolved(view, stack, moment.resolve(), deadline, origin, ids, now)?;
+    moment.mark_undone_jobs(&mut release);
+    release.objects.warnings.extend(moment.caveats());
+    let keeps_specs = release
+        .services
+        .values()
+        .all(|(entry, _)| matches!(entry.action, DeployAction::Keep | DeployAction::Await));
+    if moment.next.is_none() && keeps_specs && !release.changes_undone_jobs() {
+        return Ok(DeployPlan {
+            warnings: release.objects.warnings.lines(),
+            ..DeployPlan::default()
+        });
+    }
+    let mut plan = release.finish(header, &ConflictPolicy::default())?;
+    plan.changes.retain(|change| !shortens_protection(view, change));
+    Ok(plan)
+}
+
+/// Earlier labels must not expire the states that a user needs to undo the restore, or end its other protection.
+fn shortens_protection(view: &Snapshot, change: &Change) -> bool {
+    let Change::SetVolumeLabels(id, labels) = change else { return false };
+    let new = &labels.fields.policy;
+    let old = view.volume(id).map(|it| it.policy());
+    old.is_some_and(|old| {
+        new.history < old.history
+            || new.retention != old.retention
+            || old.schedule.is_some() && new.schedule.is_none()
+            || old.standby.is_some() && new.standby.is_none()
+            || old.auto_failover.is_some() && new.auto_failover.is_none()
+    })
+}
+
+/// Orders the image of each service that an automatic rollback has already taken back. Its volumes still
+/// record the newer image, and a restored copy cannot prove that this one wrote nothing.
+fn image_orders(view: &Snapshot, stack: &str) -> Vec<Change> {
+    let volumes = view.volumes().filter(|it| it.stack_restore().is_some_and(|it| it.name == stack));
+    let outdated = volumes.flat_map(|it| &it.images).filter_map(|record| {
+        let service = service_of(view, stack, &record.service)?;
+        let image = service.spec.image();
+        let is_older =
+            !is_same_image(image, &record.image) && service.order_of(image) < record.order;
+        is_older.then_some(service.id)
+    });
+    BTreeSet::from_iter(outdated).into_iter().map(Change::OrderImage).collect()
+}
+
+/// The spec that a service of a fork's source had at the time of the data.
+pub(super) fn spec_at_fork(
+    view: &Snapshot,
+    request: &ForkRequest,
+    service: &str,
+) -> Option<ServiceSpec> {
+    let moment = Moment::at(view, &request.fork.source, request.revision, Some(request.taken_at));
+    // The data never has the work of an update whose tasks had not started.
+    Moment { is_before_release: true, ..moment }.spec(service).cloned()
+}
+
+/// The place of the restored data among the changes of its stack.
+struct Moment<'v> {
+    view: &'v Snapshot,
+    stack: &'v str,
+    taken_at: Option<Timestamp>,
+    is_before_release: bool,
+    /// The deployment that the data belongs to.
+    target: Option<&'v Deployment>,
+    /// The first deployment that the restore undoes.
+    next: Option<&'v Deployment>,
+}
+
+impl<'v> Moment<'v> {
+    fn of(view: &'v Snapshot, restore: &'v StackRestore) -> Result<Self, DeployError> {
+        let moment = Self::at(view, &restore.name, restore.revision, restore.taken_at);
+        if let Some(revision) = restore.revision.filter(|_| moment.target.is_none()) {
+            let message = format!("revision {} is no longer recorded", revision.number);
+            return Err(DeployError::NoRollbackTarget { stack: restore.name.clone(), message });
+        }
+        Ok(Self { is_before_release: restore.is_before_release, ..moment })
+    }
+
+    fn at(
+        view: &'v Snapshot,
+        stack: &'v str,
+        revision: Option<StackRevision>,
+        taken_at: Option<Timestamp>,
+    ) -> Self {
+        let all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
+        let wanted = revision.map(|it| it.deployment);
+        let target = all.iter().copied().find(|it| Some(it.id) == wanted);
+        let is_dated = target.is_some() || taken_at.is_some();
+        let number = target.map_or(0, |it| it.revision);
+        let next = all.into_iter().find(|it| is_dated && it.revision > number);
+        Self { view, stack, taken_at, is_before_release: false, target, next }
+    }
+
+    fn resolve(&self) -> Resolved {
+        let view = self.view;
+        let stack = self.stack;
+        let recorded =
+            self.target.into_iter().flat_map(|it| &it.services).map(|it| it.name.as_str());
+        let present = services_of(view, stack).into_iter().filter(|(_, it)| !it.is_attached());
+        let mut specs = BTreeMap::new();
+        for name in present.map(|(name, _)| name).chain(recorded) {
+            specs.insert(name.to_owned(), earlier_spec(view, stack, name, self.spec(name)));
+        }
+        let later = view.deployments_of(stack);
+        let later = Vec::from_iter(
+            later.filter(|it| self.target.is_some_and(|own| it.revision > own.revision)),
+        );
+        Resolved {
+            revision: self.target.map_or(0, |it| it.revision),
+            specs,
+            undone: later.iter().rev().flat_map(|it| it.versions.clone()).collect(),
+            restores_data: true,
+        }
+    }
+
+    /// The spec that a service had; `None` if it didn't exist.
+    fn spec(&self, name: &str) -> Option<&'v ServiceSpec> {
+        let present = service_of(self.view, self.stack, name);
+        if let Some(revision) = present.and_then(|it| self.own_update(it)) {
+            return Some(&revision.spec);
+        }
+        let Some(target) = self.target else { return present.map(|it| &it.spec) };
+        let (entry, status) = target.service(name)?;
+        match status.state {
+            RolloutState::RollingBack | RolloutState::RolledBack => entry.before.as_ref(),
+            _ => entry.spec.as_ref(),
+        }
+    }
+
+    /// The service's last change between the target deployment and the data, as by `swarm service update`.
+    fn own_update(&self, service: &'v Service) -> Option<&'v Revision> {
+        let taken_at = self.taken_at?;
+        let mut earlier = service.revisions.iter().rev().filter(|it| {
+            self.target.is_none_or(|target| it.index > target.meta.spec_version)
+                && self.next.is_none_or(|next| it.index < next.meta.spec_version)
+                && service.meta.wall_time(it.created_at) <= taken_at
+        });
+        let last = earlier.next()?;
+        if self.awaited_point(service, last, taken_at) { earlier.next() } else { Some(last) }
+    }
+
+    /// True for the update whose tasks were waiting for this restore point.
+    fn awaited_point(&self, service: &Service, revision: &Revision, taken_at: Timestamp) -> bool {
+        let has_run = |task: &Task| {
+            task.spec_version() == revision.spec_version
+                && task.ran_at != ClusterTime::default()
+                && task.meta.wall_time(task.ran_at) <= taken_at
+                && task.meta.created_at >= revision.created_at
+        };
+        self.is_before_release
+            && self.next.is_none_or(|it| it.meta.wall_created_at() > taken_at)
+            && taken_at.since(service.meta.wall_time(revision.created_at)) < MAX_POINT_DELAY
+            && is_release(service, revision)
+            && !self.view.tasks_of_service(&service.id).any(|it| has_run(it))
+    }
+
+    /// Warnings about specs that the revision's number doesn't describe.
+    fn caveats(&self) -> Vec<String> {
+        let failed = self.target.filter(|it| super::is_undone(it)).map(|it| it.revision);
+        let mut warnings = Vec::from_iter(failed.map(|number| {
+            format!("revision {number} had failed: the specs that its rollback left will run")
+        }));
+        for (name, service) in services_of(self.view, self.stack) {
+            if let Some(spec) = self.spec(name).filter(|it| self.is_in_doubt(service, it)) {
+                warnings.push(format!(
+                    "the updates of service {name} around that time are no longer recorded: check that \
+                     {} can read the data",
+                    distinctive(spec.image())
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// True if the service may have had another image than that of `spec`, in a revision that it has dropped.
+    fn is_in_doubt(&self, service: &Service, spec: &ServiceSpec) -> bool {
+        let Some(taken_at) = self.taken_at else { return false };
+        let mut revisions = service.revisions.iter();
+        let later = revisions.find(|it| service.meta.wall_time(it.created_at) > taken_at);
+        let has_gap =
+            later.is_some_and(|it| it.number > 1 && service.revision(it.number - 1).is_none());
+        // The next deployment has recorded the spec that it found.
+        let entry = self.next.and_then(|it| it.service(&spec.annotations.name));
+        let found = entry.and_then(|(it, _)| it.before.as_ref().or(it.spec.as_ref()));
+        has_gap
+            && service.kind != ServiceKind::OneShot
+            && found.is_none_or(|it| it.image() != spec.image())
+    }
+
+    fn mark_undone_jobs(&self, release: &mut Release<'_>) {
+        let services = services_of(self.view, self.stack).into_iter();
+        for (name, job) in services.filter(|(_, it)| it.kind == ServiceKind::OneShot) {
+            let Some((_, status)) = release.services.get_mut(name) else { continue };
+            status.is_undone = self.lacks_work_of(job);
+            if !status.is_undone {
+                continue;
+            }
+            let slots = ServiceSlots::of(self.view, job);
+            if slots.ready() < slots.desired {
+                status.state = RolloutState::Cancelled;
+            }
+            release.objects.warnings.push(format!(
+                "the restored data lacks the last run of job {name}: the next deploy runs it again"
+            ));
+        }
+    }
+
+    fn lacks_work_of(&self, job: &Service) -> bool {
+        let name = &job.spec.annotations.name;
+        let is_same_run = self.spec(name).is_some_and(|spec| {
+            is_same_release(job, spec) && spec.task.force_update == job.spec.task.force_update
+        });
+        let was_undone = match self.target {
+            Some(target) => target.service(name).is_some_and(|(_, status)| status.is_undone),
+            None => is_undone(self.view, job),
+        };
+        // Data of an unknown time may be older than any run.
+        let ended_later = self.view.tasks_of_service(&job.id).any(|task| {
+            let ended_at = task.meta.wall_time(task.status.applied_at);
+            task.ended_by_itself()
+                && self.taken_at.map_or(self.target.is_none(), |at| ended_at > at)
+        });
+        !is_same_run || was_undone || ended_later
+    }
+}
+
+/// Whether the stack's newest release has failed after it may have changed data that has a restore point.
+pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> bool {
+    let status = &deployment.status;
+    let has_migrated = status.services.iter().any(|it| it.is_irreversible);
+    let has_new_image = deployment.services.iter().any(|entry| {
+        let specs = entry.spec.as_ref().zip(entry.before.as_ref());
+        specs.is_some_and(|(new, old)| !is_same_image(new.image(), old.image()))
+    });
+    let may_have_written = match status.state {
+        DeploymentState::RolledBack | DeploymentState::NotRolledBack | DeploymentState::Failed => {
+            has_migrated || has_new_image
+        }
+        _ => false,
+    };
+    let has_point = |volume: &Volume| {
+        let point = volume.activity.release_point.as_ref().filter(|it| it.warning.is_none());
+        point.is_some_and(|it| it.last >= deployment.meta.spec_version)
+    };
+    may_have_written
+        && !deployment.is_first
+        && !deployment.is_rollback
+        && newest(view, deployment.stack()).is_some_and(|it| it.id == deployment.id)
+        && view.volumes().any(|it| it.stack == deployment.stack() && has_point(it))
+}

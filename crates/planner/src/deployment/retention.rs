@@ -1,0 +1,48 @@
+//! Which deployments the managers store: the last few, and those that snapshots may belong to.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::object::deployment::DeploymentState;
+use swarm_types::{ClusterTime, Deployment};
+
+use super::REVISION_HISTORY_LIMIT;
+
+/// Maximum number of a stack's deployments that only its history keeps.
+const MAX_FOR_HISTORY: usize = 100;
+/// A revision's last restore point is taken shortly after the next revision was written.
+const MARGIN: Duration = Duration::from_secs(60);
+
+/// The longest history period of a stack's volumes.
+pub(super) fn history_period(view: &Snapshot, stack: &str) -> Option<Duration> {
+    view.volumes().filter(|it| it.stack == stack).filter_map(|it| it.history()).max()
+}
+
+/// The deployments that were the stack's newest within its history period, oldest first.
+#[must_use]
+pub fn revisions_in_history<'v>(
+    view: &'v Snapshot,
+    stack: &str,
+    now: ClusterTime,
+) -> Vec<&'v Deployment> {
+    let Some(period) = history_period(view, stack) else { return Vec::new() };
+    let mut all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
+    let first = all.iter().rposition(|it| it.meta.created_at.after(period).after(MARGIN) < now);
+    all.split_off(first.unwrap_or(0))
+}
+
+/// The deployments that make room for a new one. The newest completed one stays as a rollback target.
+/// History keeps its oldest ones, so that a flood of deploys only displaces itself.
+pub(super) fn expired<'v>(
+    view: &'v Snapshot,
+    stack: &str,
+    now: ClusterTime,
+) -> Vec<&'v Deployment> {
+    let mut all: Vec<&Deployment> = view.deployments_of(stack).map(AsRef::as_ref).collect();
+    let mut kept = revisions_in_history(view, stack, now);
+    kept.truncate(MAX_FOR_HISTORY);
+    kept.extend(all.iter().copied().rfind(|it| it.status.state == DeploymentState::Completed));
+    all.truncate((all.len() + 1).saturating_sub(REVISION_HISTORY_LIMIT));
+    all.retain(|it| kept.iter().all(|other| other.id != it.id));
+    all
+}

@@ -1,0 +1,53 @@
+//! The names of a fork's objects. Each begins with the fork's name, also where the files give a fixed one.
+
+use swarm_types::names::{has_better_claim, has_stack_prefix};
+
+/// Translates names between a fork and its source.
+#[derive(Clone, Copy)]
+pub(super) struct Names<'a> {
+    pub(super) fork: &'a str,
+    pub(super) source: &'a str,
+}
+
+impl Names<'_> {
+    /// The fork's name for an object of the files or of the source.
+    pub(super) fn in_fork(self, name: &str) -> String {
+        if self.is_own(name) {
+            return name.to_owned();
+        }
+        let key = name.strip_prefix(self.source).and_then(|it| it.strip_prefix('_'));
+        format!("{}_{}", self.fork, key.unwrap_or(name))
+    }
+
+    /// The name that an object of the files has when they are deployed as the source.
+    pub(super) fn in_source(self, name: &str) -> String {
+        match name.strip_prefix(self.fork).filter(|_| self.is_own(name)) {
+            Some(rest) => format!("{}{rest}", self.source),
+            None => name.to_owned(),
+        }
+    }
+
+    fn is_own(self, name: &str) -> bool {
+        has_stack_prefix(name, self.fork) && !has_better_claim(name, self.source, self.fork)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_translate_also_if_one_stack_name_begins_with_the_other() {
+        for (fork, source, name, in_fork, in_source) in [
+            ("rescue", "shop", "rescue_data", "rescue_data", "shop_data"),
+            ("rescue", "shop", "shop_db.1.data", "rescue_db.1.data", "shop_db.1.data"),
+            ("rescue", "shop", "shopping", "rescue_shopping", "shopping"),
+            ("shop_x", "shop", "shop_x_data", "shop_x_data", "shop_data"),
+            ("shop", "shop_x", "shop_x_data", "shop_data", "shop_x_data"),
+        ] {
+            let names = Names { fork, source };
+
+            assert_eq!([names.in_fork(name), names.in_source(name)], [in_fork, in_source]);
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Data that no scheduled backup contains: volumes without a schedule, host folders, and volumes on a server.
+//!
+//! History and standby copies are not backups, so they don't end the warning. Their absence doesn't raise
+//! it either, because they cost speed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_state::Snapshot;
+use swarm_types::object::folder::HostFolder;
+use swarm_types::problem::{Problem, ProblemKind, Severity};
+use swarm_types::spec::mount::Mount;
+use swarm_types::volume_policy::{BACKUP_SCHEDULE_LABEL, HISTORY_LABEL};
+use swarm_types::{Timestamp, Volume};
+
+use super::observations::Observations;
+use super::volumes;
+use super::wording::{fault, in_words};
+use crate::VolumeStatus;
+use crate::mounts::is_socket;
+use crate::volumes::group::VolumeGroup;
+use crate::volumes::history;
+
+/// Maximum number of volumes, and of other places, that a problem names.
+const MAX_NAMED: usize = 8;
+
+/// The unprotected data of a stack.
+#[derive(Default)]
+struct StackData<'v> {
+    volumes: Vec<&'v Volume>,
+    /// Host folders, and volumes with options.
+    places: BTreeSet<String>,
+}
+
+/// One warning for each stack, and for each volume without a stack. A fork is a disposable copy.
+pub(super) fn problems(
+    view: &Snapshot,
+    observed: &Observations,
+    statuses: &[VolumeStatus],
+) -> Vec<Problem> {
+    let now = observed.wall_now();
+    let mut stacks = BTreeMap::<&str, StackData<'_>>::new();
+    for status in statuses.iter().filter(|it| needs_schedule(view, it)) {
+        stacks.entry(&status.volume.stack).or_default().volumes.push(&status.volume);
+    }
+    for spec in view.services().map(|it| &it.spec) {
+        let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
+        for place in mounts.filter(|it| !it.read_only).filter_map(place) {
+            stacks.entry(spec.annotations.stack()).or_default().places.insert(place);
+        }
+    }
+    let alone = stacks.remove("").unwrap_or_default().volumes;
+    stacks.retain(|stack, _| view.fork_of(stack).is_none());
+    let all = stacks.iter().map(|(stack, data)| of_stack(view, stack, data, now));
+    let all = all.chain(alone.into_iter().map(|it| of_volume(view, it, now)));
+    all.map(|it| Problem { severity: Severity::Warning, ..it }).collect()
+}
+
+/// The schedule of any volume saves its whole group. A drill saves nothing.
+fn needs_schedule(view: &Snapshot, status: &VolumeStatus) -> bool {
+    if view.is_drill() || !status.lacks_schedule() {
+        return false;
+    }
+    VolumeGroup::of(view, &status.volume).volumes.iter().all(|it| it.policy().schedule.is_none())
+}
+
+/// Viewers may not see the options of a volume, so a volume appears by its name.
+fn place(mount: &Mount) -> Option<String> {
+    match mount.volume.as_ref().and_then(|it| it.driver.as_ref()?.options.get("type")) {
+        Some(kind) => (kind != "tmpfs").then(|| format!("volume {}", mount.source)),
+        None => HostFolder::of(mount).map(|it| it.path).filter(|it| !is_socket(it)),
+    }
+}
+
+fn of_volume(view: &Snapshot, volume: &Volume, now: Timestamp) -> Problem {
+    let kind = ProblemKind::NoBackup;
+    let key = volumes::failure_key(volume, kind);
+    volumes::of_volume(volume, key, kind, &describe(&[volume], now), &advice(view, &[volume]))
+}
+
+/// The advice names the volumes first, because a label is the easier fix.
+fn of_stack(view: &Snapshot, stack: &str, data: &StackData<'_>, now: Timestamp) -> Problem {
+    let mut parts = Vec::new();
+    let advice = if data.volumes.is_empty() {
+        "save it with another tool, or copy it into a named volume without driver_opts".to_owned()
+    } else {
+        parts.push(describe(&data.volumes, now));
+        advice(view, &data.volumes)
+    };
+    if !data.places.is_empty() {
+        parts.push(format!(
+            "Swarm cannot back up {}",
+            listed(data.places.iter().map(String::as_str))
+        ));
+    }
+    let text = format!("stack {stack} has unprotected data: {}", parts.join("; "));
+    let problem = fault(format!("stack/{stack}/not_saved"), ProblemKind::NotSaved, stack, &text);
+    Problem { stack: stack.to_owned(), advice, ..problem }
+}
+
+fn describe(volumes: &[&Volume], now: Timestamp) -> String {
+    let names = listed(volumes.iter().map(|it| it.name()));
+    let [volume] = volumes else { return format!("volumes {names} have no backup schedule") };
+    match &volume.activity.last_backup {
+        Some(last) => {
+            let age = in_words(now.since(last.taken_at));
+            format!("volume {names} has no schedule for backups, and was last saved {age} ago")
+        }
+        None => format!("volume {names} has no backup"),
+    }
+}
+
+/// Names only the steps that are still missing.
+fn advice(view: &Snapshot, volumes: &[&Volume]) -> String {
+    let mut advice = "run ".to_owned();
+    if view.cluster().is_none_or(|it| it.spec.backup.is_none()) {
+        advice += "`swarm update --backup-repository ADDRESS --backup-secret SECRET`, then ";
+    }
+    let command = format!("swarm volume update --label-add {BACKUP_SCHEDULE_LABEL}='0 3 * * *'");
+    advice += &match volumes {
+        [volume] => format!("`{command} {}`", volume.name()),
+        _ => format!("`{command} VOLUME` for each"),
+    };
+    if volumes.iter().any(|it| history::period(view, it).is_none()) {
+        advice += &format!("; to undo mistakes, also add {HISTORY_LABEL}=24h");
+    }
+    advice
+}
+
+fn listed<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
+    let more = (names.len() > MAX_NAMED).then_some("and others");
+    Vec::from_iter(names.take(MAX_NAMED).chain(more)).join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_types::spec::mount::MountKind;
+
+    use super::*;
+
+    #[test]
+    fn socket_is_not_unsaved_data() {
+        for (source, is_data) in [("/srv/db", true), ("/srv/db.sock", false)] {
+            let mount = Mount { kind: MountKind::Bind, source: source.into(), ..Mount::default() };
+
+            assert_eq!(place(&mount).is_some(), is_data, "{source}");
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Compares the history that volumes should have with what their nodes report.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::fault::ProtectionFault;
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::{Timestamp, Volume, VolumeId};
+
+use super::group::VolumeGroup;
+use crate::node_names::hostname;
+
+/// The history of a volume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HistoryStatus {
+    /// The period in force for its group.
+    pub period: Duration,
+    /// Why it gets no new snapshots; `None` if it does.
+    pub stalled: Option<ProtectionFault>,
+    /// The warning that its node has removed snapshots within the period.
+    pub cut: Option<ProtectionFault>,
+}
+
+impl HistoryStatus {
+    /// Its faults, the most urgent first.
+    pub fn faults(&self) -> impl Iterator<Item = &ProtectionFault> {
+        self.stalled.iter().chain(&self.cut)
+    }
+}
+
+/// The status of each volume with history, also if the label is on another volume of its group.
+#[must_use]
+pub fn history_statuses(view: &Snapshot, now: Timestamp) -> BTreeMap<VolumeId, HistoryStatus> {
+    let mut all = BTreeMap::new();
+    for labeled in view.volumes().filter(|it| it.history().is_some()) {
+        if all.contains_key(&labeled.id) {
+            continue;
+        }
+        let group = VolumeGroup::of(view, labeled);
+        let Some(period) = group.history() else { continue };
+        let plain = group.unconverted(view);
+        for volume in &group.volumes {
+            let mut status = reported(view, volume, period, now);
+            status.stalled = unconverted(volume, &plain).or(status.stalled);
+            all.insert(volume.id, status);
+        }
+    }
+    all
+}
+
+/// A group is saved at one instant, so each of its volumes waits for the `plain` ones.
+fn unconverted(volume: &Volume, plain: &[&Volume]) -> Option<ProtectionFault> {
+    if plain.is_empty() {
+        return None;
+    }
+    let volume = volume.name().to_owned();
+    let mut outcomes = plain.iter().filter_map(|it| it.activity.outcome(OperationKind::Convert));
+    Some(match outcomes.find_map(|it| it.fault.clone()) {
+        Some(cause) => ProtectionFault::HistoryNotConverted { volume, cause: Box::new(cause) },
+        None => ProtectionFault::HistoryAwaitsConversion { volume },
+    })
+}
+
+/// Only the volume's own node counts, so that no other node can raise an alert for it.
+fn reported(view: &Snapshot, volume: &Volume, period: Duration, now: Timestamp) -> HistoryStatus {
+    let node = volume.node.and_then(|id| view.node(&id));
+    let pool = node.and_then(|it| it.pool.as_ref());
+    let shortfall = pool.and_then(|it| it.histories.iter().find(|it| it.volume == volume.id));
+    let Some((node, shortfall)) = node.zip(shortfall) else {
+        return HistoryStatus { period, stalled: None, cut: None };
+    };
+    let stalled = shortfall.fault.clone().map(|cause| ProtectionFault::HistoryFailing {
+        volume: volume.name().to_owned(),
+        cause: Box::new(cause),
+    });
+    let reach = shortfall.oldest.map(|it| now.since(it));
+    let is_short = shortfall.is_cut && reach.is_none_or(|it| it < period);
+    let cut = is_short.then(|| ProtectionFault::HistoryCutShort {
+        volume: volume.name().to_owned(),
+        node: hostname(node).to_owned(),
+        period,
+        reach,
+    });
+    HistoryStatus { period, stalled, cut }
+}

@@ -1,0 +1,221 @@
+//! Checks the sources of a restore, and starts one operation for volumes on any number of nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::fault::OperationFault;
+use swarm_types::history::{RestoreSource, SourceKind};
+use swarm_types::object::volume::{CurrentCopy, VolumeScope};
+use swarm_types::object::volume_operation::{Operation, OperationKind};
+use swarm_types::object::volume_restore::{Restore, StackRestore};
+use swarm_types::{Change, ClusterTime, CopyId, NodeId, OperationId, Volume};
+
+use super::running::VolumeDecision;
+use super::start::{OperationRequest, check, check_free_name, end_other_operations};
+use crate::node_names::node_name;
+use crate::volumes::group::VolumeGroup;
+use crate::volumes::history::period;
+use crate::volumes::locate::is_readable;
+use crate::volumes::pool::is_pooled;
+use crate::volumes::target::check_host;
+
+/// What the volumes of a restore have in common.
+pub(crate) struct RestoreRequest {
+    pub(crate) id: OperationId,
+    /// As [`Restore::owner`].
+    pub(crate) owner: String,
+    pub(crate) force: bool,
+    pub(crate) by_deployer: bool,
+    pub(crate) stack: Option<StackRestore>,
+}
+
+/// Gives each volume the state of its source. Creates the volumes that `view` lacks.
+///
+/// # Errors
+///
+/// A message for the user that says why the restore cannot start.
+pub(crate) fn start_restore(
+    view: &Snapshot,
+    request: &RestoreRequest,
+    targets: &[(Volume, RestoreSource)],
+    now: ClusterTime,
+) -> Result<VolumeDecision, String> {
+    let common = OperationRequest {
+        force: request.force,
+        by_deployer: request.by_deployer,
+        ..OperationRequest::new(request.id, OperationKind::Restore, "")
+    };
+    let mut decision = VolumeDecision::default();
+    let mut planned = Vec::new();
+    for (volume, source) in targets {
+        check_source(volume, source, request.id)?;
+        if view.volume(&volume.id).is_none() {
+            check_free_name(view, volume.name()).map_err(|it| it.with_advice())?;
+        }
+        let node = source.node.or_else(|| view.volume_by_name(&source.volume)?.node);
+        let own = OperationRequest { node, source: Some(source.clone()), ..common.clone() };
+        let checked = check(view, volume, &own, now).map_err(|it| it.with_advice())?;
+        decision.warnings.extend(checked.warnings);
+        let restore = Some(Restore {
+            source: source.clone(),
+            owner: request.owner.clone(),
+            old_copy: old_copy(view, source, checked.node),
+            needs_pool: needs_pool(view, volume),
+            stack: request.stack.clone(),
+        });
+        planned.push((volume, Operation { restore, ..own.operation(volume, checked.node, now) }));
+    }
+    decision.warnings.dedup();
+    let copies = Vec::from_iter(planned.iter().map(|(volume, it)| (*volume, it.node)));
+    let has_local_source = planned.iter().any(|(_, it)| it.backup_source().is_none());
+    match check_placement(view, &copies) {
+        Err(why) if has_local_source || request.stack.is_none() => return Err(why),
+        // After the loss of a host, the data must come back even if its services cannot run yet.
+        checked => decision.warnings.extend(checked.err()),
+    }
+    let nodes = BTreeSet::from_iter(planned.iter().map(|(_, it)| it.node));
+    let volumes = Vec::from_iter(targets.iter().map(|(volume, _)| volume));
+    let mut changed = end_other_operations(view, &volumes, &common, now)?;
+    for (volume, mut operation) in planned {
+        if nodes.len() > 1 {
+            operation.nodes = nodes.iter().copied().collect();
+        }
+        let volume = changed.entry(volume.id).or_insert_with(|| volume.clone());
+        volume.activity.operation = Some(operation);
+    }
+    for volume in changed.into_values() {
+        if view.volume(&volume.id).is_some() {
+            decision.set(&volume, volume.activity.clone());
+        } else {
+            decision.changes.push(Change::CreateVolume(Box::new(volume)));
+        }
+    }
+    Ok(decision)
+}
+
+/// The part of `volume` in a request for one volume or group; `None` unless that is a restore.
+pub(super) fn part_in(
+    view: &Snapshot,
+    request: &OperationRequest,
+    volume: &Volume,
+    node: NodeId,
+) -> Result<Option<Restore>, String> {
+    if !matches!(request.kind, OperationKind::Restore | OperationKind::RestoreAs) {
+        return Ok(None);
+    }
+    let newest = || RestoreSource::backup(&request.volume, "");
+    let mut source = request.source.clone().unwrap_or_else(newest);
+    if source.volume != request.volume || !request.snapshot.is_empty() {
+        return Err(format!("the restore's source must name a state of volume {}", request.volume));
+    }
+    volume.name().clone_into(&mut source.volume);
+    check_source(volume, &source, request.id)?;
+    let old_copy = old_copy(view, &source, node);
+    let needs_pool = request.kind == OperationKind::Restore && needs_pool(view, volume);
+    Ok(Some(Restore { source, owner: volume.stack.clone(), old_copy, needs_pool, stack: None }))
+}
+
+fn needs_pool(view: &Snapshot, volume: &Volume) -> bool {
+    is_pooled(view, volume) || VolumeGroup::of(view, volume).needs_pool()
+}
+
+fn check_source(volume: &Volume, source: &RestoreSource, id: OperationId) -> Result<(), String> {
+    let is_valid = match source.kind {
+        SourceKind::Backup => source.id.len() <= 255 && !source.id.contains(char::is_control),
+        SourceKind::Local => source.id.parse::<OperationId>().is_ok(),
+    };
+    let name = volume.name();
+    if !is_valid {
+        return Err(format!("invalid snapshot id: see `swarm volume snapshots {name}`"));
+    }
+    // The client chooses the id, and it will name the replaced state.
+    if volume.activity.old_copies.iter().any(|it| volume.old_copy_id(it) == Some(id)) {
+        return Err(format!("volume {name} has already been restored under the id {id}"));
+    }
+    Ok(())
+}
+
+fn old_copy(view: &Snapshot, source: &RestoreSource, node: NodeId) -> Option<CopyId> {
+    let volume = view.volume_by_name(&source.volume)?;
+    let node = view.node(&node).filter(|_| source.kind == SourceKind::Local)?;
+    node.volumes.iter().find_map(|copy| {
+        let id = volume.old_copy_id(volume.old_copy(&copy.name, copy.mark)?)?;
+        copy.mark.filter(|_| id.as_str() == source.id).map(|mark| mark.id)
+    })
+}
+
+/// Checks a request that restores one volume or group on `node`. Returns its warnings.
+pub(super) fn review(
+    view: &Snapshot,
+    request: &OperationRequest,
+    volumes: &[&Volume],
+    node: NodeId,
+) -> Result<Vec<String>, String> {
+    let Some(first) = volumes.first().filter(|_| request.kind == OperationKind::Restore) else {
+        return Ok(Vec::new());
+    };
+    let mut warnings = Vec::new();
+    if request.has_local_source() {
+        check_placement(view, &Vec::from_iter(volumes.iter().map(|it| (*it, node))))?;
+    } else if first.node != Some(node) {
+        let unfit = check_host(view, &VolumeGroup::of(view, first), node).err();
+        warnings.extend(unfit.map(|it| it.with_advice()));
+    }
+    let stack = &first.stack;
+    let others = view.volumes().filter(|it| {
+        it.stack == *stack
+            && it.scope == VolumeScope::Single
+            && it.copy.has_data()
+            && volumes.iter().all(|own| own.id != it.id)
+    });
+    let mut others = Vec::from_iter(others.map(|it| it.name()));
+    others.sort_unstable();
+    // `swarm restore` brings back all lost volumes, one by one.
+    let is_recovery = view.cluster().is_some_and(|it| it.restored.is_some())
+        && !request.with_group
+        && !is_readable(view, first);
+    if !is_recovery && !stack.is_empty() && !others.is_empty() {
+        warnings.push(format!(
+            "volume {} may no longer match the data in {}: `swarm stack restore {stack}` restores \
+             a stack's volumes together",
+            request.volume,
+            others.join(", ")
+        ));
+    }
+    Ok(warnings)
+}
+
+/// Refuses new copies on nodes where their services could not use them.
+fn check_placement(view: &Snapshot, copies: &[(&Volume, NodeId)]) -> Result<(), String> {
+    // Only tracked volumes with data belong to a group.
+    let new = copies.iter().filter(|(volume, _)| view.volume(&volume.id).is_none());
+    let created = Vec::from_iter(new.map(|&(volume, node)| {
+        let copy = CurrentCopy::Adopted(volume.name().to_owned());
+        Change::CreateVolume(Box::new(Volume { node: Some(node), copy, ..volume.clone() }))
+    }));
+    let view = &view.after(&created).map_err(|it| it.to_string())?;
+    let nodes = BTreeMap::from_iter(copies.iter().map(|(volume, node)| (volume.id, *node)));
+    for &(volume, node) in copies.iter().filter(|(volume, node)| volume.node != Some(*node)) {
+        let group = VolumeGroup::of(view, volume);
+        let is_apart = |it: &&&Volume| nodes.get(&it.id).copied().or(it.node) != Some(node);
+        if let Some(other) = group.volumes.iter().find(is_apart) {
+            let fault = OperationFault::RestoreSplitsGroup {
+                volume: volume.name().to_owned(),
+                node: node_name(view, node),
+                other: other.name().to_owned(),
+            };
+            return Err(fault.with_advice());
+        }
+        if !group.services.is_empty() {
+            check_host(view, &group, node).map_err(|it| it.with_advice())?;
+        }
+    }
+    Ok(())
+}
+
+/// How long the history keeps the copy that a restore replaces now; `None` if it stays an old copy. The copy
+/// on a lost node stays, because that node may return after the period, with writes that nobody has seen.
+pub(crate) fn kept_for(view: &Snapshot, volume: &Volume) -> Option<Duration> {
+    period(view, volume).filter(|_| is_pooled(view, volume) && is_readable(view, volume))
+}

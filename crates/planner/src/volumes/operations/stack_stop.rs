@@ -1,0 +1,71 @@
+//! Stops all services of a stack before its restore switches the copies.
+//!
+//! A task without volumes would otherwise carry its caches and its newer code over to the older data. The stop
+//! is that of `swarm stack stop`, so it follows `depends_on`, and so does the start.
+
+use std::time::Duration;
+
+use swarm_state::Snapshot;
+use swarm_types::fault::OperationFault;
+use swarm_types::object::service::RunState;
+use swarm_types::{Change, ClusterTime, Service, Task};
+
+use super::advance::STOP_TIMEOUT;
+use super::running::{Running, Step, VolumeDecision};
+use crate::one_shot::is_migration;
+use crate::plan_builder::decided_service;
+use crate::slots::granted::stop_time;
+use crate::volumes::group::is_unreachable;
+
+/// How often the restore looks at the tasks. Those without volumes mark no volume for the planner.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// `None` once the stack's reachable tasks have ended, and for any other operation.
+pub(super) fn step(view: &Snapshot, running: &Running<'_>, now: ClusterTime) -> Option<Step> {
+    let operation = running.operation;
+    let services = Vec::from_iter(view.services_in(&operation.stack_restore()?.name));
+    let started = Vec::from_iter(services.iter().copied().filter(|it| !it.is_stopped()));
+    // The restore may still fail, and must not leave a migration half done.
+    let migrations = started.iter().filter(|it| !operation.force && is_migration(view, it));
+    let migration = migrations.flat_map(|it| live_tasks(view, it)).find(|it| it.may_have_process());
+    if migration.is_none() && !started.is_empty() {
+        return Some(Step::Decide(stop(running, &started)));
+    }
+    let task = migration.or_else(|| services.iter().flat_map(|it| live_tasks(view, it)).next())?;
+    // At worst, the services use their grace periods one after another.
+    let grace = services
+        .iter()
+        .filter_map(|it| view.tasks_of_service(&it.id).map(|task| stop_time(view, task)).max());
+    let limit = grace.fold(STOP_TIMEOUT, Duration::saturating_add);
+    if now.since(operation.stopping_since.unwrap_or(now)) < limit {
+        return Some(Step::Wait(Some(now.after(POLL_INTERVAL))));
+    }
+    let fault = OperationFault::StopTimedOut { task: task.name(), limit };
+    Some(Step::Decide(running.fail(fault, now)))
+}
+
+/// The tasks that still run on a reachable node, or have yet to get their order to stop.
+fn live_tasks<'v>(view: &'v Snapshot, service: &'v Service) -> Vec<&'v Task> {
+    let tasks = view.tasks_of_service(&service.id).map(AsRef::as_ref);
+    let is_live = |task: &&Task| {
+        task.wanted() && !task.status.state.is_terminal()
+            || task.may_run() && !is_unreachable(view, task)
+    };
+    tasks.filter(is_live).collect()
+}
+
+fn stop(running: &Running<'_>, services: &[&Service]) -> VolumeDecision {
+    let mut decision = VolumeDecision::default();
+    for &(volume, operation) in &running.volumes {
+        let mut operation = operation.clone();
+        if let Some(stack) = operation.restore.as_mut().and_then(|it| it.stack.as_mut()) {
+            stack.stopped.extend(services.iter().map(|it| it.id));
+        }
+        decision.set(volume, volume.activity.with(operation));
+    }
+    for service in services {
+        decision.expect.extend(decided_service(service));
+        decision.changes.push(Change::SetRunState(service.id, RunState::Stopped));
+    }
+    decision
+}

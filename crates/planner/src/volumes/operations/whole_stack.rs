@@ -1,0 +1,139 @@
+//! Chooses the volumes for a stack's backup, and for the restore point that a user asks for.
+//!
+//! A user's request covers everything or is refused. A schedule takes along only the groups that are ready,
+//! and after a failure each group is saved separately. So one broken volume costs no other its backup.
+
+use std::collections::BTreeSet;
+
+use swarm_state::Snapshot;
+use swarm_types::object::volume::VolumeScope;
+use swarm_types::object::volume_operation::OperationKind::{self, Backup};
+use swarm_types::volume_policy::HISTORY_LABEL;
+use swarm_types::{ClusterTime, Volume};
+
+use super::budget;
+use super::point::Point;
+use super::running::VolumeDecision;
+use super::start::{Checked, OperationRequest, check, end_other_operations};
+use crate::mounts::users_of;
+use crate::volumes::backup_hook;
+use crate::volumes::group::VolumeGroup;
+
+/// Starts a user's backup or restore point of `request.stack`.
+pub(super) fn start(
+    view: &Snapshot,
+    request: &OperationRequest,
+    now: ClusterTime,
+) -> Result<VolumeDecision, String> {
+    let stack = request.stack.as_str();
+    let is_backup = request.kind == Backup;
+    if !request.volume.is_empty() {
+        return Err("a restore point covers a stack, not one volume".to_owned());
+    }
+    if stack.is_empty() || !is_backup && request.kind != OperationKind::Snapshot {
+        return Err("name a volume, or a stack for a backup or a restore point".to_owned());
+    }
+    let mut point = Point::default();
+    let mut decision = VolumeDecision::default();
+    let mut omitted = Vec::new();
+    for volume in volumes_of(view, stack) {
+        if point.has(volume) || !is_backup && volume.history().is_none() {
+            continue;
+        }
+        match omission(view, stack, volume) {
+            Some(why) => omitted.push((volume, why)),
+            None => point.add(&check(view, volume, request, now).map_err(|it| it.with_advice())?),
+        }
+    }
+    for (volume, why) in omitted.into_iter().filter(|(it, _)| !point.has(it)) {
+        decision.warnings.push(format!("volume {} is not saved: {why}", volume.name()));
+    }
+    let volumes = point.volumes();
+    if volumes.is_empty() {
+        return Err(if !decision.warnings.is_empty() {
+            decision.warnings.join("; ")
+        } else if is_backup {
+            format!("stack {stack} has no volumes: `swarm volume ls` lists the volumes")
+        } else {
+            format!("no volume of stack {stack} has history: add the label {HISTORY_LABEL}")
+        });
+    }
+    if !is_backup && volumes.iter().any(|it| it.activity.snapshot.is_some()) {
+        return Err(format!("stack {stack} is taking another restore point: try again shortly"));
+    }
+    let mut changed = end_other_operations(view, &volumes, request, now)?;
+    for (volume, operation) in point.operations(view, request, now) {
+        let activity = &mut changed.entry(volume.id).or_insert_with(|| volume.clone()).activity;
+        *activity = activity.with(operation);
+    }
+    changed.values().for_each(|volume| decision.set(volume, volume.activity.clone()));
+    budget::admit(view, request, &volumes, &mut decision, now)?;
+    Ok(decision)
+}
+
+/// The volumes that the stack owns or its tasks mount, sorted by name.
+fn volumes_of<'v>(view: &'v Snapshot, stack: &str) -> Vec<&'v Volume> {
+    let tasks = view.services_in(stack).flat_map(|it| view.tasks_of_service(&it.id));
+    let mounts = tasks.filter(|it| it.wanted()).flat_map(|it| &it.volumes);
+    let mounted = BTreeSet::from_iter(mounts.map(|it| it.mount.name.as_str()));
+    let mut volumes: Vec<&Volume> = view.volumes().map(AsRef::as_ref).collect();
+    volumes.retain(|it| it.stack == stack || mounted.contains(it.name()));
+    volumes.sort_by(|left, right| left.name().cmp(right.name()));
+    volumes
+}
+
+/// Why a request for the stack leaves the volume out; `None` if it doesn't.
+fn omission(view: &Snapshot, stack: &str, volume: &Volume) -> Option<&'static str> {
+    let is_deployed = view.services_in(stack).next().is_some();
+    if volume.stack != stack {
+        Some("it doesn't belong to this stack")
+    } else if volume.scope == VolumeScope::PerNode {
+        Some("it has a copy on each node")
+    } else if !volume.copy.has_data() {
+        Some("it has no data yet")
+    } else if is_deployed && users_of(view, volume.name(), volume.slot).is_empty() {
+        Some("no service mounts it")
+    } else {
+        None
+    }
+}
+
+/// The volumes of the backup that is due for `volume`: its `group`, and its stack's other groups with the
+/// same schedule.
+pub(super) fn scheduled<'v>(
+    view: &'v Snapshot,
+    volume: &Volume,
+    group: &Checked<'v>,
+    request: &OperationRequest,
+    now: ClusterTime,
+) -> Point<'v> {
+    let mut point = Point::default();
+    point.add(group);
+    if volume.stack.is_empty() || !may_join(view, volume) {
+        return point;
+    }
+    let schedule = &volume.policy().schedule;
+    for other in view.volumes().filter(|it| it.stack == volume.stack) {
+        if other.policy().schedule == *schedule
+            && !point.has(other)
+            && may_join(view, other)
+            && let Ok(group) = check(view, other, request, now)
+        {
+            point.add(&group);
+        }
+    }
+    point
+}
+
+/// Members are saved one after another, within their disruption budget.
+fn may_join(view: &Snapshot, volume: &Volume) -> bool {
+    let group = VolumeGroup::of(view, volume);
+    let is_ready = |it: &&Volume| {
+        it.activity.operation.is_none()
+            && it.activity.outcome(Backup).is_none_or(|last| last.fault.is_none())
+            && !backup_hook::is_suspended(view, it)
+    };
+    !group.services.is_empty()
+        && group.services.iter().all(|(it, _)| !it.spec.has_members())
+        && group.volumes.iter().all(is_ready)
+}

@@ -1,0 +1,169 @@
+//! Releases of a stack whose database has history.
+
+use swarm_planner::{JobReport, REVISION_HISTORY_LIMIT, image_needs, report_job};
+use swarm_types::fault::JobFault;
+use swarm_types::object::deployment::DeploymentState::{self, Completed, RolledBack};
+use swarm_types::object::volume_operation::{Operation, PhaseResult};
+use swarm_types::spec::mount::{Mount, VolumeOptions};
+use swarm_types::spec::service::{ServiceMode, ServiceSpec};
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::volume_policy::HISTORY_LABEL;
+use swarm_types::{Change, Origin};
+
+use super::{MIGRATION_MODES, Rig, SECOND, container, service, stack, with_migration, with_secret};
+use crate::volumes::mount;
+
+fn with_database(mut stack: StackSpec, history: Option<&str>) -> StackSpec {
+    let mut db = service("db", "db:1");
+    let labels = history.iter().map(|it| (HISTORY_LABEL.to_owned(), (*it).to_owned())).collect();
+    let volume = Some(VolumeOptions { labels, ..VolumeOptions::default() });
+    db.spec.mode = ServiceMode::Replicated { replicas: 1 };
+    container(&mut db.spec).mounts = vec![Mount { volume, ..mount("pg") }];
+    stack.services.push(db);
+    stack
+}
+
+fn migrating(mode: ServiceMode, version: u32) -> StackSpec {
+    with_database(
+        with_migration(mode, &format!("ends:{version}"), &format!("app:{version}")),
+        Some("24h"),
+    )
+}
+
+/// The stack's secret has the name of the image as its data.
+fn web(image: &str) -> StackSpec {
+    with_database(with_secret(stack([service("web", image)]), image), Some("24h"))
+}
+
+fn deployed(stack: &StackSpec) -> Rig {
+    let mut rig = Rig::with_disk();
+    assert_eq!(rig.deploy(stack), Completed);
+    assert_eq!((point(&rig), warnings(&rig)), (None, String::new()));
+    rig
+}
+
+fn point(rig: &Rig) -> Option<Operation> {
+    rig.world.view().volume_by_name("pg")?.activity.snapshot.clone()
+}
+
+fn send(rig: &mut Rig, report: &JobReport) {
+    let Operation { id, node, .. } = point(rig).expect("a restore point runs");
+    let decision = report_job(&rig.world.view(), node, id, report, &mut rig.ids, rig.world.clock());
+    rig.world.change_all(decision.changes);
+}
+
+fn complete_point(rig: &mut Rig) {
+    rig.world.settle();
+    while let Some(Operation { phase, .. }) = point(rig) {
+        let (pause, age, snapshots, warnings) = Default::default();
+        send(rig, &JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings }));
+    }
+}
+
+fn release(rig: &mut Rig, stack: &StackSpec) -> DeploymentState {
+    rig.submit(stack, DeployOptions::default());
+    complete_point(rig);
+    rig.finish()
+}
+
+fn warnings(rig: &Rig) -> String {
+    rig.newest().services.into_iter().map(|it| it.warning).collect()
+}
+
+#[test]
+fn migration_waits_for_a_restore_point_of_the_previous_revision() {
+    for mode in MIGRATION_MODES {
+        let mut rig = deployed(&migrating(mode, 1));
+
+        rig.submit(&migrating(mode, 2), DeployOptions::default());
+        rig.pass(15);
+
+        assert_eq!(rig.started("ends"), ["ends:1"], "{mode:?}");
+        assert_eq!(point(&rig).unwrap().data_revision.unwrap().number, 1);
+        complete_point(&mut rig);
+        rig.pass(3);
+        assert_eq!(rig.started("ends"), ["ends:1", "ends:2"], "{mode:?}");
+        assert_eq!((rig.finish(), point(&rig), warnings(&rig)), (Completed, None, String::new()));
+    }
+}
+
+#[test]
+fn release_continues_with_a_warning_if_its_restore_point_fails_or_hangs() {
+    let ends: [fn(&mut Rig); 2] = [
+        |rig| send(rig, &JobReport::Failed(JobFault::PointInterrupted.into())),
+        |rig| rig.pass(20),
+    ];
+    for end in ends {
+        let mut rig = deployed(&web("web:1"));
+        rig.submit(&web("web:2"), DeployOptions::default());
+        rig.pass(1);
+
+        end(&mut rig);
+
+        assert_eq!((point(&rig), rig.finish()), (None, Completed));
+        assert!(warnings(&rig).contains("without a restore point of volume pg"));
+        assert_eq!((release(&mut rig, &web("web:3")), warnings(&rig)), (Completed, String::new()));
+    }
+}
+
+#[test]
+fn release_that_adds_the_label_warns_of_the_plain_volume() {
+    let mut rig = deployed(&with_database(stack([service("web", "web:1")]), None));
+
+    assert_eq!(rig.deploy(&web("web:2")), Completed);
+
+    assert!(warnings(&rig).contains("volume pg is not in the pool"), "{}", warnings(&rig));
+}
+
+#[test]
+fn update_by_hand_gets_a_restore_point_only_if_it_runs_something_new() {
+    type Edit = fn(&mut ServiceSpec);
+    let cases: [(&str, Edit, bool); 4] = [
+        ("db", |it| container(it).image = "db:2".to_owned(), true),
+        ("migrate", |it| it.task.force_update += 1, true),
+        ("app", |it| it.task.force_update += 1, false),
+        ("app", |it| it.mode = ServiceMode::Replicated { replicas: 3 }, false),
+    ];
+    for mode in MIGRATION_MODES {
+        for (name, edit, is_release) in cases {
+            let mut rig = deployed(&migrating(mode, 1));
+            let starts = rig.starts.len();
+            let mut changes = rig.plan_update(name, edit).unwrap().changes;
+            let origin = Origin { caller: "ann".to_owned(), ..Origin::default() };
+            changes.insert(0, Change::Origin(Box::new(origin)));
+
+            rig.world.change_all(changes);
+            rig.pass(10);
+
+            assert_eq!(
+                [point(&rig).is_some(), rig.starts.len() == starts],
+                [is_release; 2],
+                "{name} {mode:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn history_keeps_failed_and_old_revisions_from_a_flood_until_its_period_ends() {
+    let mut rig = deployed(&web("web:1"));
+    assert_eq!(release(&mut rig, &web("crash:2")), RolledBack);
+    let is_kept = |rig: &Rig, image: &str| {
+        let view = rig.world.view();
+        let has_secret = view.secrets().any(|it| it.spec.data.expose() == image.as_bytes());
+        [has_secret, image_needs(&view).required.iter().any(|it| it.ends_with(image))]
+    };
+
+    for version in 3..120 {
+        let flood = stack([service("web", &format!("flood:{version}"))]);
+        rig.submit(&with_database(flood, Some("24h")), DeployOptions::default());
+    }
+    release(&mut rig, &web("web:3"));
+
+    assert_eq!([is_kept(&rig, "web:1"), is_kept(&rig, "crash:2")], [[true; 2]; 2]);
+    assert_eq!(rig.world.view().deployments().count(), 100 + REVISION_HISTORY_LIMIT);
+    rig.world.pass(25 * 3600 * SECOND);
+    release(&mut rig, &web("web:4"));
+    assert_eq!(is_kept(&rig, "crash:2"), [false; 2]);
+    assert_eq!(rig.world.view().deployments().count(), REVISION_HISTORY_LIMIT);
+}

@@ -1,0 +1,314 @@
+//! A restore of the stack returns to the specs that belong to its data.
+
+use swarm_planner::{
+    AdmissionContext, ConflictPolicy, Rejection, RollbackTarget, StackRestorePlan,
+    StackRestoreRequest, admit_restore, start_stack, stop_stack,
+};
+use swarm_types::fault::OperationFault;
+use swarm_types::history::StackRevision;
+use swarm_types::object::deployment::DeploymentState::{
+    self, Completed, NotRolledBack, RolledBack,
+};
+use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::object::volume_restore::StackRestore;
+use swarm_types::spec::mount::VolumeOptions;
+use swarm_types::spec::service::ServiceMode;
+use swarm_types::spec::stack::{DeployOptions, StackSpec};
+use swarm_types::volume_policy::HISTORY_LABEL;
+use swarm_types::{Change, Origin, Volume};
+use testkit::objects::{history_source, stack_restore};
+
+use super::failures::database;
+use super::{MIGRATION_MODES, Rig, SECOND, container, service, with_migration, with_secret};
+
+const MODE: ServiceMode = MIGRATION_MODES[0];
+
+/// The images are those of the migration, the application and the database.
+fn files(mode: ServiceMode, images: [&str; 3]) -> StackSpec {
+    let mut stack = with_migration(mode, images[0], images[1]);
+    let mut db = service("db", images[2]);
+    database(&mut db);
+    stack.services.push(db);
+    with_history(stack, "1h")
+}
+
+fn with_history(mut stack: StackSpec, period: &str) -> StackSpec {
+    let labels = [(HISTORY_LABEL.to_owned(), period.to_owned())].into();
+    container(&mut stack.services[2].spec).mounts[0].volume =
+        Some(VolumeOptions { labels, ..VolumeOptions::default() });
+    stack
+}
+
+fn first(mode: ServiceMode) -> StackSpec {
+    files(mode, ["m:1-ends", "app:1", "db:1"])
+}
+
+fn second(mode: ServiceMode) -> StackSpec {
+    files(mode, ["m:2-ends", "app:2", "db:2"])
+}
+
+fn work(rig: &mut Rig, seconds: u32) {
+    for _ in 0..seconds {
+        rig.pass(1);
+        rig.disk.as_mut().expect("a disk").work(&mut rig.world);
+    }
+}
+
+fn release(rig: &mut Rig, stack: &StackSpec) -> DeploymentState {
+    rig.submit(stack, DeployOptions::default());
+    work(rig, 10);
+    rig.finish()
+}
+
+/// A running stack, and the restore that returns to this moment.
+fn deployed(stack: &StackSpec) -> (Rig, StackRestore) {
+    let mut rig = Rig::with_disk();
+    assert_eq!(release(&mut rig, stack), Completed);
+    let saved = moment(&mut rig);
+    (rig, saved)
+}
+
+fn moment(rig: &mut Rig) -> StackRestore {
+    let newest = rig.newest();
+    let revision = Some(StackRevision { deployment: newest.id, number: newest.revision });
+    rig.world.pass(SECOND);
+    let taken_at = Some(rig.world.clock().wall());
+    rig.world.pass(SECOND);
+    StackRestore { revision, taken_at, ..stack_restore("s") }
+}
+
+fn start(rig: &mut Rig, saved: &StackRestore, force: bool) -> Result<StackRestorePlan, Rejection> {
+    let sources = vec![history_source("pg")];
+    let request = StackRestoreRequest { id: rig.ids.draw(), stack: saved.clone(), sources, force };
+    let view = &rig.world.view();
+    let policy = &ConflictPolicy::default();
+    let cx = AdmissionContext {
+        view,
+        caller: &rig.caller,
+        policy,
+        images: &rig.registry,
+        binds: &rig.binds,
+        now: rig.world.now,
+    };
+    let plan = admit_restore(cx, request, &mut rig.ids)?;
+    rig.world.change_all(plan.start.changes.clone());
+    Ok(plan)
+}
+
+#[track_caller]
+fn restore(rig: &mut Rig, saved: &StackRestore) -> StackRestorePlan {
+    let plan = start(rig, saved, false).expect("it is admitted");
+    work(rig, 60);
+    assert_eq!(fault(rig), None);
+    plan
+}
+
+fn pg(rig: &Rig) -> Volume {
+    Volume::clone(rig.world.view().volume_by_name("pg").expect("it is tracked"))
+}
+
+fn fault(rig: &Rig) -> Option<OperationFault> {
+    pg(rig).activity.outcome(OperationKind::Restore).expect("it has ended").fault.clone()
+}
+
+#[test]
+fn code_and_data_return_in_one_write_and_next_deploy_repeats_the_migration() {
+    for mode in MIGRATION_MODES {
+        let (mut rig, saved) = deployed(&with_secret(first(mode), "one"));
+        let next = with_secret(second(mode), "two");
+        release(&mut rig, &next);
+        rig.starts.clear();
+
+        let plan = restore(&mut rig, &saved);
+
+        assert_eq!((plan.revision, plan.kept_for), (Some(1), Some(3600 * SECOND)));
+        assert_eq!(rig.running(), ["app:1", "app:1", "db:1"], "{mode:?}");
+        assert_eq!((rig.starts.len(), rig.secrets()), (3, vec!["one".to_owned()]), "{mode:?}");
+        let newest = rig.newest();
+        assert_eq!((newest.state, newest.index), (Completed, pg(&rig).meta.spec_version));
+        assert_eq!(release(&mut rig, &next), Completed);
+        assert_eq!(rig.started("m:"), ["m:2-ends"], "{mode:?}");
+    }
+}
+
+#[test]
+fn migration_runs_again_only_while_the_data_lacks_its_work() {
+    for mode in MIGRATION_MODES {
+        for (is_undone, runs) in [(false, 2), (true, 1)] {
+            let (mut rig, saved) = deployed(&first(mode));
+            let next = files(mode, ["m:2-ends", "app:1", "db:1"]);
+            release(&mut rig, &next);
+            let replaced = moment(&mut rig);
+            restore(&mut rig, &saved);
+            if is_undone {
+                restore(&mut rig, &replaced);
+            }
+
+            release(&mut rig, &next);
+            release(&mut rig, &next);
+
+            assert_eq!(rig.started("m:2").len(), runs, "{mode:?}");
+        }
+    }
+}
+
+#[test]
+fn failed_release_offers_the_rollback_and_its_state_can_return() {
+    for (images, state, db) in [
+        (["m:crash", "app:2", "db:1"], RolledBack, "db:1"),
+        (["m:2-ends", "app:crash", "db:2"], NotRolledBack, "db:2"),
+    ] {
+        let (mut rig, saved) = deployed(&first(MODE));
+        assert_eq!(release(&mut rig, &files(MODE, images)), state);
+        assert!(rig.newest().offers_data_rollback, "{images:?}");
+        let replaced = moment(&mut rig);
+
+        restore(&mut rig, &saved);
+        assert_eq!(rig.running(), ["app:1", "app:1", "db:1"], "{images:?}");
+        assert!(!rig.newest().offers_data_rollback);
+
+        restore(&mut rig, &replaced);
+        assert_eq!(rig.running(), ["app:1", "app:1", db]);
+        assert_eq!(rig.started("m:").len(), 2, "{images:?}");
+    }
+}
+
+#[test]
+fn failed_release_without_history_offers_no_rollback_of_data() {
+    let mut rig = Rig::with_disk();
+    rig.deploy(&with_migration(MODE, "m:ends", "app:1"));
+
+    assert_eq!(rig.deploy(&with_migration(MODE, "m:crash", "app:2")), RolledBack);
+
+    assert!(!rig.newest().offers_data_rollback);
+}
+
+#[test]
+fn update_of_one_service_is_undone_only_if_it_ran_after_the_data() {
+    for (chosen, image) in [(0, "db:1"), (1, "db:1"), (2, "db:2")] {
+        let (mut rig, before) = deployed(&first(MODE));
+        let mut plan = rig.plan_update("db", |it| container(it).image = "db:2".into()).unwrap();
+        let origin = Origin { caller: "ann".into(), ..Origin::default() };
+        plan.changes.insert(0, Change::Origin(Box::new(origin)));
+        rig.world.change_all(plan.changes);
+        let point = StackRestore { is_before_release: true, ..moment(&mut rig) };
+        work(&mut rig, 30);
+        let after = moment(&mut rig);
+        release(&mut rig, &files(MODE, ["m:1-ends", "app:1", "db:3"]));
+
+        restore(&mut rig, [&before, &point, &after][chosen]);
+
+        assert_eq!(rig.running(), ["app:1", "app:1", image], "{chosen}");
+    }
+}
+
+#[test]
+fn restore_within_a_revision_restarts_all_servers_and_records_no_deployment() {
+    let (mut rig, saved) = deployed(&first(MODE));
+    rig.update("app", |it| it.mode = ServiceMode::Replicated { replicas: 3 });
+    work(&mut rig, 10);
+    rig.starts.clear();
+
+    let plan = restore(&mut rig, &saved);
+
+    assert_eq!(plan.start.warnings, [""; 0]);
+    assert_eq!((rig.newest().revision, rig.starts.len(), rig.running().len()), (1, 4, 4));
+}
+
+#[test]
+fn other_changes_are_refused_during_a_restore() {
+    let (mut rig, saved) = deployed(&first(MODE));
+    release(&mut rig, &second(MODE));
+    start(&mut rig, &saved, false).unwrap();
+    let view = rig.world.view();
+    let mut update = rig.plan_update("app", |it| it.task.force_update += 1).unwrap().changes;
+    update.insert(0, Change::Origin(Box::default()));
+
+    for refusal in [
+        rig.plan(&first(MODE), DeployOptions::default()).unwrap_err().to_string(),
+        rig.plan_rollback(RollbackTarget::Previous).unwrap_err().to_string(),
+        start(&mut rig, &saved, true).unwrap_err().to_string(),
+        view.after(&update).map(drop).unwrap_err().to_string(),
+        stop_stack(&view, "s").unwrap_err().to_string(),
+        start_stack(&view, "s", rig.world.now).unwrap_err().to_string(),
+    ] {
+        assert!(refusal.contains("stack s is being restored"), "{refusal}");
+    }
+}
+
+#[test]
+fn revision_that_vanishes_fails_the_restore_and_a_new_plan_warns() {
+    let (mut rig, saved) = deployed(&first(MODE));
+    release(&mut rig, &second(MODE));
+    start(&mut rig, &saved, false).unwrap();
+
+    rig.world.change(Change::RemoveDeployment(saved.revision.unwrap().deployment));
+    work(&mut rig, 30);
+
+    assert!(matches!(fault(&rig), Some(OperationFault::SpecsRefused { .. })));
+    assert_eq!(pg(&rig).generation, 1);
+    assert_eq!(rig.running(), ["app:2", "app:2", "db:2"]);
+    let plan = restore(&mut rig, &saved);
+    assert_eq!(plan.revision, Some(2));
+    assert!(plan.start.warnings[0].contains("no longer recorded"), "{:?}", plan.start.warnings);
+    assert_eq!(rig.running(), ["app:2", "app:2", "db:2"]);
+}
+
+#[test]
+fn running_migration_needs_force_and_does_not_start_again() {
+    for mode in MIGRATION_MODES {
+        let (mut rig, saved) = deployed(&first(mode));
+        rig.submit(&files(mode, ["m:endless", "app:2", "db:1"]), DeployOptions::default());
+        work(&mut rig, 15);
+
+        let refusal = start(&mut rig, &saved, false).unwrap_err().to_string();
+        assert!(refusal.contains("migration migrate runs"), "{refusal}");
+
+        start(&mut rig, &saved, true).unwrap();
+        work(&mut rig, 60);
+        assert_eq!(rig.running(), ["app:1", "app:1", "db:1"], "{mode:?}");
+        assert_eq!((fault(&rig), rig.newest().state), (None, Completed));
+    }
+}
+
+#[test]
+fn stopped_stack_stays_stopped_and_keeps_its_longer_history() {
+    let (mut rig, saved) = deployed(&first(MODE));
+    release(&mut rig, &with_history(second(MODE), "2h"));
+    rig.world.change_all(stop_stack(&rig.world.view(), "s").unwrap().changes);
+
+    restore(&mut rig, &saved);
+
+    assert_eq!((rig.running().len(), pg(&rig).history()), (0, Some(7200 * SECOND)));
+    rig.world.change_all(start_stack(&rig.world.view(), "s", rig.world.now).unwrap().changes);
+    work(&mut rig, 30);
+    assert_eq!(rig.running(), ["app:1", "app:1", "db:1"]);
+}
+
+#[test]
+fn plan_warns_of_forgotten_updates_and_of_data_that_stays() {
+    let with_cache = |mut stack: StackSpec, image: &str| {
+        let mut cache = service("cache", image);
+        database(&mut cache);
+        container(&mut cache.spec).mounts[0].source = "kept".into();
+        stack.services.push(cache);
+        stack
+    };
+    let (mut rig, saved) = deployed(&with_cache(first(MODE), "cache:1"));
+    for number in 10..20 {
+        rig.update("app", |it| container(it).image = format!("app:{number}"));
+        work(&mut rig, 30);
+    }
+    release(&mut rig, &with_cache(second(MODE), "cache:2"));
+
+    let warnings = start(&mut rig, &saved, false).unwrap().start.warnings.join("\n");
+
+    for part in [
+        "updates of service app around that time",
+        "service cache returns to an earlier image, but volume kept",
+        "volume kept is not restored, and keeps any work",
+    ] {
+        assert!(warnings.contains(part), "{warnings}");
+    }
+    assert!(!warnings.contains("service db"), "{warnings}");
+}

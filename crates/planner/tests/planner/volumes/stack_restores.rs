@@ -1,0 +1,202 @@
+//! Restores from history and old copies, and of a stack on several nodes.
+
+use swarm_access::Caller;
+use swarm_planner::{
+    AdmissionContext, ConflictPolicy, ImageReadings, ReplacedBinds, StackRestoreRequest,
+    admit_restore, obsolete_copies, volume_jobs,
+};
+use swarm_types::history::{RestoreSource, SnapshotReason};
+use swarm_types::object::volume_operation::OperationKind::Restore;
+use swarm_types::spec::NAMESPACE_LABEL;
+use swarm_types::volume_policy::HISTORY_LABEL;
+use swarm_types::{Change, OperationId, ServiceId};
+use testkit::objects::{history_source, stack_restore};
+
+use super::agents::failed;
+use super::operations::{HOUR, SECOND, assert_has};
+use super::{Rig, constrain};
+
+const VOLUMES: [&str; 2] = ["pg", "files"];
+
+/// A stack without a backup repository. Each node runs one service, and the last one has no volume.
+fn shop() -> (Rig, [ServiceId; 3]) {
+    let mut rig = Rig::new(3);
+    let services = [0, 1, 2].map(|node| {
+        let mounts = Vec::from_iter(VOLUMES.get(node).copied());
+        rig.service(&format!("s{node}"), 1, &mounts, |spec| {
+            spec.annotations.labels.insert(NAMESPACE_LABEL.to_owned(), "shop".to_owned());
+            constrain(spec, node);
+        })
+    });
+    rig.finish();
+    VOLUMES.iter().for_each(|name| rig.store_backup(name, &[1000]));
+    (rig, services)
+}
+
+fn start(rig: &mut Rig, stack: &str, sources: &[RestoreSource]) -> Result<OperationId, String> {
+    let id = rig.ids.draw();
+    let request = StackRestoreRequest {
+        id,
+        stack: stack_restore(stack),
+        sources: sources.to_vec(),
+        force: false,
+    };
+    let cx = AdmissionContext {
+        view: &rig.world.view(),
+        caller: &Caller::local_admin(),
+        policy: &ConflictPolicy::default(),
+        images: &ImageReadings::new(),
+        binds: &ReplacedBinds::new(),
+        now: rig.world.now,
+    };
+    let plan = admit_restore(cx, request, &mut rig.ids).map_err(|it| it.to_string())?;
+    rig.commit(plan.start);
+    Ok(id)
+}
+
+/// Lets one node make its copies.
+fn prepare(rig: &mut Rig, number: usize) {
+    let node = rig.nodes[number];
+    let job = volume_jobs(&rig.world.view(), node).remove(0);
+    let report = rig.perform(node, &job).expect("it has work");
+    rig.send(node, job.id, &report);
+    rig.world.settle();
+}
+
+fn generations(rig: &Rig) -> [u64; 2] {
+    VOLUMES.map(|it| rig.status(it).volume.generation)
+}
+
+#[test]
+fn stack_stops_once_all_nodes_are_ready_and_switches_once_all_tasks_have_ended() {
+    let (mut rig, services) = shop();
+    let tasks = services.map(|it| rig.world.wanted(it)[0].id);
+    start(&mut rig, "shop", &VOLUMES.map(history_source)).unwrap();
+
+    prepare(&mut rig, 0);
+    assert_eq!(services.map(|it| rig.nodes_of(it)), [[0], [1], [2]]);
+
+    prepare(&mut rig, 1);
+    for task in tasks {
+        assert_eq!(generations(&rig), [1, 1]);
+        assert!(services.iter().all(|it| rig.world.wanted(*it).is_empty()));
+        rig.step(&rig.world.task(task));
+        rig.world.pass(SECOND);
+        rig.world.settle();
+    }
+    assert_eq!(generations(&rig), [2, 2]);
+    rig.finish();
+    assert_eq!(services.map(|it| rig.nodes_of(it)), [[0], [1], [2]]);
+    assert_eq!([0, 1].map(|it| rig.writes(rig.nodes[it], VOLUMES[it])[0]), [1000, 1000]);
+}
+
+#[test]
+fn failure_keeps_all_data_and_starts_the_services_again() {
+    type Failure = fn(&mut Rig);
+    let failures: [(&str, Failure); 5] = [
+        ("cancelled", |rig| _ = rig.cancel("files")),
+        ("disk", |rig| rig.send(rig.nodes[1], rig.operation("pg").id, &failed("disk"))),
+        ("does not have the copy", |rig| {
+            rig.edit_disk(1, |it| it.retain(|name, _| name == "files"))
+        }),
+        ("has not ended", |rig| rig.world.pass(HOUR)),
+        ("n1 is down", |rig| {
+            rig.world.down(rig.nodes[1]);
+            rig.world.settle();
+            rig.up(1);
+        }),
+    ];
+    for (error, fail) in failures {
+        let (mut rig, services) = shop();
+        start(&mut rig, "shop", &VOLUMES.map(history_source)).unwrap();
+        prepare(&mut rig, 0);
+        prepare(&mut rig, 1);
+
+        fail(&mut rig);
+        rig.finish();
+
+        assert_has(&rig.error("pg", Restore), error);
+        assert_eq!(generations(&rig), [1, 1], "{error}");
+        assert_eq!(services.map(|it| rig.nodes_of(it)), [[0], [1], [2]], "{error}");
+        assert_eq!(rig.disks[&rig.nodes[0]].len(), 1, "the unused copy is removed: {error}");
+    }
+}
+
+#[test]
+fn replaced_copy_joins_the_history_or_stays_and_one_id_names_both() {
+    let (mut rig, _) = shop();
+    rig.label("pg", HISTORY_LABEL, "1h").unwrap();
+    let id = start(&mut rig, "shop", &VOLUMES.map(history_source)).unwrap();
+    rig.work();
+    rig.run();
+    rig.wait(SECOND);
+
+    let [pg, files] = [0, 1].map(|it| obsolete_copies(&rig.world.view(), rig.nodes[it]));
+    let kept = pg[0].keep_as.as_ref().unwrap();
+    assert_eq!((kept.id, kept.reason, kept.generation), (id, SnapshotReason::Replaced, 1));
+    assert_eq!(files, []);
+
+    rig.finish();
+    let undo = VOLUMES.map(|it| RestoreSource { id: id.to_string(), ..history_source(it) });
+    start(&mut rig, "shop", &undo).unwrap();
+    assert_eq!(
+        VOLUMES.map(|it| rig.operation(it).restore.unwrap().old_copy.is_some()),
+        [false, true]
+    );
+}
+
+#[test]
+fn sources_that_cannot_work_are_refused() {
+    let (mut rig, _) = shop();
+    let pg = || history_source("pg");
+    for (stack, sources, error) in [
+        ("shop", vec![], "1 to 128 volumes"),
+        ("shop", vec![pg(), pg()], "each once"),
+        ("bank", vec![pg()], "not part of stack bank"),
+        ("shop", vec![RestoreSource { id: "../x".into(), ..pg() }], "invalid snapshot id"),
+        ("shop", vec![RestoreSource { node: Some(rig.nodes[2]), ..pg() }], "cannot run service s0"),
+        ("shop", vec![RestoreSource::backup("pg", "ab")], "repository"),
+    ] {
+        assert_has(&start(&mut rig, stack, &sources).unwrap_err(), error);
+    }
+}
+
+#[test]
+fn snapshot_on_another_node_takes_the_whole_group_or_is_refused() {
+    let (mut rig, _) = Rig::with_database(&["pg", "wal"]);
+    let mut restore = |with_group| {
+        rig.start(Restore, "pg", Some(1), |it| {
+            it.source = Some(history_source("pg"));
+            it.with_group = with_group;
+        })
+    };
+
+    assert_has(&restore(false).unwrap_err(), "apart from volume wal");
+    assert_eq!(restore(true), Ok(Vec::new()));
+    assert_eq!(rig.operation("wal").restore.unwrap().source.volume, "wal");
+}
+
+#[test]
+fn restore_of_one_volume_names_the_others_of_its_stack() {
+    let (mut rig, _) = shop();
+
+    let warnings = rig.start(Restore, "pg", None, |it| it.source = Some(history_source("pg")));
+
+    assert_has(&warnings.unwrap().concat(), "may no longer match the data in files");
+}
+
+#[test]
+fn removed_stack_gets_its_removed_volume_back() {
+    let (mut rig, services) = shop();
+    rig.world.change_all(services.map(Change::RemoveService).into());
+    rig.finish();
+    rig.world.change(Change::RemoveVolume(rig.id("pg")));
+    rig.edit_disk(0, |disk| disk.clear());
+    let source = RestoreSource { node: Some(rig.nodes[0]), ..history_source("pg") };
+
+    start(&mut rig, "shop", &[source]).unwrap();
+    rig.finish();
+
+    assert_eq!(rig.writes(rig.nodes[0], "pg"), [1000]);
+    assert_eq!(rig.status("pg").volume.stack, "shop");
+}
