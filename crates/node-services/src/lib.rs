@@ -19,6 +19,7 @@ mod membership;
 mod peers;
 mod tasks;
 mod versions;
+mod volume_history;
 mod volumes;
 
 use std::collections::BTreeSet;

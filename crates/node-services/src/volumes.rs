@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_proto::v1;
+use swarm_proto::v1::ReleaseVolumeResponse as Released;
 use swarm_proto::v1::volumes_server;
-use swarm_runtime::{Error, NewVolume, Volume};
+use swarm_runtime::{Error, LastSnapshot, NewVolume, Volume};
 use swarm_types::defaults::ANONYMOUS_LABEL;
 use swarm_types::labels::{Kind, check};
 use swarm_types::object::volume::ReportedVolume;
-use swarm_types::text::with_causes;
+use swarm_types::text::{human_duration, with_causes};
 use swarm_types::{TaskId, TaskState};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Response, Status};
@@ -65,7 +66,7 @@ impl volumes_server::Volumes for Volumes {
         &self,
         request: Request<v1::RemoveLocalVolumeRequest>,
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
-        remove(&self.0, request.get_ref()).await.map(Response::new)
+        remove(&self.0, request.get_ref(), LastState::Keep).await.map(Response::new)
     }
 }
 
@@ -101,10 +102,18 @@ pub(crate) async fn add_sizes(local: &LocalNode, volumes: &mut [v1::LocalVolume]
     }
 }
 
+/// What becomes of the last state of a removed volume that has history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LastState {
+    Keep,
+    Delete,
+}
+
 /// Deletes a volume, unless a container uses it or the cluster needs it.
 pub(crate) async fn remove(
     local: &LocalNode,
     request: &v1::RemoveLocalVolumeRequest,
+    last_state: LastState,
 ) -> Result<v1::RemoveLocalVolumeResponse, Status> {
     let runtime = &local.runtime;
     let name = &request.name;
@@ -127,7 +136,11 @@ pub(crate) async fn remove(
     let mut warnings = Vec::new();
     if let Some(copy) = copy {
         let is_named = volume.as_ref().is_some_and(is_named);
-        warnings = release(local, &copy, request.prune, is_named).await?;
+        let released = release(local, &copy, request.prune, is_named);
+        warnings = match last_state {
+            LastState::Keep => with_last_snapshot(local, name, released).await?,
+            LastState::Delete => released.await?.warnings,
+        };
     }
     match removal.await {
         Err(Error::VolumeMissing { .. }) if request.force => {}
@@ -137,6 +150,35 @@ pub(crate) async fn remove(
         report(local, volume).await;
     }
     Ok(v1::RemoveLocalVolumeResponse { warnings })
+}
+
+/// Takes the last snapshot of a volume with history before the managers forget the volume, so that a
+/// failure changes nothing. Adds to the warnings of `release`.
+async fn with_last_snapshot(
+    local: &LocalNode,
+    name: &str,
+    release: impl Future<Output = Result<Released, Status>>,
+) -> Result<Vec<String>, Status> {
+    let purge = format!("an admin can delete it permanently with `swarm volume rm --purge {name}`");
+    let taken = local.runtime.take_last_snapshot(name).await.map_err(|error| {
+        let cause = with_causes(&error);
+        Status::failed_precondition(format!(
+            "cannot keep volume {name} in its history: {cause}; {purge}"
+        ))
+    })?;
+    let mut released = release.await;
+    let Some(LastSnapshot { volume, id, period }) = taken else { return Ok(released?.warnings) };
+    if let Ok(Released { warnings, is_stale: false, .. }) = &mut released {
+        warnings.push(format!(
+            "volume {name} stays restorable for {}: run `swarm volume restore --snapshot {:.12} \
+             {name}`; {purge}",
+            human_duration(period).to_lowercase(),
+            id.as_str()
+        ));
+    } else if let Err(error) = local.runtime.discard_history(volume, id).await {
+        tracing::warn!(volume = name, %error, "cannot delete a needless snapshot");
+    }
+    Ok(released?.warnings)
 }
 
 /// Waits while a removed task has ended and still has its container. `swarm down` returns when the
@@ -180,24 +222,25 @@ async fn is_stale_with_ended_tasks(local: &LocalNode, name: &String, users: &[St
 }
 
 /// Fails if the volume must stay. An anonymous one stays only if the managers say that a service has
-/// adopted it. Returns warnings.
+/// adopted it.
 async fn release(
     local: &LocalNode,
     copy: &ReportedVolume,
     is_prune: bool,
     is_named: bool,
-) -> Result<Vec<String>, Status> {
+) -> Result<Released, Status> {
     let answer = match local.member().await? {
         Some(member) => member.volumes.release(copy, is_prune).await,
         None if local.is_standalone() => {
-            return release_standalone(copy, is_prune).map(|()| Vec::new());
+            return release_standalone(copy, is_prune).map(|()| Released::default());
         }
         None => Err(Status::unavailable("the agent of this node does not run")),
     };
     match answer {
-        Ok(decision) => decision.map_err(Status::failed_precondition),
-        Err(_) if !is_named => Ok(Vec::new()),
-        Err(_) => release_without_managers(copy, is_prune).map(|()| Vec::new()),
+        Ok(Released { refusal: Some(why), .. }) => Err(Status::failed_precondition(why)),
+        Ok(released) => Ok(released),
+        Err(_) if !is_named => Ok(Released::default()),
+        Err(_) => release_without_managers(copy, is_prune).map(|()| Released::default()),
     }
 }
 
@@ -285,11 +328,11 @@ async fn task_advice(local: &LocalNode, users: &[String]) -> Option<String> {
     })
 }
 
-fn refused(error: &Error) -> Status {
+pub(crate) fn refused(error: &Error) -> Status {
     let code = match error {
         Error::BadVolume { .. } => Code::InvalidArgument,
         Error::VolumeMissing { .. } => Code::NotFound,
-        Error::VolumeInUse { .. } => Code::FailedPrecondition,
+        Error::VolumeInUse { .. } | Error::Pool(_) => Code::FailedPrecondition,
         Error::Unavailable { .. } => Code::Unavailable,
         Error::TimedOut { .. } => Code::DeadlineExceeded,
         _ => Code::Internal,

@@ -340,7 +340,7 @@ fn refused(error: ContainerError) -> Status {
         ContainerError::Failed(failure) => match failure.0 {
             ExecError::Away(_) => Status::unavailable(text),
             ExecError::Spec { .. }
-            | ExecError::Drill(_)
+            | ExecError::Isolation(_)
             | ExecError::Refused(TaskFault::BindSourceMissing { .. }) => {
                 Status::invalid_argument(text)
             }

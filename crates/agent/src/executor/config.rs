@@ -179,7 +179,9 @@ pub(super) fn place(task: &Task) -> Result<NetworkMode, ExecError> {
         }
     };
     let ports = match mode {
-        Mode::Gateway | Mode::Bridge { .. } => ports(task).into_iter().map(host_port),
+        Mode::Gateway | Mode::Outbound | Mode::Bridge { .. } => {
+            ports(task).into_iter().map(host_port)
+        }
         // A container without a network has no address, so it cannot publish ports.
         Mode::None => {
             return Ok(NetworkMode::Own(AttachRequest {

@@ -26,6 +26,7 @@ use tracing::warn;
 use super::config::{self, NetworkMode};
 use super::errors::{local, read};
 use super::image::{fetch_image, refresh_image};
+use super::isolation::isolate_network;
 use super::stop_order::Stops;
 use super::template::NodeFacts;
 use super::{ExecError, Executor, Exit, Found, Pid, Prepared, START};
@@ -88,7 +89,9 @@ impl Containerd {
         if let Some(networks) = self.networks.as_ref().filter(|_| task.template.is_proxy()) {
             request.ports = networks.proxy_ports(request.ports);
         }
-        self.attach_to(task, &request, resolv::resolver(task)).await.map(Some)
+        let mut names = resolv::resolver(task);
+        isolate_network(task, &mut request, &mut names);
+        self.attach_to(task, &request, names).await.map(Some)
     }
 
     pub(super) async fn attach_to(
@@ -194,7 +197,7 @@ impl Containerd {
 
     async fn make(&self, task: &Task) -> Result<Prepared, ExecError> {
         let mut config = config::container(task, &self.node)?;
-        self.confine_to_drill(task, &mut config).await?;
+        self.isolate_container(task, &mut config).await?;
         let field = "TaskTemplate";
         let spec = task.spec().container().ok_or(ExecError::Unsupported { field })?;
         self.join_primary(task, &mut config).await?;

@@ -5,13 +5,13 @@ mod attachment;
 pub(crate) mod config;
 pub(crate) mod containerd;
 mod devices;
-mod drill;
 pub(crate) mod errors;
 #[cfg(test)]
 pub(crate) mod fake;
 mod files;
 pub(crate) mod host_options;
 pub(crate) mod image;
+mod isolation;
 mod mounts;
 pub(crate) mod plain;
 pub(crate) mod resolv;
@@ -28,9 +28,9 @@ use std::time::Duration;
 pub(crate) use config::{grace, stop_position};
 pub use resolv::{bridge_resolv_conf, host_servers};
 use swarm_net::port_probe::PortState;
-use swarm_types::drill::Breach;
 use swarm_types::fault::{AccessFault, Output, TaskFault, TaskWarning};
 use swarm_types::image_metadata::ImageMetadata;
+use swarm_types::isolation::Breach;
 use swarm_types::object::host_facts::OomCause;
 use swarm_types::route::Scheme;
 use swarm_types::spec::service::PortConfig;
@@ -177,8 +177,8 @@ pub enum ExecError {
     Waits(TaskFault),
     /// The task cannot run on this node, for a reason that only its status needs to tell apart.
     Refused(TaskFault),
-    /// The container would get around the isolation of a drill.
-    Drill(#[from] Breach),
+    /// The container would get around the isolation of a drill or a fork.
+    Isolation(#[from] Breach),
     /// A field of the spec has a value that this node cannot use.
     Spec {
         /// The field.
@@ -234,7 +234,7 @@ impl ExecError {
             Self::Away(_) => TaskFault::RuntimeAway { output },
             Self::Later { verb, .. } => TaskFault::StepRetried { step: (*verb).to_owned(), output },
             Self::Waits(fault) | Self::Refused(fault) => fault.clone(),
-            Self::Drill(breach) => TaskFault::DrillBreach { breach: breach.to_string() },
+            Self::Isolation(breach) => TaskFault::IsolationBreach { breach: breach.to_string() },
             Self::Spec { field, why } => {
                 TaskFault::InvalidSetting { field: (*field).to_owned(), reason: why.clone() }
             }

@@ -50,7 +50,7 @@ impl Containerd {
     ) -> Result<(), ExecError> {
         let mut config = config::container(task, &self.node)?;
         host_options::apply(&mut config, task, request);
-        self.confine_to_drill(task, &mut config).await?;
+        self.isolate_container(task, &mut config).await?;
         let netns = |task| self.networks.as_ref().map(|networks| networks.netns(task));
         if let Some(shared) = shared {
             config.network = Network::Netns(netns(shared.container).unwrap_or_default());

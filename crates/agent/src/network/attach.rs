@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use swarm_net::dns::{self, TaskResolver};
 use swarm_net::{AttachRequest, Attached, NetError, NetworkAttachment};
 use swarm_types::TaskId;
-use swarm_types::drill::Breach;
 use swarm_types::fault::TaskFault;
+use swarm_types::isolation::{Breach, Isolation, WayOut};
 use tokio::time::timeout;
 
 use super::model::ClusterNetworks;
@@ -26,7 +26,7 @@ impl Networks {
         mut names: TaskResolver,
     ) -> Result<Connected, ExecError> {
         self.await_networks(task, request).await?;
-        if self.is_isolated().await {
+        if self.is_drill().await {
             self.refuse_macvlan(request)?;
             // The resolver forwards queries from the host's namespace, which is not isolated.
             names.internal_only = true;
@@ -64,7 +64,7 @@ impl Networks {
     }
 
     /// Whether this node is part of a drill, whose containers reach only each other.
-    pub async fn is_isolated(&self) -> bool {
+    pub async fn is_drill(&self) -> bool {
         self.shared.net.is_isolated().await
     }
 
@@ -73,7 +73,7 @@ impl Networks {
         let applied = self.shared.applied.borrow();
         let mut networks = request.networks.iter().filter_map(|it| applied.get(&it.network));
         let macvlan = networks.find(|it| it.macvlan.is_some());
-        macvlan.map_or(Ok(()), |it| Err(Breach::Macvlan(it.name.clone())))
+        macvlan.map_or(Ok(()), |it| Err(Isolation::Drill.forbids(WayOut::Macvlan(it.name.clone()))))
     }
 
     /// Creates the namespace of a task ahead of [`Self::attach`].

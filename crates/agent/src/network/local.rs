@@ -230,6 +230,7 @@ impl LocalNetworks {
         *endpoints = others;
         let endpoint = Endpoint {
             node_addr: Ipv4Addr::UNSPECIFIED,
+            other_node_addrs: Vec::new(),
             ipv6: ipv6.map(|it| it.ip()),
             mac,
             task: Some(container.to_string()),

@@ -137,6 +137,11 @@ fn read_endpoint(endpoint: v1::NetworkEndpoint) -> Result<Endpoint, DecodeError>
     let id = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok().filter(|id| !id.is_empty());
     Ok(Endpoint {
         node_addr: ipv4(&endpoint.node_addr, "node_addr")?,
+        other_node_addrs: endpoint
+            .other_node_addrs
+            .iter()
+            .filter_map(|it| it.parse().ok())
+            .collect(),
         ipv6: endpoint.ipv6_address.parse().ok(),
         mac: None,
         task: id(&endpoint.task),

@@ -4,6 +4,7 @@
 //! calls have deadlines. For streams, the heartbeats detect a broken connection.
 
 use std::convert::Infallible;
+use std::error::Error as _;
 use std::time::Duration;
 
 use swarm_proto::{field, v1};
@@ -78,7 +79,18 @@ impl SessionClient {
             epoch: self.epoch,
             notice: field::put_word(notice),
         };
-        let call = self.client.announce_stop(request);
+        let call = async {
+            let mut backoff = Backoff::default();
+            loop {
+                match self.client.announce_stop(request.clone()).await {
+                    // A refusal by a manager, as during an election. Transport errors have a source.
+                    Err(status) if is_passing(&status) && status.source().is_none() => {
+                        sleep(backoff.next()).await;
+                    }
+                    answer => return answer,
+                }
+            }
+        };
         let late = |_| Err(Status::deadline_exceeded("no answer in time"));
         timeout(NOTICE_DEADLINE, call).await.unwrap_or_else(late).map(drop)
     }

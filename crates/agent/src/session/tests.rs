@@ -180,6 +180,7 @@ async fn stop_notice_names_host_or_daemon() {
     manager.until(|recorded| recorded.notices == [StopNotice::Host]).await;
     manager.hang_up();
     manager.until(|recorded| recorded.notices.len() == 2).await;
+    manager.change(|recorded| recorded.refuses_notice = true);
     agent.end.send_replace(Some(End::StopDaemon));
     timeout(Duration::from_secs(10), agent.running).await.unwrap().unwrap();
 

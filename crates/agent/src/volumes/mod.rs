@@ -160,6 +160,7 @@ impl NodeVolumes {
     /// Reports that the cluster loses all volumes of this node, which leaves it.
     pub(crate) async fn withdraw(&self) {
         self.runtime.sweep_staging_dirs(Box::new(|_| true)).await;
+        self.end_histories().await;
         let mut last_report = self.last_report.lock().await;
         let had_volumes = last_report.take().is_none_or(|(_, last)| last != Inventory::default());
         if had_volumes && let Err(status) = self.send(&Inventory::default()).await {
@@ -168,22 +169,21 @@ impl NodeVolumes {
     }
 
     /// Asks the managers whether this node may delete a volume. If it is the current copy, they
-    /// forget the volume. `is_prune` means that the user has not named it. Returns warnings.
+    /// forget the volume. `is_prune` means that the user has not named it.
     ///
     /// # Errors
     ///
-    /// `UNAVAILABLE` and the like if no manager answers. The inner error says why the volume must stay.
+    /// `UNAVAILABLE` and the like if no manager answers.
     pub async fn release(
         &self,
         volume: &ReportedVolume,
         is_prune: bool,
-    ) -> Result<Result<Vec<String>, String>, Status> {
+    ) -> Result<v1::ReleaseVolumeResponse, Status> {
         let SessionClient { mut client, id: session_id, epoch } = self.session()?;
         let volume = Some(volume.into());
         let prune = is_prune;
         let request = v1::ReleaseVolumeRequest { session_id, epoch, volume, prune };
-        let released = answer(client.release_volume(request)).await?.into_inner();
-        Ok(released.refusal.map_or(Ok(released.warnings), Err))
+        Ok(answer(client.release_volume(request)).await?.into_inner())
     }
 
     /// Asks the managers why a disruption budget cannot spare these tasks now; `None` if all can.

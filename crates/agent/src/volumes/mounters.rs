@@ -115,7 +115,7 @@ impl LocalSnapshot {
         let mut attempts = 0;
         loop {
             let mounters = Mounters::of(runtime, names.clone()).await?;
-            let taken = Self::in_freeze(&mounters, volumes, staging, max_pause).await;
+            let taken = Self::in_freeze(&mounters, &mounters, volumes, staging, max_pause).await;
             if !mounters.needs_retry(&mut attempts).await? {
                 return taken;
             }
@@ -137,8 +137,10 @@ impl LocalSnapshot {
         Ok(Self { copies: BTreeMap::new(), snapshots, pause: Duration::ZERO, taken_at })
     }
 
-    async fn in_freeze(
+    /// One attempt. It is invalid if a container has started meanwhile.
+    pub(super) async fn in_freeze(
         mounters: &Mounters,
+        gate: &dyn FreezeGate,
         volumes: &[Volume],
         staging: &StagingDir,
         max_pause: Duration,
@@ -162,8 +164,7 @@ impl LocalSnapshot {
         let writers = mounters.writers();
         let progress = Progress::default();
         let frozen =
-            swarm_transfer::snapshot(&pairs, &writers, max_pause, &progress, mounters, during)
-                .await;
+            swarm_transfer::snapshot(&pairs, &writers, max_pause, &progress, gate, during).await;
         match frozen {
             Ok(pause) => Ok(Self { copies, pause, ..pooled? }),
             Err(error) if copies.is_empty() => Err(error.into()),

@@ -9,8 +9,8 @@ use http_body_util::{BodyStream, StreamBody};
 use prost::Message;
 use swarm_buildkit::messages::Lookup;
 use swarm_runtime::BuiltImage;
-use swarm_types::drill::Breach;
 use swarm_types::host_access::build_host_access;
+use swarm_types::isolation::{Isolation, WayOut};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -144,7 +144,7 @@ impl Proxy {
         if let Some(access) = build_host_access(solve.network())
             && builder.host.net.is_isolated().await
         {
-            let breach = Breach::HostAccess(access.setting);
+            let breach = Isolation::Drill.forbids(WayOut::HostAccess(access.setting));
             return Err(Status::failed_precondition(breach.to_string()));
         }
         let policy = self.offer_images(&solve).await?;

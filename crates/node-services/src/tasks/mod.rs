@@ -42,7 +42,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::events::ExecEvents;
 use crate::files::{Files, MAX_CONCURRENT_COPIES};
-use crate::{LocalNode, cluster_images, volumes};
+use crate::volumes::LastState;
+use crate::{LocalNode, cluster_images, volume_history, volumes};
 use permits::Permits;
 use remote::Remote;
 use remote_logs::{Left, RemoteLogs};
@@ -527,9 +528,34 @@ impl tasks_server::Tasks for Tasks {
         if let Some(node) = self.other_node(&request.node).await? {
             return Remote::find(&self.local, node).await?.remove_volume(request).await;
         }
-        let v1::RemoveNodeVolumeRequest { name, force, .. } = request;
+        let v1::RemoveNodeVolumeRequest { name, force, purge, .. } = request;
         let request = v1::RemoveLocalVolumeRequest { name, force, prune: false };
-        volumes::remove(&self.local, &request).await.map(Response::new)
+        let last_state = if purge { LastState::Delete } else { LastState::Keep };
+        volumes::remove(&self.local, &request, last_state).await.map(Response::new)
+    }
+
+    async fn list_volume_history(
+        &self,
+        request: Request<v1::ListVolumeHistoryRequest>,
+    ) -> Result<Response<v1::ListVolumeHistoryResponse>, Status> {
+        let _permit = self.readers.take(&request)?;
+        let request = request.into_inner();
+        match self.other_node(&request.node).await? {
+            Some(node) => Remote::find(&self.local, node).await?.list_volume_history(request).await,
+            None => volume_history::list(&self.local, request).await.map(Response::new),
+        }
+    }
+
+    async fn purge_history(
+        &self,
+        request: Request<v1::PurgeHistoryRequest>,
+    ) -> Result<Response<v1::PurgeHistoryResponse>, Status> {
+        let _permit = self.readers.take(&request)?;
+        let request = request.into_inner();
+        match self.other_node(&request.node).await? {
+            Some(node) => Remote::find(&self.local, node).await?.purge_history(request).await,
+            None => volume_history::purge(&self.local, request).await.map(Response::new),
+        }
     }
 }
 

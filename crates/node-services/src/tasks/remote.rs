@@ -29,6 +29,8 @@ pub(crate) const ANSWER: Duration = Duration::from_secs(6);
 pub(super) const MAX_CONCURRENT_NODES: usize = 256;
 /// How long a node may take to list and measure its volumes. A dead node delays `volume ls` by this.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The largest list of snapshots that a node may send, in bytes.
+const MAX_HISTORY: usize = 16 << 20;
 
 /// A connection to a node, valid as long as the node's session lasts.
 #[derive(Debug)]
@@ -217,6 +219,24 @@ impl Remote {
     ) -> Result<Response<v1::RemoveLocalVolumeResponse>, Status> {
         let mut client = self.client();
         self.within(REMOVE_VOLUME_TIMEOUT, client.remove_volume(self.request(request)?)).await
+    }
+
+    /// Lists snapshots of the node.
+    pub(super) async fn list_volume_history(
+        &self,
+        request: v1::ListVolumeHistoryRequest,
+    ) -> Result<Response<v1::ListVolumeHistoryResponse>, Status> {
+        let mut client = self.client().max_decoding_message_size(MAX_HISTORY);
+        self.within(ANSWER, client.list_volume_history(self.request(request)?)).await
+    }
+
+    /// Deletes snapshots of the node.
+    pub(super) async fn purge_history(
+        &self,
+        request: v1::PurgeHistoryRequest,
+    ) -> Result<Response<v1::PurgeHistoryResponse>, Status> {
+        let mut client = self.client();
+        self.within(REMOVE_VOLUME_TIMEOUT, client.purge_history(self.request(request)?)).await
     }
 
     /// The answer of a call with one message, or an error that names the node.

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use swarm_agent::{CopyFailure, export_volume, import_volume, sweep_archives};
-use swarm_proto::{field, v1};
+use swarm_proto::{RefusalCode, field, v1};
 use swarm_transfer::restic::{self, Repository};
+use swarm_types::fault::CopyFault;
 use swarm_types::object::volume::is_volume_name;
 use swarm_types::object::volume_job::BackupRepository;
 use swarm_types::volume_policy::DEFAULT_MAX_PAUSE;
@@ -116,7 +117,11 @@ pub(super) async fn add_repository(
     let repository = swarm_manager::volume_repository(&snapshot, &request.volume);
     let volume = snapshot.volume_by_name(&request.volume);
     request.stack = volume.map(|it| it.stack.clone()).unwrap_or_default();
-    request.repository = Some((&repository.map_err(failed)?).into());
+    let repository = repository.map_err(|fault| match fault {
+        CopyFault::NoRepository => RefusalCode::NoRepository.on(failed(fault)),
+        _ => failed(fault),
+    })?;
+    request.repository = Some((&repository).into());
     Ok(())
 }
 
@@ -142,7 +147,9 @@ pub(super) async fn list_snapshots(
     let snapshots = snapshots.into_iter().map(|it| v1::VolumeSnapshot {
         origin: it.origin(),
         id: it.id,
-        time_ns: nanos(it.time),
+        time_ns: it.taken.as_ref().map_or(nanos(it.time), |taken| taken.start().0),
+        completed_at_ns: it.taken.as_ref().map_or(nanos(it.time), |taken| taken.end().0),
+        revision: it.revision.as_ref().map(Into::into),
         backup: it.backup,
         path: it.path.unwrap_or_default(),
         bytes: it.bytes,

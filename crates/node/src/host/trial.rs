@@ -197,13 +197,13 @@ async fn copies(dir: &Path, cancel: &CancellationToken) -> Vec<Finding> {
     futures::future::join_all(TOOLS.map(copy)).await
 }
 
-/// Only standby copies need a pool, so a failure is a hint.
+/// Only history and standby copies need a pool, so a failure is a hint.
 async fn pool(options: &Options, dir: &Path) -> Finding {
     let dir = dir.to_owned();
     let other_disk = options.pool_dir.clone();
     let trial = tokio::task::spawn_blocking(move || Pool::trial(&dir, other_disk.as_deref()));
     let hint = |why: String, fix: &str| Finding::Hint {
-        what: format!("volumes cannot have a standby copy here: {why}"),
+        what: format!("volumes cannot have history or a standby copy here: {why}"),
         fix: fix.to_owned(),
     };
     // The trial must unmount its pool before the folder is removed.

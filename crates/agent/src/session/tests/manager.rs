@@ -32,6 +32,8 @@ pub(super) struct ManagerState {
     pub(super) reports: Vec<(TaskId, TaskState)>,
     /// Stops that the agent announced.
     pub(super) notices: Vec<StopNotice>,
+    /// The next notice fails, as during an election.
+    pub(super) refuses_notice: bool,
     /// Descriptions that were reported after the session was opened.
     pub(super) descriptions: Vec<v1::NodeDescription>,
     /// The tasks of the node, sent on each new stream.
@@ -275,6 +277,9 @@ impl Dispatcher for Desk {
         request: Request<v1::AnnounceStopRequest>,
     ) -> Answer<v1::AnnounceStopResponse> {
         let notice = field::word(request.into_inner().notice, "notice").unwrap();
+        if self.change(|recorded| std::mem::take(&mut recorded.refuses_notice)) {
+            return Err(Status::unavailable("no leader"));
+        }
         self.change(|recorded| recorded.notices.push(notice));
         Ok(Response::new(v1::AnnounceStopResponse {}))
     }

@@ -1,4 +1,4 @@
-//! Saves a group of volumes with restic, removes snapshots, and checks a repository.
+//! Saves volumes with restic, removes snapshots, and checks a repository.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,9 +13,9 @@ use swarm_types::text::ellipsis;
 use swarm_types::volume_policy::{Retention, VolumePolicy};
 use swarm_types::{IdSource, OperationId, Task, TaskId, Volume};
 
+use super::barrier::{self, Taken};
 use super::job::{Job, done, policy};
 use crate::volumes::CopyFailure;
-use crate::volumes::mounters::LocalSnapshot;
 
 /// How long the command before a backup may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
@@ -34,7 +34,7 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
     let staging = job.staging_dir().await?;
     let whole = sources.iter().zip(&policies).filter(|(_, policy)| policy.path.is_none());
     let whole: Vec<_> = whole.map(|(source, _)| source.clone()).collect();
-    let snapshot = LocalSnapshot::take(job.runtime(), &whole, &staging, job.max_pause()).await?;
+    let Taken { snapshot, span, mut result } = barrier::take(job, &whole, &staging).await?;
     let mut folders = Vec::new();
     for source in sources {
         // A dump needs no freeze.
@@ -44,18 +44,17 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
             None => source.mountpoint,
         });
     }
+    job.acquire_permit().await;
     let usages = job.measure(&folders).await?;
     let cache = staging.empty_folder(CACHE).await?;
-    // A restarted job saves a different point in time, so it cannot reuse the operation's id.
-    let backup: OperationId = IdSource::system().draw();
-    let mut result = PhaseResult { pause: snapshot.pause, ..done(OperationPhase::Copying) };
-    let series = series(job, &policies);
+    let backup = backup_id(job);
     let mut saved = Vec::new();
     for ((repository, volume), (folder, usage)) in
         repositories.iter().zip(&job.spec.volumes).zip(folders.iter().zip(usages))
     {
         let policy = volume.policy();
         let images = images(job, volume);
+        let series = series(job, &job.group_policies(volume));
         let copy = job.runtime().reported_volume(volume.name()).await?.unwrap_or_default();
         let tags = Tags {
             stack: &volume.stack,
@@ -65,6 +64,8 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
             series: &series,
             images: &images,
             records: &copy.images,
+            revision: volume.operation().and_then(|it| it.data_revision),
+            taken: policy.path.is_none().then_some(&span),
         };
         let id = backup.as_str();
         let path = policy.path.as_deref();
@@ -85,8 +86,8 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
         saved.push(new);
     }
     // Old backups go only after all volumes of the group have a new one.
-    let retention = Retention::of_group(&policies);
     for ((repository, volume), new) in repositories.iter().zip(&job.spec.volumes).zip(saved) {
+        let retention = Retention::of_group(&job.group_policies(volume));
         // Any snapshot of a damaged repository may have the last good copy of a file.
         if !is_damaged(volume)
             && let Err(warning) = remove_expired(repository, volume, &new, retention, &cache).await
@@ -97,6 +98,16 @@ pub(super) async fn back_up(job: &Job) -> Result<PhaseResult, CopyFailure> {
     }
     result.age = Instant::now().duration_since(snapshot.taken_at);
     Ok(result)
+}
+
+/// A job that starts in the phase `Copying` may be a second attempt. It saves a different point in time, so
+/// it cannot reuse the operation's id.
+fn backup_id(job: &Job) -> OperationId {
+    if job.operation.phase == OperationPhase::Copying {
+        IdSource::system().draw()
+    } else {
+        job.spec.id
+    }
 }
 
 fn is_damaged(volume: &Volume) -> bool {
@@ -212,7 +223,7 @@ pub(super) async fn check(job: &Job) -> Result<PhaseResult, CopyFailure> {
 }
 
 /// The repository of each volume.
-pub(super) fn repositories(job: &Job) -> Result<Vec<Repository>, CopyFailure> {
+fn repositories(job: &Job) -> Result<Vec<Repository>, CopyFailure> {
     if job.spec.repositories.len() != job.spec.volumes.len() {
         return Err(job.spec.repository_fault.clone().unwrap_or(CopyFault::NoRepository).into());
     }

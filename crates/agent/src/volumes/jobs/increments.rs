@@ -10,6 +10,7 @@ use swarm_types::fault::{CopyFault, JobFault};
 use tokio::io::duplex;
 use tracing::info;
 
+use super::history::{Budget, HistorySender, Parent};
 use super::job::Job;
 use super::link::Target;
 use super::receiver::PIECE;
@@ -25,6 +26,8 @@ pub(super) struct Increments<'j> {
     pub(super) common: Option<VolumeSnapshot>,
     /// The newest one that both still have if this job fails.
     lasting: Option<CopyId>,
+    /// A snapshot of the history that both nodes have, and that is newer than `common`.
+    closer: Option<Parent>,
     /// The space that a full copy needs; 0 if none is due.
     full_bytes: u64,
 }
@@ -52,7 +55,14 @@ impl<'j> Increments<'j> {
             full_bytes = swarm_transfer::usage(&source.mountpoint).await?.bytes;
             job.estimate().total_bytes += full_bytes;
         }
-        Ok(Some(Self { job, staging, target, source, common, lasting, full_bytes }))
+        Ok(Some(Self { job, staging, target, source, common, lasting, closer: None, full_bytes }))
+    }
+
+    /// Sends the history that the receiver lacks. The next snapshot builds on it.
+    pub(super) async fn send_history(&mut self, budget: Budget) {
+        let common = self.common.as_ref().map(Parent::of_transfer);
+        let sender = HistorySender::new(self.job, &self.target, budget, common);
+        self.closer = sender.run(&self.source.mountpoint).await;
     }
 
     /// Takes a snapshot, and sends it.
@@ -70,30 +80,53 @@ impl<'j> Increments<'j> {
         snapshot: VolumeSnapshot,
         rate_limit: Option<u64>,
     ) -> Result<(), CopyFailure> {
-        let step = Step::Snapshot(Snapshot {
-            id: field::put_id(snapshot.id),
-            parent: self.common.as_ref().map(|it| field::put_id(it.id)),
-            bytes: std::mem::take(&mut self.full_bytes),
-        });
-        let pool = self.job.runtime().pool_root();
-        let parent = self.common.as_ref().map(|it| it.path.as_path());
-        let (writer, reader) = duplex(PIECE);
-        let sent = btrfs::send(pool, &snapshot.path, parent, writer, rate_limit, &self.job.copied);
-        let ended = tokio::try_join!(self.target.exchange(step, reader), sent);
+        if let Some(parent) = self.closer.take() {
+            match self.stream(&snapshot, Some(parent), rate_limit).await {
+                Ok(()) => {
+                    self.common = Some(snapshot);
+                    return Ok(());
+                }
+                // Either node may have deleted that parent since.
+                Err(error) if is_btrfs_failure(&error) || is_refusal(&error) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let parent = self.common.as_ref().map(Parent::of_transfer);
+        let ended = self.stream(&snapshot, parent, rate_limit).await;
         if let Some(parent) = &self.common
             && ended.as_ref().is_err_and(is_btrfs_failure)
         {
-            // The same difference would fail again, so the next attempt is a full copy.
+            // The same difference would fail again, so the next attempt must do without this parent.
             self.job.runtime().remove_volume_snapshot(&self.source.name, parent.id).await?;
         }
-        let (_, bytes) = ended?;
+        ended?;
+        self.common = Some(snapshot);
+        Ok(())
+    }
+
+    async fn stream(
+        &self,
+        snapshot: &VolumeSnapshot,
+        parent: Option<Parent>,
+        rate_limit: Option<u64>,
+    ) -> Result<(), Error> {
+        let step = Step::Snapshot(Snapshot {
+            id: field::put_id(snapshot.id),
+            parent: parent.as_ref().map(|it| it.id.clone()),
+            bytes: if parent.is_some() { 0 } else { self.full_bytes },
+            history: None,
+        });
+        let pool = self.job.runtime().pool_root();
+        let parent = parent.as_ref().map(|it| it.path.as_path());
+        let (writer, reader) = duplex(PIECE);
+        let sent = btrfs::send(pool, &snapshot.path, parent, writer, rate_limit, &self.job.copied);
+        let (_, bytes) = tokio::try_join!(self.target.exchange(step, reader), sent)?;
         info!(
             volume = self.source.name,
             bytes,
             is_incremental = parent.is_some(),
             "sent a snapshot"
         );
-        self.common = Some(snapshot);
         Ok(())
     }
 
@@ -106,6 +139,10 @@ impl<'j> Increments<'j> {
         self.target.call(Step::Publish(step)).await?;
         Ok(())
     }
+}
+
+fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Fault(CopyFault::PeerFailed { .. }))
 }
 
 /// True if btrfs could not produce or apply a stream, although the connection and the pool were fine.

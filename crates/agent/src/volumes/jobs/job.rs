@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
-use swarm_runtime::{Runtime, StagingDir};
+use swarm_runtime::{Permit, Runtime, StagingDir};
 use swarm_transfer::{Progress, Usage};
 use swarm_types::fault::JobFault;
 use swarm_types::object::volume::CopyMark;
 use swarm_types::object::volume_job::{ImagePull, VolumeJob};
 use swarm_types::object::volume_operation::{
-    Operation, OperationPhase, OperationProgress, PhaseResult,
+    Operation, OperationKind, OperationPhase, OperationProgress, PhaseResult,
 };
 use swarm_types::volume_policy::{DEFAULT_MAX_PAUSE, VolumePolicy};
 use swarm_types::{OperationId, Volume};
@@ -31,6 +31,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The same for an operation that the leader has started.
 const SCHEDULED_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Of the reports that several nodes send at once, the managers accept only one. Tasks may be frozen
+/// meanwhile, so the first retries follow quickly.
+const QUICK_RETRY: Duration = Duration::from_millis(5);
+
 /// A running job.
 pub(super) struct Job {
     pub(super) node: NodeVolumes,
@@ -41,15 +45,45 @@ pub(super) struct Job {
     pub(super) copied: Progress,
     /// The next report, apart from the bytes and the rate.
     estimate: Mutex<OperationProgress>,
+    permit: Mutex<Option<Permit>>,
 }
 
 impl Job {
     pub(super) fn new(node: NodeVolumes, spec: VolumeJob, operation: Operation) -> Self {
-        Self { node, spec, operation, copied: Progress::default(), estimate: Mutex::default() }
+        Self {
+            node,
+            spec,
+            operation,
+            copied: Progress::default(),
+            estimate: Mutex::default(),
+            permit: Mutex::default(),
+        }
     }
 
     pub(super) const fn runtime(&self) -> &Runtime {
         &self.node.runtime
+    }
+
+    /// Waits until a job that no user has asked for may work.
+    pub(super) async fn acquire_permit(&self) {
+        use OperationKind::{Convert, Failover, Snapshot, Standby};
+        // Services are down during a failover and at the end of a conversion, a late round risks writes, and
+        // a release waits for its restore point. So these must not wait for backups.
+        let is_urgent = matches!(self.operation.kind, Failover | Convert | Standby | Snapshot);
+        if !self.operation.is_scheduled || is_urgent || self.permit().is_some() {
+            return;
+        }
+        let stack = self.spec.volumes.first().map_or("", |volume| &volume.stack);
+        let permit = self.node.jobs.scheduled.acquire(stack).await;
+        *self.permit() = Some(permit);
+    }
+
+    pub(super) fn release_permit(&self) {
+        *self.permit() = None;
+    }
+
+    fn permit(&self) -> MutexGuard<'_, Option<Permit>> {
+        self.permit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn names(&self) -> Vec<String> {
@@ -85,9 +119,18 @@ impl Job {
         Ok(usages)
     }
 
-    /// The shortest limit that a volume of the group sets.
+    /// The policies of a volume's own group. Its labels must not apply to the job's other groups.
+    pub(super) fn group_policies(&self, volume: &Volume) -> Vec<VolumePolicy> {
+        let group = |it: &Volume| it.operation().map(|operation| operation.group);
+        self.spec.volumes.iter().filter(|it| group(it) == group(volume)).map(policy).collect()
+    }
+
+    /// The shortest limit of its groups. A group has the shortest one that its volumes set, or the default.
     pub(super) fn max_pause(&self) -> Duration {
-        let limits = self.spec.volumes.iter().filter_map(|volume| policy(volume).max_pause);
+        let limits = self.spec.volumes.iter().map(|volume| {
+            let labeled = self.group_policies(volume).into_iter().filter_map(|it| it.max_pause);
+            labeled.min().unwrap_or(DEFAULT_MAX_PAUSE)
+        });
         limits.min().unwrap_or(DEFAULT_MAX_PAUSE)
     }
 
@@ -138,14 +181,17 @@ impl Job {
     /// Repeats a report until the managers have committed it.
     pub(super) async fn report(&self, report: Report) {
         let mut backoff = Backoff::default();
+        let mut quick = std::iter::repeat_n(QUICK_RETRY, 2 * self.operation.nodes.len());
         while let Err(status) = self.send(report.clone()).await {
             debug!(%status, "the report of a volume job is sent again");
-            sleep(backoff.next()).await;
+            sleep(quick.next().unwrap_or_else(|| backoff.next())).await;
         }
     }
 
     async fn send(&self, report: Report) -> Result<(), Status> {
-        if let Report::Done(_) = report {
+        let makes_no_copy =
+            matches!(self.operation.kind, OperationKind::Backup | OperationKind::Snapshot);
+        if matches!(report, Report::Done(_)) && !makes_no_copy {
             // The managers accept only a copy that they know.
             self.node.report().await?;
         }

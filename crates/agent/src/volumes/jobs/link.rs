@@ -79,7 +79,7 @@ impl Link {
 #[derive(Clone)]
 pub(super) struct Target {
     link: Link,
-    volume: VolumeId,
+    pub(super) volume: VolumeId,
 }
 
 impl Target {

@@ -4,16 +4,21 @@
 //! its beginning after a restart of the daemon. [`moves`] and [`standby`] send volumes over a [`link`] to
 //! the [`receiver`], pooled ones as [`increments`]. A [`conversion`] is a move into the node's own pool.
 //! [`backup`] and [`restore`] use restic. [`run`] selects the work, and
-//! [`job`] reports progress and results.
+//! [`job`] reports progress and results. A [`barrier`] gives a backup or a [`restore_point`] one instant on
+//! several nodes. [`periodic`] snapshots need no job. Rounds and moves also carry the [`history`].
 
 mod backup;
+mod barrier;
 mod conversion;
+mod history;
 mod increments;
 mod job;
 mod link;
 mod moves;
+mod periodic;
 mod receiver;
 mod restore;
+mod restore_point;
 mod run;
 mod standby;
 
@@ -27,6 +32,7 @@ use swarm_crypto::tls::Credentials;
 use swarm_proto::{DecodeError, v1};
 use swarm_runtime::{NewVolume, Pool};
 use swarm_types::fault::JobFault;
+use swarm_types::history::HistoryPolicy;
 use swarm_types::object::volume_job::{ObsoleteCopy, VolumeJob};
 use swarm_types::object::volume_operation::{Operation, OperationKind};
 use swarm_types::{OperationId, Volume};
@@ -55,6 +61,7 @@ struct JobList {
     adopted: Vec<Volume>,
     moved: Vec<Volume>,
     obsolete: Vec<ObsoleteCopy>,
+    histories: Vec<HistoryPolicy>,
     /// An entry was unreadable, so any staging folder may still be needed.
     is_partial: bool,
 }
@@ -66,7 +73,8 @@ impl JobList {
         let adopted = readable(list.adopted, &mut is_partial);
         let moved = readable(list.moved, &mut is_partial);
         let obsolete = readable(list.obsolete, &mut is_partial);
-        Self { jobs, adopted, moved, obsolete, is_partial }
+        let histories = readable(list.histories, &mut is_partial);
+        Self { jobs, adopted, moved, obsolete, histories, is_partial }
     }
 
     fn is_obsolete(&self, staging: &str) -> bool {
@@ -106,6 +114,7 @@ pub(crate) struct Jobs {
     scheduled: Pool,
     /// Full copies for a standby. They wait for no backup, and incremental rounds wait for nothing.
     first_copies: Pool,
+    backfills: history::Backfills,
 }
 
 impl Jobs {
@@ -121,6 +130,7 @@ impl Jobs {
             peer_images,
             scheduled: Pool::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
             first_copies: Pool::new(MAX_SCHEDULED, MAX_SCHEDULED / 2),
+            backfills: history::Backfills::default(),
         }
     }
 }
@@ -166,6 +176,7 @@ impl NodeVolumes {
             never = self.rename_copies() => never,
             never = self.remove_obsolete_copies() => never,
             never = self.sweep_staging() => never,
+            never = self.keep_history() => never,
             never = self.stop_without_session() => never,
         }
     }
@@ -253,9 +264,11 @@ impl NodeVolumes {
     }
 
     async fn remove_obsolete_copy(&self, obsolete: &ObsoleteCopy) -> Result<(), CopyFailure> {
-        let ObsoleteCopy { name, copy, snapshot } = obsolete;
+        let ObsoleteCopy { name, copy, snapshot, keep_as } = obsolete;
         self.check_only_tasks(name).await?;
-        if snapshot.is_empty() {
+        if let Some(about) = keep_as {
+            self.runtime.retire_copy(name, *copy, about.clone()).await?;
+        } else if snapshot.is_empty() {
             self.runtime.remove_stale_copy(name, *copy).await?;
         } else if let Ok(snapshot) = snapshot.parse() {
             self.runtime.remove_unchanged_copy(name, *copy, snapshot).await?;

@@ -12,6 +12,7 @@ use swarm_types::fault::{CopyFault, JobFault};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use tokio::time::{sleep, timeout};
 
+use super::history::Budget;
 use super::increments::Increments;
 use super::job::{Job, done};
 use super::link::{Link, Target};
@@ -26,6 +27,8 @@ const MAX_RETRIES: usize = 6;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long the receiver may take to sync the last pass of a move, while the service is stopped.
 const LAST_SYNC_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a move sends each volume's history while the tasks still run. The rest stays on this node.
+const HISTORY_TIME: Duration = Duration::from_secs(300);
 
 pub(super) type Copied<'a> = BoxFuture<'a, Result<(), CopyFailure>>;
 
@@ -162,7 +165,7 @@ async fn prepare_pooled<'j>(
             && let Some(increments) = Increments::open(job, staging, target, source.clone()).await?
         {
             let rate_limit = volume.policy().rate_limit;
-            copiers.push(Box::new(PooledMove { increments, rate_limit }));
+            copiers.push(Box::new(PooledMove { increments, rate_limit, history_since: None }));
         }
     }
     Ok(copiers)
@@ -193,11 +196,22 @@ impl Copier for PlainMove {
 struct PooledMove<'j> {
     increments: Increments<'j>,
     rate_limit: Option<u64>,
+    history_since: Option<tokio::time::Instant>,
 }
 
 impl Copier for PooledMove<'_> {
     fn precopy<'a>(&'a mut self, _: &'a Writers) -> Copied<'a> {
-        Box::pin(self.increments.send_current(self.rate_limit))
+        Box::pin(async move {
+            let rate_limit = self.rate_limit;
+            if self.increments.common.is_none() {
+                self.increments.send_current(rate_limit).await?;
+            }
+            let started = *self.history_since.get_or_insert_with(tokio::time::Instant::now);
+            let budget =
+                Budget { started, time: HISTORY_TIME, rate_limit, backfill_rate: rate_limit };
+            self.increments.send_history(budget).await;
+            self.increments.send_current(rate_limit).await
+        })
     }
 
     fn finish(&mut self) -> Copied<'_> {

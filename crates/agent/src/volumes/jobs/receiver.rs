@@ -115,6 +115,7 @@ impl NodeVolumes {
             }
             Step::Prepare(wanted) => prepare_folder(&staging, name, wanted).await,
             Step::ListSnapshots(_) => pooled.list().await,
+            Step::OfferHistory(offer) => pooled.answer_offer(offer).await,
             Step::Snapshot(snapshot) => pooled.receive(snapshot, requests).await,
             Step::Publish(wanted) => pooled.publish(wanted).await,
             Step::Pass(number) => {

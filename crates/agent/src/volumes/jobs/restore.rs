@@ -1,81 +1,210 @@
-//! Restores one backup of some volumes as new copies on this node.
+//! Makes new copies on this node from earlier states: history snapshots, old copies and backups.
+//!
+//! The source stays as it is, so a restore can fail or be repeated.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use swarm_runtime::{Error, NewVolume, StagingDir};
-use swarm_transfer::Usage;
-use swarm_transfer::restic::{self, Snapshot};
-use swarm_types::fault::JobFault;
+use swarm_transfer::restic::{self, Repository, Snapshot};
+use swarm_transfer::{Baseline, Folder, Mirror, Usage, Writers};
+use swarm_types::Volume;
+use swarm_types::fault::{CopyFault, JobFault};
+use swarm_types::history::SourceKind;
+use swarm_types::object::volume::ReportedVolume;
+use swarm_types::object::volume_image::ImageRecord;
 use swarm_types::object::volume_operation::{OperationKind, OperationPhase, PhaseResult};
+use swarm_types::object::volume_restore::Restore;
 use swarm_types::text::short_id;
 use tracing::warn;
 
-use super::backup::repositories;
 use super::job::{Job, copy_name, done, is_published, new_mark, pull_images};
 use crate::volumes::CopyFailure;
+use crate::volumes::mounters::Mounters;
 
 pub(super) async fn restore(job: &Job) -> Result<PhaseResult, CopyFailure> {
-    let runtime = job.runtime();
-    let repositories = repositories(job)?;
-    let mut listings = Vec::new();
-    for (name, repository) in job.names().into_iter().zip(&repositories) {
-        listings.push((name, repository.snapshots().await?));
-    }
-    if ["", "latest"].contains(&job.operation.snapshot.as_str()) {
-        for ((volume, sent), (_, all)) in
-            job.spec.volumes.iter().zip(&job.spec.repositories).zip(&listings)
-        {
-            restic::select_for(all, None, &sent.writer, &volume.stack)?;
-        }
-    }
-    let snapshots = select_backup(&listings, &job.operation.snapshot)?;
-    for (volume, snapshot) in job.spec.volumes.iter().zip(&snapshots) {
-        if job.operation.by_deployer && snapshot.stack != volume.stack {
-            return Err(JobFault::ForeignSnapshot {
-                snapshot: short_id(&snapshot.id).to_owned(),
-                volume: volume.name().to_owned(),
-            }
-            .into());
-        }
-    }
+    let staging = &job.staging_dir().await?;
     let replaces = job.operation.kind == OperationKind::Restore;
-    if let Some(path) = snapshots.iter().find_map(|it| it.path.as_ref()).filter(|_| replaces) {
-        return Err(JobFault::PartialSnapshot { path: path.clone() }.into());
+    let mut parts = Vec::new();
+    for volume in &job.spec.volumes {
+        let restore = volume.operation().and_then(|it| it.restore.as_ref());
+        let restore = restore.ok_or_else(|| CopyFailure::bug("a restore has no source"))?;
+        parts.push(Part { job, staging, volume, restore, replaces });
     }
     let replaced = if replaces { job.names() } else { Vec::new() };
     job.node.task_mounters(replaced.clone()).await?;
+    let (saved, local): (Vec<_>, Vec<_>) =
+        parts.into_iter().partition(|it| it.restore.source.kind == SourceKind::Backup);
+    // These come first, because a snapshot may expire during a download.
+    for part in &local {
+        if !is_published(job.runtime(), part.volume, job.spec.id).await? {
+            part.restore_local().await?;
+        }
+    }
+    let backups = find_backups(job, &saved).await?;
     // An image that no registry has may be lost with the hosts. The data must come back without it.
     if let Err(why) = pull_images(&job.node, &job.spec.images).await {
         warn!(%why, "restoring volumes without the images of their services");
     }
-    let needs_pool = replaces && job.spec.volumes.iter().any(|it| it.policy().needs_pool());
-    let staging = job.staging_dir().await?;
-    for ((volume, repository), snapshot) in
-        job.spec.volumes.iter().zip(&repositories).zip(snapshots)
-    {
-        if is_published(runtime, volume, job.spec.id).await? {
-            continue;
+    for (part, (repository, snapshot)) in saved.iter().zip(backups) {
+        if !is_published(job.runtime(), part.volume, job.spec.id).await? {
+            let folder = part.stage_empty(snapshot.bytes).await?;
+            repository.restore(&snapshot.id, &folder).await?;
+            swarm_transfer::sync(&folder).await?;
+            part.publish(&snapshot.volume, snapshot.records).await?;
         }
-        let name = copy_name(volume).to_owned();
-        let old = runtime.volume(volume.name()).await?.filter(|_| replaces);
-        let prefers_pool = needs_pool || old.as_ref().is_some_and(|it| it.is_pooled);
-        let labels = old.map(|it| it.labels).unwrap_or_default();
-        let local = NewVolume { name: name.clone(), labels, ..NewVolume::default() };
-        staging.discard(&name).await?;
-        let folder = if prefers_pool {
-            stage_pooled(&staging, local, snapshot.bytes).await?
-        } else {
-            stage_plain(&staging, local, snapshot.bytes).await?
-        };
-        repository.restore(&snapshot.id, &folder).await?;
-        swarm_transfer::sync(&folder).await?;
-        // Another volume's image records may have log indexes of another cluster.
-        let is_own = replaces && snapshot.volume == volume.id.as_str();
-        let records = if is_own { snapshot.records.clone() } else { Vec::new() };
-        staging.publish(&name, new_mark(volume, job.spec.id), records).await?;
     }
     job.node.task_mounters(replaced).await?;
     Ok(done(OperationPhase::Copying))
+}
+
+/// The work on one volume.
+struct Part<'j> {
+    job: &'j Job,
+    staging: &'j StagingDir,
+    volume: &'j Volume,
+    restore: &'j Restore,
+    /// The new copy is for `volume`, and not for a volume with another name.
+    replaces: bool,
+}
+
+impl Part<'_> {
+    /// An old copy may become a snapshot with the same id at any moment, so the history is the fallback.
+    async fn restore_local(&self) -> Result<(), CopyFailure> {
+        let runtime = self.job.runtime();
+        let source = &self.restore.source;
+        let mut failure = self.missing();
+        let mut copies = runtime.reported_volumes().await?;
+        copies.retain(|it| it.mark.is_some_and(|mark| Some(mark.id) == self.restore.old_copy));
+        if let Some(copy) = copies.pop() {
+            match self.restore_old_copy(copy).await {
+                Ok(()) => return Ok(()),
+                Err(cause) => failure = cause,
+            }
+        }
+        let id = source.id.parse().map_err(|_| self.missing())?;
+        let kept = runtime.find_in_history(&source.volume, id).await?.ok_or(failure)?;
+        self.check_owner(&source.id, &kept.about.stack)?;
+        let copy = self.new_copy(&kept.labels).await?;
+        self.staging.stage_from_history(copy, &kept).await?;
+        self.publish(kept.about.volume.as_str(), kept.images).await
+    }
+
+    /// The managers have resolved the old copy from its volume, so its owner needs no check.
+    async fn restore_old_copy(&self, copy: ReportedVolume) -> Result<(), CopyFailure> {
+        let runtime = self.job.runtime();
+        let mark = copy.mark.ok_or_else(|| self.missing())?;
+        let mounters = Mounters::of(runtime, vec![copy.name.clone()]).await?;
+        if let Some((id, _)) = mounters.running().next() {
+            return Err(JobFault::WriterRuns { container: id.clone() }.into());
+        }
+        let old = runtime.volume(&copy.name).await?.ok_or_else(|| self.missing())?;
+        if old.is_pooled {
+            self.staging.stage_clone(self.new_copy(&old.labels).await?, &old).await?;
+        } else {
+            let usage = swarm_transfer::usage(&old.mountpoint).await?;
+            self.job.estimate().total_bytes += usage.bytes;
+            let folder = self.stage_empty(usage.bytes).await?;
+            let target = Box::new(Folder(folder.clone()));
+            let progress = self.job.copied.clone();
+            let mut mirror = Mirror::new(old.mountpoint, target, Baseline::Empty, None, progress);
+            mirror.finish(&Writers::default()).await?;
+            swarm_transfer::sync(&folder).await?;
+        }
+        mounters.check_no_start().await?;
+        // A removal or a rename meanwhile would have given the new copy other files.
+        let after = runtime.reported_volume(&copy.name).await?.and_then(|it| it.mark);
+        if after.map(|it| it.id) != Some(mark.id) {
+            return Err(self.missing());
+        }
+        self.publish(mark.volume.as_str(), copy.images).await
+    }
+
+    fn missing(&self) -> CopyFailure {
+        let source = &self.restore.source;
+        let snapshot = short_id(&source.id).to_owned();
+        JobFault::NoSnapshot { snapshot, volume: source.volume.clone() }.into()
+    }
+
+    /// Another stack may have had a volume of the same name.
+    fn check_owner(&self, id: &str, stack: &str) -> Result<(), CopyFailure> {
+        if self.job.operation.by_deployer && stack != self.restore.owner {
+            let snapshot = short_id(id).to_owned();
+            let volume = self.volume.name().to_owned();
+            return Err(JobFault::ForeignSnapshot { snapshot, volume }.into());
+        }
+        Ok(())
+    }
+
+    /// The `saved` labels count only for a volume that comes back under its own name.
+    async fn new_copy(&self, saved: &BTreeMap<String, String>) -> Result<NewVolume, CopyFailure> {
+        let labels = match self.job.runtime().volume(self.volume.name()).await? {
+            _ if !self.replaces => BTreeMap::new(),
+            Some(current) => current.labels,
+            None if self.restore.source.volume == self.volume.name() => saved.clone(),
+            None => self.volume.annotations.labels.clone(),
+        };
+        Ok(NewVolume { name: copy_name(self.volume).to_owned(), labels, ..NewVolume::default() })
+    }
+
+    /// Returns the folder for that many bytes.
+    async fn stage_empty(&self, bytes: u64) -> Result<PathBuf, CopyFailure> {
+        let copy = self.new_copy(&BTreeMap::new()).await?;
+        self.staging.discard(&copy.name).await?;
+        if self.restore.needs_pool {
+            stage_pooled(self.staging, copy, bytes).await
+        } else {
+            stage_plain(self.staging, copy, bytes).await
+        }
+    }
+
+    /// `saved_from` is the id of the volume that the `records` belong to.
+    async fn publish(
+        &self,
+        saved_from: &str,
+        mut records: Vec<ImageRecord>,
+    ) -> Result<(), CopyFailure> {
+        // Another volume's image records may have log indexes of another cluster.
+        if !self.replaces || saved_from != self.volume.id.as_str() {
+            records.clear();
+        }
+        let mark = new_mark(self.volume, self.job.spec.id);
+        Ok(self.staging.publish(copy_name(self.volume), mark, records).await?)
+    }
+}
+
+/// The repository and the snapshot of each part. Parts that name the same id get one backup.
+async fn find_backups(
+    job: &Job,
+    parts: &[Part<'_>],
+) -> Result<Vec<(Repository, Snapshot)>, CopyFailure> {
+    if job.spec.repositories.len() != parts.len() {
+        return Err(job.spec.repository_fault.clone().unwrap_or(CopyFault::NoRepository).into());
+    }
+    let mut listings = BTreeMap::<&str, Vec<Listing>>::new();
+    let mut repositories = Vec::new();
+    for (part, sent) in parts.iter().zip(&job.spec.repositories) {
+        let Restore { source, owner, .. } = part.restore;
+        let repository = Repository::try_from(sent)?;
+        let all = repository.snapshots().await?;
+        if ["", "latest"].contains(&source.id.as_str()) {
+            restic::select_for(&all, None, &sent.writer, owner)?;
+        }
+        let together = listings.entry(&source.id).or_default();
+        repositories.push((repository, together.len()));
+        together.push((source.volume.clone(), all));
+    }
+    let mut found = Vec::new();
+    for (part, (repository, position)) in parts.iter().zip(repositories) {
+        let id = part.restore.source.id.as_str();
+        let snapshot = select_backup(&listings[id], id)?[position];
+        part.check_owner(&snapshot.id, &snapshot.stack)?;
+        if let Some(path) = snapshot.path.clone().filter(|_| part.replaces) {
+            return Err(JobFault::PartialSnapshot { path }.into());
+        }
+        found.push((repository, snapshot.clone()));
+    }
+    Ok(found)
 }
 
 /// The data must also come back on a host without a usable pool. Its conversion then reports the fault.

@@ -12,7 +12,7 @@ use swarm_types::object::volume_operation::{OperationKind, OperationPhase, Phase
 use tracing::{debug, info, warn};
 
 use super::job::{Job, done, pull_images};
-use super::{backup, conversion, moves, restore, standby};
+use super::{backup, conversion, moves, restore, restore_point, standby};
 use crate::volumes::{CopyFailure, NodeVolumes};
 
 /// Runs a job, and returns when the managers know its end.
@@ -22,15 +22,7 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
     let id = job.spec.id;
     let kind = job.operation.kind.as_str();
     let volumes = job.names().join(", ");
-    let jobs = &job.node.jobs;
-    let stack = job.spec.volumes.first().map_or("", |volume| &volume.stack);
-    let permit = match job.operation.kind {
-        _ if !job.operation.is_scheduled => None,
-        // Services are down during a failover and at the end of a conversion, and a late round risks
-        // writes. So these must not wait for backups.
-        OperationKind::Failover | OperationKind::Convert | OperationKind::Standby => None,
-        _ => Some(jobs.scheduled.acquire(stack).await),
-    };
+    job.acquire_permit().await;
     debug!(%id, kind, volumes, "a volume job starts");
     let work = async {
         tokio::select! {
@@ -39,7 +31,7 @@ pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
         }
     };
     let ended = fail_on_panic(work).await;
-    drop(permit);
+    job.release_permit();
     match ended {
         Ok(result) => {
             // An idle round every few seconds would flood the log.
@@ -74,6 +66,7 @@ impl Job {
             OperationKind::Standby => Box::pin(standby::run_round(self)),
             OperationKind::Backup => Box::pin(backup::back_up(self)),
             OperationKind::Restore | OperationKind::RestoreAs => Box::pin(restore::restore(self)),
+            OperationKind::Snapshot => Box::pin(restore_point::take(self)),
             OperationKind::Check => Box::pin(backup::check(self)),
             OperationKind::Expire => Box::pin(backup::expire(self)),
             OperationKind::Cleanup => Box::pin(self.remove_moved_copy()),

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use swarm_types::fault::{CopyFault, JobFault};
 use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 
+use super::history::Budget;
 use super::increments::Increments;
 use super::job::{Job, done};
 use super::link::Link;
@@ -15,6 +16,9 @@ use crate::volumes::mounters::LocalSnapshot;
 /// The rate of a full copy without `swarm.volume.rate-limit`, in bytes per second. It leaves more than half
 /// of a gigabit link to the applications.
 const FULL_COPY_RATE: u64 = 50 << 20;
+/// The bounds of the time that a round spends on history.
+const MIN_HISTORY_TIME: Duration = Duration::from_secs(1);
+const MAX_HISTORY_TIME: Duration = Duration::from_secs(600);
 /// Age at which even an unchanged volume gets a new snapshot, long before the old one expires.
 const MAX_IDLE: Duration = Duration::from_secs(24 * 3600);
 
@@ -30,6 +34,7 @@ pub(super) async fn run_round(job: &Job) -> Result<PhaseResult, CopyFailure> {
         let opened = Increments::open(job, &staging, link.target(volume.id), source.clone());
         transfers.push(opened.await?.ok_or(JobFault::RoundInterrupted)?);
     }
+    send_history(job, &mut transfers).await;
     let checked_at = Instant::now();
     if is_idle(job, &transfers).await? {
         return Ok(result(&transfers, checked_at));
@@ -49,6 +54,25 @@ pub(super) async fn run_round(job: &Job) -> Result<PhaseResult, CopyFailure> {
     }
     try_join_all(transfers.iter().map(Increments::publish)).await?;
     Ok(PhaseResult { pause: taken.pause, ..result(&transfers, taken.taken_at) })
+}
+
+/// History gets a quarter of the interval, or of the margin that an automatic failover leaves. The round's
+/// own snapshot is taken afterwards, so the new standby copy is no older for it.
+async fn send_history(job: &Job, transfers: &mut [Increments<'_>]) {
+    let volumes = &job.spec.volumes;
+    let interval = volumes.iter().filter_map(|it| it.policy().standby).min().unwrap_or_default();
+    let max_loss = volumes.iter().filter_map(|it| it.policy().auto_failover).min();
+    let margin = max_loss.map_or(interval, |it| it.saturating_sub(interval).min(interval));
+    let time = (margin / 4).clamp(MIN_HISTORY_TIME, MAX_HISTORY_TIME);
+    let started = tokio::time::Instant::now();
+    let mut sends = Vec::new();
+    for (volume, transfer) in job.spec.volumes.iter().zip(transfers) {
+        let rate_limit = volume.policy().rate_limit;
+        let backfill_rate = rate_limit.or(Some(FULL_COPY_RATE));
+        sends.push(transfer.send_history(Budget { started, time, rate_limit, backfill_rate }));
+    }
+    // Together, so that the receiver gets the same moments of the whole group.
+    join_all(sends).await;
 }
 
 /// True if the receiver has the recorded standby copies, and they still equal their volumes.

@@ -1,15 +1,18 @@
 //! Receives the snapshots of a pooled volume.
 
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use swarm_proto::field;
-use swarm_proto::v1::transfer_request::{Publish, Snapshot};
+use swarm_proto::v1::transfer_request::{HistoryRecord, OfferHistory, Publish, Snapshot};
 use swarm_proto::v1::transfer_response::End;
-use swarm_runtime::{NewVolume, StagingDir, VolumeSnapshot};
+use swarm_proto::{field, v1};
+use swarm_runtime::{KeptSnapshot, NewVolume, StagingDir, VolumeSnapshot};
 use swarm_transfer::btrfs;
 use swarm_types::Volume;
 use swarm_types::fault::JobFault;
+use swarm_types::history::HistorySnapshot;
+use swarm_types::object::volume_image::{ImageRecord, MAX_RECORDS};
 use swarm_types::object::volume_job::VolumeJob;
 use tokio::io::duplex;
 use tokio::time::sleep;
@@ -50,6 +53,46 @@ impl Receiver<'_> {
         Ok(parents)
     }
 
+    /// The files of one of these, or of a snapshot in this volume's history.
+    async fn parent(&self, id: &[u8]) -> Result<PathBuf, CopyFailure> {
+        let history = self.node.runtime.history_of(self.volume.id).await?;
+        match history.into_iter().find(|it| field::put_id(it.about.id) == id) {
+            Some(kept) => Ok(kept.path),
+            None => Ok(find(self.parents().await?, id)?.path),
+        }
+    }
+
+    pub(super) async fn answer_offer(&self, offer: OfferHistory) -> Result<End, CopyFailure> {
+        let runtime = &self.node.runtime;
+        let offered =
+            offer.snapshots.into_iter().filter_map(|it| checked(self.volume, it)).collect();
+        let wanted = runtime.wanted_history(self.volume.id, offered).await?;
+        let own = runtime.history_of(self.volume.id).await?;
+        Ok(End {
+            snapshots: own.iter().map(|it| field::put_id(it.about.id)).collect(),
+            wanted: wanted.into_iter().map(field::put_id).collect(),
+            ..End::default()
+        })
+    }
+
+    async fn keep_as_history(
+        &self,
+        record: HistoryRecord,
+        path: PathBuf,
+    ) -> Result<End, CopyFailure> {
+        let invalid = || CopyFailure::bug("the sender's record of a snapshot is invalid");
+        let about = record.about.and_then(|it| checked(self.volume, it)).ok_or_else(invalid)?;
+        // A restored copy reports these records, and the managers refuse a whole report with a bad one.
+        let images = record.images.into_iter().take(MAX_RECORDS);
+        let images: Option<Vec<_>> =
+            images.map(|it| ImageRecord::try_from(it).ok().filter(ImageRecord::is_valid)).collect();
+        let images = images.ok_or_else(invalid)?;
+        let id = field::put_id(about.id);
+        let snapshot = KeptSnapshot { about, labels: record.labels, images, path };
+        let is_kept = self.staging.keep_received(snapshot).await?;
+        Ok(End { snapshots: Vec::from_iter(is_kept.then_some(id)), ..End::default() })
+    }
+
     pub(super) async fn receive(
         &self,
         snapshot: Snapshot,
@@ -58,7 +101,7 @@ impl Receiver<'_> {
         let runtime = &self.node.runtime;
         let id = field::id(&snapshot.id, "id").map_err(|it| CopyFailure::bug(&it.to_string()))?;
         let parent = match &snapshot.parent {
-            Some(parent) => Some(find(self.parents().await?, parent)?.path),
+            Some(parent) => Some(self.parent(parent).await?),
             None => None,
         };
         let capacity = runtime.reserve_in_pool(snapshot.bytes).await?;
@@ -76,6 +119,9 @@ impl Receiver<'_> {
         // A full pool is the better explanation of a failure, and a short stream can fill it too.
         runtime.reserve_in_pool(0).await?;
         received?;
+        if let Some(record) = snapshot.history {
+            return self.keep_as_history(record, target).await;
+        }
         self.staging.complete_snapshot(id).await?;
         Ok(End::default())
     }
@@ -97,6 +143,17 @@ impl Receiver<'_> {
         self.staging.publish(name, mark, self.volume.images.clone()).await?;
         Ok(End::default())
     }
+}
+
+/// The sender must not file a snapshot under another volume or stack, or under a future generation.
+fn checked(volume: &Volume, claimed: v1::HistorySnapshot) -> Option<HistorySnapshot> {
+    let claimed = HistorySnapshot::try_from(claimed).ok()?;
+    (claimed.generation <= volume.generation).then(|| HistorySnapshot {
+        volume: volume.id,
+        name: volume.name().to_owned(),
+        stack: volume.stack.clone(),
+        ..claimed
+    })
 }
 
 /// A snapshot can expire between two steps of a transfer.

@@ -1,0 +1,35 @@
+//! `ListVolumeHistory` and `PurgeHistory`: the snapshots that this node keeps of volumes.
+
+use swarm_proto::v1::list_volume_history_request::Subject;
+use swarm_proto::{field, v1};
+use swarm_types::history::HistorySnapshot;
+use tonic::Status;
+
+use crate::LocalNode;
+use crate::volumes::refused;
+
+pub(crate) async fn list(
+    local: &LocalNode,
+    request: v1::ListVolumeHistoryRequest,
+) -> Result<v1::ListVolumeHistoryResponse, Status> {
+    let missing = || Status::invalid_argument("name a volume or a stack");
+    let subject = request.subject.ok_or_else(missing)?;
+    let is_wanted = |it: &&HistorySnapshot| match &subject {
+        Subject::Volume(name) => it.name == *name,
+        Subject::Stack(name) => it.stack == *name,
+    };
+    let all = local.runtime.history().await.map_err(|error| refused(&error))?;
+    Ok(v1::ListVolumeHistoryResponse {
+        snapshots: all.iter().filter(is_wanted).map(Into::into).collect(),
+    })
+}
+
+pub(crate) async fn purge(
+    local: &LocalNode,
+    request: v1::PurgeHistoryRequest,
+) -> Result<v1::PurgeHistoryResponse, Status> {
+    let id = request.id.map(|id| field::id(&id, "id")).transpose();
+    let id = id.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let purged = local.runtime.purge_history(&request.volume, id).await;
+    Ok(v1::PurgeHistoryResponse { count: purged.map_err(|error| refused(&error))? })
+}
