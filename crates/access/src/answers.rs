@@ -156,6 +156,11 @@ pub(crate) fn snapshot(cx: &Context<'_>, it: &mut v1::VolumeSnapshot) -> Checked
     cx.authorize(Action::Read(&it.stack))
 }
 
+/// The recorded stack decides, because another stack may have taken the volume's name since.
+pub(crate) fn history_snapshot(cx: &Context<'_>, it: &mut v1::HistorySnapshot) -> Checked {
+    cx.authorize(Action::Read(&it.stack))
+}
+
 /// An admin may have created the volume, so not even the stack's deployer sees its options.
 pub(crate) fn local_volume(cx: &Context<'_>, it: &mut v1::LocalVolume) -> Checked {
     let stack = cx.stack_of_volume(&it.name);
@@ -200,6 +205,9 @@ pub(crate) fn forecast(cx: &Context<'_>, answer: &mut v1::ForecastLossResponse) 
 /// Every caller sees the nodes, because they are part of its tasks' status.
 pub(crate) fn node(cx: &Context<'_>, it: &mut v1::Node) -> Checked {
     it.volumes.retain(|volume| cx.reads(cx.stack_of_volume(&volume.name)));
+    if let Some(pool) = &mut it.pool {
+        pool.histories.retain(|volume| cx.reads(cx.stack_of_volume(&volume.name)));
+    }
     if let Some(host) = it.description.as_mut().and_then(|it| it.host.as_mut()) {
         host.crashing_containers.retain(|_| cx.reads(""));
     }

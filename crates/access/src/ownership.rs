@@ -3,17 +3,17 @@
 //! An object is a deployer's if it belongs to one of its stacks, and is not reserved. Data is reserved
 //! if a service with host access uses it, because new content would run with this access. A volume is
 //! also reserved if any other service mounts it that the deployer may not change. Specs that a rollback
-//! can restore count too. A sidecar and its primary are only a deployer's together.
+//! can restore count too. A sidecar and its primary are only a deployer's together. A fork is only a
+//! deployer's together with its source.
 
 use std::collections::BTreeSet;
 
 use swarm_state::{Referrer, Snapshot};
+use swarm_types::fork::Fork;
 use swarm_types::host_access::service_host_access;
 use swarm_types::names::{has_better_claim, has_stack_prefix};
 use swarm_types::spec::Annotations;
-use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::spec::task::TaskSpec;
 use swarm_types::volume_names::{PLACEHOLDER, SLOT, derived_prefix, original, overlap};
 use swarm_types::{Object, ObjectId, Principal, Role, VolumeId};
 
@@ -58,13 +58,6 @@ pub(crate) fn check_owner(
         _ => return check_stack(caller, &object, stack),
     };
     Err(caller.deny(format!("change or use {object} outside of its stacks"), Grant::Advice(advice)))
-}
-
-/// The sources of the named volumes of a task.
-fn volume_sources(task: &TaskSpec) -> impl Iterator<Item = &str> {
-    let mounts = task.container().into_iter().flat_map(|it| &it.mounts);
-    let volumes = mounts.filter(|it| it.kind == MountKind::Volume && !it.source.is_empty());
-    volumes.map(|it| it.source.as_str())
 }
 
 /// The stack of a volume, or of the volume whose copy has this name. Empty if managers track neither.
@@ -139,9 +132,10 @@ impl<'a> Ownership<'a> {
         old: Option<&ServiceSpec>,
         new: &ServiceSpec,
     ) -> Result<(), Denied> {
+        self.check_source(new.annotations.fields.fork.as_ref())?;
         self.check_namespaces(new)?;
-        for source in volume_sources(&new.task) {
-            let is_new = old.is_none_or(|old| volume_sources(&old.task).all(|it| it != source));
+        for source in new.task.volume_sources() {
+            let is_new = old.is_none_or(|old| old.task.volume_sources().all(|it| it != source));
             self.check_mount(source, new.annotations.stack(), is_new)?;
         }
         for volume in self.state.volumes_with_prefix(&derived_prefix(&new.annotations.name)) {
@@ -162,6 +156,11 @@ impl<'a> Ownership<'a> {
         let configs =
             configs.filter_map(|it| state.config_by_name(&it.name).cloned().map(Object::Config));
         by_id.chain(secrets).chain(configs).try_for_each(|payload| self.check_payload(&payload))
+    }
+
+    /// A fork has the data and passwords of its source.
+    fn check_source(&self, fork: Option<&Fork>) -> Result<(), Denied> {
+        fork.map_or(Ok(()), |it| check_stack(self.caller, "a fork", &it.source))
     }
 
     /// Refuses a spec unless the deployer also owns its primary and its sidecars. Services that share
@@ -189,6 +188,7 @@ impl<'a> Ownership<'a> {
         let annotations = payload.annotations();
         let object = format!("{} {}", id.kind(), annotations.name);
         check_owner(self.caller, id.kind(), &annotations.name, payload.stack())?;
+        self.check_source(annotations.fields.fork.as_ref())?;
         if let Some(user) =
             self.with_host_access.iter().find(|it| names_payload(it, id, annotations))
         {
@@ -258,6 +258,7 @@ impl<'a> Ownership<'a> {
     pub(crate) fn check_volume_data(&self, name: &str) -> Result<(), Denied> {
         let stack = stack_of_volume(self.state, name);
         check_owner(self.caller, "volume", name, stack)?;
+        self.check_source(self.state.fork_of(stack))?;
         if is_copy_of_former_volume(self.state, name) {
             let action = format!("use volume {name}, which is a copy of a removed volume");
             return Err(self.caller.deny(action, ADMIN));
@@ -269,7 +270,7 @@ impl<'a> Ownership<'a> {
         // Copies of a volume, and anonymous volumes of a service.
         let is_below = |name: &str| overlap(&(derived_prefix(name) + PLACEHOLDER), source);
         let mounts = |spec: &&&ServiceSpec| {
-            let mut named = volume_sources(&spec.task);
+            let mut named = spec.task.volume_sources();
             is_below(&spec.annotations.name) || named.any(|it| overlap(it, source) || is_below(it))
         };
         for (specs, why) in

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use swarm_proto::{field, v1};
 use swarm_types::host_access::build_host_access;
+use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::{EXTERNAL_LABEL, NAMESPACE_LABEL};
-use swarm_types::{Object, Stacks};
+use swarm_types::{NodeId, Object, Stacks};
 
 use crate::denied::{ADMIN, Grant};
 use crate::{Action, Context, Denied};
@@ -36,6 +37,14 @@ pub(crate) fn logs(cx: &Context<'_>, request: &mut v1::LogsRequest) -> Checked {
         .iter()
         .filter(|id| !addressed.contains(id))
         .try_for_each(|id| read_task(cx, id))?;
+    // The output of a fork may show its source's data.
+    let stacks = request.addresses.iter().map(|it| it.stack.clone());
+    for stack in
+        BTreeSet::from_iter(stacks.chain(request.tasks.iter().map(|id| cx.stack_of_task(id))))
+    {
+        let fork = cx.state.and_then(|state| state.fork_of(&stack));
+        fork.map_or(Ok(()), |it| cx.authorize(Action::Read(&it.source)))?;
+    }
     let is_session = |it: &ContainerSpec| it.attached || it.target_task.is_some();
     let check = |id: &Vec<u8>| match cx.template(id) {
         Some(task) if task.spec.container().is_some_and(is_session) => enter(cx, id),
@@ -102,6 +111,46 @@ pub(crate) fn write_files(cx: &Context<'_>, request: &v1::WriteFilesRequest) -> 
 
 pub(crate) fn use_volume(cx: &Context<'_>, name: &str) -> Checked {
     cx.authorize(Action::UseVolume(name, cx.state()?))
+}
+
+/// The stack counts only for a whole stack, and for the restore of a removed volume.
+pub(crate) fn volume_operation(
+    cx: &Context<'_>,
+    request: &mut v1::StartVolumeOperationRequest,
+) -> Checked {
+    let is_removed =
+        request.source.is_some() && cx.state()?.volume_by_name(&request.volume).is_none();
+    if request.volume.is_empty() || is_removed && !request.stack.is_empty() {
+        return cx.authorize(Action::Change(&request.stack));
+    }
+    request.stack.clear();
+    use_volume(cx, &request.volume)
+}
+
+pub(crate) fn remove_volume(cx: &Context<'_>, request: &v1::RemoveNodeVolumeRequest) -> Checked {
+    if request.purge {
+        return Err(cx.caller.deny("purge a volume", ADMIN));
+    }
+    remove_copy(cx, &request.name, field::id(&request.node, "node").ok())
+}
+
+/// In a stack with history, the state that a restore or a failover has set aside counts as history.
+pub(crate) fn remove_copy(cx: &Context<'_>, name: &str, node: Option<NodeId>) -> Checked {
+    use_volume(cx, name)?;
+    let state = cx.state()?;
+    let nodes = state.nodes_reporting(name).filter(|it| node.is_none_or(|id| it.id == id));
+    for mark in nodes.filter_map(|it| it.volume(name)?.mark).filter(|it| it.generation != 0) {
+        let Some(volume) = state.volume(&mark.volume) else { continue };
+        let Some(old) = volume.old_copy(name, Some(mark)) else { continue };
+        let has_history =
+            state.volumes().any(|it| it.stack == volume.stack && it.history().is_some());
+        if has_history && !old.cause.is_some_and(OperationKind::has_last_pass) {
+            return Err(cx
+                .caller
+                .deny(format!("remove the old copy {name} from the history"), ADMIN));
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn import_volume(cx: &Context<'_>, request: &v1::ImportVolumeRequest) -> Checked {
@@ -172,6 +221,10 @@ pub(crate) fn deploy(cx: &Context<'_>, request: &v1::DeployStackRequest) -> Chec
     cx.authorize(Action::Change(&stack.name))?;
     if !stack.images_from.is_empty() {
         cx.authorize(Action::Change(&stack.images_from))?;
+    }
+    let requested = stack.data_from.as_ref().and_then(|it| it.fork.as_ref()).map(|it| &it.source);
+    for source in requested.into_iter().chain(state.fork_of(&stack.name).map(|it| &it.source)) {
+        cx.authorize(Action::Change(source))?;
     }
     let backup = state.cluster().and_then(|it| it.spec.backup.as_ref()).map(|it| &it.secret);
     for name in stack.secrets.iter().filter_map(|it| Some(&it.annotations.as_ref()?.name)) {

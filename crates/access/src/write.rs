@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use swarm_state::{Event, Snapshot};
+use swarm_types::history::SourceKind;
 use swarm_types::object::deployment::DeployAction;
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume_operation::OperationKind;
@@ -79,6 +80,12 @@ fn check_object(
         }
         // Managers begin to track a volume that a checked spec names.
         (None, Some(Object::Volume(new))) if new.operation().is_none() => Ok(()),
+        (None, Some(Object::Volume(new)))
+            if new.operation().is_some_and(|it| it.kind == OperationKind::Restore) =>
+        {
+            own.check_mount(new.name(), &new.stack, true)?;
+            check_restore(own, new)
+        }
         (Some(Object::Volume(old)), Some(Object::Volume(new))) => check_volume(own, old, new),
         (Some(Object::Volume(old)), None) => own.check_volume_data(old.name()),
         (None, Some(Object::Deployment(new))) => check_deployment(own, after, new),
@@ -168,8 +175,26 @@ fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), D
         }
         OperationKind::Import => own.check_volume_data(&started.copy),
         OperationKind::Expire => Err(own.caller.deny("remove snapshots", ADMIN)),
+        OperationKind::Restore => check_restore(own, new),
         OperationKind::RestoreAs => Err(own.caller.deny("restore into a new volume", ADMIN)),
         _ => Ok(()),
+    }
+}
+
+/// The node checks that the stack named here has saved the state.
+fn check_restore(own: &Ownership<'_>, volume: &Volume) -> Result<(), Denied> {
+    let Some(restore) = volume.operation().and_then(|it| it.restore.as_ref()) else {
+        return Ok(());
+    };
+    let source = &restore.source.volume;
+    check_owner(own.caller, "volume", source, &restore.owner)?;
+    if own.state.volume_by_name(source).is_some() {
+        own.check_volume_data(source)
+    } else if restore.source.kind == SourceKind::Backup {
+        // Nothing says any longer whether the data was reserved, and backups outlive a purge.
+        Err(own.caller.deny(format!("restore a backup of the removed volume {source}"), ADMIN))
+    } else {
+        own.check_mount(source, &restore.owner, true)
     }
 }
 

@@ -299,13 +299,15 @@ pub(crate) fn judge(
     snapshot: &Snapshot,
 ) -> Result<(NodeId, NodeRole), Status> {
     let identity = certificate.identity;
-    let cluster = snapshot.cluster().filter(|cluster| cluster.id == identity.cluster);
-    let Some(cluster) = cluster else {
+    let Some(cluster) = snapshot.cluster() else {
+        return Err(Status::unavailable("this manager has not received the cluster's state yet"));
+    };
+    if cluster.id != identity.cluster {
         return Err(Status::permission_denied(format!(
             "the certificate belongs to cluster {}, not to this one",
             identity.cluster
         )));
-    };
+    }
     let Some(node) = snapshot.node(&identity.node) else {
         let mut refusal = Status::permission_denied(format!(
             "node {} is not part of the cluster: it was removed, join it again",

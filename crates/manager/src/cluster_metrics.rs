@@ -7,7 +7,7 @@ mod volumes;
 use std::collections::BTreeMap;
 
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
-use swarm_planner::TaskCounts;
+use swarm_planner::{TaskCounts, history_statuses};
 use swarm_state::Snapshot;
 use swarm_types::object::deployment::DeploymentState;
 use swarm_types::object::node::NodeState;
@@ -81,6 +81,8 @@ pub(crate) fn gather(core: &Core) -> Vec<MetricFamily> {
             [([], ahead.as_secs_f64())],
         ));
         families.extend(volumes::families(snapshot.volumes().map(AsRef::as_ref), now));
+        let histories = history_statuses(&snapshot, now.wall(ahead));
+        families.extend(volumes::history(snapshot.volumes().map(AsRef::as_ref), &histories));
         families.extend(volumes::pools(snapshot.nodes().map(AsRef::as_ref)));
         families.extend(routes::families(&snapshot, &core.requests.history()));
     }

@@ -201,7 +201,8 @@ impl<const IS_FILES: bool> Forward<IS_FILES> {
         // End the request as well as the answer when the caller loses access. Otherwise it could
         // continue to send.
         let until = || access::dismissed(self.core.clone(), caller);
-        let is_removal = parts.uri.path().ends_with("/RemoveVolume");
+        let is_removal =
+            ["/RemoveVolume", "/PurgeHistory"].iter().any(|it| parts.uri.path().ends_with(it));
         let limit = if is_removal { REMOVE_VOLUME_TIMEOUT } else { RESPONSE_TIMEOUT };
         let asked = http::Request::from_parts(parts, Ending::request(body, until()));
         let call = async { channel.ready().await?.call(asked).await };

@@ -61,6 +61,11 @@ pub static CALLS: &[Call] = &[
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::DeployStackResponse| {
             one(cx, &mut it.deployment, answers::deployment)
         })),
+    Call::new("Control/RestoreStack", Deployer)
+        .audit(|_, bytes| of(bytes, |it: v1::RestoreStackRequest| audit::deploy(it.stack, it.dry_run)))
+        .request(|cx, bytes| filter(bytes, |it: &mut v1::RestoreStackRequest| {
+            cx.authorize(Change(&it.stack))
+        })),
     Call::new("Control/ForgetDeployments", Deployer)
         .audit(|_, bytes| of(bytes, |it: v1::ForgetDeploymentsRequest| Subject::new(it.stack)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::ForgetDeploymentsRequest| {
@@ -236,8 +241,7 @@ pub static CALLS: &[Call] = &[
     Call::new("Control/StartVolumeOperation", Deployer)
         .audit(audit::volume_operation)
         .request(|cx, bytes| filter(bytes, |it: &mut v1::StartVolumeOperationRequest| {
-            it.stack.clear();
-            requests::use_volume(cx, &it.volume)
+            requests::volume_operation(cx, it)
         })),
     Call::new("Control/AdoptVolume", Admin)
         .audit(|names, bytes| of(bytes, |it: v1::AdoptVolumeRequest| names.volume(&it.id))),
@@ -254,12 +258,12 @@ pub static CALLS: &[Call] = &[
             names.node_volume(it.name, &it.node)
         }))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::RemoveNodeVolumeRequest| {
-            requests::use_volume(cx, &it.name)
+            requests::remove_volume(cx, it)
         })),
     Call::new("Volumes/Remove", Deployer)
         .audit(|_, bytes| of(bytes, |it: v1::RemoveLocalVolumeRequest| Subject::new(it.name)))
         .request(|cx, bytes| filter(bytes, |it: &mut v1::RemoveLocalVolumeRequest| {
-            requests::use_volume(cx, &it.name)
+            requests::remove_copy(cx, &it.name, None)
         })),
     Call::new("Tasks/ExportVolume", Deployer)
         .audit(|names, bytes| of(bytes, |it: v1::ExportVolumeRequest| names.node_volume(it.name, &it.node)))
@@ -278,6 +282,12 @@ pub static CALLS: &[Call] = &[
         .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListSnapshotsResponse| {
             list(cx, &mut it.snapshots, answers::snapshot)
         })),
+    Call::new("Tasks/ListVolumeHistory", Deployer).unlogged()
+        .answer(|cx, bytes| filter(bytes, |it: &mut v1::ListVolumeHistoryResponse| {
+            list(cx, &mut it.snapshots, answers::history_snapshot)
+        })),
+    Call::new("Tasks/PurgeHistory", Admin)
+        .audit(|names, bytes| of(bytes, |it: v1::PurgeHistoryRequest| names.node_volume(it.volume, &it.node))),
     Call::new("Volumes/Create", Admin)
         .audit(|_, bytes| of(bytes, |it: v1::CreateLocalVolumeRequest| Subject::new(it.name)))
         .alternative("a volume is created when a service mounts it"),

@@ -1,18 +1,21 @@
 //! Which volumes, secrets and configs a deployer may use.
 
 use swarm_access::{Action, authorize};
+use swarm_types::history::RestoreSource;
 use swarm_types::labels::Kind;
 use swarm_types::object::service::UpdateState;
 use swarm_types::object::volume::{CopyMark, ReportedVolume};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, VolumeActivity,
 };
+use swarm_types::object::volume_restore::Restore;
 use swarm_types::spec::Annotations;
 use swarm_types::spec::mount::VolumeOptions;
 use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::volume_policy::{BACKUP_BEFORE_LABEL, BACKUP_KEEP_LABEL};
 use swarm_types::{Change, ClusterTime, Node, VolumeId};
+use testkit::objects;
 
 use crate::world::*;
 
@@ -167,12 +170,17 @@ fn an_import_takes_only_an_upload_for_that_volume() {
     ] {
         let operation = Operation {
             failover_began_as: None,
+            group: 0,
+            data_revision: None,
+            nodes: Vec::new(),
+            reported: None,
             id: id(),
             kind,
             phase: OperationPhase::Copying,
             node: world.0.nodes().next().unwrap().id,
             copy: copy.to_owned(),
             snapshot: String::new(),
+            restore: None,
             new_volume: String::new(),
             is_scheduled: false,
             by_deployer: true,
@@ -186,6 +194,37 @@ fn an_import_takes_only_an_upload_for_that_volume() {
         let start = Change::SetVolumeActivity(volume, Box::new(activity));
 
         assert_verdict(world.write(&ann(), &[start]), expected, copy);
+    }
+}
+
+#[test]
+fn a_restore_creates_and_reads_only_the_deployers_volumes() {
+    let world = World::new();
+    for (name, source, owner, expected) in [
+        ("shop_gone", "shop_gone", "shop", ""),
+        ("shop_copy", "shop_own", "shop", ""),
+        ("shop_saved", "shop_saved", "shop", "a backup of the removed volume"),
+        ("shop_copy", "bank_gone", "bank", "of stack bank"),
+        ("shop_copy", "bank_data", "shop", "bank_data"),
+        ("shop_copy", "shop_gone", "", "outside of its stacks"),
+        ("bank_gone", "shop_own", "shop", "create volume bank_gone"),
+    ] {
+        let Change::CreateVolume(mut volume) = create_volume(name, "shop") else { panic!() };
+        let restore = Some(Restore {
+            source: if source == "shop_saved" {
+                RestoreSource::backup(source, "")
+            } else {
+                objects::history_source(source)
+            },
+            owner: owner.to_owned(),
+            old_copy: None,
+            needs_pool: false,
+            stack: None,
+        });
+        let operation = objects::operation(OperationKind::Restore, id());
+        volume.activity.operation = Some(Operation { restore, ..operation });
+
+        assert_verdict(world.write(&ann(), &[Change::CreateVolume(volume)]), expected, source);
     }
 }
 

@@ -1,5 +1,7 @@
 //! Which requests pass, and what is left of answers.
 
+use std::time::Duration;
+
 use prost::Message;
 use swarm_access::{Caller, Context, Denied, Filter, call};
 use swarm_proto::records::encode_object;
@@ -8,9 +10,12 @@ use swarm_proto::{field, v1};
 use swarm_types::fault::{Output, RolloutFault, TaskFault, TaskWarning};
 use swarm_types::object::deployment::DeploymentFailure;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
+use swarm_types::object::volume::{CopyMark, ReportedVolume};
+use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::spec::container::ContainerSpec;
+use swarm_types::spec::node::NodeRole;
 use swarm_types::spec::{Driver, NAMESPACE_LABEL};
-use swarm_types::{Object, Role};
+use swarm_types::{Change, Object, Role};
 
 use crate::world::*;
 
@@ -263,6 +268,56 @@ fn a_deployer_reaches_only_the_data_of_its_own_volumes() {
             assert_verdict(request(&world, &ann(), call, &message), expected, call);
         }
     }
+}
+
+#[test]
+fn a_deployer_removes_no_old_copy_in_a_stack_with_history() {
+    for (history, expected) in [(None, ""), (Some(Duration::from_secs(60)), "remove the old copy")]
+    {
+        let mut world = World::new();
+        let volume = world.0.volume_by_name("shop_own").unwrap().id;
+        let mut activity = VolumeActivity { min_history: history, ..Default::default() };
+        activity.leave_generation(1, "failover", Default::default());
+        let name = "shop_own.stale-1".to_owned();
+        let mark = Some(CopyMark { volume, generation: 1, id: id(), revision: 0 });
+        let mut node = testkit::objects::node(id(), NodeRole::Worker);
+        node.volumes = vec![ReportedVolume { name: name.clone(), mark, ..Default::default() }];
+        world.apply(&[
+            Change::CreateNode(Box::new(node)),
+            Change::SetVolumeActivity(volume, Box::new(activity)),
+        ]);
+
+        let local = v1::RemoveLocalVolumeRequest { name: name.clone(), ..Default::default() };
+        let remote = v1::RemoveNodeVolumeRequest { name, ..Default::default() };
+        for (call, message) in [
+            ("Volumes/Remove", local.encode_to_vec()),
+            ("Tasks/RemoveVolume", remote.encode_to_vec()),
+        ] {
+            assert_verdict(request(&world, &ann(), call, &message), expected, call);
+        }
+    }
+}
+
+#[test]
+fn a_deployer_lists_history_by_its_recorded_stack_and_purges_none() {
+    let world = World::new();
+    let listed = |stacks: &[&str]| {
+        let snapshot = |stack: &&str| v1::HistorySnapshot {
+            name: "shop_own".into(),
+            stack: (*stack).to_owned(),
+            ..Default::default()
+        };
+        v1::ListVolumeHistoryResponse { snapshots: stacks.iter().map(snapshot).collect() }
+            .encode_to_vec()
+    };
+    let purge =
+        v1::RemoveNodeVolumeRequest { name: "shop_own".into(), purge: true, ..Default::default() };
+
+    let seen = answer(&world, &ann(), "Tasks/ListVolumeHistory", &listed(&["bank", "shop", ""]));
+    let purged = request(&world, &ann(), "Tasks/RemoveVolume", &purge.encode_to_vec());
+
+    assert_eq!(seen.unwrap(), Some(listed(&["shop"])));
+    assert_verdict(purged, "purge a volume", "purge");
 }
 
 #[test]

@@ -128,6 +128,7 @@ const fn dockers_text(code: RefusalCode) -> Option<&'static str> {
         | RefusalCode::Blocked
         | RefusalCode::DiskFull
         | RefusalCode::NameTaken
+        | RefusalCode::NoRepository
         | RefusalCode::RegistryDenied
         | RefusalCode::FileMissing
         | RefusalCode::CommandNotFound

@@ -44,6 +44,8 @@ async fn the_lower_role_counts_and_strangers_are_turned_away() {
     assert_eq!(role(demoted).unwrap(), NodeRole::Worker);
     assert_eq!(role(removed).unwrap_err().code(), Code::PermissionDenied);
     assert_eq!(role(foreign).unwrap_err().code(), Code::PermissionDenied);
+    let empty = swarm_state::State::new().snapshot();
+    assert_eq!(judge(&certificate(as_worker), &empty).unwrap_err().code(), Code::Unavailable);
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ pub(super) fn families<'s>(
     let ended = |_: &Service, job: &JobStatus| Some(seconds(job.last_run?.ended_at));
     let succeeded = |_: &Service, job: &JobStatus| Some(seconds(job.last_run?.succeeded_at));
     let next = |service: &Service, job: &JobStatus| {
-        let schedule = service.spec.schedule().filter(|_| !service.is_stopped())?;
+        let schedule = service.active_schedule()?;
         schedule.next_run(job, wall).map(seconds)
     };
     let mut families = vec![

@@ -1,10 +1,14 @@
 //! Metrics of `single` volumes, and of the nodes' pools.
 
+use std::collections::BTreeMap;
+
 use prometheus::proto::MetricFamily;
+use swarm_planner::HistoryStatus;
+use swarm_types::fault::ProtectionFault;
 use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::VolumeScope;
 use swarm_types::object::volume_operation::OperationProgress;
-use swarm_types::{ClusterTime, Node, Timestamp, Volume};
+use swarm_types::{ClusterTime, Node, Timestamp, Volume, VolumeId};
 
 use super::{flag, gauge, number};
 
@@ -64,6 +68,40 @@ fn operations(volumes: &[&Volume]) -> [MetricFamily; 2] {
             |it| it.total_bytes,
         ),
     ]
+}
+
+pub(super) fn history<'a>(
+    volumes: impl Iterator<Item = &'a Volume>,
+    statuses: &BTreeMap<VolumeId, HistoryStatus>,
+) -> Vec<MetricFamily> {
+    let volumes: Vec<&Volume> = volumes.collect();
+    let family = |name: &str, help: &str, value: fn(&HistoryStatus) -> Option<f64>| {
+        let samples = volumes.iter().filter_map(|volume| {
+            let sample = value(statuses.get(&volume.id)?)?;
+            Some(([volume.stack.clone(), volume.name().to_owned()], sample))
+        });
+        gauge(name, help, ["stack", "volume"], samples)
+    };
+    let mut families = vec![
+        family("swarm_volume_history_period_seconds", "How long snapshots are kept.", |it| {
+            Some(it.period.as_secs_f64())
+        }),
+        family("swarm_volume_history_up", "0 while the volume gets no snapshots.", |it| {
+            Some(flag(it.stalled.is_none()))
+        }),
+        family(
+            "swarm_volume_history_reach_seconds",
+            "Age of the oldest snapshot, while history is cut short.",
+            |it| match &it.cut {
+                Some(ProtectionFault::HistoryCutShort { reach, .. }) => {
+                    Some(reach.unwrap_or_default().as_secs_f64())
+                }
+                _ => None,
+            },
+        ),
+    ];
+    families.retain(|family| !family.get_metric().is_empty());
+    families
 }
 
 /// A pool with a fault has no sizes, so that it doesn't look empty.
@@ -130,6 +168,33 @@ mod tests {
             "{missing}"
         );
         assert_eq!(pool_page(None), "");
+    }
+
+    #[test]
+    fn history_has_a_reach_only_while_it_is_cut_short() {
+        let volume = objects::volume(NodeId::MIN);
+        let period = std::time::Duration::from_secs(60);
+        let samples = |stalled, cut| {
+            let statuses = [(volume.id, HistoryStatus { period, stalled, cut })].into();
+            let found = history([&volume].into_iter(), &statuses);
+            let page = TextEncoder::new().encode_to_string(&found).unwrap();
+            let lines = page.lines().filter_map(|it| it.strip_prefix("swarm_volume_history_"));
+            Vec::from_iter(lines.map(|it| it.replace("{stack=\"\",volume=\"pg\"}", "")))
+        };
+        let stalled = ProtectionFault::HistoryAwaitsConversion { volume: "pg".into() };
+        let cut = ProtectionFault::HistoryCutShort {
+            volume: "pg".into(),
+            node: "w1".into(),
+            period,
+            reach: Some(period / 3),
+        };
+
+        assert_eq!(samples(None, None), ["period_seconds 60", "up 1"]);
+        assert_eq!(
+            samples(Some(stalled), Some(cut)),
+            ["period_seconds 60", "up 0", "reach_seconds 20"]
+        );
+        assert!(history([&volume].into_iter(), &BTreeMap::new()).is_empty());
     }
 
     #[test]

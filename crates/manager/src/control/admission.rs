@@ -89,7 +89,7 @@ impl Control {
         Ok(plan)
     }
 
-    fn context<'a>(
+    pub(super) fn context<'a>(
         &'a self,
         view: &'a Snapshot,
         policy: &'a ConflictPolicy,

@@ -232,6 +232,12 @@ impl Control {
         if all.is_empty() {
             return Err(Status::not_found(format!("stack {stack} has no deployment")));
         }
+        let needed = swarm_planner::revisions_in_history(&snapshot, &stack, self.core.raft.now());
+        if !needed.is_empty() && !self.principal.is_admin() {
+            return Err(Status::permission_denied(format!(
+                "the history of stack {stack} needs its revisions: ask an admin to forget them"
+            )));
+        }
         // Without its deployment, a cancelled job would start.
         all.pop_if(|newest| {
             let mut services = newest.status.services.iter();
@@ -266,7 +272,11 @@ impl Control {
 }
 
 /// Refuses a write if the stack has changed since the dry run.
-fn check_version(view: &Snapshot, stack: &str, expected: Option<u64>) -> Result<(), Status> {
+pub(super) fn check_version(
+    view: &Snapshot,
+    stack: &str,
+    expected: Option<u64>,
+) -> Result<(), Status> {
     if expected.is_some_and(|it| it != stack_version(view, stack)) {
         let text = format!(
             "stack {stack} has changed, and nothing was written: review the changes and try again"
@@ -277,7 +287,7 @@ fn check_version(view: &Snapshot, stack: &str, expected: Option<u64>) -> Result<
 }
 
 /// A sum of versions. Unlike their maximum, it also changes when a service is removed.
-fn stack_version(view: &Snapshot, stack: &str) -> u64 {
+pub(super) fn stack_version(view: &Snapshot, stack: &str) -> u64 {
     let services = view.services_in(stack);
     let newest = view.deployments_of(stack).last().map(|it| it.meta.spec_version);
     services.map(|it| it.meta.spec_version).chain(newest).fold(0, u64::wrapping_add)

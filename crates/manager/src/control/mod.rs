@@ -31,6 +31,7 @@ mod run_state;
 mod server;
 mod service;
 mod single_calls;
+mod stack_restore;
 mod task;
 mod token;
 mod user;

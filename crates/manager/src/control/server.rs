@@ -60,6 +60,16 @@ impl v1::control_server::Control for Control {
         call.run(|id, _, request| self.roll_back_stack(id, request)).await
     }
 
+    async fn restore_stack(
+        &self,
+        request: Request<v1::RestoreStackRequest>,
+    ) -> Answer<v1::RestoreStackResponse> {
+        let dry_run = request.get_ref().dry_run;
+        let call = self.call(request, |it| named(&it.request_id, it.stack.clone()));
+        let call = call.with_stored_specs().replicated(!dry_run);
+        call.run(|id, _, request| self.start_stack_restore(id, request)).await
+    }
+
     async fn list_deployments(
         &self,
         request: Request<v1::ListDeploymentsRequest>,

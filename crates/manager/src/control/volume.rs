@@ -2,9 +2,9 @@
 //! node means for its volumes.
 
 use swarm_planner::{
-    VolumeState, VolumeStatus, check_disruption, check_orphaned_writer, check_per_node,
-    check_reset, check_volume_writers, lost_with, missing_repository, obsolete_copies,
-    scope_change, tied_services, volume_statuses,
+    HistoryStatus, VolumeState, VolumeStatus, check_disruption, check_orphaned_writer,
+    check_per_node, check_reset, check_volume_writers, history_statuses, lost_with,
+    missing_repository, obsolete_copies, scope_change, tied_services, volume_statuses,
 };
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
@@ -26,7 +26,11 @@ impl Control {
         let view = self.view(request.stale).await?;
         let clock = self.core.raft.clock();
         let statuses = volume_statuses(&view.snapshot).into_iter();
-        let volumes = statuses.map(|status| listed(&view.snapshot, status, clock)).collect();
+        let histories = history_statuses(&view.snapshot, clock.wall());
+        let volumes = Vec::from_iter(statuses.map(|status| {
+            let history = histories.get(&status.volume.id);
+            listed(&view.snapshot, status, history, clock)
+        }));
         Ok(v1::ListVolumesResponse { volumes, applied_index: view.index(), age_ms: view.age_ms })
     }
 
@@ -152,7 +156,12 @@ fn status(snapshot: &Snapshot, id: VolumeId) -> Option<VolumeStatus> {
     volume_statuses(snapshot).into_iter().find(|status| status.volume.id == id)
 }
 
-fn listed(snapshot: &Snapshot, status: VolumeStatus, clock: ClockReading) -> v1::ListedVolume {
+fn listed(
+    snapshot: &Snapshot,
+    status: VolumeStatus,
+    history: Option<&HistoryStatus>,
+    clock: ClockReading,
+) -> v1::ListedVolume {
     use v1::listed_volume::State;
     let mut faults = status.faults(clock);
     faults.extend(missing_repository(snapshot, status.volume.name(), status.volume.policy()));
@@ -171,6 +180,8 @@ fn listed(snapshot: &Snapshot, status: VolumeStatus, clock: ClockReading) -> v1:
     };
     v1::ListedVolume {
         faults: faults.iter().map(field::put_fault).collect(),
+        history_ns: history.map(|it| u64::try_from(it.period.as_nanos()).unwrap_or(u64::MAX)),
+        history_fault: history.and_then(|it| it.faults().next()).map(field::put_fault),
         failover_node: failover.map(field::put_id),
         restore_node: restore.map(field::put_id),
         standby_problem: standby_problem.as_ref().map(field::put_fault),

@@ -6,8 +6,9 @@ use swarm_planner::{
 use swarm_proto::{field, v1};
 use swarm_raft::ProposeError;
 use swarm_state::Snapshot;
+use swarm_types::history::RestoreSource;
 use swarm_types::object::volume_operation::OperationKind;
-use swarm_types::{ClusterTime, IdSource, Refusal, RequestId, Volume, VolumeId};
+use swarm_types::{ClusterTime, IdSource, OperationId, Refusal, RequestId, Volume, VolumeId};
 use tonic::Status;
 
 use super::outcome::was_applied;
@@ -36,13 +37,14 @@ impl Control {
             return Err(invalid(format!("only the leader starts a {}", kind.as_str())));
         }
         let node = start.node.map(|id| field::id(&id, "node")).transpose().map_err(invalid)?;
-        let id = request.created();
+        let id = if volume.is_empty() { point_id(request) } else { request.created() };
         let wanted = OperationRequest {
             id,
             kind,
             volume,
             stack,
             node,
+            source: start.source.map(RestoreSource::try_from).transpose().map_err(invalid)?,
             snapshot,
             new_volume,
             copy,
@@ -52,10 +54,11 @@ impl Control {
         };
         let decide = |snapshot: &Snapshot, now| {
             // A repeated request finds its operation.
-            let activity = snapshot.volume_by_name(&wanted.volume).map(|it| &it.activity);
-            let running = activity.and_then(|it| it.operation.as_ref()).map(|it| it.id);
-            let ended = activity.and_then(|it| it.outcome(kind)).map(|it| it.id);
-            if [running, ended].contains(&Some(id)) {
+            let is_repeated = snapshot.volumes().any(|volume| {
+                volume.operations().any(|it| it.id == id)
+                    || volume.activity.outcome(kind).is_some_and(|it| it.id == id)
+            });
+            if is_repeated {
                 return Ok(VolumeDecision::default());
             }
             start_operation(snapshot, &wanted, &mut IdSource::system(), now)
@@ -105,6 +108,13 @@ impl Control {
         }
         Err(Status::failed_precondition("the volume keeps changing: try again"))
     }
+}
+
+/// The snapshots of a whole stack get the operation's id, so a client must not be able to choose one that
+/// earlier snapshots have.
+fn point_id(request: RequestId) -> OperationId {
+    let key = std::array::from_fn(|index| request.bytes().get(index).copied().unwrap_or_default());
+    IdSource::keyed(key).draw()
 }
 
 fn found(snapshot: &Snapshot, id: VolumeId) -> Result<&Volume, String> {

@@ -203,10 +203,15 @@ fn attachable<'a>(snapshot: &'a Snapshot, wanted: &str) -> Result<&'a Network, S
             "network {wanted} not found: `swarm network ls` on a manager lists them"
         ))
     })?;
+    let name = &network.spec.annotations.name;
+    if snapshot.fork_of(network.spec.annotations.stack()).is_some() {
+        return Err(Status::failed_precondition(format!(
+            "network {name} belongs to a fork, which reaches no other container: use `swarm run --like SERVICE`"
+        )));
+    }
     if network.spec.attachable {
         return Ok(network);
     }
-    let name = &network.spec.annotations.name;
     Err(Status::failed_precondition(format!(
         "network {name} is not attachable: only services can use it; create one with \
          `swarm network create --attachable`"

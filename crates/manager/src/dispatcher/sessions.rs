@@ -445,7 +445,13 @@ impl SessionRegistry {
                 | Event::Removed(Object::Task(task)) => self.task_changed(task),
                 Event::Updated { new: Object::Node(node), .. } => self.node_changed(node),
                 Event::Removed(Object::Node(node)) => self.node_removed(&node.id),
-                Event::Created(Object::Volume(volume)) => self.volume_changed(volume),
+                Event::Created(Object::Volume(volume)) | Event::Removed(Object::Volume(volume)) => {
+                    self.volume_changed(volume);
+                }
+                // Snapshots record the revision of their stack.
+                Event::Created(Object::Deployment(_)) => {
+                    lock(&self.sessions).values().for_each(|live| live.mark_volumes());
+                }
                 Event::Updated { old: Object::Volume(old), new: Object::Volume(new) } => {
                     self.volume_changed(old);
                     self.volume_changed(new);
@@ -468,6 +474,7 @@ impl SessionRegistry {
 
     fn volume_changed(&self, volume: &Volume) {
         let nodes = volume.node.into_iter().chain(volume.operations().map(|it| it.node));
+        let nodes = nodes.chain(volume.activity.standby.iter().map(|it| it.node));
         let nodes = nodes.chain(volume.activity.superseded.iter().map(|it| it.node));
         nodes.filter_map(|node| self.session(&node)).for_each(|live| live.mark_volumes());
     }

@@ -1,14 +1,15 @@
 //! Sends a node its work on volumes, and handles `ReportVolumeJob`.
 
 use swarm_planner::{
-    JobReport, adopted_copies, moved_copies, obsolete_copies, report_job, volume_jobs,
+    JobReport, adopted_copies, history_policies, moved_copies, obsolete_copies, report_job,
+    volume_jobs,
 };
 use swarm_proto::v1::report_volume_job_request::Report;
 use swarm_proto::{field, v1};
 use swarm_state::Snapshot;
 use swarm_types::fault::{Fault, OperationWarning};
 use swarm_types::object::volume_job::VolumeJob;
-use swarm_types::object::volume_operation::{OperationKind, PhaseResult};
+use swarm_types::object::volume_operation::{OperationPhase, PhaseResult};
 use swarm_types::{IdSource, NodeId, OperationId, Volume};
 use tonic::Status;
 
@@ -21,8 +22,8 @@ use crate::leader::cluster_backup::first_backup;
 /// All work of a node on volumes.
 pub(super) fn of_node(snapshot: &Snapshot, node: NodeId) -> v1::VolumeJobs {
     let with_repositories = |job: VolumeJob| {
-        let volumes = job.volumes.iter().filter(|volume| uses_restic(volume));
-        let repositories = volumes.map(|volume| volume_repository(snapshot, volume.name()));
+        let names = job.volumes.iter().filter_map(repository_name);
+        let repositories = names.map(|name| volume_repository(snapshot, name));
         v1::VolumeJob::from(&match repositories.collect() {
             Ok(repositories) => VolumeJob { repositories, ..job },
             // The node fails the job with this reason.
@@ -32,16 +33,17 @@ pub(super) fn of_node(snapshot: &Snapshot, node: NodeId) -> v1::VolumeJobs {
     v1::VolumeJobs {
         jobs: volume_jobs(snapshot, node).into_iter().map(with_repositories).collect(),
         adopted: adopted_copies(snapshot, node).iter().map(Into::into).collect(),
+        histories: history_policies(snapshot, node).iter().map(Into::into).collect(),
         obsolete: obsolete_copies(snapshot, node).iter().map(Into::into).collect(),
         moved: moved_copies(snapshot, node).iter().map(Into::into).collect(),
     }
 }
 
-fn uses_restic(volume: &Volume) -> bool {
-    use OperationKind::{Restore, RestoreAs};
-    volume
-        .operation()
-        .is_some_and(|it| it.kind.writes_repository() || matches!(it.kind, Restore | RestoreAs))
+/// The name of the volume whose repository the operation uses, if any.
+fn repository_name(volume: &Volume) -> Option<&str> {
+    let operation = volume.operation()?;
+    let restored = operation.backup_source().map(|it| it.volume.as_str());
+    restored.or_else(|| operation.kind.writes_repository().then(|| volume.name()))
 }
 
 impl Dispatcher {
@@ -60,7 +62,9 @@ impl Dispatcher {
             // The node has just reported its new copies, and its job may be newer than this replica.
             JobReport::Done(_) | JobReport::Failed(_) => self.current().await?,
         };
-        if let JobReport::Done(result) = &mut report {
+        if let JobReport::Done(result) = &mut report
+            && result.phase == OperationPhase::Copying
+        {
             first_backup::confirm(&snapshot, node, id, result, self.core.raft.now())?;
         }
         let ids = &mut IdSource::system();

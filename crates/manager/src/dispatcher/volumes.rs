@@ -11,7 +11,7 @@ use swarm_raft::{Lane, ProposeError};
 use swarm_state::{Removal, Snapshot};
 use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{MAX_REPORTED, ReportedVolume, is_volume_name};
-use swarm_types::object::volume_image::{ImageRecord, MAX_IMAGES, MAX_RECORDS};
+use swarm_types::object::volume_image::{ImageRecord, MAX_RECORDS};
 use swarm_types::{
     Change, Expect, Group, IdSource, Node, NodeId, Reason, Refusal, TaskId, TaskState,
 };
@@ -29,8 +29,6 @@ const VOLUMES_PER_REPORT: usize = 10;
 const MAX_PATH: usize = 1024;
 /// Maximum number of recorded paths at which a service mounts one volume.
 const MAX_TARGETS: usize = 4;
-/// Maximum length of the name of a service or an image in a report, in bytes.
-const MAX_NAME: usize = 1024;
 
 impl Dispatcher {
     pub(super) async fn record_volumes(
@@ -60,8 +58,8 @@ impl Dispatcher {
         };
         // Every session begins with a report, and most nodes of a large cluster have no volumes.
         if !volumes.is_empty() || pool.is_some() || snapshot.node(&node).is_some_and(has_news) {
-            let hidden = pool.as_ref().map_or(0, |it| it.unavailable.len());
-            let cost = 1 + (volumes.len() + hidden) / VOLUMES_PER_REPORT;
+            let of_pool = pool.as_ref().map_or(0, |it| it.unavailable.len() + it.histories.len());
+            let cost = 1 + (volumes.len() + of_pool) / VOLUMES_PER_REPORT;
             self.commit(
                 node,
                 cost,
@@ -119,15 +117,17 @@ impl Dispatcher {
             Err(refusal) => {
                 return Ok(v1::ReleaseVolumeResponse {
                     refusal: Some(refusal),
-                    warnings: Vec::new(),
+                    ..Default::default()
                 });
             }
         };
+        let is_stale =
+            change.is_none() && copy.mark.is_some_and(|it| snapshot.volume(&it.volume).is_some());
         if let Some(change) = change {
             self.commit(node, 1, Vec::new(), vec![change]).await?;
             tracing::info!(%node, volume = copy.name, "a node deletes a volume");
         }
-        Ok(v1::ReleaseVolumeResponse { refusal: None, warnings })
+        Ok(v1::ReleaseVolumeResponse { refusal: None, warnings, is_stale })
     }
 
     /// Judges a signal or a freeze as a restart of these tasks.
@@ -192,7 +192,7 @@ fn volume(volume: Option<v1::ReportedVolume>) -> Result<ReportedVolume, Status> 
             *targets = Vec::new();
         }
     }
-    if volume.images.len() > MAX_RECORDS || !volume.images.iter().all(is_valid_record) {
+    if volume.images.len() > MAX_RECORDS || !volume.images.iter().all(ImageRecord::is_valid) {
         return Err(invalid("invalid images of a volume"));
     }
     if is_volume_name(&volume.name) { Ok(volume) } else { Err(invalid("invalid volume name")) }
@@ -200,18 +200,16 @@ fn volume(volume: Option<v1::ReportedVolume>) -> Result<ReportedVolume, Status> 
 
 /// Bounds and cleans the report of a pool.
 fn pool(pool: v1::PoolReport) -> Result<Box<PoolReport>, Status> {
-    let pool = PoolReport::try_from(pool).map_err(invalid)?;
+    let mut pool = PoolReport::try_from(pool).map_err(invalid)?;
+    pool.histories.retain(|it| is_volume_name(&it.name));
+    pool.histories.truncate(MAX_REPORTED);
+    for history in &mut pool.histories {
+        history.fault = history.fault.as_ref().map(clean_fault);
+    }
     let fault = pool.fault.as_ref().map(clean_fault);
     let names = pool.unavailable.iter().filter(|it| fault.is_some() && is_volume_name(it));
     let unavailable = names.take(MAX_REPORTED).cloned().collect();
     Ok(Box::new(PoolReport { used: pool.used.min(pool.size), fault, unavailable, ..pool }))
-}
-
-fn is_valid_record(record: &ImageRecord) -> bool {
-    let earlier = record.predecessors.iter().map(|it| &it.image);
-    let mut names = earlier.chain([&record.service, &record.writer, &record.image]);
-    record.predecessors.len() <= MAX_IMAGES
-        && names.all(|it| it.len() <= MAX_NAME && !it.chars().any(char::is_control))
 }
 
 #[cfg(test)]

@@ -78,6 +78,20 @@ impl Tasks for Fake {
         Err(Status::unimplemented("this node has no volumes"))
     }
 
+    async fn list_volume_history(
+        &self,
+        _: Request<v1::ListVolumeHistoryRequest>,
+    ) -> Result<Response<v1::ListVolumeHistoryResponse>, Status> {
+        Err(Status::unimplemented("this node has no volumes"))
+    }
+
+    async fn purge_history(
+        &self,
+        _: Request<v1::PurgeHistoryRequest>,
+    ) -> Result<Response<v1::PurgeHistoryResponse>, Status> {
+        Err(Status::unimplemented("this node has no volumes"))
+    }
+
     async fn remove_volume(
         &self,
         _: Request<v1::RemoveNodeVolumeRequest>,

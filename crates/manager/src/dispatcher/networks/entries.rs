@@ -25,12 +25,21 @@ pub(super) fn endpoint(
         ObjectId::Node(node) => v1::NetworkEndpoint {
             address: address.to_string(),
             node_addr: data_path_addr(view.node(&node)?),
+            other_node_addrs: other_addrs(view.node(&node)?),
             ..v1::NetworkEndpoint::default()
         },
         _ => return None,
     };
     // A node has no address before its first session.
     (!endpoint.node_addr.is_empty()).then_some(endpoint)
+}
+
+/// A node's published ports answer at these addresses too, so forks must not reach them.
+fn other_addrs(node: &Node) -> Vec<String> {
+    let known =
+        [node.status.addr.parse().ok(), node.spec.public_addr, node.description.outbound_addr];
+    let data_path = data_path_addr(node);
+    known.iter().flatten().map(IpAddr::to_string).filter(|it| *it != data_path).collect()
 }
 
 /// The host name of the task's container. Programs announce it to other members of their cluster.
@@ -91,6 +100,7 @@ fn task_endpoint(
         address: address.to_string(),
         ipv6_address: ipv6.map(|it| it.ip().to_string()).unwrap_or_default(),
         node_addr: data_path_addr(node),
+        other_node_addrs: Vec::new(),
         task: field::put_id(task.id),
         service: task.service().map(field::put_id).unwrap_or_default(),
         names,
