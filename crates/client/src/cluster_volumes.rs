@@ -1,6 +1,7 @@
 //! The volumes that the managers track.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use swarm_proto::{DecodeError, field, v1};
@@ -8,7 +9,7 @@ use swarm_types::fault::{FailoverFault, ProtectionFault, VolumeFault};
 use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::{CopyMark, CopyRole, ReportedVolume, VolumeScope};
 use swarm_types::object::volume_operation::Operation;
-use swarm_types::text::decimal_size;
+use swarm_types::text::{decimal_size, human_duration};
 use swarm_types::{Node, NodeId, Volume, VolumeId};
 
 use crate::retry::call;
@@ -40,6 +41,10 @@ pub struct ClusterVolume {
     pub failover_node: Option<NodeId>,
     /// While no task can reach the data: a node that can restore the last backup and run the services.
     pub restore_node: Option<NodeId>,
+    /// The history period in force for its group; `None` without history.
+    pub history: Option<Duration>,
+    /// Why its history falls short of that period.
+    pub history_fault: Option<ProtectionFault>,
 }
 
 impl ClusterVolume {
@@ -77,6 +82,23 @@ impl ClusterVolume {
         nodes.iter().find(|node| node.id == standby.node)?.pool.as_ref()
     }
 
+    /// Its history as tables show it, such as `24 hours`; `None` without history.
+    #[must_use]
+    pub fn history_summary(&self) -> Option<String> {
+        let words = |time| human_duration(time).to_lowercase();
+        let period = words(self.history?);
+        Some(match &self.history_fault {
+            None => period,
+            Some(ProtectionFault::HistoryAwaitsConversion { .. }) => {
+                "after its conversion".to_owned()
+            }
+            Some(ProtectionFault::HistoryCutShort { reach, .. }) => {
+                format!("{} of {period}", reach.map_or_else(|| "none".to_owned(), words))
+            }
+            Some(_) => "failing".to_owned(),
+        })
+    }
+
     /// The running operation, unless it is a routine standby round. Those may run every few seconds,
     /// so a round counts only if it makes a node's first copy or has reported progress.
     #[must_use]
@@ -100,6 +122,8 @@ impl TryFrom<v1::ListedVolume> for ClusterVolume {
             hostname: it.hostname,
             problem: it.problem.map(field::fault),
             services: it.services,
+            history: it.history_ns.map(Duration::from_nanos),
+            history_fault: it.history_fault.map(field::fault),
             faults: it.faults.into_iter().map(field::fault).collect(),
             standby_problem: it.standby_problem.map(field::fault),
             failover_node: it

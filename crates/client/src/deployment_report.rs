@@ -91,6 +91,12 @@ pub fn failures(deployment: &DeploymentView) -> Vec<String> {
     if deployment.state != DeploymentState::Completed && !deployment.failures.is_empty() {
         lines.extend(deployment.services.iter().filter_map(not_undone));
     }
+    if deployment.offers_data_rollback {
+        lines.push(format!(
+            "to return code and data to before this release, run `swarm stack rollback --data {}`",
+            deployment.stack
+        ));
+    }
     lines
 }
 
@@ -320,9 +326,8 @@ pub fn lost_images(deployment: &DeploymentView) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::{IdSource, Timestamp};
-
     use super::*;
+    use crate::fixture::deployment;
 
     fn service(name: &str, images: [&str; 2], state: RolloutState) -> ServiceView {
         ServiceView {
@@ -340,28 +345,6 @@ mod tests {
             desired: 3,
             waits_for: None,
             warning: String::new(),
-        }
-    }
-
-    fn deployment(state: DeploymentState, services: Vec<ServiceView>) -> DeploymentView {
-        DeploymentView {
-            id: IdSource::seeded(1).draw(),
-            stack: "shop".to_owned(),
-            revision: 8,
-            caller: String::new(),
-            provenance: Provenance::default(),
-            build_commits: Vec::new(),
-            is_first: false,
-            is_rollback: false,
-            target_revision: 0,
-            index: 0,
-            created_at: Timestamp::default(),
-            state,
-            failures: Vec::new(),
-            services,
-            drifted_services: Vec::new(),
-            stopped_services: Vec::new(),
-            lost_images: Vec::new(),
         }
     }
 

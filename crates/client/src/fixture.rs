@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use swarm_types::object::deployment::{DeploymentState, DeploymentView, ServiceView};
 use swarm_types::object::task::{TaskStatus, Template};
+use swarm_types::provenance::Provenance;
 use swarm_types::spec::service::{ServiceMode, ServiceSpec};
-use swarm_types::{ClusterTime, IdSource, Meta, Service, Task, TaskState};
+use swarm_types::{ClusterTime, IdSource, Meta, Service, Task, TaskState, Timestamp};
 
 pub(crate) fn service(replicas: u64) -> Service {
     Service::new(
@@ -47,5 +49,28 @@ pub(crate) fn task(service: &Service, slot: u64, state: TaskState) -> Task {
         earlier_starts: Vec::new(),
         ran_at: ClusterTime::default(),
         volumes: Vec::new(),
+    }
+}
+
+pub(crate) fn deployment(state: DeploymentState, services: Vec<ServiceView>) -> DeploymentView {
+    DeploymentView {
+        id: IdSource::seeded(1).draw(),
+        stack: "shop".to_owned(),
+        revision: 8,
+        caller: String::new(),
+        provenance: Provenance::default(),
+        build_commits: Vec::new(),
+        is_first: false,
+        is_rollback: false,
+        target_revision: 0,
+        index: 0,
+        created_at: Timestamp::default(),
+        state,
+        failures: Vec::new(),
+        services,
+        offers_data_rollback: false,
+        drifted_services: Vec::new(),
+        stopped_services: Vec::new(),
+        lost_images: Vec::new(),
     }
 }

@@ -82,11 +82,13 @@ mod stored_logs;
 mod tar;
 mod task_lookup;
 mod tasks;
+pub mod timeline;
 mod transport;
 mod ui;
 mod usage;
 mod users;
 mod volume_data;
+mod volume_history;
 mod volume_operations;
 mod volumes;
 mod wait;
@@ -136,8 +138,8 @@ pub use pin::{InvalidResolveImage, ResolveImage, ResolvedImage};
 pub use remote::{InvalidSshHost, SshHost, UserContext, UserProof};
 pub use services::{Changed, JobProgress, ServiceRow, TaskFilter};
 pub use stacks::{
-    DeployOutcome, ImageLookup, SpecChange, StackChange, StackError, StackRemoval, StackStep,
-    WriteMode, stack_state,
+    DeployOutcome, ImageLookup, RestoreOutcome, RestoreStack, SpecChange, StackChange, StackError,
+    StackRemoval, StackStep, WriteMode, stack_state,
 };
 pub use stored_logs::{LogAddresses, LogFilter, StoredLog, StoredLogs};
 pub use swarm_proto::RefusalCode;
@@ -158,6 +160,7 @@ pub use ui::PageLink;
 pub use usage::{Usage, UsagePoint, UsageRange, UsageSubject};
 pub use users::{NewUser, SavedUser};
 pub use volume_data::VolumeSnapshot;
+pub use volume_history::HistoryOf;
 pub use volume_operations::{EndedOperation, StartedOperation, VolumeOperation};
 pub use volumes::{LocalVolume, Missing, PrunedVolumes, Sizes};
 pub use watch::{Events, ObjectEvent};

@@ -8,6 +8,7 @@ use futures::{StreamExt, stream};
 use swarm_proto::v1::import_volume_request::{Header, Part};
 use swarm_proto::{field, v1};
 use swarm_types::disruption::Disruption;
+use swarm_types::history::StackRevision;
 use swarm_types::{NodeId, Timestamp};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{oneshot, watch};
@@ -27,7 +28,13 @@ pub struct VolumeSnapshot {
     pub id: String,
     /// The point in time that it captures.
     pub time: Timestamp,
-    /// The same for all volumes of a group; empty if Swarm has not made the snapshot.
+    /// It has no write that began after this time.
+    pub completed_at: Timestamp,
+    /// The stack that its volume had.
+    pub stack: String,
+    /// The release that the data belongs to; `None` if the stack had no recorded deployment.
+    pub revision: Option<StackRevision>,
+    /// The same for all volumes of a backup; empty if Swarm has not made the snapshot.
     pub backup: String,
     /// The only folder that was saved; empty for the whole volume.
     pub path: String,
@@ -44,8 +51,33 @@ pub struct VolumeSnapshot {
 impl From<v1::VolumeSnapshot> for VolumeSnapshot {
     fn from(it: v1::VolumeSnapshot) -> Self {
         let time = Timestamp(it.time_ns);
-        let v1::VolumeSnapshot { id, backup, path, bytes, origin, cluster, images, .. } = it;
-        Self { id, time, backup, path, bytes, origin, cluster, images }
+        let completed_at = Timestamp(it.completed_at_ns);
+        let v1::VolumeSnapshot {
+            id,
+            backup,
+            path,
+            bytes,
+            origin,
+            cluster,
+            images,
+            stack,
+            revision,
+            ..
+        } = it;
+        let revision = revision.and_then(|it| it.try_into().ok());
+        Self {
+            id,
+            time,
+            completed_at,
+            stack,
+            revision,
+            backup,
+            path,
+            bytes,
+            origin,
+            cluster,
+            images,
+        }
     }
 }
 

@@ -3,9 +3,11 @@
 
 use futures::future::BoxFuture;
 use swarm_proto::{field, v1};
+use swarm_types::history::RestoreSource;
 use swarm_types::object::volume_operation::{Operation, OperationKind, OperationOutcome};
 use swarm_types::{NodeId, OperationId, VolumeId};
 use tokio::time::Instant;
+use tonic::Status;
 
 use crate::retry::call;
 use crate::services::request_id;
@@ -23,7 +25,9 @@ pub struct VolumeOperation {
     pub stack: String,
     /// The node of the new copy. Without it, a move chooses one, and a restore takes the volume's.
     pub node: Option<NodeId>,
-    /// For a restore: the id of the snapshot.
+    /// For a restore: a state of the volume; `None` for its newest backup.
+    pub source: Option<RestoreSource>,
+    /// For [`OperationKind::Expire`]: an id or an origin.
     pub snapshot: String,
     /// For [`OperationKind::RestoreAs`]: the name of the new volume.
     pub new_volume: String,
@@ -36,6 +40,12 @@ pub struct VolumeOperation {
 }
 
 impl VolumeOperation {
+    /// A backup or a restore point of a whole stack.
+    #[must_use]
+    pub fn of_stack(kind: OperationKind, stack: &str) -> Self {
+        Self { stack: stack.to_owned(), ..Self::new(kind, "") }
+    }
+
     /// A request without options.
     #[must_use]
     pub fn new(kind: OperationKind, volume: &str) -> Self {
@@ -46,6 +56,7 @@ impl VolumeOperation {
             volume,
             stack: String::new(),
             node: None,
+            source: None,
             snapshot,
             new_volume,
             copy,
@@ -84,6 +95,27 @@ fn outcome(volume: &ClusterVolume, id: OperationId) -> Option<&OperationOutcome>
     volume.volume.activity.outcomes.iter().find(|outcome| outcome.id == id)
 }
 
+fn running(volumes: &[ClusterVolume], id: OperationId) -> Option<&Operation> {
+    let all = volumes.iter().flat_map(|it| it.volume.operations()).filter(|it| it.id == id);
+    // A node that still works says more than one that waits for it.
+    all.min_by_key(|it| it.reported.is_some())
+}
+
+/// The outcome with the warnings and the longest pause of all nodes.
+fn joint_outcome(volumes: &[ClusterVolume], id: OperationId) -> Option<OperationOutcome> {
+    let mut all = volumes.iter().filter_map(|it| outcome(it, id));
+    let mut joint = all.next()?.clone();
+    for other in all {
+        joint.pause = joint.pause.max(other.pause);
+        for warning in &other.warnings {
+            if !joint.warnings.contains(warning) {
+                joint.warnings.push(warning.clone());
+            }
+        }
+    }
+    Some(joint)
+}
+
 impl Client {
     /// Starts an operation, and does not wait for it.
     ///
@@ -101,6 +133,7 @@ impl Client {
                 stack: wanted.stack.clone(),
                 kind: field::put_word(wanted.kind),
                 node: wanted.node.map(field::put_id),
+                source: wanted.source.as_ref().map(Into::into),
                 snapshot: wanted.snapshot.clone(),
                 new_volume: wanted.new_volume.clone(),
                 copy: wanted.copy.clone(),
@@ -111,6 +144,33 @@ impl Client {
             let id = field::id(&answer.operation, "operation");
             let id = id.map_err(|error| self.unreadable(error))?;
             Ok(StartedOperation { id, warnings: answer.warnings })
+        })
+    }
+
+    /// Takes a restore point of a stack's volumes with history, and waits for it. Its snapshots have the
+    /// operation's id.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] says why it could not start, or has failed.
+    pub fn snapshot_stack<'a>(
+        &'a self,
+        stack: &'a str,
+    ) -> BoxFuture<'a, Result<StartedOperation, ClientError>> {
+        Box::pin(async move {
+            let failed = |why: &str| {
+                let message = format!("cannot take a restore point of stack {stack}: {why}");
+                ClientError::Refused(Box::new(Status::failed_precondition(message)))
+            };
+            let wanted = VolumeOperation::of_stack(OperationKind::Snapshot, stack);
+            let mut started = self.start_volume_operation(&wanted).await?;
+            let ended = self.follow_volume_operation(started.id, |_| {}).await?;
+            let outcome = ended.ok_or_else(|| failed("its result is unknown; try again"))?.outcome;
+            if let Some(fault) = outcome.fault {
+                return Err(failed(&fault.with_advice()));
+            }
+            started.warnings.extend(outcome.warnings.iter().map(|it| it.with_advice()));
+            Ok(started)
         })
     }
 
@@ -150,9 +210,8 @@ impl Client {
                 Err(error) if error.may_pass() && last_answer.elapsed() < NO_LEADER_TIMEOUT => {}
                 answer => {
                     let volumes = answer?.value;
-                    let mut running = volumes.iter().filter_map(|it| it.volume.operation());
-                    let Some(operation) = running.find(|operation| operation.id == id) else {
-                        let outcome = volumes.iter().find_map(|it| outcome(it, id)).cloned();
+                    let Some(operation) = running(&volumes, id) else {
+                        let outcome = joint_outcome(&volumes, id);
                         return Ok(outcome.map(|outcome| EndedOperation { outcome, volumes }));
                     };
                     progress(operation);

@@ -16,9 +16,9 @@ use crate::transport::Transport;
 use crate::{Client, ClientError};
 
 /// How long a list of a node's volumes may take. The managers give up earlier.
-const LIST_DEADLINE: Duration = Duration::from_secs(10);
+pub(crate) const LIST_DEADLINE: Duration = Duration::from_secs(10);
 /// How long the removal of a volume on any node may take. The managers give up earlier.
-const REMOVE_DEADLINE: Duration = Duration::from_secs(130);
+pub(crate) const REMOVE_DEADLINE: Duration = Duration::from_secs(130);
 
 /// A named volume.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -54,6 +54,8 @@ pub struct PrunedVolumes {
     pub freed_bytes: u64,
     /// Why the node has kept unused volumes, for the user.
     pub skipped: Vec<String>,
+    /// What remains of the removed volumes, for the user.
+    pub warnings: Vec<String>,
     /// Errors of the other removals.
     pub failed: Vec<ClientError>,
 }
@@ -158,7 +160,8 @@ impl Client {
             let request =
                 v1::RemoveLocalVolumeRequest { name: name.clone(), force: false, prune: true };
             match call!(self.volume_store().remove(request)) {
-                Ok(_) => {
+                Ok(answer) => {
+                    pruned.warnings.extend(answer.warnings);
                     pruned.removed.push(name);
                     pruned.freed_bytes =
                         pruned.freed_bytes.saturating_add(volume.content_bytes.unwrap_or_default());
@@ -224,7 +227,8 @@ impl Client {
         Box::pin(async move {
             let node = field::put_id(node);
             let force = missing == Missing::Ignore;
-            let request = v1::RemoveNodeVolumeRequest { node, name: name.to_owned(), force };
+            let request =
+                v1::RemoveNodeVolumeRequest { node, name: name.to_owned(), force, purge: false };
             let mut tasks = self.task_service();
             self.call_once(tasks.remove_volume(request), REMOVE_DEADLINE)
                 .await

@@ -65,7 +65,7 @@ pub enum WriteMode {
 }
 
 impl WriteMode {
-    const fn stack_version(self) -> Option<u64> {
+    pub(super) const fn stack_version(self) -> Option<u64> {
         match self {
             Self::IfVersion(version) => Some(version),
             Self::Write | Self::DryRun => None,

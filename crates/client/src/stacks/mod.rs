@@ -9,6 +9,7 @@ mod deploy;
 mod deployments;
 mod history;
 mod remove;
+mod restore;
 mod run_state;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use crate::{Client, ClientError, Consistency, ServiceRow};
 pub use deploy::{DeployOutcome, ImageLookup, WriteMode};
 pub use history::{SpecChange, StackChange};
 pub use remove::StackRemoval;
+pub use restore::{RestoreOutcome, RestoreStack};
 pub use run_state::stack_state;
 
 /// A step of a removal.

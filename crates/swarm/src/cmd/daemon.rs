@@ -68,7 +68,7 @@ struct Settings {
     /// Directory for the state of the node [default: /var/lib/swarm]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
-    /// Mount point of a btrfs disk for the pool, which stores volumes with a standby copy [default:
+    /// Mount point of a btrfs disk for the pool, which stores volumes with snapshots [default:
     /// the pool is in the state directory]
     #[arg(long, value_name = "DIR")]
     pool_dir: Option<PathBuf>,

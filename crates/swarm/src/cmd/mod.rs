@@ -213,6 +213,7 @@ impl Command {
         match self {
             Self::Up(it) => it.start_events(out),
             Self::Stack(stack::Command::Deploy(it)) => it.start_events(out),
+            Self::Stack(stack::Command::Restore(it)) => it.start_events(out),
             Self::Stack(stack::Command::Rollback(it)) => it.start_events(out),
             _ => Ok(()),
         }

@@ -23,6 +23,7 @@ use swarm_client::Consistency::Linearizable;
 use swarm_client::{Client, LocalState, TaskFilter};
 use swarm_compose::Stack;
 use swarm_types::Node;
+use swarm_types::fork::ForkRequest;
 use swarm_types::object::folder::FolderUse;
 use swarm_types::object::volume::{COMPOSE_RULES, RULES_LABEL};
 use swarm_types::spec::service::{PortConfig, Protocol, PublishMode};
@@ -32,7 +33,7 @@ use self::compose_flags::Pull;
 use super::service::wait::Wait;
 use super::stack::files::{self, ProjectArgs};
 use super::stack::provenance::Message;
-use super::stack::{self, Images, OnFailure, PlanArgs};
+use super::stack::{self, ForkArgs, Images, OnFailure, PlanArgs};
 use crate::flags::port_conflict::PortConflict;
 use crate::output::{Event, Printer};
 
@@ -50,6 +51,7 @@ const RESOLVE_IMAGE_HELP: &str = "Look up the digests of images as `swarm stack 
 #[command(after_help = "Examples:
   swarm up --build
   swarm up --project-name staging --env-file staging.env
+  swarm up --project-name rescue --data-from shop --at 14:05 db
   swarm up --dry-run web
   swarm up --format json > deploy.jsonl
   swarm up --project-name shop --prune")]
@@ -86,6 +88,11 @@ pub(crate) struct Up {
     plan: PlanArgs,
     #[command(flatten)]
     selection: select::Selection,
+    #[command(flatten)]
+    fork: ForkArgs,
+    /// What `fork` has chosen.
+    #[arg(skip)]
+    fork_request: Option<ForkRequest>,
 }
 
 pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
@@ -111,6 +118,8 @@ pub(crate) async fn run(mut args: Up, client: &Client, out: &mut Printer) -> any
     project.check(&stack)?;
     args.selection.apply(&mut stack, &mut builds, client, out).await?;
     travel::apply(&mut stack, &writable, &environment, client, out).await?;
+    args.fork_request = args.fork.request(&name, args.plan, client, out).await?;
+    args.builds.is_new_fork = args.fork_request.is_some();
     if client.info().await?.state == LocalState::Inactive {
         if args.plan.dry_run {
             return plan::dry_run_without_swarm(&stack, &builds, out);
@@ -170,10 +179,11 @@ fn require_constraints(stack: &Stack) -> anyhow::Result<()> {
 }
 
 impl Up {
-    /// Adds `--images-from` and `--move-without-data` to a request. A service is named as in the files, or
+    /// Adds `--images-from`, `--data-from` and `--move-without-data` to a request. A service is named as in the files, or
     /// with its stack.
     fn complete(&self, mut stack: StackSpec) -> anyhow::Result<StackSpec> {
         stack.images_from = self.builds.images_from.clone().unwrap_or_default();
+        stack.data_from.clone_from(&self.fork_request);
         for (name, node) in &self.move_without_data {
             let names = [name.clone(), format!("{}_{name}", stack.name)];
             let service =

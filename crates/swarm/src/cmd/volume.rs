@@ -2,6 +2,7 @@
 
 mod archive;
 mod change;
+mod expire;
 mod inspect;
 mod ls;
 pub(crate) mod operation;
@@ -22,6 +23,9 @@ use crate::flags::grammar;
 use crate::output::{ListFlags, ObjectFormat, Printer, Quiet, With};
 use crate::view::filter::{self, FilterArgs};
 
+pub(super) use change::holder;
+pub(super) use switch::wait_for_adoption;
+
 const NEEDS_MANAGER: &str = "--node needs a manager: none runs on this node; run the command on \
                              a manager, or leave out --node";
 
@@ -40,12 +44,12 @@ pub(crate) enum Command {
     Move(With<operation::Move, Quiet>),
     /// Save a volume in the backup repository
     Backup(With<operation::Backup, Quiet>),
-    /// List the backups of a volume
+    /// List the times that a volume can go back to: history, old copies and backups
     Snapshots(With<snapshots::Snapshots, ListFlags>),
-    /// Restore a volume from a backup
+    /// Restore a volume from its history, an old copy or a backup
     Restore(With<snapshots::Restore, Quiet>),
-    /// Delete backups of a volume
-    Expire(With<snapshots::Expire, Quiet>),
+    /// Delete snapshots of a volume
+    Expire(With<expire::Expire, Quiet>),
     /// Start the services of a volume on its standby copy
     Failover(With<operation::Failover, Quiet>),
     /// Cancel the move, conversion, backup or restore of a volume
@@ -146,7 +150,7 @@ pub(crate) async fn run(
         Command::Backup(args) => operation::backup(&args.apply(out), client, out).await,
         Command::Snapshots(args) => snapshots::run(&args.apply(out), client, out).await,
         Command::Restore(args) => snapshots::restore(&args.apply(out), client, out).await,
-        Command::Expire(args) => snapshots::expire(&args.apply(out), client, out).await,
+        Command::Expire(args) => expire::run(&args.apply(out), client, out).await,
         Command::Failover(args) => operation::failover(&args.apply(out), client, out).await,
         Command::Cancel(args) => operation::cancel(&args, client, out).await,
         Command::Export(args) => archive::export(&args.apply(out), client, out).await,
@@ -178,6 +182,7 @@ async fn prune(args: Prune, client: &Client, out: &mut Printer) -> anyhow::Resul
             "no unused anonymous volumes; --all removes named ones too"
         });
     }
+    pruned.warnings.iter().for_each(|warning| out.warn(warning));
     pruned.skipped.iter().for_each(|reason| out.warn(format_args!("kept: {reason}")));
     super::all_done(&pruned.failed)
 }

@@ -19,6 +19,10 @@ pub(crate) enum Event<'a> {
     Note(&'a str),
     /// The fields of a plan.
     Plan(Value),
+    /// The fields of a restore's plan.
+    RestorePlan(Value),
+    /// The volumes have their restored copies.
+    Restored(Value),
     /// The current state of the deployment. It is printed only if it has changed.
     Deployment(&'a DeploymentView),
     Serving {
@@ -53,6 +57,11 @@ impl Events {
                 self.stack = plan["Stack"].clone();
                 stamped("plan", plan, elapsed)
             }
+            Event::RestorePlan(plan) => {
+                self.stack = plan["Stack"].clone();
+                stamped("restore-plan", plan, elapsed)
+            }
+            Event::Restored(fields) => stamped("restored", fields, elapsed),
             Event::Deployment(deployment) => {
                 let fields = view::deployment::json(deployment);
                 if fields == self.deployment {

@@ -14,6 +14,7 @@ pub(crate) mod schedule;
 pub(crate) mod service_list;
 pub(crate) mod task_filter;
 pub(crate) mod task_table;
+pub(crate) mod timeline;
 pub(crate) mod user;
 pub(crate) mod volumes;
 

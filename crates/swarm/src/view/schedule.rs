@@ -7,7 +7,7 @@ use super::ago;
 
 /// Returns the job's next run in its time zone, or `None` without a schedule and while it is stopped.
 pub(crate) fn next_run(service: &Service, now: Timestamp) -> Option<String> {
-    let schedule = service.spec.schedule().filter(|_| !service.is_stopped())?;
+    let schedule = service.active_schedule()?;
     Some(schedule.local(schedule.next_run(&service.job?, now)?))
 }
 

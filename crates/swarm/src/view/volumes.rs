@@ -109,6 +109,8 @@ pub(crate) mod tests {
             standby_problem: None,
             failover_node: None,
             restore_node: None,
+            history: None,
+            history_fault: None,
         };
         ClusterVolumes { here: nodes[0].id, volumes: vec![pg], nodes }
     }

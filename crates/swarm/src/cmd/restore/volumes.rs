@@ -12,6 +12,7 @@ use swarm_planner::{
     has_new_copy, plan_restore, unreported_address,
 };
 use swarm_transfer::restic::{Root, Snapshot};
+use swarm_types::history;
 use swarm_types::object::cluster::RestorePoint;
 use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::VolumeScope;
@@ -156,7 +157,7 @@ async fn restore_one(
     let mut operation = VolumeOperation::new(OperationKind::Restore, name);
     operation.node = Some(point.node);
     operation.force = true;
-    operation.snapshot = snapshot.id.clone();
+    operation.source = Some(history::RestoreSource::backup(name, &snapshot.id));
     operation.stack = snapshot.stack.clone();
     match run(&operation, client, out).await {
         Err(error) if !error.is::<Exit>() => anyhow::bail!("{error:#}; {RETRY}"),

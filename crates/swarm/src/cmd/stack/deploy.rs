@@ -14,6 +14,7 @@ use swarm_types::text::format_duration;
 
 use super::diff::{dry_run_result, preview};
 use super::follow::{await_routes, follow};
+use super::fork::ForkArgs;
 use super::input::{Files, Images, prepare};
 use super::plan::{Plan, PlanArgs};
 use super::provenance::Message;
@@ -51,6 +52,8 @@ pub(crate) struct Deploy {
     on_failure: OnFailure,
     #[command(flatten)]
     wait: Wait,
+    #[command(flatten)]
+    fork: ForkArgs,
 }
 
 /// Flags that say when a deployment fails, and what happens then.
@@ -97,6 +100,7 @@ pub(crate) async fn run(args: Deploy, client: &Client, out: &mut Printer) -> any
     binds::check_stack(client, &stack, &args.files.files)?;
     let mut stack = prepare(stack, &args.images, client, out).await?;
     stack.provenance = args.message.provenance(&files::folder(&args.files.files)?, out).await;
+    stack.data_from = args.fork.request(&stack.name, args.plan, client, out).await?;
     let options = DeployOptions { prune: args.files.prune, ..args.on_failure.options() };
     if args.plan.dry_run {
         return dry_run_result(

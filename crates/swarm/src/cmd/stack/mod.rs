@@ -1,11 +1,13 @@
 //! `swarm stack`: groups of services that compose files describe.
 
+mod backup;
 mod config;
 mod deploy;
 mod diff;
 pub(super) mod files;
 mod follow;
 mod forget;
+mod fork;
 mod history;
 mod input;
 mod logs;
@@ -14,10 +16,12 @@ mod plan;
 mod plan_json;
 pub(crate) mod provenance;
 mod ps;
+mod restore;
 mod rm;
 mod rollback;
 mod services;
 mod serving;
+mod snapshots;
 mod start;
 mod status;
 mod stop;
@@ -30,6 +34,7 @@ use crate::remote::Calls;
 
 pub(super) use deploy::{OnFailure, conclude, submit};
 pub(super) use diff::{dry_run_result, preview};
+pub(super) use fork::ForkArgs;
 pub(super) use input::{Images, prepare};
 pub(super) use plan::{PlanArgs, first_plan, summary};
 pub(super) use rm::remove;
@@ -45,12 +50,18 @@ pub(crate) enum Command {
     Diff(diff::Diff),
     /// Show or follow the newest deployment of a stack, or list its revisions
     Status(With<status::Status, ListFlags>),
-    /// Return to an earlier revision. No job runs, and secrets rotated by hand stay
+    /// Return to an earlier revision, with --data also to its data. No job runs, and secrets rotated by hand stay
     Rollback(With<rollback::Rollback, DeployFlags>),
     /// Stop the services of a stack, dependents first; routes, secrets and data stay
     Stop(With<stop::Stop, Quiet>),
     /// Start a stopped stack, dependencies first
     Start(With<start::Start, Quiet>),
+    /// Back up all volumes of a stack as of one instant
+    Backup(backup::Backup),
+    /// List the times that a stack can go back to: history, old copies and backups
+    Snapshots(With<snapshots::Snapshots, ListFlags>),
+    /// Return the data and the code of a stack to an earlier time
+    Restore(With<restore::Restore, DeployFlags>),
     /// Give up the revisions of a stack, so that their secrets and images can be removed
     Forget(forget::Forget),
     /// List who deployed what, with the old and new values
@@ -84,6 +95,9 @@ pub(crate) async fn run(
         Command::Status(args) => status::run(args.apply(out), client, out).await,
         Command::Stop(args) => stop::run(args.apply(out), client, out).await,
         Command::Start(args) => start::run(args.apply(out), client, out).await,
+        Command::Backup(args) => backup::run(args, client, out).await,
+        Command::Snapshots(args) => snapshots::run(args.apply(out), client, out).await,
+        Command::Restore(args) => restore::run(args.apply(out), client, out).await,
         Command::Forget(args) => forget::run(args, client, out).await,
         Command::History(args) => history::run(args.apply(out), client, out).await,
         Command::Logs(args) => logs::run(args.apply(out), client, out).await,

@@ -25,11 +25,19 @@ pub(crate) struct PlanArgs {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Do not ask. Without a terminal, a deploy needs this to leave data behind, or to drop a backup
-    /// schedule or standby copy
+    /// schedule, history or standby copy
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
     pub(crate) values: ShowValues,
+}
+
+/// The cluster that a plan is for, and how the user has chosen it.
+pub(super) async fn cluster_name(client: &Client) -> anyhow::Result<String> {
+    let info = client.info().await?;
+    let id = info.cluster.map(|it| it.to_string()).unwrap_or_default();
+    let chosen_by = client.chosen_by().unwrap_or_else(|| "this host".to_owned());
+    Ok(format!("cluster {id:.SHORT_ID$} at {} ({chosen_by})", client.host_for_user(&info)))
 }
 
 /// What a deploy would do.
@@ -72,11 +80,7 @@ impl Plan {
         values: ShowValues,
         client: &Client,
     ) -> anyhow::Result<Vec<String>> {
-        let info = client.info().await?;
-        let id = info.cluster.map(|it| it.to_string()).unwrap_or_default();
-        let chosen_by = client.chosen_by().unwrap_or_else(|| "this host".to_owned());
-        let cluster =
-            format!("cluster {id:.SHORT_ID$} at {} ({chosen_by})", client.host_for_user(&info));
+        let cluster = cluster_name(client).await?;
         let builds = builds.iter().map(ToString::to_string).collect();
         Ok(summary(stack, &cluster, [vec![("builds", builds)], self.effects(values)].concat()))
     }

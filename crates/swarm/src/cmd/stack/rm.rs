@@ -41,7 +41,10 @@ pub(crate) async fn remove(
     out: &mut Printer,
 ) -> anyhow::Result<()> {
     match client.remove_stack(stack, how, |step| show(&step, out)).await {
-        Ok(true) => Ok(()),
+        Ok(true) => {
+            super::fork::note_volumes(stack, client, out).await;
+            Ok(())
+        }
         Ok(false) => {
             out.warn(format_args!("Nothing found in stack: {stack}"));
             Ok(())

@@ -1,15 +1,18 @@
-//! `swarm stack rollback [--to-revision N] [--detach] [STACK]`
+//! `swarm stack rollback [--to-revision N] [--data] [--detach] [STACK]`
 //!
-//! Returns a stack to an earlier deployment, and prints a line for each object that changes.
+//! Returns a stack to an earlier deployment, and prints a line for each object that changes. With
+//! `--data`, it is a [restore](super::restore) to the restore point of a release.
 
 use swarm_client::Consistency::Linearizable;
 use swarm_client::deployment_report::revision_name;
+use swarm_client::timeline::Target;
 use swarm_client::{Client, WriteMode};
 use swarm_types::object::deployment::{DataEffectKind, DeployAction};
 
 use super::deploy::{Deadline, print_changes};
 use super::follow::follow;
 use super::name;
+use super::restore::RestoreFlags;
 use crate::cmd::folder;
 use crate::cmd::service::wait::Wait;
 use crate::flags::port_conflict::PortConflict;
@@ -17,12 +20,19 @@ use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  swarm stack rollback shop\n  swarm stack rollback --to-revision 3 shop"
+    after_help = "Examples:\n  swarm stack rollback shop\n  swarm stack rollback --to-revision 3 shop\n  \
+                  swarm stack rollback --data shop"
 )]
+#[command(mut_args = only_with_data)]
 pub(crate) struct Rollback {
-    /// Return to this revision [default: the newest completed one with other specs]
+    /// Return to this revision [default: the newest completed one with other specs; with --data, the one before the last release]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     to_revision: Option<u64>,
+    /// Also return the volumes with history to their state before the release; prints a plan, and asks
+    #[arg(long, conflicts_with = "allow_port_conflict")]
+    data: bool,
+    #[command(flatten)]
+    restore: RestoreFlags,
     #[command(flatten)]
     deadline: Deadline,
     #[command(flatten)]
@@ -39,6 +49,12 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
     let client = &args.port_conflict.apply(client);
     let stack = &folder::stack_or_default(args.stack)?;
     let deadline = args.deadline.progress_deadline;
+    if args.data {
+        let target = Target::BeforeRelease(args.to_revision);
+        let mut plan = args.restore.plan(stack, &target, client).await?;
+        plan.request.progress_deadline = deadline;
+        return args.restore.carry_out(&plan, args.wait, client, out).await;
+    }
     let outcome =
         client.rollback_stack(stack, args.to_revision, deadline, WriteMode::Write).await?;
     // If this call fails, the output only lacks the name of the target.
@@ -62,5 +78,14 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
     match &outcome.deployment {
         Some(deployment) => follow(deployment, args.wait, client, out).await,
         None => Ok(()),
+    }
+}
+
+fn only_with_data(arg: clap::Arg) -> clap::Arg {
+    match arg.get_id().as_str() {
+        "dry_run" | "yes" | "partial" | "node" | "force" => {
+            arg.requires("data").help_heading("With --data")
+        }
+        _ => arg,
     }
 }

@@ -68,7 +68,7 @@ pub(super) async fn conclude(
 }
 
 /// Waits for the servers that aren't stopped. Returns the stack's services afterwards.
-async fn await_start(
+pub(super) async fn await_start(
     stack: &str,
     wait: Wait,
     client: &Client,

@@ -3,7 +3,7 @@
 //! | an image with `build` | comes from |
 //! |---|---|
 //! | with `--build` | a new build |
-//! | with `--images-from` | the other stack |
+//! | with `--images-from` or `--data-from` | the other stack |
 //! | that the stack has built or loaded | the stack |
 //! | that the stack has pulled | its registry, unless the node has a build of that name; or else the stack |
 //! | that the stack lacks | an image that an admin has loaded, its registry, or else a new build |
@@ -37,6 +37,15 @@ pub(super) struct BuildArgs {
     /// Release the images that this other stack runs, and build nothing
     #[arg(long, value_name = "STACK", conflicts_with = "build", value_parser = stack::name)]
     pub(super) images_from: Option<String>,
+    /// The deploy has `--data-from`.
+    #[arg(skip)]
+    pub(super) is_new_fork: bool,
+}
+
+impl BuildArgs {
+    const fn takes_from_other_stack(&self) -> bool {
+        self.images_from.is_some() || self.is_new_fork
+    }
 }
 
 /// Where an image comes from.
@@ -78,7 +87,7 @@ pub(super) async fn choose(
                     user.keeps_image = true;
                     tag.iter().for_each(|digest| pin_build(&mut user.spec, digest));
                 }
-                kept.extend(args.images_from.is_none().then_some(build));
+                kept.extend((!args.takes_from_other_stack()).then_some(build));
             }
             Source::Loaded(digest) => {
                 out.note(format_args!(
@@ -159,7 +168,7 @@ async fn source(
 ) -> anyhow::Result<Source> {
     let from_stack = || Source::Stack(tagged.map(|it| it.digest.clone()));
     let is_built = stored.iter().any(|it| !build.is_named || it.build_digest().is_some());
-    if args.images_from.is_some() || is_built {
+    if args.takes_from_other_stack() || is_built {
         return Ok(from_stack());
     }
     if let Some(image) = tagged {

@@ -58,7 +58,7 @@ pub(crate) struct Reset {
 #[derive(clap::Args, Debug)]
 #[command(group(clap::ArgGroup::new("change").required(true).multiple(true)))]
 #[command(
-    after_help = "No task restarts, except that swarm.volume.standby stops them once to move the volume into the
+    after_help = "No task restarts, except that history or a standby copy stops them once to move the volume into the
 node's pool. Commits are slower there, but backups and standby copies read from snapshots.
 Outside the pool, a backup freezes a busy database for about 1.2 s per GB, and fails from about 2 GB.
 
@@ -69,6 +69,7 @@ Labels:
   swarm.backup.before      Shell command that runs in a task before each backup, such as a dump
   swarm.backup.service     Service in whose task that command runs
   swarm.backup.path        Only folder of the volume that is saved, without a pause
+  swarm.volume.history     How far the volume can go back, such as 24h; this is not a backup
   swarm.volume.standby     Interval of the standby copies on another node, such as 10s
   swarm.volume.max-pause   Longest time for which tasks are frozen [default: 2s]
   swarm.volume.rate-limit  Maximum rate of copies in bytes per second, such as 50m
@@ -137,7 +138,7 @@ pub(super) async fn update(
 }
 
 /// A host that has joined again is listed twice. Its present node has the copy.
-pub(super) async fn holder(name: &str, client: &Client) -> Result<NodeId, ClientError> {
+pub(crate) async fn holder(name: &str, client: &Client) -> Result<NodeId, ClientError> {
     let nodes = client.nodes(Consistency::Linearizable).await?.value;
     let is_meant =
         |it: &&Node| it.status.state == NodeState::Ready && it.description.hostname == name;

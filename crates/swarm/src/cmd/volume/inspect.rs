@@ -93,12 +93,21 @@ fn with_status(
             "Partial": it.is_partial,
         }))),
         "Pool": tracked.pool(&cluster.nodes).map(pool),
+        "History": history(tracked),
         "Standby": standby(cluster, tracked, Timestamp::now()),
         "MovedFrom": activity.moved_from.iter().map(moved_from).collect::<Vec<_>>(),
         "OldCopies": old_copies(cluster, tracked),
         "Faults": Vec::from_iter(tracked.faults.iter().map(ProtectionFault::with_advice)),
     }));
     view
+}
+
+fn history(tracked: &ClusterVolume) -> Option<Value> {
+    let period = tracked.history?;
+    Some(structure(object!({
+        "Period": nanoseconds(period),
+        "Problem": tracked.history_fault.as_ref().map(|it| it.with_advice()).unwrap_or_default(),
+    })))
 }
 
 fn standby(cluster: &ClusterVolumes, tracked: &ClusterVolume, now: Timestamp) -> Option<Value> {

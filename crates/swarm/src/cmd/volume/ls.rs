@@ -36,6 +36,7 @@ const LOCAL: ListKind = ListKind {
         ("Size", "SIZE"),
         ("Services", "SERVICES"),
         ("Backup", "BACKUP"),
+        ("History", "HISTORY"),
         ("Standby", "STANDBY"),
         ("Pool", "POOL"),
         ("Progress", "PROGRESS"),
@@ -52,12 +53,13 @@ const CLUSTER: ListKind = ListKind {
     ..LOCAL
 };
 /// Columns that appear only if a volume has a value for them.
-const OPTIONAL: &[&str] = &["Standby", "Pool", "Progress", "Left"];
+const OPTIONAL: &[&str] = &["History", "Standby", "Pool", "Progress", "Left"];
 const BLANK: &str = "-";
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "STANDBY is the age of the standby copy. POOL is the use of the node's whole pool, out of the size
+    after_help = "HISTORY is how long snapshots are kept; `swarm volume snapshots` lists them.
+STANDBY is the age of the standby copy. POOL is the use of the node's whole pool, out of the size
 to which it can grow. PROGRESS shows a running operation. These columns appear only when needed.
 
 Examples:
@@ -83,6 +85,8 @@ struct Entry {
     services: Vec<String>,
     /// Age of the last backup; `None` if the volume cannot have one.
     backup: Option<String>,
+    /// `None` without history.
+    history: Option<String>,
     /// Age and node of the standby copy; `None` if the volume neither has nor needs one.
     standby: Option<String>,
     /// Use of the node's pool; `None` for a plain directory.
@@ -177,6 +181,7 @@ fn tracked(cluster: &ClusterVolumes, tracked: &ClusterVolume, listings: &Listing
         node: tracked.node.map_or_else(|| cluster.hosts(holders), |_| tracked.hostname.clone()),
         services: tracked.services.clone(),
         backup: backup_age(&tracked.volume, Timestamp::now()),
+        history: tracked.history_summary(),
         standby: standby_age(cluster, &tracked.volume, Timestamp::now()),
         pool: tracked.pool(&cluster.nodes).map(pool_use),
         progress: progress(tracked),
@@ -229,6 +234,7 @@ fn copy(cluster: &ClusterVolumes, node: NodeId, volume: LocalVolume) -> Entry {
         scope: tracked.map_or("local", |it| it.volume.scope.as_str()),
         state,
         backup: used.and_then(|it| backup_age(&it.volume, Timestamp::now())),
+        history: used.and_then(ClusterVolume::history_summary),
         standby: used.and_then(|it| standby_age(cluster, &it.volume, Timestamp::now())),
         progress: used.and_then(progress),
         node: cluster.host(node),
@@ -243,26 +249,27 @@ fn local(volume: LocalVolume) -> Entry {
 fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
     entries.sort_by(|a, b| natural_cmp(&a.volume.name, &b.volume.name));
     let cell = |value: Option<String>| value.unwrap_or_else(|| BLANK.to_owned());
-    let row =
-        |Entry { volume, scope, state, node, services, backup, standby, pool, progress, left }| {
-            let row = Row::new([
-                ("Driver", volume.driver),
-                ("Name", volume.name),
-                ("Mountpoint", volume.mountpoint),
-                ("Scope", scope.to_owned()),
-                ("State", state.to_owned()),
-                ("Node", node),
-                ("Size", volume.size.map_or_else(|| "N/A".to_owned(), decimal_size)),
-                ("Services", services.join(", ")),
-                ("Backup", cell(backup)),
-                ("Standby", cell(standby)),
-                ("Pool", cell(pool)),
-                ("Progress", cell(progress)),
-                ("Left", cell(left)),
-                ("Links", volume.containers.to_string()),
-            ]);
-            row.labels(&volume.labels)
-        };
+    let row = |entry: Entry| {
+        let volume = entry.volume;
+        let row = Row::new([
+            ("Driver", volume.driver),
+            ("Name", volume.name),
+            ("Mountpoint", volume.mountpoint),
+            ("Scope", entry.scope.to_owned()),
+            ("State", entry.state.to_owned()),
+            ("Node", entry.node),
+            ("Size", volume.size.map_or_else(|| "N/A".to_owned(), decimal_size)),
+            ("Services", entry.services.join(", ")),
+            ("Backup", cell(entry.backup)),
+            ("History", cell(entry.history)),
+            ("Standby", cell(entry.standby)),
+            ("Pool", cell(entry.pool)),
+            ("Progress", cell(entry.progress)),
+            ("Left", cell(entry.left)),
+            ("Links", volume.containers.to_string()),
+        ]);
+        row.labels(&volume.labels)
+    };
     List::new(kind, entries.into_iter().map(row).collect()).with_optional_columns(OPTIONAL, BLANK)
 }
 
@@ -270,7 +277,7 @@ fn list(kind: &'static ListKind, mut entries: Vec<Entry>) -> List {
 mod tests {
     use std::time::Duration;
 
-    use swarm_types::fault::CopyFault;
+    use swarm_types::fault::{CopyFault, JobFault, OperationFault, ProtectionFault};
     use swarm_types::object::old_copy::SupersededCopy;
     use swarm_types::object::volume_operation::OperationKind;
     use testkit::objects::operation;
@@ -352,6 +359,31 @@ mod tests {
     }
 
     #[test]
+    fn history_column_shows_the_period_only_while_it_holds() {
+        let period = Duration::from_secs(24 * 3600);
+        let cut = |reach| ProtectionFault::HistoryCutShort {
+            volume: "pg".into(),
+            node: "w1".into(),
+            period,
+            reach,
+        };
+        let cause = Box::new(OperationFault::Job(JobFault::WriterStarted));
+        for (fault, expected) in [
+            (None, "24 hours\n"),
+            (Some(cut(Some(period / 8))), "3 hours of 24 hours\n"),
+            (Some(cut(None)), "none of 24 hours\n"),
+            (Some(ProtectionFault::HistoryFailing { volume: "pg".into(), cause }), "failing\n"),
+        ] {
+            let mut cluster = pooled_cluster();
+            cluster.volumes[0].history = Some(period);
+            cluster.volumes[0].history_fault = fault;
+
+            assert_eq!(render(&cluster, "{{.History}}"), expected);
+            assert!(render(&cluster, "table").contains("HISTORY"));
+        }
+    }
+
+    #[test]
     fn standby_column_shows_the_age_or_that_the_copy_is_missing() {
         let mut cluster = pooled_cluster();
         let mut volume = cluster.volumes[0].volume.clone();
@@ -394,6 +426,7 @@ mod tests {
             name: "pg.standby-a".to_owned(),
             snapshot: String::new(),
             awaits_round: false,
+            joins_history: false,
             is_unfinished: false,
         });
 

@@ -18,7 +18,7 @@ use crate::output::{Exit, Printer};
 const INTERRUPTED: u8 = 130;
 
 #[derive(clap::Args, Debug, Clone, Copy, Default)]
-pub(super) struct Wait {
+pub(crate) struct Wait {
     /// Return as soon as the managers have accepted the operation
     #[arg(long, short)]
     detach: bool,
@@ -46,7 +46,7 @@ pub(crate) struct Move {
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Volumes that a task mounts together are saved at the same moment.
-A volume with the label swarm.volume.standby is saved from a snapshot, at any size.
+A volume with the label swarm.volume.history is saved from a snapshot, at any size.
 For other volumes, a busy database is frozen for about 1.2 s per GB, so a backup fails from about 2 GB.
 Add that label, or save only a dump: see swarm.backup.path in `swarm volume update --help`.
 
@@ -138,7 +138,7 @@ pub(crate) async fn run(
 }
 
 impl Wait {
-    pub(super) async fn run(
+    pub(crate) async fn run(
         self,
         client: &Client,
         wanted: &VolumeOperation,
@@ -162,7 +162,7 @@ impl Wait {
         started.warnings.iter().for_each(|warning| out.warn(warning));
         if self.detach {
             let what = report::subject(wanted);
-            let name = &wanted.volume;
+            let name = name_in_advice(wanted);
             let line = format!("{what} started: `swarm volume inspect {name}` shows its progress");
             return Ok(out.line(line)?);
         }
@@ -194,6 +194,11 @@ impl Wait {
     }
 }
 
+/// An operation on a stack shows in each of its volumes.
+fn name_in_advice(wanted: &VolumeOperation) -> &str {
+    if wanted.volume.is_empty() { "VOLUME" } else { &wanted.volume }
+}
+
 pub(crate) fn interrupted(why: String) -> anyhow::Error {
     Exit { code: INTERRUPTED, why }.into()
 }
@@ -206,7 +211,7 @@ pub(crate) async fn follow(
     out: &mut Printer,
 ) -> anyhow::Result<EndedOperation> {
     let what = report::subject(wanted);
-    let name = &wanted.volume;
+    let name = name_in_advice(wanted);
     let goes_on = format!(
         "the {what} continues: `swarm volume inspect {name}` shows its progress, and `swarm volume \
          cancel {name}` ends it"

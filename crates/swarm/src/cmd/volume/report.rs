@@ -34,11 +34,16 @@ impl Meter {
 
 /// Such as `move of volume pg`.
 pub(super) fn subject(wanted: &VolumeOperation) -> String {
+    if wanted.volume.is_empty() {
+        return format!("{} of stack {}", wanted.kind.as_str(), wanted.stack);
+    }
     format!("{} of volume {}", wanted.kind.as_str(), wanted.volume)
 }
 
 pub(super) const fn phase(phase: OperationPhase) -> &'static str {
     match phase {
+        OperationPhase::Preparing => "preparing",
+        OperationPhase::Freezing => "freezing",
         OperationPhase::Copying => "copying",
         OperationPhase::Stopping => "stopping",
         OperationPhase::Finishing => "finishing",
@@ -57,6 +62,8 @@ pub(super) fn progress(operation: &Operation) -> String {
         }
         OperationPhase::Copying if operation.kind == OperationKind::Check => "reading".to_owned(),
         OperationPhase::Copying => copied(operation.progress),
+        OperationPhase::Preparing => "preparing the nodes".to_owned(),
+        OperationPhase::Freezing => "taking the snapshots".to_owned(),
         OperationPhase::Stopping => "stopping the tasks".to_owned(),
         OperationPhase::Finishing => "copying the last changes".to_owned(),
     }
@@ -124,11 +131,21 @@ pub(super) fn success(
     }
     // A failover may have run as a move, whose source the leader removes.
     let has_moved = ended.group().any(|it| !it.volume.activity.moved_from.is_empty());
-    lines.extend(old_host.filter(|_| !has_moved).map(|host| {
+    let is_restore = wanted.kind == OperationKind::Restore;
+    let becomes_history = is_restore && ended.group().any(|it| it.volume.history().is_some());
+    lines.extend(old_host.filter(|_| !has_moved && !becomes_history).map(|host| {
         format!(
             "the old copy stays on {host} until you remove it: see `swarm volume ls --node {host}`"
         )
     }));
+    if is_restore && old_host.is_some() {
+        lines.push(format!(
+            "to undo the restore, run `swarm volume restore{} --snapshot {} {}`",
+            if wanted.with_group { "" } else { " --only" },
+            short_id(ended.outcome.id.as_str()),
+            wanted.volume
+        ));
+    }
     lines
 }
 

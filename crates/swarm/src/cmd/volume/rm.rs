@@ -1,4 +1,4 @@
-//! `swarm volume rm [--force] [--node NODE] VOLUME...`
+//! `swarm volume rm [--force] [--node NODE | --purge] VOLUME...`
 //!
 //! A manager removes a `single` volume on its node. Other nodes remove their own volumes.
 
@@ -8,13 +8,20 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::{NodeId, VolumeId};
 
+use super::expire::purge_history;
+use super::target;
 use crate::output::Printer;
 use crate::view::volumes::ClusterVolumes;
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Examples:
+#[command(
+    after_help = "A volume with the label swarm.volume.history can be restored for that period. Backups always stay.
+
+Examples:
   swarm volume rm pg
-  swarm volume rm --node w1 pg.stale-1")]
+  swarm volume rm --purge pg
+  swarm volume rm --node w1 pg.stale-1"
+)]
 pub(crate) struct Rm {
     /// Ignore missing volumes, and forget a volume whose node is down; its data stays there
     #[arg(long, short)]
@@ -22,6 +29,9 @@ pub(crate) struct Rm {
     /// Remove the copy on this node; `self` is this one
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// Also delete the history on all nodes, even of a volume that is already removed; only for admins
+    #[arg(long, conflicts_with = "node")]
+    purge: bool,
     #[arg(required = true, value_name = "VOLUME")]
     pub(super) volumes: Vec<String>,
 }
@@ -38,6 +48,11 @@ enum Removal {
 }
 
 pub(super) async fn run(args: &Rm, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    if args.purge {
+        let cluster = target::cluster("rm --purge", client).await?;
+        let remove = async |name: &str| purge(&cluster, name, args, client).await;
+        return crate::cmd::each_with_warnings(&args.volumes, out, remove).await;
+    }
     let missing = if args.force { Missing::Ignore } else { Missing::Refuse };
     let (cluster, node) = match (ClusterVolumes::read(client).await?, args.node.as_deref()) {
         (cluster, None) => (cluster, None),
@@ -60,6 +75,29 @@ pub(super) async fn run(args: &Rm, client: &Client, out: &mut Printer) -> anyhow
         })
     };
     crate::cmd::each_with_warnings(&args.volumes, out, remove).await
+}
+
+/// Removes a volume without a last snapshot, and then its history. A volume in use keeps both.
+async fn purge(
+    cluster: &ClusterVolumes,
+    name: &str,
+    args: &Rm,
+    client: &Client,
+) -> anyhow::Result<Vec<String>> {
+    let removal = cluster.volume(name).map(|it| removal(cluster, it, args.force)).transpose()?;
+    let removed = match removal.unwrap_or(Removal::Here) {
+        Removal::Here => client.purge_volume_of(None, name, Missing::Refuse).await,
+        Removal::On(node, copy) => client.purge_volume_of(Some(node), &copy, Missing::Refuse).await,
+        Removal::Forget(id) => client.forget_volume(id).await,
+    };
+    match removed {
+        Ok(warnings) => purge_history(cluster, name, client).await.map(|_| warnings),
+        Err(error) if error.is_missing() => {
+            let deleted = purge_history(cluster, name, client).await?;
+            if deleted > 0 || args.force { Ok(Vec::new()) } else { Err(error.into()) }
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Decides how to remove a tracked volume if the user has named no node.

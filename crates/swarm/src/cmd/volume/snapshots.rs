@@ -1,64 +1,59 @@
-//! `swarm volume snapshots VOLUME`, `swarm volume restore [--snapshot ID] [--as NAME] VOLUME`,
-//! `swarm volume expire VOLUME ID|ORIGIN`
+//! `swarm volume snapshots VOLUME`, `swarm volume restore [--at TIME | --snapshot ID] [--as NAME] VOLUME`
 //!
-//! All work for a volume that the cluster does not know, because its repository outlives it.
+//! Both work for a volume that the cluster does not know, because its history and its repository outlive it.
 
 use anyhow::{Context, ensure};
-use swarm_client::{Client, VolumeOperation, VolumeSnapshot};
-use swarm_types::Timestamp;
+use swarm_client::timeline::{Backups, RestoreError, SavedState, Subject, Target, Timeline};
+use swarm_client::{Client, VolumeOperation};
 use swarm_types::object::volume_operation::OperationKind;
-use swarm_types::text::{decimal_size, short_id};
+use swarm_types::text::short_id;
+use swarm_types::{NodeId, Timestamp};
 
+use super::change::holder;
 use super::operation::Wait;
 use super::target::{self, IfDown};
-use crate::output::{List, ListKind, Printer, Row};
-use crate::view::{ago, json};
-
-const SNAPSHOTS: ListKind = ListKind {
-    table: "{{.ID}}\t{{.Time}}\t{{.Created}}\t{{.Size}}\t{{.Origin}}\t{{.Cluster}}\t{{.Path}}",
-    headers: &[
-        ("ID", "ID"),
-        ("Time", "TIME"),
-        ("Created", "CREATED"),
-        ("Size", "SIZE"),
-        ("Origin", "ORIGIN"),
-        ("Cluster", "CLUSTER"),
-        ("Images", "IMAGES"),
-        ("Path", "PATH"),
-        ("Backup", "BACKUP"),
-    ],
-    raw: &[("id", "{{.ID}}"), ("time", "{{.Time}}"), ("size", "{{.Size}}"), ("path", "{{.Path}}")],
-    quiet: "{{.ID}}",
-    config_key: "snapshotsFormat",
-};
+use crate::output::Printer;
+use crate::view::moment::{self, Moment};
+use crate::view::volumes::ClusterVolumes;
+use crate::view::{ago, timeline};
 
 #[derive(clap::Args, Debug)]
-#[command(
-    after_help = "PATH is the only folder that a snapshot has; it is empty for the whole volume.
+#[command(after_help = format!("{}
+
+PATH is the only folder that a backup has; it is empty for the whole volume.
 ORIGIN changes when a volume is reset, imported or created again. CLUSTER changes with `swarm restore`.
 
 Examples:
   swarm volume snapshots pg
-  swarm volume snapshots --format '{{.ID}} {{.Backup}}' pg"
-)]
+  swarm volume snapshots --no-backups --format json pg", timeline::KINDS))]
 pub(crate) struct Snapshots {
     /// Node that reads the repository; `self` is this one [default: the volume's node]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// Don't read the backup repository
+    #[arg(long, conflicts_with = "node")]
+    no_backups: bool,
     #[arg(value_name = "VOLUME")]
     pub(super) volume: String,
 }
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = "A restore makes a new copy, and overwrites nothing. The old copy stays.
-Volumes that a task mounts together are restored together, from one backup.
+#[command(
+    after_help = "A restore makes a new copy, and overwrites nothing. The current data is kept.
+Volumes that a task mounts together are restored together, from one moment.
+`swarm stack restore` takes back all volumes of a stack, and its code.
 
 Examples:
   swarm volume restore pg
+  swarm volume restore --at '10 minutes ago' pg
   swarm volume restore --node w2 --force pg
-  swarm volume restore --snapshot 4f1c09ab --as pg-copy pg")]
+  swarm volume restore --snapshot 4f1c09ab --as pg-copy pg"
+)]
 pub(crate) struct Restore {
-    /// Snapshot to restore: latest, the start of its id, or the id of its backup
+    /// Use the last snapshot before this time: '10 minutes ago', 14:05, or a date and time
+    #[arg(long, value_name = "TIME", value_parser = moment::parse, conflicts_with = "snapshot")]
+    at: Option<Moment>,
+    /// Use this snapshot of `swarm volume snapshots`; latest is the newest backup
     #[arg(long, value_name = "ID", default_value = "latest")]
     snapshot: String,
     /// Node that gets the copy; `self` is this one [default: the volume's node]
@@ -79,69 +74,20 @@ pub(crate) struct Restore {
     pub(super) volume: String,
 }
 
-#[derive(clap::Args, Debug)]
-#[command(
-    after_help = "Snapshots from before a reset, an import or a removal never expire by themselves.
-
-Examples:
-  swarm volume expire pg 4f1c09ab
-  swarm volume expire shop_pg shop/k3f09xq2.0"
-)]
-pub(crate) struct Expire {
-    /// Node that deletes them; `self` is this one [default: the volume's node]
-    #[arg(long, value_name = "NODE")]
-    node: Option<String>,
-    #[command(flatten)]
-    wait: Wait,
-    #[arg(value_name = "VOLUME")]
-    pub(super) volume: String,
-    /// One snapshot, or all snapshots of an origin, as `swarm volume snapshots` shows them
-    #[arg(value_name = "ID|ORIGIN")]
-    snapshots: String,
-}
-
 pub(super) async fn run(
     args: &Snapshots,
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let cluster = target::cluster("snapshots", client).await?;
-    let name = &args.volume;
-    let node =
-        target::node(&cluster, name, args.node.as_deref(), IfDown::UseThisNode, client).await?;
-    let snapshots = client.volume_snapshots(node, name, None).await;
-    let snapshots = snapshots.with_context(|| format!("list the snapshots of volume {name}"))?;
-    if snapshots.is_empty() {
-        let warning = format!(
-            "the repository has no snapshots of volume {name}: it was never saved there, or they \
-             were deleted"
-        );
-        out.warn(&warning);
-    }
-    out.list(&list(snapshots, Timestamp::now()))
-}
-
-fn list(snapshots: Vec<VolumeSnapshot>, now: Timestamp) -> List {
-    let row = |it: VolumeSnapshot| {
-        Row::new([
-            ("ID", short_id(&it.id).to_owned()),
-            ("Time", time(it.time)),
-            ("Created", ago(it.time, now)),
-            ("Size", decimal_size(it.bytes)),
-            ("Origin", it.origin),
-            ("Cluster", format!("{:.8}", it.cluster)),
-            ("Images", it.images.join(",")),
-            ("Path", it.path),
-            ("Backup", it.backup),
-        ])
+    target::cluster("snapshots", client).await?;
+    let backups = match &args.node {
+        Some(name) => Backups::ReadOn(holder(name, client).await?),
+        None if args.no_backups => Backups::Skip,
+        None => Backups::Read,
     };
-    List::new(&SNAPSHOTS, snapshots.into_iter().map(row).collect())
-}
-
-/// RFC 3339 in UTC, without fractions of a second.
-fn time(at: Timestamp) -> String {
-    let at = Timestamp(at.0 - at.0.rem_euclid(1_000_000_000));
-    json::time(at).as_str().unwrap_or_default().to_owned()
+    let found = client.timeline(&Subject::Volume(args.volume.clone()), backups).await?;
+    timeline::report_gaps(&found, out)?;
+    out.list(&timeline::of_volume(&found.states, Timestamp::now()))
 }
 
 pub(super) async fn restore(
@@ -151,27 +97,25 @@ pub(super) async fn restore(
 ) -> anyhow::Result<()> {
     let cluster = target::cluster("restore", client).await?;
     let name = &args.volume;
-    let (kind, if_down) = match args.new_volume {
-        Some(_) => (OperationKind::RestoreAs, IfDown::UseThisNode),
-        None => (OperationKind::Restore, IfDown::Refuse),
+    let kind =
+        if args.new_volume.is_some() { OperationKind::RestoreAs } else { OperationKind::Restore };
+    let mut state = args.choose(&cluster, client, out).await?;
+    let node = match state.node {
+        Some(node) => node,
+        None => args.backup_node(&cluster, client).await?,
     };
-    let node = target::node(&cluster, name, args.node.as_deref(), if_down, client).await?;
-    let found = client.volume_snapshots(node, name, Some(&args.snapshot)).await;
-    let found = found.with_context(|| format!("restore of volume {name} failed"))?.pop();
-    let snapshot = found.with_context(|| format!("no such snapshot: {}", args.snapshot))?;
-    let id = short_id(&snapshot.id);
-    ensure!(
-        snapshot.path.is_empty() || kind == OperationKind::RestoreAs,
-        "snapshot {id} cannot replace volume {name}: it has only the folder {}; restore it as a new \
-         volume with --as NAME, or choose another one with --snapshot",
-        snapshot.path
-    );
-    let time = time(snapshot.time);
-    let age = ago(snapshot.time, Timestamp::now());
-    out.note(format_args!("restoring snapshot {id} of {time} ({age}) on {}", cluster.host(node)));
+    state.node = Some(node);
+    state.host = cluster.host(node);
+    let time = moment::with_zone(state.from);
+    out.note(format_args!(
+        "restoring {state}, taken {time} ({})",
+        ago(state.from, Timestamp::now())
+    ));
+    let is_removed = cluster.volume(name).is_none() && state.kind.is_history();
     let wanted = VolumeOperation {
         node: Some(node),
-        snapshot: snapshot.id,
+        source: Some(state.source()),
+        stack: if is_removed { state.stack } else { String::new() },
         new_volume: args.new_volume.clone().unwrap_or_default(),
         force: args.force,
         with_group: !args.only,
@@ -180,43 +124,61 @@ pub(super) async fn restore(
     args.wait.run(client, &wanted, out).await
 }
 
-pub(super) async fn expire(
-    args: &Expire,
-    client: &Client,
-    out: &mut Printer,
-) -> anyhow::Result<()> {
-    let cluster = target::cluster("expire", client).await?;
-    let name = &args.volume;
-    let node =
-        target::node(&cluster, name, args.node.as_deref(), IfDown::UseThisNode, client).await?;
-    let mut snapshot = args.snapshots.clone();
-    let all = client.volume_snapshots(node, name, None).await?;
-    if let Some(newest) = all.last().filter(|_| snapshot == "latest") {
-        snapshot.clone_from(&newest.id);
-    } else if all.iter().all(|it| it.origin != snapshot) {
-        let found = client.volume_snapshots(node, name, Some(&snapshot)).await?.pop();
-        snapshot = found.with_context(|| format!("no such snapshot: {snapshot}"))?.id;
+impl Restore {
+    async fn choose(
+        &self,
+        cluster: &ClusterVolumes,
+        client: &Client,
+        out: &mut Printer,
+    ) -> anyhow::Result<SavedState> {
+        let subject = Subject::Volume(self.volume.clone());
+        let node = match &self.node {
+            Some(name) => Some(holder(name, client).await?),
+            None => None,
+        };
+        let mut choice = if let Some(at) = self.at {
+            client.choose_states(&subject, &Target::At(at.at(Timestamp::now())), node).await?
+        } else {
+            let local = client.timeline(&subject, Backups::Skip).await?;
+            if matches!(local.find(&self.snapshot), Err(RestoreError::NoSuchId { .. })) {
+                return self.backup(&local, cluster, client).await;
+            }
+            local.choose(&Target::Id(self.snapshot.clone()), node)?
+        };
+        choice.gaps.iter().for_each(|gap| out.warn(gap));
+        out.warn_once(&choice.warnings);
+        choice.states.pop().context("no such snapshot")
     }
-    let wanted = VolumeOperation::new(OperationKind::Expire, name);
-    args.wait.run(client, &VolumeOperation { node: Some(node), snapshot, ..wanted }, out).await
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::output::tests::render_list;
-
-    #[test]
-    fn snapshot_row_has_short_id_and_whole_seconds() {
-        let id = "0123456789abcdef".to_owned();
-        let time = Timestamp(1_500_000_000);
-        let snapshot = VolumeSnapshot { id, time, bytes: 2000, ..VolumeSnapshot::default() };
-
-        let list = list(vec![snapshot], Timestamp(11_500_000_000));
-
-        assert_eq!(
-            render_list(&list, "{{.ID}} {{.Time}} {{.Created}} {{.Size}}"),
-            "0123456789ab 1970-01-01T00:00:01Z 10 seconds ago 2kB\n"
+    /// The node selects the backup, because only it can tell when `latest` is in doubt.
+    async fn backup(
+        &self,
+        local: &Timeline,
+        cluster: &ClusterVolumes,
+        client: &Client,
+    ) -> anyhow::Result<SavedState> {
+        let name = &self.volume;
+        let node = self.backup_node(cluster, client).await?;
+        let found = client.volume_snapshots(node, name, Some(&self.snapshot)).await;
+        let found = found.map_err(|error| target::not_a_backup(local, &self.snapshot, error));
+        let found = found.with_context(|| format!("restore of volume {name} failed"))?.pop();
+        let snapshot = found.with_context(|| format!("no such snapshot: {}", self.snapshot))?;
+        ensure!(
+            snapshot.path.is_empty() || self.new_volume.is_some(),
+            "snapshot {} cannot replace volume {name}: it has only the folder {}; restore it as a new \
+             volume with --as NAME, or choose another one with --snapshot",
+            short_id(&snapshot.id),
+            snapshot.path
         );
+        Ok(SavedState::of_backup(name, snapshot))
+    }
+
+    async fn backup_node(
+        &self,
+        cluster: &ClusterVolumes,
+        client: &Client,
+    ) -> anyhow::Result<NodeId> {
+        let if_down = if self.new_volume.is_some() { IfDown::UseThisNode } else { IfDown::Refuse };
+        target::node(cluster, &self.volume, self.node.as_deref(), if_down, client).await
     }
 }

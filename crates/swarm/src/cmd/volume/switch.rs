@@ -114,7 +114,7 @@ pub(super) async fn wait_for_services(
 }
 
 /// Waits until the node has given the new copy the name of its volume, which plain containers need.
-pub(super) async fn wait_for_adoption(
+pub(crate) async fn wait_for_adoption(
     client: &Client,
     name: &str,
     out: &mut Printer,

@@ -1,7 +1,8 @@
 //! Chooses the node that reads a backup repository or gets a new copy of a volume.
 
 use anyhow::{Context, ensure};
-use swarm_client::Client;
+use swarm_client::timeline::Timeline;
+use swarm_client::{Client, ClientError, RefusalCode};
 use swarm_types::NodeId;
 
 use super::change::holder;
@@ -33,6 +34,21 @@ pub(super) async fn node(
     match named {
         Some(name) => Ok(holder(name, client).await?),
         None => default_node(cluster, volume, if_down),
+    }
+}
+
+/// The error for an id that is neither in the `local` timeline nor, as `error` says, in the repository. A
+/// user who means the history must not be told to set up backups.
+pub(super) fn not_a_backup(local: &Timeline, id: &str, error: ClientError) -> anyhow::Error {
+    let has_no_repository = error.refusal_code() == Some(RefusalCode::NoRepository);
+    let has_history = local.states.iter().any(|it| it.kind.is_history());
+    if id == "latest" && has_history {
+        let list = local.subject.list_command();
+        return anyhow::anyhow!("{error}\nThe volume also has history: choose an id from `{list}`");
+    }
+    match local.find(id) {
+        Err(missing) if id != "latest" && has_no_repository => missing.into(),
+        _ => error.into(),
     }
 }
 

@@ -1,0 +1,95 @@
+//! Finds the restore point to which `swarm stack rollback --data` returns.
+//!
+//! The target of a plain rollback would be wrong here. It skips releases that only ran a migration, and
+//! after a failed release it may be a revision whose last restore point is days old.
+
+use swarm_types::history::SnapshotReason;
+use swarm_types::object::deployment::{DeploymentState, DeploymentView};
+use swarm_types::text::{human_duration, short_id};
+
+use super::{RestoreError, SavedState, StateKind, Timeline};
+
+impl Timeline {
+    /// A state of the last restore point of that revision, or else of the one before the last release.
+    pub(super) fn restore_point(&self, revision: Option<u64>) -> Result<&SavedState, RestoreError> {
+        let points = self.states.iter();
+        let points = points.filter(|it| it.kind == StateKind::History(SnapshotReason::Release));
+        let wanted = points.filter(|point| match revision {
+            Some(number) => self.deployment_of(point).is_some_and(|it| it.revision == number),
+            None => self.precedes_last_release(point),
+        });
+        let point =
+            wanted.max_by_key(|it| it.until).ok_or_else(|| RestoreError::NoRestorePoint {
+                subject: self.subject.clone(),
+                which: match revision {
+                    Some(number) => format!("of revision {number}"),
+                    None => "from before its last release".to_owned(),
+                },
+                gaps: self.gaps.clone(),
+            })?;
+        // A repeated command must not set aside all that was written since the first one.
+        let mut later = self.states.iter().filter(|it| it.from > point.until);
+        if revision.is_none()
+            && later.any(|it| it.kind == StateKind::History(SnapshotReason::Replaced))
+        {
+            let id = short_id(&point.id).to_owned();
+            return Err(RestoreError::RestoredSince { stack: point.stack.clone(), id });
+        }
+        Ok(point)
+    }
+
+    /// A rollback is no release: after a plain one, the user still means the data before the bad release.
+    fn precedes_last_release(&self, point: &SavedState) -> bool {
+        if self.volumes.get(&point.volume).is_some_and(|it| it.lacks_last_point) {
+            return false;
+        }
+        let Some(own) = self.deployment_of(point) else {
+            // `docker stack deploy` records no deployments.
+            return self.deployments.is_empty() && point.revision.is_none();
+        };
+        let mut later = self.deployments.iter().filter(|it| it.revision > own.revision);
+        later.all(|it| {
+            if it.revision == own.revision + 1 {
+                !it.is_rollback
+            } else {
+                // Releases that were written while the point was pending share it.
+                it.is_rollback || it.created_at <= point.from
+            }
+        })
+    }
+
+    /// Warns of an earlier point that may be the one before the mistake. Each change of a single service
+    /// gets its own, also `swarm service rollback`.
+    pub(super) fn point_before(&self, point: &SavedState) -> Option<String> {
+        let same = self.states.iter().filter(|it| {
+            it.kind == point.kind && it.revision == point.revision && it.id != point.id
+        });
+        let earlier = same.filter(|it| it.until < point.from).max_by_key(|it| it.until)?;
+        Some(format!(
+            "a service was also changed {} before this restore point: to go back before that \
+             change, run `swarm stack restore {} --snapshot {}`",
+            human_duration(point.from.since(earlier.from)).to_lowercase(),
+            point.stack,
+            short_id(&earlier.id)
+        ))
+    }
+
+    /// Warns if the point was taken after another failed release, as when a bad migration was tried twice.
+    pub(super) fn failure_before(&self, point: &SavedState) -> Option<String> {
+        let has_completed = |it: &&DeploymentView| it.state == DeploymentState::Completed;
+        let failed = self.deployment_of(point).filter(|it| !has_completed(it))?.revision;
+        let completed = self.deployments.iter().filter(has_completed).map(|it| it.revision);
+        let earlier = completed.filter(|it| *it < failed).max();
+        let earlier = earlier.filter(|it| self.restore_point(Some(*it)).is_ok());
+        let advice = earlier.map(|it| format!("; to go back before it, use --to-revision {it}"));
+        Some(format!(
+            "revision {failed} did not complete, and this restore point has what it wrote{}",
+            advice.unwrap_or_default()
+        ))
+    }
+
+    fn deployment_of(&self, state: &SavedState) -> Option<&DeploymentView> {
+        let id = state.revision?.deployment;
+        self.deployments.iter().find(|it| it.id == id)
+    }
+}

@@ -1,0 +1,336 @@
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarm_types::history::SnapshotReason::{self, Periodic, Release, Removed, Replaced};
+use swarm_types::history::StackRevision;
+use swarm_types::object::deployment::DeploymentState::{self, Completed, RolledBack};
+use swarm_types::{IdSource, VolumeId};
+
+use super::*;
+use crate::{ClusterVolume, VolumeSnapshot, VolumeState, fixture};
+
+const HOME: NodeId = NodeId::MIN;
+const STANDBY: NodeId = NodeId::MAX;
+
+/// Its id is its time, in six digits.
+fn backup(volume: &str, time: i64) -> SavedState {
+    let saved = VolumeSnapshot {
+        id: format!("{time:06}"),
+        time: Timestamp(time),
+        stack: "shop".to_owned(),
+        ..VolumeSnapshot::default()
+    };
+    SavedState::of_backup(volume, saved)
+}
+
+/// It is complete one nanosecond after its time.
+fn snapshot(volume: &str, time: i64, reason: SnapshotReason) -> SavedState {
+    SavedState {
+        kind: StateKind::History(reason),
+        until: Timestamp(time + 1),
+        node: Some(HOME),
+        generation: Some((VolumeId::MIN, 1)),
+        backup: None,
+        ..backup(volume, time)
+    }
+}
+
+fn periodic(volume: &str, time: i64) -> SavedState {
+    snapshot(volume, time, Periodic)
+}
+
+fn on_standby(state: SavedState) -> SavedState {
+    SavedState { node: Some(STANDBY), ..state }
+}
+
+fn plain() -> TimelineVolume {
+    TimelineVolume {
+        created_at: Some(Timestamp(0)),
+        stack: "shop".to_owned(),
+        node: Some(HOME),
+        is_node_ready: true,
+        ..TimelineVolume::default()
+    }
+}
+
+fn shop(states: &[SavedState]) -> Timeline {
+    let subject = Subject::Stack("shop".to_owned());
+    let mut timeline = Timeline::of_cluster(&subject, &[], &[], &BTreeSet::new());
+    for state in states {
+        let volume = timeline.volumes.entry(state.volume.clone()).or_insert_with(plain);
+        volume.has_history |= state.kind.is_history();
+        volume.has_backup |= state.kind == StateKind::Backup;
+    }
+    timeline.add(states.iter().cloned());
+    timeline
+}
+
+fn volume<'t>(timeline: &'t mut Timeline, name: &str) -> &'t mut TimelineVolume {
+    timeline.volumes.entry(name.to_owned()).or_insert_with(plain)
+}
+
+fn at(time: i64) -> Target {
+    Target::At(Timestamp(time))
+}
+
+fn id(time: i64) -> Target {
+    Target::Id(format!("{time:06}"))
+}
+
+/// Such as `db@10 cache:Unprotected`.
+fn chosen(timeline: &Timeline, target: &Target) -> String {
+    let choice = timeline.choose(target, None).unwrap();
+    let states = choice.states.iter().map(|it| format!("{}@{}", it.volume, it.from.0));
+    let unchanged = choice.unchanged.iter().map(|it| format!("{}:{:?}", it.volume, it.reason));
+    Vec::from_iter(states.chain(unchanged)).join(" ")
+}
+
+#[test]
+fn time_selects_the_newest_state_that_was_complete_by_then() {
+    let timeline = shop(&[backup("db", 5), periodic("db", 10), periodic("db", 20)]);
+
+    for (time, expected) in [(5, "db@5"), (10, "db@5"), (20, "db@10"), (21, "db@20")] {
+        assert_eq!(chosen(&timeline, &at(time)), expected);
+    }
+    assert!(matches!(timeline.choose(&at(4), None), Err(RestoreError::TooEarly { .. })));
+    assert!(matches!(shop(&[]).choose(&at(4), None), Err(RestoreError::NothingSaved(_))));
+}
+
+#[test]
+fn time_skips_dumps_old_copies_and_backups_of_another_stack() {
+    let mut dump = backup("db", 6);
+    dump.backup.as_mut().unwrap().path = "dumps".to_owned();
+    let old = SavedState { kind: StateKind::OldCopy, ..periodic("db", 7) };
+    let mut timeline = shop(&[backup("db", 5), dump, old]);
+    timeline.states.push(SavedState { stack: "bank".to_owned(), ..backup("db", 8) });
+
+    assert_eq!(chosen(&timeline, &at(9)), "db@5");
+    assert_eq!(timeline.choose(&at(9), None).unwrap().warnings.len(), 1);
+    assert_eq!(chosen(&timeline, &id(7)), "db@7");
+}
+
+#[test]
+fn time_after_a_failover_ignores_the_node_that_was_cut_off() {
+    let new = SavedState { generation: Some((VolumeId::MIN, 2)), ..periodic("db", 20) };
+    let timeline = shop(&[periodic("db", 10), on_standby(new), periodic("db", 30)]);
+
+    assert_eq!(chosen(&timeline, &at(15)), "db@10");
+    assert_eq!(chosen(&timeline, &at(40)), "db@20");
+    assert_eq!(chosen(&timeline, &id(30)), "db@30");
+}
+
+#[test]
+fn replaced_state_is_restored_only_by_its_id_and_alone() {
+    let timeline = shop(&[periodic("db", 10), snapshot("db", 20, Replaced), periodic("files", 15)]);
+
+    assert!(matches!(timeline.choose(&at(25), None), Err(RestoreError::ReplacedBefore { .. })));
+    assert_eq!(chosen(&timeline, &id(20)), "db@20 files:NotReplaced");
+}
+
+#[test]
+fn volumes_of_one_task_get_the_same_moment() {
+    let mut timeline = shop(&[periodic("db", 10), periodic("wal", 10), periodic("db", 20)]);
+    assert_eq!(chosen(&timeline, &id(20)), "db@20 wal@10");
+
+    volume(&mut timeline, "db").mates = vec!["wal".to_owned()];
+    volume(&mut timeline, "wal").mates = vec!["db".to_owned()];
+
+    assert_eq!(chosen(&timeline, &at(30)), "db@10 wal@10");
+    assert_eq!(chosen(&timeline, &id(20)), "db@20 wal:Missing");
+}
+
+#[test]
+fn each_volume_without_a_state_is_named_with_its_reason() {
+    let mut timeline =
+        shop(&[snapshot("a", 10, Release), periodic("b", 20), backup("c", 5), periodic("d", 20)]);
+    volume(&mut timeline, "d").created_at = Some(Timestamp(15));
+    volume(&mut timeline, "e");
+
+    assert_eq!(chosen(&timeline, &at(12)), "a@10 c@5 b:Missing d:Absent e:Unprotected");
+    assert_eq!(chosen(&timeline, &id(10)), "a@10 b:Missing c:NoHistory d:Absent e:Unprotected");
+}
+
+#[test]
+fn removed_volume_returns_unless_the_stack_ran_without_it() {
+    let mut timeline = shop(&[periodic("db", 5), periodic("db", 20), snapshot("db", 30, Removed)]);
+    timeline.add([periodic("old", 5), snapshot("old", 10, Removed)].into_iter());
+
+    assert_eq!(chosen(&timeline, &at(8)), "db@5 old@5");
+    assert_eq!(chosen(&timeline, &at(25)), "db@20 old:Absent");
+    assert_eq!(chosen(&timeline, &at(40)), "db@30 old@10");
+}
+
+#[test]
+fn standby_is_used_only_if_the_home_is_down_or_the_user_asks() {
+    let node = |it: &Timeline, wanted| it.choose(&at(20), wanted).map(|it| it.states[0].node);
+    let mut timeline = shop(&[periodic("db", 10), on_standby(periodic("db", 10))]);
+    assert_eq!(node(&timeline, None).unwrap(), Some(HOME));
+    assert_eq!(timeline.moments()[0].volumes, ["db"]);
+
+    timeline.states.remove(0);
+    timeline.gaps.push(Gap::Node { id: HOME, host: "w1".to_owned(), why: "timeout".to_owned() });
+
+    assert!(matches!(node(&timeline, None), Err(RestoreError::HomeSilent(_))));
+    assert_eq!(node(&timeline, Some(STANDBY)).unwrap(), Some(STANDBY));
+    volume(&mut timeline, "db").is_node_ready = false;
+    assert_eq!(node(&timeline, None).unwrap(), Some(STANDBY));
+}
+
+#[test]
+fn repositories_are_read_only_where_history_does_not_reach() {
+    let mut timeline = shop(&[snapshot("db", 10, Release)]);
+    volume(&mut timeline, "db").has_backup = true;
+    volume(&mut timeline, "files").has_backup = true;
+
+    assert!(timeline.repositories_for(&id(10), None).is_empty());
+    assert_eq!(timeline.repositories_for(&at(20), None), ["files"]);
+    assert_eq!(timeline.repositories_for(&at(5), None), ["db", "files"]);
+    assert_eq!(timeline.repositories_for(&id(5), None), ["db", "files"]);
+    volume(&mut timeline, "recreated").created_at = Some(Timestamp(30));
+    assert_eq!(timeline.repositories_for(&at(20), None), ["files", "recreated"]);
+}
+
+#[test]
+fn short_or_ambiguous_id_selects_nothing() {
+    let timeline = shop(&[periodic("db", 1_000_001), periodic("db", 1_000_002)]);
+
+    assert!(matches!(timeline.find("100000"), Err(RestoreError::AmbiguousId(_))));
+    assert!(matches!(timeline.find(""), Err(RestoreError::NoSuchId { .. })));
+}
+
+/// Revision N has its restore point at 10 times N, except for the last. `None` is a rollback.
+fn released(outcomes: &[Option<DeploymentState>]) -> Timeline {
+    let mut timeline = shop(&[periodic("db", 1)]);
+    for (number, outcome) in (1..).zip(outcomes) {
+        let deployment = IdSource::seeded(number).draw();
+        let time = i64::try_from(number).unwrap() * 10;
+        timeline.deployments.push(DeploymentView {
+            id: deployment,
+            revision: number,
+            is_rollback: outcome.is_none(),
+            created_at: Timestamp(time - 11),
+            ..fixture::deployment(outcome.unwrap_or(Completed), Vec::new())
+        });
+        let revision = Some(StackRevision { deployment, number });
+        timeline.states.push(SavedState { revision, ..snapshot("db", time, Release) });
+    }
+    timeline.states.pop();
+    timeline
+}
+
+#[test]
+fn rollback_takes_the_point_before_the_last_release() {
+    let good = Some(Completed);
+    let bad = Some(RolledBack);
+    for (outcomes, expected, warnings) in [
+        ([good, good, good], "db@20", 0),
+        ([good, good, bad], "db@20", 0),
+        ([good, good, None], "db@10", 0),
+        ([good, None, good], "db@20", 0),
+        ([good, bad, bad], "db@20", 1),
+    ] {
+        let timeline = released(&outcomes);
+        let last = Target::BeforeRelease(None);
+
+        assert_eq!(chosen(&timeline, &last), expected, "{outcomes:?}");
+        assert_eq!(timeline.choose(&last, None).unwrap().warnings.len(), warnings);
+        assert_eq!(chosen(&timeline, &Target::BeforeRelease(Some(1))), "db@10");
+    }
+}
+
+#[test]
+fn rollback_without_its_point_does_not_take_an_older_one() {
+    let mut timeline = released(&[Some(Completed); 3]);
+    timeline.states.pop();
+
+    let refusal = timeline.choose(&Target::BeforeRelease(None), None);
+
+    assert!(matches!(refusal, Err(RestoreError::NoRestorePoint { .. })), "{refusal:?}");
+}
+
+#[test]
+fn rollback_is_refused_after_a_failed_point_or_a_restore() {
+    let last = Target::BeforeRelease(None);
+    let mut failed = released(&[Some(Completed); 2]);
+    let mut restored = failed.clone();
+    volume(&mut failed, "db").lacks_last_point = true;
+    restored.states.push(snapshot("db", 15, Replaced));
+
+    assert!(matches!(failed.choose(&last, None), Err(RestoreError::NoRestorePoint { .. })));
+    assert!(matches!(restored.choose(&last, None), Err(RestoreError::RestoredSince { .. })));
+    assert_eq!(chosen(&restored, &Target::BeforeRelease(Some(1))), "db@10");
+}
+
+#[test]
+fn rollback_finds_a_point_that_two_releases_share() {
+    let mut timeline = released(&[Some(Completed); 3]);
+    timeline.states.pop();
+    timeline.deployments[2].created_at = Timestamp(10);
+
+    assert_eq!(chosen(&timeline, &Target::BeforeRelease(None)), "db@10");
+}
+
+#[test]
+fn rollback_names_the_point_of_an_earlier_service_update() {
+    let timeline = shop(&[snapshot("db", 10, Release), snapshot("db", 20, Release)]);
+
+    let warnings = timeline.choose(&Target::BeforeRelease(None), None).unwrap().warnings;
+
+    assert!(warnings[0].ends_with("--snapshot 000010`"), "{warnings:?}");
+}
+
+#[test]
+fn time_just_after_a_release_does_not_mix_its_two_sides() {
+    let mut timeline = shop(&[snapshot("db", 10, Release), snapshot("files", 10, Release)]);
+    timeline.add([periodic("files", 20), periodic("db", 30)].into_iter());
+
+    assert_eq!(chosen(&timeline, &at(25)), "db@10 files@10");
+    assert_eq!(chosen(&timeline, &at(35)), "db@30 files@20");
+    assert_eq!(timeline.choose(&at(35), None).unwrap().taken_at(), Some(Timestamp(20)));
+}
+
+#[test]
+fn rollback_leaves_a_volume_that_the_release_has_added() {
+    let mut timeline = released(&[Some(Completed); 2]);
+    *volume(&mut timeline, "new") =
+        TimelineVolume { created_at: Some(Timestamp(9)), has_history: true, ..plain() };
+
+    assert_eq!(chosen(&timeline, &Target::BeforeRelease(None)), "db@10 new:Absent");
+}
+
+#[test]
+fn stack_has_its_own_volumes_and_names_the_external_ones() {
+    let tracked = |name: &str, stack: &str, service: &str| {
+        let mut volume = testkit::objects::volume(HOME);
+        volume.annotations.name = name.to_owned();
+        volume.annotations.fields.policy.history = (name == "db").then_some(Duration::MAX);
+        volume.stack = stack.to_owned();
+        ClusterVolume {
+            volume,
+            state: VolumeState::Ready,
+            node: Some(HOME),
+            hostname: String::new(),
+            problem: None,
+            services: vec![service.to_owned()],
+            copies: Vec::new(),
+            faults: Vec::new(),
+            standby_problem: None,
+            failover_node: None,
+            restore_node: None,
+        }
+    };
+    let volumes = [
+        tracked("db", "shop", "shop_db"),
+        tracked("wal", "shop", "shop_db"),
+        tracked("shared", "bank", "shop_web"),
+        tracked("ledger", "bank", "bank_db"),
+    ];
+    let services = ["shop_db", "shop_web"].map(str::to_owned).into();
+
+    let found = Timeline::of_cluster(&shop(&[]).subject, &volumes, &[], &services).volumes;
+
+    assert_eq!(Vec::from_iter(found.keys()), ["db", "shared", "wal"]);
+    assert_eq!(found["wal"].mates, ["db"]);
+    assert!(found["wal"].has_history && !found["shared"].has_history);
+    assert_eq!(found["shared"].exclusion, Some(UnchangedReason::External));
+}

@@ -1,0 +1,33 @@
+//! `swarm stack backup STACK`
+//!
+//! Saves all volumes of a stack as of one instant, and prints each one's snapshot.
+
+use swarm_client::{Client, VolumeOperation};
+use swarm_types::object::volume_operation::OperationKind;
+
+use super::name;
+use crate::cmd::volume::operation::Wait;
+use crate::output::Printer;
+
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "The tasks that mount the volumes are frozen together, on all nodes, for at most 2 s by default.
+A warning names each volume that is left out. Host folders are not saved.
+
+Example:
+  swarm stack backup shop"
+)]
+pub(crate) struct Backup {
+    /// Freeze members even if that exceeds the disruption budget of their service
+    #[arg(long, short)]
+    force: bool,
+    #[command(flatten)]
+    wait: Wait,
+    #[arg(value_parser = name)]
+    stack: String,
+}
+
+pub(crate) async fn run(args: Backup, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    let wanted = VolumeOperation::of_stack(OperationKind::Backup, &args.stack);
+    args.wait.run(client, &VolumeOperation { force: args.force, ..wanted }, out).await
+}
