@@ -104,7 +104,7 @@ impl Render for Address {
 }
 
 /// The name of a stack is the value of a label, and so may contain any character.
-fn encode(name: &str) -> String {
+pub(crate) fn encode(name: &str) -> String {
     form_urlencoded::byte_serialize(name.as_bytes()).collect()
 }
 

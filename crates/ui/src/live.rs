@@ -4,6 +4,8 @@
 //! differs from the last one, and `assets/script.js` changes the elements that differ. Answers that
 //! need other nodes come later, in [`Readings`], so a silent node delays no page.
 
+pub(crate) mod timeline;
+
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +45,10 @@ pub(crate) struct Readings {
     pub(crate) graphs: Graphs,
     /// The backups of the page's volume, or the error; `None` until the node answers.
     pub(crate) snapshots: Option<Result<Vec<VolumeSnapshot>, String>>,
+    /// The snapshots and old copies of the page's stack; `None` until the nodes answer.
+    pub(crate) history: Option<timeline::Saved>,
+    /// Its backups; `None` until the repositories answer.
+    pub(crate) backups: Option<timeline::Saved>,
     /// The effect of losing each node.
     pub(crate) forecasts: Vec<(NodeId, Forecast)>,
 }
@@ -57,6 +63,7 @@ pub(crate) async fn follow(address: &Address, visitor: &Visitor, sender: &Sender
         sent = send_pages(address, visitor, sender, &latest, readings.subscribe()) => sent,
         () = read_usage(address, &visitor.client, clusters.clone(), &readings) => Ok(()),
         () = read_snapshots(address, visitor, clusters.clone(), &readings) => Ok(()),
+        () = timeline::read(address, visitor, clusters.clone(), &readings) => Ok(()),
         () = read_forecasts(address, &visitor.client, clusters.clone(), &readings) => Ok(()),
     };
     if let Err(error) = sent {

@@ -46,6 +46,17 @@ def shop():
     swarm("stack", "deploy", "--detach=false", "-c", str(Path(__file__).with_name("shop.yaml")), "shop")
 
 
+@functools.cache
+def repository():
+    """Gives the cluster a backup repository."""
+    folder = Path(os.environ["SWARM_SOCKET"]).parents[2] / "repository"
+    folder.mkdir()
+    secret = Path(scratch.name) / "backup.env"
+    secret.write_text("RESTIC_PASSWORD=page\n")
+    swarm("secret", "create", "backup", str(secret))
+    swarm("update", "--backup-repository", str(folder), "--backup-secret", "backup")
+
+
 def create_pending(name, replicas):
     """Creates a service whose tasks wait for a node, so that they need no image and no memory."""
     options = ["--detach", "--no-resolve-image", "--constraint", "node.labels.disk==none"]
@@ -75,10 +86,10 @@ def origin_of(address):
     return f"https://{urlsplit(address).netloc}"
 
 
-def open_browser(origin):
+def open_browser(origin, **options):
     """A page without a session. Its `errors` collects exceptions and violations of the CSP."""
     # The certificate is from the cluster's own root.
-    context = chromium().new_context(base_url=origin, viewport=DESKTOP, ignore_https_errors=True)
+    context = chromium().new_context(base_url=origin, viewport=DESKTOP, ignore_https_errors=True, **options)
     context.set_default_timeout(PATIENCE * 1000)
     page = context.new_page()
     page.errors = []
@@ -87,10 +98,10 @@ def open_browser(origin):
     return page
 
 
-def log_in(user=None):
+def log_in(user=None, **options):
     """Opens the link of `swarm ui`, and returns the page at the overview."""
     link = re.search(r"https://\S+", swarm("ui", "--print", user=user))[0]
-    page = open_browser(origin_of(link))
+    page = open_browser(origin_of(link), **options)
     page.link = link
     page.goto(link)
     page.get_by_role("button", name="Log in").click()
@@ -99,9 +110,9 @@ def log_in(user=None):
 
 
 class PageTest(unittest.TestCase):
-    def log_in(self, user=None):
+    def log_in(self, user=None, **options):
         """As `log_in`. The test fails if a script of the page does."""
-        page = log_in(user)
+        page = log_in(user, **options)
         self.addCleanup(page.context.close)
         self.addCleanup(lambda: self.assertEqual(page.errors, []))
         return page

@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 
 import screenshots
-from harness import PageTest, dev, expect, scratch, shop, swarm
+from harness import PageTest, dev, expect, repository, scratch, shop, swarm
 from scriptkit import wait_for
 
 BLOG = """
@@ -32,11 +32,8 @@ class Outage(PageTest):
     @classmethod
     def setUpClass(cls):
         shop()
-        folder, repository = Path(scratch.name), Path(os.environ["SWARM_SOCKET"]).parents[2] / "repository"
-        repository.mkdir()
-        (folder / "backup.env").write_text("RESTIC_PASSWORD=outage\n")
-        swarm("secret", "create", "backup", str(folder / "backup.env"))
-        swarm("update", "--backup-repository", str(repository), "--backup-secret", "backup")
+        repository()
+        folder = Path(scratch.name)
         (folder / "blog.yaml").write_text(BLOG)
         swarm("stack", "deploy", "--detach=false", "-c", str(folder / "blog.yaml"), "blog")
         cls.addClassCleanup(swarm, "stack", "rm", "blog")

@@ -12,6 +12,7 @@ use swarm_types::{Node, proxy};
 
 use super::Action;
 use crate::Visitor;
+use crate::address::encode;
 
 /// An object with actions.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +20,10 @@ pub(crate) enum Target<'a> {
     Stack(&'a str),
     /// A stack, and the revision to return to.
     Deployment(&'a str, u64),
+    /// A stack whose data can go back to a time that the user enters.
+    History(&'a str),
+    /// A stack, and the id of a restore point or a backup.
+    Moment(&'a str, &'a str),
     /// Also a job.
     Service(&'a ServiceRow),
     Volume(&'a ClusterVolume),
@@ -34,15 +39,17 @@ pub(crate) fn buttons(visitor: &Visitor, target: Target<'_>) -> Markup {
         let needed = [swarm_access::Action::Call(call), swarm_access::Action::Change(stack)];
         needed.into_iter().all(|it| authorize(&caller, it).is_ok())
     });
-    let (revision, suffix) = match target {
+    let (parameter, suffix) = match target {
         Target::Deployment(_, revision) => (format!("&revision={revision}"), " to this"),
+        Target::History(_) => (String::new(), " to a time"),
+        Target::Moment(_, id) => (format!("&snapshot={}", encode(id)), ""),
         _ => (String::new(), ""),
     };
     html! {
         @if !actions.is_empty() {
             span.actions {
                 @for action in &actions {
-                    button.button type="button" data-ask={ (action.address(id)) (revision) } {
+                    button.button type="button" data-ask={ (action.address(id)) (parameter) } {
                         (action.words().1) (suffix)
                     }
                 }
@@ -62,6 +69,9 @@ fn offered(target: Target<'_>) -> (&str, &str, Vec<Action>) {
     match target {
         Target::Stack(stack) | Target::Deployment(stack, _) => {
             (stack, stack, vec![Action::RollBackStack])
+        }
+        Target::History(stack) | Target::Moment(stack, _) => {
+            (stack, stack, vec![Action::RestoreStack])
         }
         Target::Service(ServiceRow { service, .. }) => {
             let mode = service.spec.mode;

@@ -6,6 +6,7 @@
 
 mod buttons;
 mod node;
+mod restore;
 mod service;
 mod stack;
 mod volume;
@@ -13,14 +14,16 @@ mod volume;
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
+use swarm_client::timeline::RestorePlan;
 use swarm_client::{Client, ClientError, RefusalCode, VolumeOperation, WriteMode};
 use swarm_types::defaults::PROGRESS_DEADLINE;
 use swarm_types::disruption::Disruption;
 use swarm_types::spec::node::NodeSpec;
 use swarm_types::spec::service::ServiceSpec;
-use swarm_types::{Node, Service};
+use swarm_types::{Node, RequestId, Service};
 
 use crate::Visitor;
+use crate::address::encode;
 use crate::response::{self, HTML};
 pub(crate) use buttons::{Target, buttons, logout};
 
@@ -34,6 +37,7 @@ enum Action {
     RollBackService,
     RunJob,
     RollBackStack,
+    RestoreStack,
     BackUp,
     FailOver,
     Restore,
@@ -42,12 +46,13 @@ enum Action {
 }
 
 impl Action {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Scale,
         Self::Restart,
         Self::RollBackService,
         Self::RunJob,
         Self::RollBackStack,
+        Self::RestoreStack,
         Self::BackUp,
         Self::FailOver,
         Self::Restore,
@@ -63,6 +68,7 @@ impl Action {
             Self::RollBackService => ("rollback", "Roll back", "RollbackService"),
             Self::RunJob => ("run", "Run", "UpdateService"),
             Self::RollBackStack => ("stack-rollback", "Roll back", "RollbackStack"),
+            Self::RestoreStack => ("stack-restore", "Restore", "RestoreStack"),
             Self::BackUp => ("backup", "Back up", "StartVolumeOperation"),
             Self::FailOver => ("failover", "Fail over", "StartVolumeOperation"),
             Self::Restore => ("restore", "Restore", "StartVolumeOperation"),
@@ -72,8 +78,7 @@ impl Action {
     }
 
     fn address(self, target: &str) -> String {
-        let target: String = form_urlencoded::byte_serialize(target.as_bytes()).collect();
-        format!("/actions/{}?target={target}", self.words().0)
+        format!("/actions/{}?target={}", self.words().0, encode(target))
     }
 }
 
@@ -85,6 +90,14 @@ struct Request {
     target: String,
     replicas: Option<u64>,
     revision: Option<u64>,
+    /// The id of the moment to which a stack goes back.
+    snapshot: Option<String>,
+    /// Or its time, in seconds since the Unix epoch.
+    at: Option<u64>,
+    /// The id of the planned restore, which its undo command names.
+    id: Option<RequestId>,
+    /// The browser's time zone, such as `Europe/Berlin`.
+    zone: Option<String>,
     /// The version that the question showed.
     version: Option<u64>,
 }
@@ -105,6 +118,7 @@ enum Write {
     UpdateService(Box<Service>, Box<ServiceSpec>),
     RollBackService(Box<Service>),
     RollBackStack { stack: String, revision: Option<u64> },
+    RestoreStack(Box<RestorePlan>),
     StartOperation(VolumeOperation),
     UpdateNode(Box<Node>, Box<NodeSpec>),
 }
@@ -154,6 +168,12 @@ pub(crate) async fn ask(visitor: &Visitor, name: &str, query: &str) -> Response 
         if request.action == Action::Scale && request.replicas.is_none() {
             return service::replicas_form(&visitor.client, &request).await;
         }
+        if request.action == Action::RestoreStack
+            && request.snapshot.is_none()
+            && request.at.is_none()
+        {
+            return Ok(restore::time_form(&request));
+        }
         Ok(request.question(&visitor.client).await?.render(&request))
     };
     answer(asked.await)
@@ -201,20 +221,31 @@ impl Request {
             parsed.map_err(|_| Refusal::invalid(format!("{name} must be a whole number.")))
         };
         let target = text("target").filter(|it| !it.is_empty());
+        let id = text("id").map(|it| it.parse::<RequestId>()).transpose();
         Ok(Self {
             action,
             target: target.ok_or_else(|| Refusal::invalid("The action has no target."))?,
             replicas: number("replicas")?,
             revision: number("revision")?,
+            snapshot: text("snapshot"),
+            at: number("at")?,
+            id: id.map_err(|_| Refusal::invalid("The id is not valid."))?,
+            zone: text("zone"),
             version: number("version")?,
         })
     }
 
     fn address(&self) -> String {
-        let numbers =
-            [("replicas", self.replicas), ("revision", self.revision), ("version", self.version)];
+        let numbers = [
+            ("replicas", self.replicas),
+            ("revision", self.revision),
+            ("at", self.at),
+            ("version", self.version),
+        ];
         let numbers = numbers.into_iter().filter_map(|(name, it)| Some(format!("&{name}={}", it?)));
-        self.action.address(&self.target) + &numbers.collect::<String>()
+        let snapshot = self.snapshot.as_ref().map(|it| format!("&snapshot={}", encode(it)));
+        let id = self.id.map(|it| format!("&id={it}"));
+        self.action.address(&self.target) + &numbers.chain(snapshot).chain(id).collect::<String>()
     }
 
     async fn question(&self, client: &Client) -> Result<Question, Refusal> {
@@ -228,6 +259,7 @@ impl Request {
             Action::RollBackService => service::roll_back(service::read(client, target).await?),
             Action::RunJob => service::run(client, target).await,
             Action::RollBackStack => stack::roll_back(client, target, self.revision).await,
+            Action::RestoreStack => restore::question(client, self).await,
             Action::BackUp => volume::back_up(client, target).await,
             Action::FailOver => volume::fail_over(client, target).await,
             Action::Restore => volume::restore(client, target).await,
@@ -239,11 +271,17 @@ impl Request {
 
 impl Question {
     fn render(&self, request: &Request) -> Markup {
-        let confirmed = Request { version: Some(self.version), ..request.clone() };
+        let (effects, id) = match &self.write {
+            Write::RestoreStack(plan) => {
+                (restore::render(plan, request.zone.as_deref()), Some(plan.request.request))
+            }
+            _ => (html! { ul { @for effect in &self.effects { li { (effect) } } } }, None),
+        };
+        let confirmed = Request { version: Some(self.version), id, ..request.clone() };
         html! {
             form method="dialog" {
                 h2 { (self.title) "?" }
-                ul { @for effect in &self.effects { li { (effect) } } }
+                (effects)
                 footer {
                     button.button autofocus { "Cancel" }
                     button.button.primary type="button" data-run=(confirmed.address()) {
@@ -263,6 +301,7 @@ impl Question {
                 let mode = WriteMode::IfVersion(self.version);
                 client.rollback_stack(stack, *revision, PROGRESS_DEADLINE, mode).await?.warnings
             }
+            Write::RestoreStack(plan) => client.start_restore(plan).await?.warnings,
             Write::StartOperation(wanted) => client.start_volume_operation(wanted).await?.warnings,
             Write::UpdateNode(node, spec) => {
                 client.update_node(node, spec, Disruption::WithinBudget).await?

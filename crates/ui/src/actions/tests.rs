@@ -45,7 +45,13 @@ fn each_action_names_a_known_call() {
 #[test]
 fn a_confirmed_request_keeps_its_parameters() {
     let request = Request::parse("stack-rollback", "target=a%26version%3D1&revision=3").unwrap();
-    let confirmed = Request { version: Some(7), ..request };
+    let confirmed = Request {
+        version: Some(7),
+        snapshot: Some("b&at=2".to_owned()),
+        at: Some(9),
+        id: Some(IdSource::seeded(1).draw()),
+        ..request
+    };
 
     let address = confirmed.address();
 

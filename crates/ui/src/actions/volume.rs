@@ -1,6 +1,7 @@
 //! The questions about the backup, the failover and the restore of a volume.
 
 use swarm_client::{Client, ClientError, ClusterVolume, Consistency, VolumeOperation};
+use swarm_types::history::RestoreSource;
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::{format_duration, human_duration};
 use swarm_types::volume_policy::DEFAULT_MAX_PAUSE;
@@ -57,7 +58,7 @@ pub(super) async fn restore(client: &Client, id: &str) -> Result<Question, Refus
     let (node, backup) = listed.restore_node.zip(backup).ok_or_else(Refusal::outdated)?;
     let operation = VolumeOperation {
         node: Some(node),
-        snapshot: backup.snapshot.clone(),
+        source: Some(RestoreSource::backup(name, &backup.snapshot)),
         with_group: true,
         ..VolumeOperation::new(OperationKind::Restore, name)
     };

@@ -47,8 +47,15 @@
   dialog.className = 'question';
   document.body.append(dialog);
 
+  // A question shows its times in the browser's zone.
+  const zone = encodeURIComponent(Intl.DateTimeFormat().resolvedOptions().timeZone);
+  const question = (address) => send('GET', `${address}&zone=${zone}`);
+  const timeFields = () => dialog.querySelectorAll('input[type=datetime-local]');
+
   function show(html) {
     dialog.innerHTML = html;
+    const localNow = new Date(Date.now() - new Date().getTimezoneOffset() * 60000);
+    for (const field of timeFields()) field.value = field.max = localNow.toISOString().slice(0, 19);
     if (!dialog.open) dialog.showModal();
     const first = dialog.querySelector('[autofocus]');
     first?.focus();
@@ -78,7 +85,7 @@
   document.addEventListener('click', (event) => {
     const button = event.target.closest('button');
     const { ask, run, close, logout } = button?.dataset ?? {};
-    if (ask) load(button, send('GET', ask));
+    if (ask) load(button, question(ask));
     if (run) load(button, send('POST', run, { 'x-csrf-token': localStorage.csrf ?? '' }));
     if (close !== undefined) dialog.close();
     if (logout !== undefined) load(button, logOut());
@@ -88,7 +95,8 @@
     const form = event.target;
     if (!form.dataset.next) return;
     event.preventDefault();
-    const address = `${form.dataset.next}&${new URLSearchParams(new FormData(form))}`;
-    load(form.querySelector('.primary'), send('GET', address));
+    const values = new URLSearchParams(new FormData(form));
+    for (const field of timeFields()) values.set(field.name, new Date(field.value) / 1000);
+    load(form.querySelector('.primary'), question(`${form.dataset.next}&${values}`));
   });
 })();

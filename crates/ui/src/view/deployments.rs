@@ -12,20 +12,21 @@ use super::{Scene, history, stacks};
 use crate::actions::{self, Target};
 use crate::address::{Address, Source};
 
-pub(super) fn table(deployments: &[DeploymentView]) -> Markup {
-    let rows = html! {
-        @for it in deployments {
-            tr {
-                td { a href=(Address::Deployment(it.stack.clone(), it.revision)) { "Revision " (it.revision) } }
-                td { (state(it)) }
-                td.text { (release_name(it)) }
-                td.text { (summary(it)) }
-                td.dim.text data-label="by" { (it.caller) }
-                td { (time(it.created_at)) }
+/// A row of the stack's timeline.
+pub(super) fn row(it: &DeploymentView) -> Markup {
+    let name = release_name(it);
+    html! {
+        tr id={ "revision-" (it.revision) } {
+            td { a href=(Address::Deployment(it.stack.clone(), it.revision)) { "Revision " (it.revision) } }
+            td { (time(it.created_at)) }
+            td { (state(it)) }
+            td.text colspan="2" {
+                @if !name.is_empty() { (name) ": " }
+                (summary(it))
+                @if !it.caller.is_empty() { span.dim { " by " (it.caller) } }
             }
         }
-    };
-    parts::table(&["Deployment", "State", "Release", "Changes", "By", "Started"], rows)
+    }
 }
 
 fn state(deployment: &DeploymentView) -> Markup {

@@ -72,11 +72,7 @@ fn outcome(outcome: RunOutcome) -> Markup {
 /// Terms of a `dl`; nothing for a service that is not a job.
 pub(super) fn facts(service: &Service, now: Timestamp) -> Markup {
     let Some(job) = service.job else { return Markup::default() };
-    let next = service
-        .spec
-        .schedule()
-        .filter(|_| !service.is_stopped())
-        .and_then(|it| it.next_run(&job, now));
+    let next = service.active_schedule().and_then(|it| it.next_run(&job, now));
     let success = job.last_run.map(|it| it.succeeded_at).filter(|at| *at != Timestamp::default());
     let missed = job.skipped + job.missed;
     html! {

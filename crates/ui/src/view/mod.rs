@@ -21,6 +21,7 @@ mod routes;
 mod services;
 mod stacks;
 mod tasks;
+mod timeline;
 mod volumes;
 
 use axum::http::StatusCode;

@@ -123,7 +123,7 @@ pub(super) fn image(image: &str) -> Markup {
 }
 
 /// A message of the managers, with short digests. Text in backticks becomes code.
-pub(super) fn message(text: &str) -> Markup {
+pub(crate) fn message(text: &str) -> Markup {
     let text = short_digests(text);
     html! {
         @for (index, part) in text.split('`').enumerate() {

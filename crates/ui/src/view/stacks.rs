@@ -8,7 +8,7 @@ use swarm_types::route::RouteStatus;
 use super::layout::Page;
 use super::parts::{Tone, badge, card, counted, empty, more, time};
 use super::{
-    Scene, deployments, failures, forecast, outages, problems, routes, services, tasks, volumes,
+    Scene, failures, forecast, outages, problems, routes, services, tasks, timeline, volumes,
 };
 use crate::actions::{self, Target};
 use crate::address::{Address, Source};
@@ -70,9 +70,7 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
             (forecast::line(scene, name))
         }))
         @if !routes.is_empty() { (card("routes", "Routes", routes::table(&routes))) }
-        @if !cluster.deployments.is_empty() {
-            (card("deployments", "Deployments", deployments::table(&cluster.deployments)))
-        }
+        (timeline::card(scene, name, &volumes))
         (tasks::graphs(scene, None))
         @if !volumes.is_empty() { (card("volumes", "Volumes", volumes::table(scene, &volumes))) }
     };

@@ -1,6 +1,9 @@
+mod timeline;
+
 use swarm_client::{ClusterVolume, ServiceRow, VolumeState};
 use swarm_docker_json::view::fixture;
 use swarm_types::fault::Fault;
+use swarm_types::object::deployment::{DeploymentFailure, DeploymentState, DeploymentView};
 use swarm_types::object::pool::PoolReport;
 use swarm_types::object::volume::ReportedVolume;
 use swarm_types::object::volume_operation::OperationKind;
@@ -54,6 +57,29 @@ fn problem(kind: ProblemKind, object: &str, text: &str) -> Problem {
         advice: String::new(),
         cause: None,
         fault: None,
+    }
+}
+
+fn deployment(revision: u64) -> DeploymentView {
+    DeploymentView {
+        id: IdSource::seeded(1).draw(),
+        stack: "shop".to_owned(),
+        revision,
+        caller: String::new(),
+        provenance: Default::default(),
+        build_commits: Vec::new(),
+        is_first: false,
+        is_rollback: false,
+        target_revision: 0,
+        index: 0,
+        created_at: Timestamp(0),
+        state: DeploymentState::Completed,
+        failures: Vec::new(),
+        services: Vec::new(),
+        offers_data_rollback: false,
+        drifted_services: Vec::new(),
+        stopped_services: Vec::new(),
+        lost_images: Vec::new(),
     }
 }
 
@@ -170,7 +196,6 @@ async fn outage_after_a_release_blames_the_release() {
 #[tokio::test]
 async fn page_of_a_deployment_says_that_it_was_not_rolled_back_and_why() {
     use swarm_types::fault::RolloutFault;
-    use swarm_types::object::deployment::{DeploymentFailure, DeploymentState, DeploymentView};
     let changed = RolloutFault::DataChanged {
         service: "db".into(),
         volume: "pg".into(),
@@ -178,23 +203,9 @@ async fn page_of_a_deployment_says_that_it_was_not_rolled_back_and_why() {
     };
     let mut cluster = cluster(&[]);
     cluster.deployments = vec![DeploymentView {
-        id: IdSource::seeded(1).draw(),
-        stack: "shop".to_owned(),
-        revision: 2,
-        caller: String::new(),
-        provenance: Default::default(),
-        build_commits: Vec::new(),
-        is_first: false,
-        is_rollback: false,
-        target_revision: 0,
-        index: 0,
-        created_at: Timestamp(0),
         state: DeploymentState::NotRolledBack,
         failures: vec![DeploymentFailure::new("db", changed)],
-        services: Vec::new(),
-        drifted_services: Vec::new(),
-        stopped_services: Vec::new(),
-        lost_images: Vec::new(),
+        ..deployment(2)
     }];
 
     let page = html_of(&Address::Deployment("shop".to_owned(), 2), &cluster);
@@ -295,6 +306,8 @@ fn pooled_cluster() -> Cluster {
         standby_problem: None,
         failover_node: None,
         restore_node: None,
+        history: None,
+        history_fault: None,
     };
     let node_indexes = [(nodes[0].id, 0), (nodes[1].id, 1)].into();
     Cluster { nodes: nodes.into(), node_indexes, volumes: vec![listed], ..Cluster::default() }

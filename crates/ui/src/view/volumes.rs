@@ -44,6 +44,7 @@ pub(super) fn table(scene: &Scene<'_>, volumes: &[&ClusterVolume]) -> Markup {
                 td { (state(scene.cluster, listed)) }
                 td data-label="on" { (place(scene.cluster, listed)) }
                 td.text data-label="used by" { (services(listed)) }
+                td data-label="history" { (history(listed)) }
                 td data-label="standby" {
                     (standby(scene.cluster, volume).unwrap_or_else(|| html! { span.dim { "none" } }))
                 }
@@ -53,8 +54,17 @@ pub(super) fn table(scene: &Scene<'_>, volumes: &[&ClusterVolume]) -> Markup {
             }
         }
     };
-    let columns =
-        ["Volume", "State", "Node", "Services", "Standby", "Last backup", "Next backup", ""];
+    let columns = [
+        "Volume",
+        "State",
+        "Node",
+        "Services",
+        "History",
+        "Standby",
+        "Last backup",
+        "Next backup",
+        "",
+    ];
     parts::table(&columns, rows)
 }
 
@@ -77,6 +87,13 @@ fn place(cluster: &Cluster, listed: &ClusterVolume) -> Markup {
 
 fn services(listed: &ClusterVolume) -> Markup {
     html! { @for name in &listed.services { (service_link(name)) " " } }
+}
+
+fn history(listed: &ClusterVolume) -> Markup {
+    match listed.history_summary() {
+        Some(summary) => html! { (summary) },
+        None => html! { span.dim { "none" } },
+    }
 }
 
 /// Node and age of the standby copy; `None` if the volume neither has nor needs one.
@@ -114,6 +131,7 @@ pub(super) fn page(scene: &Scene<'_>, name: &str) -> Option<Page> {
             (fact("Node", place(cluster, listed)))
             (fact("Scope", volume.scope.as_str()))
             (fact("Services", services(listed)))
+            (fact("History", history(listed)))
             (fact("Last backup", last_backup(volume)))
             (fact("Next backup", next_backup(volume, scene.now)))
             (fact("Schedule", label(BACKUP_SCHEDULE_LABEL)))
