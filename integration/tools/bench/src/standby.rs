@@ -13,10 +13,11 @@ use crate::cluster::HostLoad;
 use crate::figure::{figure, median, millis, note, spread};
 use crate::process::machine_cpu;
 use crate::{Effort, Outcome, Result, dev_cluster, setting};
+pub(crate) use rig::{MEGABYTES_PER_SCALE, SERVER_OPTIONS};
 use rig::{NEVER, Rig, WAIT};
 
 /// An application's load, which leaves the machine some capacity.
-const STEADY: &str = "--client 2 --rate 150";
+pub(crate) const STEADY: &str = "--client 2 --rate 150";
 /// The change that each measured round sends.
 const CHANGE: &str = "--client 4 --transactions 250";
 

@@ -18,10 +18,10 @@ pub(super) const WAIT: Wait =
 /// For polls that run a command.
 const SLOW_WAIT: Wait = WAIT.every(Duration::from_millis(250));
 /// Megabytes of tables for each unit of `pgbench`'s scale.
-const MEGABYTES_PER_SCALE: u32 = 15;
+pub(crate) const MEGABYTES_PER_SCALE: u32 = 15;
 /// Commits are durable. Frequent checkpoints age the files, and no vacuum adds to a measured change.
-const SERVER_OPTIONS: &str = "-c shared_buffers=128MB -c max_wal_size=512MB -c autovacuum=off \
-                              -c wal_level=minimal -c max_wal_senders=0";
+pub(crate) const SERVER_OPTIONS: &str = "-c shared_buffers=128MB -c max_wal_size=512MB -c autovacuum=off \
+                                         -c wal_level=minimal -c max_wal_senders=0";
 
 pub(super) struct Rig {
     pub(super) cluster: Cluster,
