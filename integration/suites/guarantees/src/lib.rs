@@ -30,6 +30,8 @@ pub enum Mode {
     Crash,
     /// Exits with 1 after its first row.
     CrashAfterWrite,
+    /// Deletes all rows and exits with 1, as a bad migration does.
+    DropRows,
     /// Serves for 4 s, and exits with 1.
     CrashLate,
     /// Exits with 0 at once, as a migration does.
@@ -41,6 +43,12 @@ impl Mode {
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         serde_json::from_value(name.into()).ok()
+    }
+
+    /// Whether the witness exits with 1 before it serves.
+    #[must_use]
+    pub const fn fails_at_once(self) -> bool {
+        matches!(self, Self::Crash | Self::CrashAfterWrite | Self::DropRows)
     }
 
     /// Whether the witness serves until it is stopped.
@@ -133,8 +141,10 @@ pub enum Report {
     Opened(usize, Found),
     /// It serves, and acknowledges this total of its own rows. Sent four times a second.
     Serving(usize, usize),
-    /// Its store lacks rows that it has acknowledged.
+    /// Its store lacks rows that it has acknowledged. It exits with 1.
     LostRows(usize),
+    /// It deletes all rows after the reply, and exits with 1.
+    Dropping(usize),
     /// It was asked to stop, and keeps its store open for the seconds in its variable `DRAIN`.
     Draining(usize),
     /// It exits with this code.
@@ -146,6 +156,15 @@ pub enum Report {
 pub struct Reply {
     /// The id of the witness.
     pub id: usize,
-    /// The witness must exit with 1.
-    pub crash: bool,
+    /// What the witness must do instead of serving.
+    pub mishap: Option<Mishap>,
+}
+
+/// An order of the judge to a serving witness.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Mishap {
+    /// Exit with 1.
+    Crash,
+    /// Delete all rows, and exit with 1.
+    DropRows,
 }

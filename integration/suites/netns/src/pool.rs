@@ -75,12 +75,30 @@ impl Pool {
         names(&self.volume_dir).filter(|it| it.starts_with(&prefix)).collect()
     }
 
-    /// Waits until each subvolume belongs to a volume, and no volume links to a missing one.
+    /// The folder of each snapshot in the history of any volume, by the snapshot's id.
+    #[must_use]
+    pub fn history(&self) -> Vec<(String, PathBuf)> {
+        let entries = self.histories().into_iter().flat_map(fs::read_dir).flatten().flatten();
+        let snapshot = |entry: fs::DirEntry| {
+            let link = fs::read_link(entry.path()).ok()?;
+            let files = self.volume_dir.join(link.strip_prefix("..").ok()?);
+            Some((entry.file_name().into_string().ok()?, files))
+        };
+        entries.filter_map(snapshot).collect()
+    }
+
+    fn histories(&self) -> Vec<PathBuf> {
+        let top = self.volume_dir.join(".history");
+        names(&top).map(|it| top.join(it)).collect()
+    }
+
+    /// Waits until each subvolume belongs to a volume or a history, and nothing links to a missing one.
     #[track_caller]
     pub fn await_no_leak(&self) {
         until(&format!("the links in {:?} match its pool", self.volume_dir), || {
             let volumes = names(&self.volume_dir).filter(|it| !it.starts_with('.'));
-            let folders = volumes.flat_map(|it| fs::read_dir(self.volume_dir.join(it)));
+            let owners = volumes.map(|it| self.volume_dir.join(it)).chain(self.histories());
+            let folders = owners.flat_map(fs::read_dir);
             let links = folders.flatten().flatten().flat_map(|it| fs::read_link(it.path()));
             let key = |link: PathBuf| Some(link.parent()?.file_name()?.to_str()?.to_owned());
             let linked = BTreeSet::from_iter(links.filter_map(key));

@@ -2,7 +2,7 @@
 //!
 //! `{a|b}` is one of its parts. `{name}` is a variable of `Operator::variable`, with one value for the
 //! whole action. An action is skipped if a variable has no value, such as `{volume}` in a stack
-//! without one. `{on-host}`, `{by-up}` and `{by-swarm}` are only such conditions on the user.
+//! without one. `{on-host}`, `{goes-back}`, `{by-up}` and `{by-swarm}` are only such conditions on the user.
 //!
 //! The step `UNDO` takes back the `set` steps of its action. `STAGING` before a command runs it for a
 //! second project on the same files.
@@ -34,6 +34,22 @@ pub(crate) const DATA_ACTIONS: &[&str] = &[
     "set {service} mount={any-mount} volume=external; {deploy}; UNDO; {deploy}",
     "STAGING {deploy}; {deploy}; STAGING swarm stack rm STACK",
     "swarm stack rm STACK; STAGING {deploy}; {deploy}; STAGING swarm stack rm STACK; {deploy}",
+];
+
+/// Mistakes and their ways back, for a user whose service `db` has a volume with history.
+pub(crate) const UNDO_ACTIONS: &[&str] = &[
+    "mark; drop-rows db; {restore} {--at MARK|--snapshot MARK-ID} STACK",
+    "mark; drop-rows db; mark; {restore} --at '{3|8|20|60}s ago' STACK; {undo}",
+    "mark; set db image={bare-image} value={n}; {deploy}; {restore} --at MARK STACK; {undo}; {undo}; {deploy}",
+    "set migrate restart=none mount=data mode=drop-rows value={n}; set web value={n}; {deploy}; {rollback-data}; set migrate mode=complete; {deploy}",
+    "set db image={bare-image} mode={drop-rows|crash-after-write}; {deploy}; {rollback-data}; UNDO; {deploy}",
+    "mark; {swarm down|swarm stack rm STACK}; {swarm|docker} volume rm {volume}; {restore} --at {MARK|'0s ago'} STACK; {deploy}",
+    "mark; swarm stack rm STACK; swarm volume rm {volume}; {deploy}; {restore} --snapshot MARK-ID STACK; {undo}",
+    "mark; interrupt=40000ms swarm volume {move|move|reset --force} {volume}; {restore} --at MARK STACK; {undo}",
+    "swarm volume update --label-add swarm.volume.standby=10s {volume}; mark; await-standby {volume}; drop-rows db; interrupt=40000ms swarm volume failover {|--force} {volume}; {restore} --at MARK STACK",
+    "interrupt=60000ms swarm stack backup STACK; {restore} --at '0s ago' {|--dry-run} STACK",
+    "mark; swarm stack rm STACK; deployer swarm volume expire {volume} MARK-ID; deployer swarm volume {rm --purge|update --label-rm swarm.volume.history} {volume}; {restore} --at MARK STACK; {deploy}",
+    "deployer swarm stack snapshots --format json {other-stack}; deployer swarm volume restore --at '0s ago' --as STACK_loot{n} {other-stack}_data",
 ];
 
 pub(crate) const STACK_ACTIONS: &[&str] = &[
@@ -144,6 +160,8 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "WORK; ALL: set {service} image={image}; ALL: {deploy} --detach; {kill-daemon|kill-all} {node}; heal",
     "ALL: set {service} registry={public|private}; ALL: {deploy}; WORK; ALL: move-tag {pulled}; ALL: expire-login; power-off {spare-node}; heal; ALL: log-in",
     "ALL: set {service} registry={public|private}; ALL: {deploy}; ALL: move-tag {pulled}; rate-limit; WORK; {power-off|drain} {spare-node}; heal",
+    "WORK; ALL: {goes-back}mark; ALL: {goes-back}drop-rows db; ALL: {goes-back}{restore} --detach --at MARK STACK; {kill-daemon|kill-containerd|kill-all} {node}; heal",
+    "WORK; ALL: {goes-back}swarm volume update --label-add swarm.volume.standby=5s {volume}; ALL: {goes-back}mark; ALL: {goes-back}await-standby {volume}; power-off {spare-node}; ALL: {goes-back}interrupt=40000ms swarm volume failover --force {volume}; ALL: {goes-back}{restore} --force --at MARK STACK; heal",
     "WORK; shutdown {each-node}; heal",
     "WORK; kill-all {each-node}; heal",
     "swarm update --rebalance-on-return={true|false}; WORK; shutdown {spare-node}; WORK ONCE; heal",

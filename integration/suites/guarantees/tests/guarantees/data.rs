@@ -4,6 +4,7 @@
 //! a warning in its output.
 
 mod failover;
+mod past;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -14,13 +15,16 @@ use crate::project::{image_number, is_folder};
 use crate::stack::Event;
 use crate::violation::{Verdict, Violation};
 use crate::witnesses::Witness;
+use past::Past;
 
 /// Judges the whole history of one stack. Both lists are in the order of their starts.
 /// `of_drills` has the ids of the stack's witnesses on spare hosts.
 pub(crate) fn check(witnesses: &[Witness], events: &[Event], of_drills: &[usize]) -> Verdict {
     let stores: BTreeSet<_> = witnesses.iter().map(|it| it.release.store.as_str()).collect();
     for store in stores {
+        let past = Past::of(store, witnesses, events);
         let mut ledger = Ledger {
+            past: &past,
             witnesses,
             of_drills,
             limits: Rows::new(),
@@ -29,7 +33,7 @@ pub(crate) fn check(witnesses: &[Witness], events: &[Event], of_drills: &[usize]
         };
         for witness in witnesses.iter().filter(|it| it.release.store == store) {
             let Some(found) = &witness.found else { continue };
-            if witness.has_lost_rows {
+            if witness.has_lost_rows && !past.has_drop(witness.started..) {
                 return Err(Violation::new(
                     "G1/rows-lost",
                     format!("{store} shrank under witness {}", witness.id),
@@ -66,6 +70,7 @@ pub(crate) fn check_external(witness: &Witness, events: &[&Event]) -> Verdict {
 
 /// The rows that one store must have.
 struct Ledger<'a> {
+    past: &'a Past<'a>,
     witnesses: &'a [Witness],
     of_drills: &'a [usize],
     /// The rows that remain of each writer after an excused loss.
@@ -84,6 +89,13 @@ impl Ledger<'_> {
             let evidence = format!("{store} has rows of witness {id}, which never mounted it");
             return Err(Violation::new("G3/foreign-rows", evidence)
                 .tag_if(self.of_drills.contains(id), "drill"));
+        }
+        let was_dropped =
+            self.previous.is_some_and(|it| self.past.has_drop(it.started..witness.started));
+        if self.past.is_restored(witness)? || was_dropped {
+            let remaining = |id: &usize| (*id, found.rows.get(id).copied().unwrap_or(0));
+            self.limits = witness.earlier_rows.keys().map(remaining).collect();
+            return Ok(());
         }
         let limited =
             |(id, rows): (&usize, &usize)| (*id, *rows.min(self.limits.get(id).unwrap_or(rows)));

@@ -53,7 +53,7 @@ fn check_stack(hosts: &Hosts, checkout: &mut Checkout, name: &str) -> Verdict {
         let faults: String = entries.lines().filter(is_own).collect();
         let advice = faults.split("`swarm ").skip(1).filter_map(|it| it.split('`').next());
         let mut fixes = advice
-            .filter(|line| FIXES.iter().any(|it| line.starts_with(it)))
+            .filter(|line| FIXES.iter().any(|it| line.starts_with(it)) && !line.contains("--data"))
             .map(String::from)
             .peekable();
         let check = match fixes.peek() {

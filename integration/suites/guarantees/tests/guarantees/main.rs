@@ -1,8 +1,8 @@
 //! The judge of `docs/concepts/guarantees.md`. `README.md` says how to run and extend it.
 //!
 //! The [`operator`] draws a [`script`], and the [`judge`] runs it on [`hosts`]. The checks are in
-//! [`data`], [`writers`], [`releases`], [`pulls`], [`plans`], [`outcomes`], [`alerts`], [`forecasts`], [`isolation`]
-//! and [`healing`]. They read only the output of commands, the alerts and the reports of the [`witnesses`].
+//! [`data`], [`writers`], [`releases`], [`pulls`], [`plans`], [`outcomes`], [`alerts`], [`forecasts`], [`isolation`],
+//! [`undo`] and [`healing`]. They read only the output of commands, the alerts and the reports of the [`witnesses`].
 
 #![cfg(test)]
 
@@ -32,6 +32,7 @@ mod service;
 mod shrink;
 mod stack;
 mod stops;
+mod undo;
 mod violation;
 mod witnesses;
 mod writers;

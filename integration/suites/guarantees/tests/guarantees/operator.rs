@@ -9,7 +9,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::actions::{CLUSTER_ACTIONS, CREATE_IDLE, DATA_ACTIONS, DEPLOYS, STACK_ACTIONS};
+use crate::actions::{
+    CLUSTER_ACTIONS, CREATE_IDLE, DATA_ACTIONS, DEPLOYS, STACK_ACTIONS, UNDO_ACTIONS,
+};
 use crate::project::{MIGRATION, Project, STAGING, Service, image_number, is_folder, replicas};
 use crate::releases::MISSPELLED_LABELS;
 use crate::script::{Action, Script, Shape, StackAction, Step};
@@ -28,6 +30,8 @@ struct User {
     actions: Vec<&'static str>,
     deploy: &'static str,
     is_deployer: bool,
+    /// She draws from [`UNDO_ACTIONS`].
+    goes_back: bool,
 }
 
 struct Operator {
@@ -81,6 +85,7 @@ impl Operator {
             actions,
             deploy: DEPLOYS.choose(&mut self.random).unwrap(),
             is_deployer: self.random.random_ratio(1, 4),
+            goes_back: self.random.random_ratio(1, 3),
         };
         let policy = "restart={any|on-failure} mode={serve|exit-zero}";
         self.act(
@@ -91,7 +96,14 @@ impl Operator {
             &mut user,
             &format!("set web port={{port}} replicas={{1|2}} check={{|10s}} {policy}"),
         );
+        if user.goes_back {
+            user.actions = UNDO_ACTIONS.into();
+            user.deploy = DEPLOYS[..4].choose(&mut self.random).unwrap();
+            self.act(&mut user, "set db history=true; {deploy}");
+            return user;
+        }
         for start in [
+            "set db history=true",
             "{on-host}set db mount=./files",
             "{on-host}set web build={copy|bind}",
             "set {service} registry={public|private}",
@@ -231,6 +243,13 @@ impl Operator {
             }
             "create-idle" => CREATE_IDLE.into(),
             "create-members" => crate::members::CREATE.into(),
+            "goes-back" => user.goes_back.then(String::new)?,
+            "restore" => "swarm stack restore --yes --format json --timeout 40s".into(),
+            "undo" => self.variable(user, "restore")? + " --snapshot UNDO-ID STACK",
+            "rollback-data" => {
+                "swarm stack rollback --data --yes --format json --progress-deadline 20s STACK"
+                    .into()
+            }
             "n" => serial.to_string(),
             "port" => (8000 + serial).to_string(),
             "misspelled" => (*MISSPELLED_LABELS.choose(&mut self.random)?).into(),

@@ -231,7 +231,7 @@ fn check_texts(scene: &Scene, accounts: &Accounts, outcome: &Outcome) -> Verdict
 /// A service that the release has left crashing is a fault, not a warning.
 fn check_outage(scene: &Scene, accounts: &Accounts, service: &Service) -> Verdict {
     let name = service.name();
-    let is_down = matches!(service.mode(), Mode::Crash | Mode::CrashAfterWrite)
+    let is_down = service.mode().fails_at_once()
         && name != MIGRATION
         && scene.started(name).any(|it| service.specifies(&it.release))
         && !scene.of(name).any(Witness::is_serving);
@@ -269,7 +269,7 @@ fn check_undone(scene: &Scene, service: &Service) -> Verdict {
     let name = service.name();
     let is_blamed = scene.event.output.contains(&format!("service {}: ", service.full_name()));
     let has_failed = |it: &&Witness| {
-        let is_broken = matches!(it.release.mode, Mode::Crash | Mode::CrashAfterWrite);
+        let is_broken = it.release.mode.fails_at_once();
         is_new(scene, it) || (is_blamed && is_broken && is_requested(scene, &it.release))
     };
     // `specifies` compares only a part of a release.

@@ -1,6 +1,7 @@
 //! The folder of one stack: its compose file, secrets and source code.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use guarantees::{Mode, PORT, Release};
 use serde_json::{Value, json};
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use crate::images;
 
 /// The keys of `set`, with their defaults.
-const DEFAULTS: [(&str, &str); 25] = [
+const DEFAULTS: [(&str, &str); 26] = [
     ("image", "witness:1"),
     ("mode", "serve"),
     ("value", "1"),
@@ -23,6 +24,7 @@ const DEFAULTS: [(&str, &str); 25] = [
     ("mount", ""),
     ("volume", ""),
     ("shared", ""),
+    ("history", ""),
     ("port", ""),
     ("attempts", ""),
     ("check", ""),
@@ -38,6 +40,9 @@ const DEFAULTS: [(&str, &str); 25] = [
 
 /// The name under which nodes find the model of Docker Hub.
 pub(crate) const REGISTRY: &str = "registry.test";
+
+/// The period of a volume's history. Nodes then take a snapshot every 5 s.
+pub(crate) const HISTORY: Duration = Duration::from_secs(300);
 
 /// All other services wait until the service of this name has completed.
 pub(crate) const MIGRATION: &str = "migrate";
@@ -234,6 +239,9 @@ impl Project {
         }
         // On a busy machine, the default limit would fail copies without any fault.
         let mut json = json!({"labels": {"swarm.volume.max-pause": "30s"}});
+        if self.services.values().any(|it| it["history"] == "true") {
+            json["labels"]["swarm.volume.history"] = json!(format!("{}s", HISTORY.as_secs()));
+        }
         if self.shares(&store) {
             json["labels"]["swarm.volume.shared"] = json!("true");
         }

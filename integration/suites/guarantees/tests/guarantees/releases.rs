@@ -208,7 +208,7 @@ impl Claim<'_> {
         if name == MIGRATION {
             return self.check_migration(&wanted);
         }
-        if matches!(wanted.mode, Mode::Crash | Mode::CrashAfterWrite) {
+        if wanted.mode.fails_at_once() {
             return Err(self.violation("G4/dead-release", name));
         }
         self.check_crashes(&wanted)?;
@@ -390,9 +390,7 @@ impl Claim<'_> {
     fn check_update(&self, service: &str) -> Verdict {
         let command = &self.event.command;
         let mode = command.added_variable("MODE=").and_then(Mode::parse);
-        if matches!(mode, Some(Mode::Crash | Mode::CrashAfterWrite))
-            && !self.started(service).is_empty()
-        {
+        if mode.is_some_and(Mode::fails_at_once) && !self.started(service).is_empty() {
             return Err(self.violation("G4/dead-release", service));
         }
         self.check_release(service, |it| command.updated(it))

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use guarantees::{Mode, Release};
+use guarantees::{Mishap, Mode, Release};
 
 use crate::project::{Edit, Project, folder_of, image_number};
 
@@ -39,7 +39,9 @@ pub(crate) enum StackAction {
     Edit(Edit),
     Run(Command),
     /// The processes of this service exit with 1.
-    Crash(String),
+    Crash(String, Mishap),
+    /// Waits for the next snapshot, and notes the time.
+    Mark,
     /// From now on, no request to this published port may fail.
     Visit(u16),
     /// Waits until the alert about the last release is due.
@@ -224,7 +226,9 @@ fn parse_stack_action(words: &[&str]) -> Option<StackAction> {
         }
         ["rename", old, new] => StackAction::Edit(Edit::Rename(old.into(), new.into())),
         ["remove", service] => StackAction::Edit(Edit::Remove(service.into())),
-        ["crash", service] => StackAction::Crash(service.into()),
+        ["crash", service] => StackAction::Crash(service.into(), Mishap::Crash),
+        ["drop-rows", service] => StackAction::Crash(service.into(), Mishap::DropRows),
+        ["mark"] => StackAction::Mark,
         ["await-standby", volume] => StackAction::AwaitStandby(volume.into()),
         ["move-tag", service] => StackAction::MoveTag(service.into()),
         ["expire-login"] => StackAction::ExpireLogin,

@@ -13,6 +13,7 @@ use crate::project::Project;
 use crate::scene::Scene;
 use crate::script::{Command, StackAction};
 use crate::stops::{self, RunState};
+use crate::undo::{self, Mark, Restore};
 use crate::violation::{Verdict, Violation};
 use crate::witnesses::Witness;
 use crate::{alerts, isolation, members, pulls, releases, within};
@@ -25,6 +26,9 @@ const FIRST_STANDBY: Duration = Duration::from_secs(60);
 
 /// The [`Event::name`] of a deploy with `--dry-run`.
 const DRY_RUN: &str = "dry run";
+
+/// The [`Event::name`] of `stack rollback --data` too.
+pub(crate) const RESTORE: &str = "stack restore";
 
 /// A command that has run.
 pub(crate) struct Event {
@@ -43,6 +47,7 @@ pub(crate) struct Event {
     /// about them.
     pub(crate) output: String,
     pub(crate) plan: Plan,
+    pub(crate) restore: Option<Restore>,
     /// The output of `doctor` right after a command whose client drops warnings.
     pub(crate) doctor: String,
     /// It failed, and changed neither a service nor a volume.
@@ -51,7 +56,13 @@ pub(crate) struct Event {
 
 impl Event {
     pub(crate) fn begin(command: &Command, project: &Project, before: Vec<Witness>) -> Self {
-        let name = if command.has("--dry-run") { DRY_RUN.into() } else { command.name() };
+        let name = if command.has("--dry-run") {
+            DRY_RUN.into()
+        } else if command.has("--data") {
+            RESTORE.into()
+        } else {
+            command.name()
+        };
         let command = command.clone();
         let mut project = project.clone();
         let start = Instant::now();
@@ -70,6 +81,7 @@ impl Event {
             code: None,
             output,
             plan: Plan::default(),
+            restore: None,
             doctor: String::new(),
             is_refused: false,
         }
@@ -94,6 +106,11 @@ impl Event {
         let has_gone_back =
             self.command.has("docker") && self.output.contains("update rolled back due to");
         self.code == Some(0) && !self.command.has("--detach") && !has_gone_back
+    }
+
+    /// It has reported that the volumes are those of its plan, even if a service then failed.
+    pub(crate) fn has_restored(&self) -> bool {
+        self.restore.as_ref().is_some_and(|it| it.is_done)
     }
 
     /// No work of the command goes on after its end.
@@ -150,6 +167,7 @@ pub(crate) struct Stack {
     /// Of the last release, until another command or a fault may have changed it.
     outcome: Option<Outcome>,
     visitors: Option<Load>,
+    mark: Option<Mark>,
 }
 
 impl Stack {
@@ -162,6 +180,7 @@ impl Stack {
             undisturbed: Vec::new(),
             outcome: None,
             visitors: None,
+            mark: None,
         }
     }
 
@@ -174,7 +193,8 @@ impl Stack {
 
     /// Whether a move, backup or other operation that a command has started may still run.
     pub(crate) fn may_operate_on_volumes(&self) -> bool {
-        self.events.iter().any(|it| it.name.starts_with("volume") && !it.is_final())
+        let mut open = self.events.iter().filter(|it| !it.is_final());
+        open.any(|it| it.name.starts_with("volume") || it.name == RESTORE)
     }
 
     /// The plain volumes that have got a standby label. Their conversion will stop their tasks once.
@@ -191,7 +211,7 @@ impl Stack {
     pub(crate) fn act(&mut self, hosts: &Hosts, action: &StackAction) -> Verdict {
         match action {
             StackAction::Edit(edit) => self.project.edit(edit),
-            StackAction::Crash(service) => {
+            StackAction::Crash(service, mishap) => {
                 self.disturb();
                 // The service may be restarting, or may not exist.
                 let victims = within(releases::GRACE, || {
@@ -200,7 +220,7 @@ impl Stack {
                     if victims.is_empty() { Err(()) } else { Ok(victims) }
                 });
                 for victim in victims.unwrap_or_default() {
-                    hosts.witnesses.crash(victim.id);
+                    hosts.witnesses.order(victim.id, *mishap);
                     node_test::until("the witness exits", || {
                         let left =
                             hosts.witnesses.select(|it| it.id == victim.id && it.is_serving());
@@ -234,7 +254,13 @@ impl Stack {
             StackAction::LogIn => {
                 hosts.registry.iter().for_each(|it| it.log_in(self.project.folder()));
             }
-            StackAction::Run(command) => self.run(hosts, command)?,
+            StackAction::Mark => self.mark = Some(Mark::set(hosts, &self.project.name)?),
+            StackAction::Run(command) => {
+                match undo::fill_in(command, self.mark.as_ref(), &self.events) {
+                    Some(command) => self.run(hosts, &command)?,
+                    None => assert!(command.expected.is_none(), "{command:?} lacks a value"),
+                }
+            }
         }
         Ok(())
     }
@@ -284,6 +310,7 @@ impl Stack {
             isolation::check(hosts, event, &self.events[..first])?;
             members::check(&hosts.history(&name), event, &self.events[..first])?;
             check_expected(event)?;
+            undo::check(hosts, event, &self.events[..first], self.mark.as_ref())?;
             self.run_state = self.run_state.after(hosts, event);
             stops::check(hosts, event, self.run_state).map_err(|it| it.tag(&event.tag()))?;
             if !self.run_state.expects_tasks(event) {
@@ -344,12 +371,16 @@ impl Stack {
         event.end = Instant::now();
         event.code = ran.code;
         event.output = ran.stdout;
+        if event.name == RESTORE {
+            event.restore = Restore::parse(&event.output);
+        }
         let has_started = hosts
             .history(name)
             .iter()
             .any(|it| it.started > event.start && it.release.mode.is_healthy());
         event.is_refused = event.code.is_some_and(|it| it != 0)
             && !has_started
+            && !event.has_restored()
             && !SIGNS_OF_WORK.iter().any(|it| event.output.contains(it))
             && earlier_changes
                 .as_ref()

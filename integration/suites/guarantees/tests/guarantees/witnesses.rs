@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use guarantees::{Declared, Found, Release, Reply, Report, Rows};
+use guarantees::{Declared, Found, Mishap, Release, Reply, Report, Rows};
 
 /// A witness that was killed cannot report its exit. It counts as ended after this silence.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ pub(crate) struct Witness {
     pub(crate) found: Option<Found>,
     pub(crate) declared: Option<Declared>,
     pub(crate) acknowledged: usize,
-    /// Earlier values of `acknowledged`, about one for each second.
+    /// Each value of `acknowledged`, with the time of its report.
     pub(crate) samples: Vec<(Instant, usize)>,
     pub(crate) last_served: Option<Instant>,
     /// When it began to drain, if it does so slowly.
@@ -34,7 +34,9 @@ pub(crate) struct Witness {
     pub(crate) exit_code: Option<u8>,
     /// It has counted fewer of its own rows than it had acknowledged.
     pub(crate) has_lost_rows: bool,
-    must_crash: bool,
+    /// When it was about to delete all rows of its store.
+    pub(crate) dropped: Option<Instant>,
+    mishap: Option<Mishap>,
 }
 
 impl Witness {
@@ -57,7 +59,8 @@ impl Witness {
             drained: None,
             exit_code: None,
             has_lost_rows: false,
-            must_crash: false,
+            dropped: None,
+            mishap: None,
         }
     }
 
@@ -88,8 +91,8 @@ impl Witnesses {
         self.all.lock().unwrap().iter().filter(|it| is_wanted(it)).cloned().collect()
     }
 
-    pub(crate) fn crash(&self, id: usize) {
-        self.all.lock().unwrap()[id].must_crash = true;
+    pub(crate) fn order(&self, id: usize, mishap: Mishap) {
+        self.all.lock().unwrap()[id].mishap = Some(mishap);
     }
 }
 
@@ -134,15 +137,17 @@ fn record(all: &mut Vec<Witness>, report: Report, host: IpAddr) -> Reply {
             id
         }
         Report::Serving(id, rows) => {
-            if all[id].samples.last().is_none_or(|(at, _)| at.elapsed().as_secs() > 0) {
-                all[id].samples.push((Instant::now(), rows));
-            }
+            all[id].samples.push((Instant::now(), rows));
             all[id].acknowledged = rows;
             all[id].last_served = Some(Instant::now());
             id
         }
         Report::LostRows(id) => {
             all[id].has_lost_rows = true;
+            id
+        }
+        Report::Dropping(id) => {
+            all[id].dropped = Some(Instant::now());
             id
         }
         Report::Draining(id) => {
@@ -154,5 +159,5 @@ fn record(all: &mut Vec<Witness>, report: Report, host: IpAddr) -> Reply {
             id
         }
     };
-    Reply { id, crash: all[id].must_crash }
+    Reply { id, mishap: all[id].mishap }
 }

@@ -144,11 +144,12 @@ impl Rig {
         self.0.volume_dir(node).join(volume).join("_data/row")
     }
 
-    /// The ids of the snapshots of a volume, oldest first.
+    /// The ids of the backups of a volume, oldest first.
     #[track_caller]
     fn snapshots(&self, volume: &str) -> Vec<String> {
-        let listed = self.on("m1", &format!("volume snapshots --format {{{{.ID}}}} {volume}"));
-        listed.ok().lines().map(str::to_owned).collect()
+        let listed =
+            self.on("m1", &format!("volume snapshots --format {{{{.Kind}}}}={{{{.ID}}}} {volume}"));
+        listed.ok().lines().filter_map(|it| it.strip_prefix("backup=")).map(str::to_owned).collect()
     }
 
     /// Waits for the first standby copy of a volume, and returns the name of that copy.

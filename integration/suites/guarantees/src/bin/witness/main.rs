@@ -9,7 +9,7 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
-use guarantees::{Declared, ImageVolume, Mode, PORT, Release, Reply, Report};
+use guarantees::{Declared, ImageVolume, Mishap, Mode, PORT, Release, Reply, Report};
 use nix::sys::signal::{SigSet, Signal};
 
 use store::Store;
@@ -84,6 +84,9 @@ fn run(id: usize, release: &Release, is_stopped: impl Fn() -> bool) -> io::Resul
     if release.mode == Mode::CrashAfterWrite {
         return append().map(|_| 1);
     }
+    if release.mode == Mode::DropRows {
+        return drop_rows(id, store.as_ref());
+    }
     listen(release)?;
     let start = Instant::now();
     let mut acknowledged = 0;
@@ -91,9 +94,13 @@ fn run(id: usize, release: &Release, is_stopped: impl Fn() -> bool) -> io::Resul
         let rows = append()?;
         if rows < std::mem::replace(&mut acknowledged, rows) {
             report(&Report::LostRows(id))?;
+            return Ok(1);
         }
-        let must_crash = report(&Report::Serving(id, rows)).is_ok_and(|it| it.crash);
-        if must_crash || (release.mode == Mode::CrashLate && start.elapsed() > DELAY) {
+        let mishap = report(&Report::Serving(id, rows)).ok().and_then(|it| it.mishap);
+        if mishap == Some(Mishap::DropRows) {
+            return drop_rows(id, store.as_ref());
+        }
+        if mishap.is_some() || (release.mode == Mode::CrashLate && start.elapsed() > DELAY) {
             return Ok(1);
         }
         sleep(TICK);
@@ -104,6 +111,15 @@ fn run(id: usize, release: &Release, is_stopped: impl Fn() -> bool) -> io::Resul
         sleep(Duration::from_secs(seconds));
     }
     Ok(if release.mode == Mode::ExitZero { 0 } else { 143 })
+}
+
+/// Returns the exit code.
+fn drop_rows(id: usize, store: Option<&Store>) -> io::Result<u8> {
+    if let Some(store) = store {
+        report(&Report::Dropping(id))?;
+        store.clear()?;
+    }
+    Ok(1)
 }
 
 /// Creates a directory in an empty volume, as PostgreSQL 18 does even if it then refuses to start.

@@ -63,6 +63,15 @@ impl Store {
         };
         Ok(lines.lines().filter(|it| *it == id).count())
     }
+
+    /// Deletes the rows of all witnesses.
+    pub(crate) fn clear(&self) -> io::Result<()> {
+        if self.has_postgres {
+            shell("psql -qc 'DELETE FROM rows'").map(drop)
+        } else {
+            File::create(ROWS)?.sync_all()
+        }
+    }
 }
 
 impl Drop for Store {

@@ -55,7 +55,7 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
 
     rig.set_label("swarm.volume.max-pause=1ms");
     rig.refuses("volume backup pg", "pause limit exceeded");
-    rig.shows("doctor", "swarm.volume.standby");
+    rig.shows("doctor", "add the label swarm.volume.history");
     rig.set_label("swarm.volume.max-pause=60s");
     rig.set_label("swarm.backup.before=echo no dump; exit 3");
     rig.refuses("volume backup pg", "exit code 3: no dump");

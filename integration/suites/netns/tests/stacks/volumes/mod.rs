@@ -2,10 +2,14 @@
 
 mod auto_failover;
 mod backups;
+mod fork;
+mod history;
 mod moves;
 mod placement;
 mod pool_faults;
+mod restore_points;
 mod standby;
+mod undo;
 
 use std::fs;
 use std::path::PathBuf;

@@ -61,7 +61,7 @@ impl Rig {
 
     /// Waits for that many rounds of `pg`, and returns the standby copy's name.
     #[track_caller]
-    fn await_rounds(&self, rounds: usize) -> Value {
+    pub(super) fn await_rounds(&self, rounds: usize) -> Value {
         let mut status = self.cluster.volume_status("pg");
         for _ in 0..rounds {
             let last = status["Standby"]["TakenAt"].clone();
@@ -99,7 +99,7 @@ impl Rig {
         let _ = self.cluster.dev(&Vec::from_iter(line.split(' '))).ok();
     }
 
-    fn force_failover(&self) {
+    pub(super) fn force_failover(&self) {
         self.await_status("pg", "the node is down", |it| it["State"] == "unavailable");
         self.run("volume failover --force pg");
     }
