@@ -16,7 +16,9 @@ services:
     secrets: [db_password]
     volumes: ["data:/var/lib/postgresql/data"]
 volumes:
-  data:                             # backed up every night
-    labels: {swarm.backup.schedule: "0 3 * * *"}
+  data:
+    labels:
+      swarm.backup.schedule: "0 3 * * *"    # backed up every night
+      swarm.volume.history: 24h             # undo for a day; commits are slower
 secrets:
   db_password: {environment: DB_PASSWORD}
