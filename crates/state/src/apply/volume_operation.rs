@@ -37,7 +37,9 @@ impl Txn {
         let is_by_admin = self.author.is_some() && self.deployer.is_none();
         let history = labels.fields.policy.history;
         if history != volume.policy().history {
-            let shortened = volume.history().filter(|it| Some(*it) > history);
+            // Also for the scope `per-node`, which takes no snapshots but still has the earlier ones.
+            let in_force = volume.policy().history.max(volume.activity.min_history);
+            let shortened = in_force.filter(|it| Some(*it) > history);
             volume.activity.min_history = shortened.filter(|_| !is_by_admin);
         }
         if history.is_some() && volume.history().is_none() {

@@ -2,10 +2,12 @@
 
 use swarm_planner::{report_job, volume_jobs};
 use swarm_types::fault::OperationWarning;
+use swarm_types::labels::Kind;
+use swarm_types::object::volume::VolumeScope::{PerNode, Single};
 use swarm_types::object::volume_operation::OperationKind::{self, Backup, Move, Snapshot};
 use swarm_types::object::volume_operation::OperationPhase::{Copying, Freezing, Preparing};
-use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::volume_policy::{
     BACKUP_KEEP_LABEL, BACKUP_SCHEDULE_LABEL, HISTORY_LABEL, Retention,
 };
@@ -235,4 +237,27 @@ fn release_keeps_waiting_for_a_volume_that_switches_to_another_node() {
     assert_eq!(rig.error("files", Move), "");
     rig.finish();
     assert_eq!(VOLUMES.map(|it| rig.error(it, Snapshot)), [""; 3]);
+}
+
+/// The changes by which a deployer sets or removes the history label of `pg`.
+fn deployer_labels(rig: &Rig, period: Option<&str>) -> Vec<Change> {
+    let origin = Origin { caller: "eve".to_owned(), is_deployer: true, ..Origin::default() };
+    let labels = period.iter().map(|it| (HISTORY_LABEL.to_owned(), (*it).to_owned())).collect();
+    let labels = Annotations::of(Kind::Volume, "pg".to_owned(), labels);
+    vec![Change::Origin(Box::new(origin)), Change::SetVolumeLabels(rig.id("pg"), labels)]
+}
+
+#[test]
+fn deployer_cannot_shorten_history_by_changing_the_scope() {
+    let mut rig = shop(HISTORY_LABEL, "24h");
+    let volume = rig.id("pg");
+    let node = Some(rig.nodes[0]);
+
+    for (scope, period) in [(PerNode, None), (Single, Some("1h"))] {
+        let mut changes = deployer_labels(&rig, period);
+        changes.insert(1, Change::SetVolumeScope { volume, scope, node });
+        rig.world.change_all(changes);
+    }
+
+    assert_eq!(rig.status("pg").volume.history(), Some(24 * HOUR));
 }
