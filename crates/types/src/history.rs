@@ -56,8 +56,8 @@ pub struct StackRevision {
 /// The history that a node keeps of one group of volumes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HistoryPolicy {
-    /// Sorted by name, and without their activity. Their node takes the snapshots; a standby node only
-    /// keeps them.
+    /// Sorted by name, and without their activity apart from the minimum period. Their node takes the
+    /// snapshots; a standby node only keeps them.
     pub volumes: Vec<Volume>,
     /// How long snapshots are kept.
     pub period: Duration,

@@ -57,7 +57,10 @@ pub fn history_policies(view: &Snapshot, node: NodeId) -> Vec<HistoryPolicy> {
     policies
 }
 
-/// Leaves out what changes with each standby round, so that the policy is not sent again for it.
+/// Leaves out what changes with each standby round, so that the policy is not sent again for it. The node
+/// needs the minimum period to tell which volume gives the group its period.
 fn without_activity(volume: &Volume) -> Volume {
-    Volume { meta: Meta::default(), activity: VolumeActivity::default(), ..volume.clone() }
+    let min_history = volume.activity.min_history;
+    let activity = VolumeActivity { min_history, ..VolumeActivity::default() };
+    Volume { meta: Meta::default(), activity, ..volume.clone() }
 }

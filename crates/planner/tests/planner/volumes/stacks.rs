@@ -1,6 +1,6 @@
 //! Backups and restore points that span a stack.
 
-use swarm_planner::{report_job, volume_jobs};
+use swarm_planner::{history_policies, report_job, volume_jobs};
 use swarm_types::fault::OperationWarning;
 use swarm_types::labels::Kind;
 use swarm_types::object::volume::VolumeScope::{PerNode, Single};
@@ -260,4 +260,17 @@ fn deployer_cannot_shorten_history_by_changing_the_scope() {
     }
 
     assert_eq!(rig.status("pg").volume.history(), Some(24 * HOUR));
+}
+
+#[test]
+fn node_learns_which_volume_gives_the_period_after_a_deployer_removes_the_label() {
+    let (mut rig, _) = Rig::with_database(&["pg", "wal"]);
+    rig.label("pg", HISTORY_LABEL, "24h").unwrap();
+
+    let changes = deployer_labels(&rig, None);
+    rig.world.change_all(changes);
+
+    let policies = history_policies(&rig.world.view(), rig.nodes[0]);
+    let periods = Vec::from_iter(policies[0].volumes.iter().map(|it| it.history()));
+    assert_eq!(periods, [Some(24 * HOUR), None]);
 }
