@@ -89,8 +89,9 @@ impl Txn {
     ) -> Result<(), Refusal> {
         let old = self.need::<Volume>(id)?;
         let mut activity = activity.clone();
-        if activity.release_point.is_none() {
-            // A switch earlier in this group may have made the first record.
+        let handled = |it: &VolumeActivity| it.release_point.as_ref().map(|point| point.last);
+        if handled(&activity) < handled(&old.activity) {
+            // A switch earlier in this group has made a newer record.
             activity.release_point.clone_from(&old.activity.release_point);
         }
         if activity.old_copies != old.activity.old_copies {

@@ -132,6 +132,19 @@ fn code_and_data_return_in_one_write_and_next_deploy_repeats_the_migration() {
 }
 
 #[test]
+fn restored_data_gets_no_restore_point_of_the_undone_revision() {
+    let (mut rig, saved) = deployed(&first(MODE));
+    release(&mut rig, &second(MODE));
+    let point = pg(&rig).activity.outcome(OperationKind::Snapshot).expect("it was taken").id;
+
+    restore(&mut rig, &saved);
+
+    let volume = pg(&rig);
+    assert_eq!(volume.activity.outcome(OperationKind::Snapshot).map(|it| it.id), Some(point));
+    assert_eq!(volume.activity.release_point.map(|it| it.last), Some(rig.newest().index));
+}
+
+#[test]
 fn migration_runs_again_only_while_the_data_lacks_its_work() {
     for mode in MIGRATION_MODES {
         for (is_undone, runs) in [(false, 2), (true, 1)] {
