@@ -18,6 +18,10 @@ use crate::volumes::{CopyFailure, NodeVolumes};
 /// Runs a job, and returns when the managers know its end.
 pub(super) async fn run(node: NodeVolumes, spec: VolumeJob) {
     let Some(operation) = spec.volumes.first().and_then(Volume::operation).cloned() else { return };
+    // After a restart, the managers may have this node's last result, and only wait for other nodes.
+    if operation.phase == OperationPhase::Copying && operation.reported.is_some() {
+        return;
+    }
     let job = Job::new(node, spec, operation);
     let id = job.spec.id;
     let kind = job.operation.kind.as_str();
