@@ -89,8 +89,10 @@ fn done(
         _ if kind.switches_copy() => Ok(running.enter(OperationPhase::Stopping, clock.now)),
         _ => {
             let mut decision = VolumeDecision::default();
+            // The nodes have saved one instant, and the stored results have aged since their reports.
+            let age = results.iter().map(|(_, it)| it.age).max().unwrap_or_default();
             for (part, result) in results {
-                let recorded = record(view, &part, result, clock);
+                let recorded = record(view, &part, &PhaseResult { age, ..result.clone() }, clock);
                 decision.expect.extend(recorded.expect);
                 decision.changes.extend(recorded.changes);
             }

@@ -1,6 +1,6 @@
 //! Backups and restore points that span a stack.
 
-use swarm_planner::{history_policies, report_job, volume_jobs};
+use swarm_planner::{JobReport, history_policies, report_job, volume_jobs};
 use swarm_types::fault::OperationWarning;
 use swarm_types::labels::Kind;
 use swarm_types::object::volume::VolumeScope::{PerNode, Single};
@@ -72,6 +72,31 @@ fn each_phase_waits_for_all_nodes() {
         }
 
         assert_eq!(VOLUMES.map(|it| rig.error(it, kind)), [""; 3]);
+    }
+}
+
+#[test]
+fn backup_of_a_fast_node_is_as_old_as_that_of_the_slowest() {
+    let mut rig = shop(HISTORY_LABEL, "1h");
+    save(&mut rig, Backup).unwrap();
+    let id = rig.operation("pg").id;
+    let started_at = rig.world.clock().wall();
+    for phase in [Preparing, Freezing] {
+        rig.send(rig.nodes[0], id, &done(phase, 0));
+        rig.send(rig.nodes[1], id, &done(phase, 0));
+    }
+    rig.send(rig.nodes[0], id, &done(Copying, 2));
+    let mut slow = done(Copying, 1);
+    if let JobReport::Done(result) = &mut slow {
+        result.age = HOUR;
+    }
+
+    rig.world.pass(HOUR);
+    rig.send(rig.nodes[1], id, &slow);
+
+    for name in VOLUMES {
+        let taken_at = rig.activity(name).last_backup.unwrap().taken_at;
+        assert!(taken_at.since(started_at) < 60 * SECOND, "{name}");
     }
 }
 
