@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_state::Snapshot;
+use swarm_types::fault::OperationWarning;
 use swarm_types::fork::ForkRequest;
 use swarm_types::history::StackRevision;
 use swarm_types::image::distinctive;
@@ -326,8 +327,10 @@ pub(crate) fn offers_data_rollback(view: &Snapshot, deployment: &Deployment) -> 
         _ => false,
     };
     let has_point = |volume: &Volume| {
-        let point = volume.activity.release_point.as_ref().filter(|it| it.warning.is_none());
-        point.is_some_and(|it| it.last >= deployment.meta.spec_version)
+        volume.activity.release_point.as_ref().is_some_and(|it| {
+            let is_missing = matches!(it.warning, Some(OperationWarning::NoRestorePoint { .. }));
+            !is_missing && it.last >= deployment.meta.spec_version
+        })
     };
     may_have_written
         && !deployment.is_first

@@ -1,7 +1,7 @@
 //! Releases of a stack whose database has history.
 
 use swarm_planner::{JobReport, REVISION_HISTORY_LIMIT, image_needs, report_job};
-use swarm_types::fault::JobFault;
+use swarm_types::fault::{JobFault, OperationWarning};
 use swarm_types::object::deployment::DeploymentState::{self, Completed, RolledBack};
 use swarm_types::object::volume_operation::{Operation, PhaseResult};
 use swarm_types::spec::mount::{Mount, VolumeOptions};
@@ -104,6 +104,22 @@ fn release_continues_with_a_warning_if_its_restore_point_fails_or_hangs() {
         assert!(warnings(&rig).contains("without a restore point of volume pg"));
         assert_eq!((release(&mut rig, &web("web:3")), warnings(&rig)), (Completed, String::new()));
     }
+}
+
+#[test]
+fn failed_release_offers_a_restore_point_that_is_not_of_one_instant() {
+    let mut rig = deployed(&web("web:1"));
+    rig.submit(&web("crash:2"), DeployOptions::default());
+    rig.world.settle();
+
+    while let Some(Operation { phase, .. }) = point(&rig) {
+        let (pause, age, snapshots) = Default::default();
+        let warnings = vec![OperationWarning::NotOneInstant { volumes: vec!["pg".to_owned()] }];
+        send(&mut rig, &JobReport::Done(PhaseResult { phase, pause, age, snapshots, warnings }));
+    }
+
+    assert_eq!(rig.finish(), RolledBack);
+    assert!(rig.newest().offers_data_rollback);
 }
 
 #[test]
