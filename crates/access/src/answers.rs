@@ -24,7 +24,13 @@ fn stack(annotations: Option<&v1::Annotations>) -> String {
 /// Refuses an object of a stack that the caller may not read. Only a deployer of the stack gets all of it.
 pub(crate) fn show<T: Name + Default>(cx: &Context<'_>, stack: &str, object: &mut T) -> Checked {
     cx.authorize(Action::Read(stack))?;
-    if deploys(cx.caller, stack) { Ok(()) } else { foreign(cx, object) }
+    if sees_values(cx, stack) { Ok(()) } else { foreign(cx, object) }
+}
+
+/// The specs and configs of a fork have its source's passwords.
+fn sees_values(cx: &Context<'_>, stack: &str) -> bool {
+    let fork = || cx.state.and_then(|state| state.fork_of(stack));
+    deploys(cx.caller, stack) && fork().is_none_or(|it| deploys(cx.caller, &it.source))
 }
 
 /// Leaves a deployer what a viewer sees of an object. For a viewer, `Call::pass_answer` reduces the whole
@@ -251,7 +257,7 @@ pub(crate) fn history_entry(cx: &Context<'_>, entry: &mut v1::HistoryEntry) -> C
             | Object::Secret(_)
             | Object::Network(_)
             | Object::Volume(_)
-            | Object::Node(_) => is_deployed &= deploys(cx.caller, object.stack()),
+            | Object::Node(_) => is_deployed &= sees_values(cx, object.stack()),
             _ => return Err(Denied::unreadable("only admins see this kind of object")),
         }
     }

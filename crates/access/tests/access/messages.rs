@@ -8,13 +8,15 @@ use swarm_proto::records::encode_object;
 use swarm_proto::shared::{TemplateReader, TemplateWriter};
 use swarm_proto::{field, v1};
 use swarm_types::fault::{Output, RolloutFault, TaskFault, TaskWarning};
+use swarm_types::fork::SOURCE_LABEL;
+use swarm_types::labels::Kind;
 use swarm_types::object::deployment::DeploymentFailure;
 use swarm_types::object::service::{UpdateState, UpdateStatus};
 use swarm_types::object::volume::{CopyMark, ReportedVolume};
 use swarm_types::object::volume_operation::VolumeActivity;
 use swarm_types::spec::container::ContainerSpec;
 use swarm_types::spec::node::NodeRole;
-use swarm_types::spec::{Driver, NAMESPACE_LABEL};
+use swarm_types::spec::{Annotations, Driver, NAMESPACE_LABEL};
 use swarm_types::{Change, Object, Role};
 
 use crate::world::*;
@@ -509,6 +511,25 @@ fn answers_show_own_stacks_and_hide_values_from_viewers() {
             let expected = if may_call { expected } else { (false, false) };
             let found = (contains(&passed, stack), contains(&passed, PASSWORD));
             assert_eq!(found, expected, "{name} about {stack} for {:?}", caller.rights);
+        }
+    }
+}
+
+#[test]
+fn values_of_a_fork_need_its_source_too() {
+    let mut world = World::new();
+    let log = Driver { name: "local".into(), options: [("token".into(), PASSWORD.into())].into() };
+    world.apply(&[world.update("shop_web", |it| it.task.log_driver = Some(log))]);
+    let Change::CreateVolume(mut copy) = create_volume("shop_copy", "shop") else { panic!() };
+    let labels = [(SOURCE_LABEL.to_owned(), "bank".to_owned())].into();
+    copy.annotations = Annotations::of(Kind::Volume, "shop_copy".to_owned(), labels);
+    world.apply(&[Change::CreateVolume(copy)]);
+
+    for (caller, expected) in [(ann(), false), (user(Role::Deployer, &["shop", "bank"]), true)] {
+        for (name, message) in answers(&world, "shop") {
+            let passed = answer(&world, &caller, name, &message).ok().flatten().unwrap_or_default();
+
+            assert_eq!(contains(&passed, PASSWORD), expected, "{name} for {:?}", caller.rights);
         }
     }
 }
