@@ -6,11 +6,13 @@ use swarm_state::Snapshot;
 use swarm_types::compose_labels::PROJECT;
 use swarm_types::defaults::SHARED_NAMES_LABEL;
 use swarm_types::host_access::service_host_access;
+use swarm_types::object::volume::VolumeScope;
 use swarm_types::route::HostName;
 use swarm_types::spec::NAMESPACE_LABEL;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::sidecar::MAX_CHAIN;
 use swarm_types::spec::task::{NetworkAttachmentConfig, NetworkTarget, TaskRuntime};
+use swarm_types::volume_names::overlap;
 use swarm_types::volume_policy::BACKUP_BEFORE_LABEL;
 use swarm_types::{Principal, Template};
 
@@ -97,6 +99,14 @@ fn check_admin_labels(
     let is_known = |hook: &_| old.is_some_and(|old| backup_hooks(old).any(|it| it == *hook));
     if let Some((volume, _)) = backup_hooks(new).find(|hook| !is_known(hook)) {
         return Err(hook_refusal(own, volume));
+    }
+    let is_added =
+        |source: &&str| old.is_none_or(|old| per_node_sources(old).all(|it| it != *source));
+    for source in per_node_sources(new).filter(is_added) {
+        let mut volumes = own.state.volumes().filter(|it| it.history().is_some());
+        if let Some(volume) = volumes.find(|it| overlap(source, it.name())) {
+            return Err(scope_refusal(own, volume.name()));
+        }
     }
     // Tasks of other stacks would resolve its names.
     let shares = |spec: &ServiceSpec| spec.annotations.fields.shares_names;
@@ -188,6 +198,20 @@ fn backup_hooks(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> 
 pub(crate) fn hook_refusal(own: &Ownership<'_>, volume: &str) -> Denied {
     let advice = Grant::Advice("let an admin make the deploy that sets or changes this label");
     own.caller.deny(format!("set the label {BACKUP_BEFORE_LABEL} of volume {volume}"), advice)
+}
+
+/// The sources of the mounts that ask for a copy on each node.
+fn per_node_sources(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let mounts = spec.task.container().into_iter().flat_map(|it| &it.mounts);
+    mounts.filter_map(|mount| {
+        let scope = mount.volume.as_ref()?.fields.scope?;
+        (scope == VolumeScope::PerNode).then_some(mount.source.as_str())
+    })
+}
+
+/// Only a `single` volume has history, so another scope would end it at once.
+pub(crate) fn scope_refusal(own: &Ownership<'_>, volume: &str) -> Denied {
+    own.caller.deny(format!("change the scope of volume {volume}, which has history"), ADMIN)
 }
 
 /// The networks of `granted` count as granted.

@@ -163,6 +163,9 @@ fn check_volume(own: &Ownership<'_>, old: &Volume, new: &Volume) -> Result<(), D
         let action = format!("keep fewer backups of volume {name} ({BACKUP_KEEP_LABEL})");
         return Err(own.caller.deny(action, ADMIN));
     }
+    if old.history().is_some() && new.scope != old.scope {
+        return Err(service::scope_refusal(own, name));
+    }
     let Some(started) = new.operation().filter(|it| old.operation() != Some(it)) else {
         return Ok(());
     };

@@ -1,10 +1,12 @@
 //! Which volumes, secrets and configs a deployer may use.
 
+use std::time::Duration;
+
 use swarm_access::{Action, authorize};
 use swarm_types::history::RestoreSource;
 use swarm_types::labels::Kind;
 use swarm_types::object::service::UpdateState;
-use swarm_types::object::volume::{CopyMark, ReportedVolume};
+use swarm_types::object::volume::{CopyMark, ReportedVolume, SCOPE_LABEL, VolumeScope};
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, VolumeActivity,
 };
@@ -111,6 +113,26 @@ fn only_an_admin_sets_the_command_before_a_backup() {
     assert_verdict(world.write(&ann(), &[label("evil")]), BACKUP_BEFORE_LABEL, "volume");
     let release = world.update("shop_web", |it| container(it).image = "web:2".into());
     assert_verdict(world.write(&ann(), &[release, label("dump")]), "", "unchanged");
+}
+
+#[test]
+fn a_deployer_does_not_end_history_with_another_scope() {
+    for (min_history, expected) in [(None, ""), (Some(Duration::from_secs(60)), "has history")] {
+        let mut world = World::new();
+        let volume = world.0.volume_by_name("shop_own").unwrap().id;
+        let activity = VolumeActivity { min_history, ..Default::default() };
+        world.apply(&[Change::SetVolumeActivity(volume, Box::new(activity))]);
+        let per_node = |spec: &mut ServiceSpec| {
+            container(spec).mounts.clear();
+            mount(spec, "shop_own");
+            let labels = [(SCOPE_LABEL.to_owned(), "per-node".to_owned())].into();
+            container(spec).mounts[0].volume = Some(VolumeOptions { labels, ..Default::default() });
+        };
+        let scope = Change::SetVolumeScope { volume, scope: VolumeScope::PerNode, node: None };
+
+        assert_spec(&world, per_node, expected, "spec");
+        assert_verdict(world.write(&ann(), &[scope]), expected, "volume");
+    }
 }
 
 #[test]
