@@ -21,6 +21,7 @@ use crate::volumes::group::VolumeGroup;
 use crate::volumes::images::newer_tasks;
 use crate::volumes::operations::empty_volume;
 use crate::volumes::operations::restore::{RestoreRequest, kept_for, start_restore};
+use crate::volumes::writers::{WHY_UNTRACKED, untracked_in};
 
 /// Maximum number of volumes in one restore. One log entry must hold their switch.
 const MAX_VOLUMES: usize = 128;
@@ -75,6 +76,9 @@ pub fn admit_restore(
     let revision = stack.revision.map(|it| it.number).or(current);
     warnings.extend_from_slice(&rollback.warnings);
     warnings.extend(newer_data(view, &name, &targets, &rollback));
+    for data in untracked_in(view, &name) {
+        warnings.push(format!("{data} is not restored: {WHY_UNTRACKED}"));
+    }
     if rollback.objects.is_empty() && is_stack_stopped(view, &name) {
         warnings.push(format!("stack {name} stays stopped; `swarm stack start {name}` starts it"));
     }

@@ -20,6 +20,7 @@ use super::creation::initial_scope;
 use super::members::slot_numbers;
 use crate::mounts::{
     Mounter, TrackedMount, concurrency, driver_option, is_socket, is_unmanaged, users_of,
+    was_created_with_options,
 };
 use crate::stack::in_force;
 
@@ -94,6 +95,28 @@ impl fmt::Display for Data {
             Self::Path(path) => write!(f, "{}", path.display()),
         }
     }
+}
+
+/// Why no snapshot or backup has the data of [`untracked_in`].
+pub(crate) const WHY_UNTRACKED: &str = "Swarm cannot copy host folders or volumes with options";
+
+/// The host folders and the volumes with options to which a stack's services write.
+pub(crate) fn untracked_in(view: &Snapshot, stack: &str) -> BTreeSet<Data> {
+    let containers = view.services_in(stack).filter_map(|it| it.spec.task.container());
+    let mut all = BTreeSet::new();
+    for mount in containers.flat_map(|it| &it.mounts).filter(|it| !it.read_only) {
+        let source = &mount.source;
+        all.extend(Data::at(mount, source));
+        // The mount of an external volume doesn't show its options.
+        let is_plain = mount.kind == MountKind::Volume && !is_unmanaged(mount);
+        if is_plain
+            && view.volume_by_name(source).is_none()
+            && was_created_with_options(view, source)
+        {
+            all.insert(Data::Unmanaged(source.clone()));
+        }
+    }
+    all
 }
 
 /// How a service writes to some data.

@@ -18,6 +18,7 @@ use super::start::{Checked, OperationRequest, check, end_other_operations};
 use crate::mounts::users_of;
 use crate::volumes::backup_hook;
 use crate::volumes::group::VolumeGroup;
+use crate::volumes::writers::{WHY_UNTRACKED, untracked_in};
 
 /// Starts a user's backup or restore point of `request.stack`.
 pub(super) fn start(
@@ -47,6 +48,11 @@ pub(super) fn start(
     }
     for (volume, why) in omitted.into_iter().filter(|(it, _)| !point.has(it)) {
         decision.warnings.push(format!("volume {} is not saved: {why}", volume.name()));
+    }
+    if is_backup {
+        for data in untracked_in(view, stack) {
+            decision.warnings.push(format!("{data} is not saved: {WHY_UNTRACKED}"));
+        }
     }
     let volumes = point.volumes();
     if volumes.is_empty() {

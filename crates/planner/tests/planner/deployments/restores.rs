@@ -11,7 +11,7 @@ use swarm_types::object::deployment::DeploymentState::{
 };
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::object::volume_restore::StackRestore;
-use swarm_types::spec::mount::VolumeOptions;
+use swarm_types::spec::mount::{MountKind, VolumeOptions};
 use swarm_types::spec::service::ServiceMode;
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::volume_policy::HISTORY_LABEL;
@@ -19,6 +19,7 @@ use swarm_types::{Change, Origin, Volume};
 use testkit::objects::{history_source, stack_restore};
 
 use super::failures::database;
+use super::writers::writer;
 use super::{MIGRATION_MODES, Rig, SECOND, container, service, with_migration, with_secret};
 
 const MODE: ServiceMode = MIGRATION_MODES[0];
@@ -324,4 +325,17 @@ fn plan_warns_of_forgotten_updates_and_of_data_that_stays() {
         assert!(warnings.contains(part), "{warnings}");
     }
     assert!(!warnings.contains("service db"), "{warnings}");
+}
+
+#[test]
+fn plan_names_a_host_folder_that_stays() {
+    let mut uploads = writer("uploads", "uploads:1", "/srv/uploads");
+    container(&mut uploads.spec).mounts[0].kind = MountKind::Bind;
+    let mut stack = first(MODE);
+    stack.services.push(uploads);
+    let (mut rig, saved) = deployed(&stack);
+
+    let warnings = start(&mut rig, &saved, false).unwrap().start.warnings.join("\n");
+
+    assert!(warnings.contains("/srv/uploads is not restored"), "{warnings}");
 }

@@ -6,6 +6,7 @@ use swarm_types::labels::Kind;
 use swarm_types::object::volume::VolumeScope::{PerNode, Single};
 use swarm_types::object::volume_operation::OperationKind::{self, Backup, Move, Snapshot};
 use swarm_types::object::volume_operation::OperationPhase::{Copying, Freezing, Preparing};
+use swarm_types::spec::mount::MountKind;
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::{Annotations, NAMESPACE_LABEL};
 use swarm_types::volume_policy::{
@@ -137,6 +138,19 @@ fn restore_point_neither_waits_for_nor_delays_other_operations() {
     rig.work();
     assert!(rig.activity("pg").snapshot.is_some());
     assert_eq!([rig.error("pg", Move), rig.error("files", Backup)], [""; 2]);
+}
+
+#[test]
+fn backup_names_a_host_folder_that_it_leaves_out() {
+    let mut rig = shop(BACKUP_KEEP_LABEL, "last=1");
+    rig.service("web", 0, &["uploads"], |spec| {
+        in_shop(spec);
+        let mount = &mut container(spec).mounts[0];
+        mount.kind = MountKind::Bind;
+        mount.source = "/srv/uploads".to_owned();
+    });
+
+    assert_has(&save(&mut rig, Backup).unwrap().join("\n"), "/srv/uploads is not saved");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::output::Printer;
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "The tasks that mount the volumes are frozen together, on all nodes, for at most 2 s by default.
-A warning names each volume that is left out. Host folders are not saved.
+Host folders are not saved. A warning names them, and each volume that is left out.
 
 Example:
   swarm stack backup shop"
