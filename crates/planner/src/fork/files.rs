@@ -17,6 +17,7 @@ use swarm_types::spec::mount::{Mount, MountKind};
 use swarm_types::spec::service::ServiceSpec;
 use swarm_types::spec::stack::{StackNetwork, StackSpec};
 use swarm_types::spec::task::TaskRuntime;
+use swarm_types::volume_names::{PLACEHOLDER, SLOT};
 use swarm_types::volume_policy::HISTORY_LABEL;
 
 use super::names::Names;
@@ -26,6 +27,9 @@ use crate::mounts::is_unmanaged;
 
 /// Proxies that read these labels from the Docker API would give the fork the source's host names.
 const PROXY_LABEL_PREFIXES: [&str; 2] = ["traefik.", "caddy"];
+
+/// A placeholder in the name of a volume.
+const SERVICE_NAME: &str = "{{.Service.Name}}";
 
 /// Rewrites a deploy if its stack is a fork, or becomes one. Returns warnings.
 pub(crate) fn rewrite_stack(
@@ -136,6 +140,7 @@ impl<'a> Rewrite<'a> {
                 format!("a fork runs no schedules: start the job with `swarm service run {name}`")
             }));
         }
+        let original = self.names.in_source(name);
         spec.endpoint.ports.clear();
         labels.retain(|key, _| !claims_name(key));
         self.fork.mark(labels);
@@ -143,20 +148,24 @@ impl<'a> Rewrite<'a> {
         container.labels.retain(|key, _| !claims_name(key));
         // A volume with options keeps its name for the refusal that follows.
         let is_managed = |it: &&mut Mount| it.kind == MountKind::Volume && !is_unmanaged(it);
-        container.mounts.iter_mut().filter(is_managed).try_for_each(|it| self.mount(it))
+        container.mounts.iter_mut().filter(is_managed).try_for_each(|it| self.mount(it, &original))
     }
 
-    fn mount(&mut self, mount: &mut Mount) -> Result<(), String> {
+    /// `service` is the service's name in the source, after which the copied volume may be named.
+    fn mount(&mut self, mount: &mut Mount, service: &str) -> Result<(), String> {
         if let Some(options) = &mut mount.volume {
             options.labels.retain(|key, _| !is_copy_option(key) && key != SOURCE_LABEL);
         }
         if mount.source.is_empty() {
             return Ok(());
         }
-        let written = mount.source.clone();
+        let written = mount.source.replace(SERVICE_NAME, service);
         let own = self.names.in_fork(&written);
         let is_fixed = own != written || self.external_volumes.contains(&written);
-        if is_fixed && !self.volumes.iter().any(|it| may_name(&own, it)) {
+        // Another placeholder would expand to a name that no copy has.
+        let has_copy = !own.replace(SLOT, "").contains(PLACEHOLDER)
+            && self.volumes.iter().any(|it| may_name(&own, it));
+        if is_fixed && !has_copy {
             return Err(format!(
                 "volume {written:.255} is external or has a fixed name, and the fork has no copy of it: only \
                  volumes of stack {} with {HISTORY_LABEL} are copied; mount another volume in an override file",

@@ -119,6 +119,7 @@ fn data_that_is_not_copied_is_refused_by_name() {
     let mut rig = running(&files("s"));
     for (mount, refusal) in [
         ("uploads", "volume uploads is external or has a fixed name"),
+        ("{{.Service.ID}}", "the fork has no copy of it"),
         ("/srv/pg", "a fork allows no host access (volumes /srv/pg)"),
         ("/run/mysqld ro", "a fork allows no host access (volumes /run/mysqld)"),
         ("media nfs=nas:/media", "a fork allows no host access (volumes media)"),
@@ -136,6 +137,20 @@ fn data_that_is_not_copied_is_refused_by_name() {
         ..Mount::default()
     };
     fork(&mut rig, edited(files("f"), |it| container(it).mounts.push(zone)));
+}
+
+#[test]
+fn volume_that_is_named_after_its_service_gets_its_copy() {
+    for (name, copy) in [("{{.Service.Name}}-pg", "f_db-pg"), ("pg-{{.Service.Name}}", "f_pg-s_db")]
+    {
+        let mut rig = running(&project("s", "db:1", name));
+
+        fork(&mut rig, project("f", "db:1", name));
+
+        let mut spec = rig.service("f_db").spec.clone();
+        assert_eq!(container(&mut spec).mounts[0].source, copy);
+        assert!(rig.world.view().volume_by_name(copy).unwrap().operation().is_some(), "{name}");
+    }
 }
 
 #[test]
