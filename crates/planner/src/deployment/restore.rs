@@ -11,12 +11,14 @@ use swarm_types::fault::OperationWarning;
 use swarm_types::fork::ForkRequest;
 use swarm_types::history::StackRevision;
 use swarm_types::image::distinctive;
-use swarm_types::object::deployment::{DeployAction, DeploymentState, RolloutState};
+use swarm_types::object::deployment::{
+    DeployAction, DeployedService, DeploymentState, RolloutState,
+};
 use swarm_types::object::revision::Revision;
 use swarm_types::object::volume_image::is_same_image;
 use swarm_types::object::volume_operation::Operation;
 use swarm_types::object::volume_restore::{StackRestore, deployment_id};
-use swarm_types::spec::service::ServiceSpec;
+use swarm_types::spec::service::{DependencyCondition, ServiceSpec};
 use swarm_types::{
     Change, ClusterTime, Deployment, FreshId, IdSource, OperationId, Origin, Service, ServiceKind,
     Task, Timestamp, Volume,
@@ -211,8 +213,39 @@ impl<'v> Moment<'v> {
         let (entry, status) = target.service(name)?;
         match status.state {
             RolloutState::RollingBack | RolloutState::RolledBack => entry.before.as_ref(),
+            _ if self.awaited_migration(entry) => entry.before.as_ref(),
             _ => entry.spec.as_ref(),
         }
+    }
+
+    /// True if the target deployment changes the service, but its `depends_on` led to a migration that had
+    /// not completed at the data's time. The service then still ran its earlier spec.
+    fn awaited_migration(&self, entry: &DeployedService) -> bool {
+        let Some((target, taken_at)) = self.target.zip(self.taken_at) else { return false };
+        let is_changed = matches!(entry.action, DeployAction::Create | DeployAction::Update);
+        if target.is_first || target.is_rollback || !is_changed {
+            return false;
+        }
+        let mut seen = BTreeSet::new();
+        let mut open = vec![entry];
+        while let Some(next) = open.pop() {
+            for dependency in next.spec.iter().flat_map(|it| &it.depends_on) {
+                let Some((other, status)) = target.service(&dependency.service) else { continue };
+                let is_unfinished = match status.completed_at {
+                    Some(at) => target.meta.wall_time(at) > taken_at,
+                    None => {
+                        other.action != DeployAction::Keep && status.state != RolloutState::Healthy
+                    }
+                };
+                if dependency.condition == DependencyCondition::Completed && is_unfinished {
+                    return true;
+                }
+                if seen.insert(&other.name) {
+                    open.push(other);
+                }
+            }
+        }
+        false
     }
 
     /// The service's last change between the target deployment and the data, as by `swarm service update`.
@@ -248,6 +281,16 @@ impl<'v> Moment<'v> {
         let mut warnings = Vec::from_iter(failed.map(|number| {
             format!("revision {number} had failed: the specs that its rollback left will run")
         }));
+        if let Some(target) = self.target.filter(|_| failed.is_none()) {
+            let waiting = target.services.iter().filter(|it| self.awaited_migration(it));
+            warnings.extend(waiting.map(|it| {
+                format!(
+                    "service {} returns to its state before revision {}, whose migration had not \
+                     completed at that time",
+                    it.name, target.revision
+                )
+            }));
+        }
         for (name, service) in services_of(self.view, self.stack) {
             if let Some(spec) = self.spec(name).filter(|it| self.is_in_doubt(service, it)) {
                 warnings.push(format!(

@@ -133,6 +133,26 @@ fn code_and_data_return_in_one_write_and_next_deploy_repeats_the_migration() {
 }
 
 #[test]
+fn data_from_before_the_migration_of_its_revision_gets_the_earlier_code() {
+    for mode in MIGRATION_MODES {
+        let (mut rig, _) = deployed(&first(mode));
+        let next = files(mode, ["m:2-ends", "app:2", "db:1"]);
+        rig.submit(&next, DeployOptions::default());
+        let saved = moment(&mut rig);
+        work(&mut rig, 10);
+        assert_eq!(rig.finish(), Completed);
+
+        let warnings = restore(&mut rig, &saved).start.warnings.join("\n");
+
+        assert!(warnings.contains("service app returns to its state before"), "{warnings}");
+        assert_eq!(rig.running(), ["app:1", "app:1", "db:1"], "{mode:?}");
+        assert_eq!(release(&mut rig, &next), Completed);
+        assert_eq!(rig.running(), ["app:2", "app:2", "db:1"], "{mode:?}");
+        assert_eq!(rig.started("m:2").len(), 2, "{mode:?}");
+    }
+}
+
+#[test]
 fn restored_data_gets_no_restore_point_of_the_undone_revision() {
     let (mut rig, saved) = deployed(&first(MODE));
     release(&mut rig, &second(MODE));
