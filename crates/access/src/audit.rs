@@ -120,6 +120,7 @@ pub(crate) fn volume_operation(_: &Names<'_>, bytes: &[u8]) -> Subject {
             Ok(kind) => kind.as_str().to_owned(),
             Err(_) => String::new(),
         };
+        let detail = if request.dry_run { format!("{detail}, dry run") } else { detail };
         let object = if request.volume.is_empty() { request.stack } else { request.volume };
         Subject::new(object).with(detail)
     })

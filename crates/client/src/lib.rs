@@ -161,7 +161,7 @@ pub use usage::{Usage, UsagePoint, UsageRange, UsageSubject};
 pub use users::{NewUser, SavedUser};
 pub use volume_data::VolumeSnapshot;
 pub use volume_history::HistoryOf;
-pub use volume_operations::{EndedOperation, StartedOperation, VolumeOperation};
+pub use volume_operations::{EndedOperation, PlannedOperation, StartedOperation, VolumeOperation};
 pub use volumes::{LocalVolume, Missing, PrunedVolumes, Sizes};
 pub use watch::{Events, ObjectEvent};
 

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use swarm_proto::{field, v1};
 use swarm_types::history::RestoreSource;
 use swarm_types::object::volume_operation::{Operation, OperationKind, OperationOutcome};
-use swarm_types::{NodeId, OperationId, VolumeId};
+use swarm_types::{NodeId, OperationId, RequestId, VolumeId};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -37,6 +37,9 @@ pub struct VolumeOperation {
     pub force: bool,
     /// For a restore: also restore the other volumes of the group, from the same backup.
     pub with_group: bool,
+    /// Makes its start the operation that [`Client::plan_volume_operation`] has described. Without it, each
+    /// call is a new request.
+    pub request: Option<RequestId>,
 }
 
 impl VolumeOperation {
@@ -62,6 +65,7 @@ impl VolumeOperation {
             copy,
             force: false,
             with_group: false,
+            request: None,
         }
     }
 }
@@ -71,6 +75,17 @@ impl VolumeOperation {
 pub struct StartedOperation {
     /// Its id.
     pub id: OperationId,
+    /// For the user, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// An operation that the managers would accept.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PlannedOperation {
+    /// The id that it gets with the same [`VolumeOperation::request`].
+    pub id: OperationId,
+    /// The names of the known volumes that take part.
+    pub volumes: Vec<String>,
     /// For the user, one sentence each.
     pub warnings: Vec<String>,
 }
@@ -116,7 +131,43 @@ fn joint_outcome(volumes: &[ClusterVolume], id: OperationId) -> Option<Operation
     Some(joint)
 }
 
+fn start_request(wanted: &VolumeOperation) -> v1::StartVolumeOperationRequest {
+    v1::StartVolumeOperationRequest {
+        request_id: wanted.request.map_or_else(request_id, field::put_id),
+        volume: wanted.volume.clone(),
+        stack: wanted.stack.clone(),
+        kind: field::put_word(wanted.kind),
+        node: wanted.node.map(field::put_id),
+        source: wanted.source.as_ref().map(Into::into),
+        snapshot: wanted.snapshot.clone(),
+        new_volume: wanted.new_volume.clone(),
+        copy: wanted.copy.clone(),
+        force: wanted.force,
+        with_group: wanted.with_group,
+        dry_run: false,
+    }
+}
+
 impl Client {
+    /// Has the managers check an operation. Changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] says why the operation cannot start.
+    pub fn plan_volume_operation<'a>(
+        &'a self,
+        wanted: &'a VolumeOperation,
+    ) -> BoxFuture<'a, Result<PlannedOperation, ClientError>> {
+        Box::pin(async move {
+            let request =
+                v1::StartVolumeOperationRequest { dry_run: true, ..start_request(wanted) };
+            let answer = call!(self.control().start_volume_operation(request))?;
+            let id = field::id(&answer.operation, "operation");
+            let id = id.map_err(|error| self.unreadable(error))?;
+            Ok(PlannedOperation { id, volumes: answer.volumes, warnings: answer.warnings })
+        })
+    }
+
     /// Starts an operation, and does not wait for it.
     ///
     /// # Errors
@@ -127,19 +178,7 @@ impl Client {
         wanted: &'a VolumeOperation,
     ) -> BoxFuture<'a, Result<StartedOperation, ClientError>> {
         Box::pin(async move {
-            let request = v1::StartVolumeOperationRequest {
-                request_id: request_id(),
-                volume: wanted.volume.clone(),
-                stack: wanted.stack.clone(),
-                kind: field::put_word(wanted.kind),
-                node: wanted.node.map(field::put_id),
-                source: wanted.source.as_ref().map(Into::into),
-                snapshot: wanted.snapshot.clone(),
-                new_volume: wanted.new_volume.clone(),
-                copy: wanted.copy.clone(),
-                force: wanted.force,
-                with_group: wanted.with_group,
-            };
+            let request = start_request(wanted);
             let answer = call!(self.control().start_volume_operation(request))?;
             let id = field::id(&answer.operation, "operation");
             let id = id.map_err(|error| self.unreadable(error))?;

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, BufRead, IsTerminal};
 
+use anyhow::ensure;
 use swarm_types::Sensitive;
 
 use crate::output::Printer;
@@ -16,6 +17,14 @@ pub(crate) fn ask(question: &str, out: &mut Printer) -> anyhow::Result<Sensitive
     drop(hidden);
     out.prompt("\n");
     Ok(line?)
+}
+
+/// Asks whether to carry out the printed plan for `subject`, such as `stack shop`.
+pub(crate) fn confirm_restore(subject: impl Display, out: &mut Printer) -> anyhow::Result<()> {
+    ensure!(io::stdin().is_terminal(), "nothing was restored: check the plan, and add --yes");
+    let is_agreed = agreed(format_args!("Restore {subject}? [y/N] "), out)?;
+    ensure!(is_agreed, "nothing was restored: the plan was not confirmed");
+    Ok(())
 }
 
 /// Asks a question, and returns true for `y` or `yes`. Fails without a terminal.

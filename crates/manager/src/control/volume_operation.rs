@@ -52,6 +52,9 @@ impl Control {
             with_group,
             by_deployer: !self.principal.is_admin(),
         };
+        if start.dry_run {
+            return self.check_operation(&wanted).await;
+        }
         let decide = |snapshot: &Snapshot, now| {
             // A repeated request finds its operation.
             let is_repeated = snapshot.volumes().any(|volume| {
@@ -64,7 +67,31 @@ impl Control {
             start_operation(snapshot, &wanted, &mut IdSource::system(), now)
         };
         let warnings = self.decide(request, decide).await?;
-        Ok(v1::StartVolumeOperationResponse { operation: field::put_id(id), warnings })
+        Ok(v1::StartVolumeOperationResponse {
+            operation: field::put_id(id),
+            warnings,
+            volumes: Vec::new(),
+        })
+    }
+
+    async fn check_operation(
+        &self,
+        wanted: &OperationRequest,
+    ) -> Result<v1::StartVolumeOperationResponse, Status> {
+        let view = self.view(false).await?.snapshot;
+        let decision =
+            start_operation(&view, wanted, &mut IdSource::system(), self.core.raft.now())
+                .map_err(Status::failed_precondition)?;
+        let after = view.after(&decision.changes);
+        let after = after.map_err(|it| Status::failed_precondition(it.to_string()))?;
+        let taking_part = after.volumes().filter(|volume| {
+            view.volume(&volume.id).is_some() && volume.operations().any(|it| it.id == wanted.id)
+        });
+        Ok(v1::StartVolumeOperationResponse {
+            operation: field::put_id(wanted.id),
+            warnings: decision.warnings,
+            volumes: taking_part.map(|it| it.name().to_owned()).collect(),
+        })
     }
 
     pub(super) async fn cancel_operation(

@@ -119,7 +119,7 @@ enum Write {
     RollBackService(Box<Service>),
     RollBackStack { stack: String, revision: Option<u64> },
     RestoreStack(Box<RestorePlan>),
-    StartOperation(VolumeOperation),
+    StartOperation(Box<VolumeOperation>),
     UpdateNode(Box<Node>, Box<NodeSpec>),
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn back_up(client: &Client, id: &str) -> Result<Question, Refus
         title: format!("Back up {name}"),
         effects,
         version: volume.generation,
-        write: Write::StartOperation(VolumeOperation::new(OperationKind::Backup, name)),
+        write: Write::StartOperation(Box::new(VolumeOperation::new(OperationKind::Backup, name))),
     })
 }
 
@@ -96,6 +96,6 @@ async fn use_older_copy(
             "Make sure that {old} is off. If it is only cut off, its tasks still write there."
         ));
     }
-    let write = Write::StartOperation(VolumeOperation { force, ..operation });
+    let write = Write::StartOperation(Box::new(VolumeOperation { force, ..operation }));
     Ok(Question { title, effects, version: listed.volume.generation, write })
 }

@@ -3,9 +3,7 @@
 //! Prints the plan, asks, and follows the restore until the services run. The managers drive it, so it
 //! doesn't depend on this command once it has started.
 
-use std::io::{self, IsTerminal};
-
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use serde_json::json;
 use swarm_client::timeline::{RestoreOptions, RestorePlan, Target};
 use swarm_client::{Client, Consistency, StartedOperation, VolumeOperation};
@@ -113,12 +111,7 @@ impl RestoreFlags {
             return Ok(());
         }
         if !self.yes {
-            ensure!(
-                io::stdin().is_terminal(),
-                "nothing was restored: check the plan, and add --yes"
-            );
-            let is_agreed = prompt::agreed(format_args!("Restore stack {stack}? [y/N] "), out)?;
-            ensure!(is_agreed, "nothing was restored: the plan was not confirmed");
+            prompt::confirm_restore(format_args!("stack {stack}"), out)?;
         }
         let started = client.start_restore(plan).await?;
         out.warn_once(&started.warnings);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use swarm_client::{ClusterVolume, EndedOperation, VolumeOperation};
+use swarm_types::OperationId;
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, OperationProgress,
 };
@@ -139,30 +140,36 @@ pub(super) fn success(
         )
     }));
     if is_restore && old_host.is_some() {
-        lines.push(format!(
-            "to undo the restore, run `swarm volume restore{} --snapshot {} {}`",
-            if wanted.with_group { "" } else { " --only" },
-            short_id(ended.outcome.id.as_str()),
-            wanted.volume
-        ));
+        lines
+            .push(format!("to undo the restore, run `{}`", undo_command(wanted, ended.outcome.id)));
     }
     lines
+}
+
+/// The command that returns to the state that the restore with this id replaces.
+pub(super) fn undo_command(wanted: &VolumeOperation, id: OperationId) -> String {
+    let only = if wanted.with_group { "" } else { " --only" };
+    format!("swarm volume restore{only} --snapshot {} {}", short_id(id.as_str()), wanted.volume)
 }
 
 /// The host whose copy the operation replaces and keeps. `volumes` are those before its start.
 pub(super) fn old_host(wanted: &VolumeOperation, volumes: &[ClusterVolume]) -> Option<String> {
     use OperationKind::{Failover, Import, Restore};
     let volume = volumes.iter().find(|it| it.volume.name() == wanted.volume)?;
-    let has_copy = volume.node.is_some_and(|node| volume.copies.contains(&node));
     let is_replaced = matches!(wanted.kind, Restore | Import | Failover);
-    (has_copy && is_replaced).then(|| volume.hostname.clone())
+    (has_copy(volume) && is_replaced).then(|| volume.hostname.clone())
+}
+
+/// Whether its node has last reported the current copy.
+pub(super) fn has_copy(volume: &ClusterVolume) -> bool {
+    volume.node.is_some_and(|node| volume.copies.contains(&node))
 }
 
 #[cfg(test)]
 mod tests {
+    use swarm_types::ClusterTime;
     use swarm_types::fault::Fault;
     use swarm_types::object::volume_operation::OperationOutcome;
-    use swarm_types::{ClusterTime, OperationId};
 
     use super::*;
     use crate::view::volumes::tests::cluster;

@@ -2,17 +2,22 @@
 //!
 //! Both work for a volume that the cluster does not know, because its history and its repository outlive it.
 
+use std::collections::BTreeSet;
+use std::io;
+
 use anyhow::{Context, ensure};
 use swarm_client::timeline::{Backups, RestoreError, SavedState, Subject, Target, Timeline};
-use swarm_client::{Client, VolumeOperation};
+use swarm_client::{Client, ClusterVolume, PlannedOperation, VolumeOperation};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::short_id;
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::{IdSource, NodeId, Timestamp};
 
 use super::change::holder;
 use super::operation::Wait;
+use super::report::{has_copy, undo_command};
 use super::target::{self, IfDown};
 use crate::output::Printer;
+use crate::prompt;
 use crate::view::moment::{self, Moment};
 use crate::view::volumes::ClusterVolumes;
 use crate::view::{ago, timeline};
@@ -39,7 +44,7 @@ pub(crate) struct Snapshots {
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "A restore makes a new copy, and overwrites nothing. The current data is kept.
+    after_help = "A restore overwrites nothing. The current data is kept, and the plan prints the command that returns to it.
 Volumes that a task mounts together are restored together, from one moment.
 `swarm stack restore` takes back all volumes of a stack, and its code.
 
@@ -68,6 +73,9 @@ pub(crate) struct Restore {
     /// Go on although a task on a node that is down may still write to the old copy
     #[arg(long, short)]
     force: bool,
+    /// Do not ask before replacing data; needed without a terminal
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     wait: Wait,
     #[arg(value_name = "VOLUME")]
@@ -106,22 +114,55 @@ pub(super) async fn restore(
     };
     state.node = Some(node);
     state.host = cluster.host(node);
-    let time = moment::with_zone(state.from);
-    out.note(format_args!(
-        "restoring {state}, taken {time} ({})",
-        ago(state.from, Timestamp::now())
-    ));
     let is_removed = cluster.volume(name).is_none() && state.kind.is_history();
     let wanted = VolumeOperation {
         node: Some(node),
         source: Some(state.source()),
-        stack: if is_removed { state.stack } else { String::new() },
+        stack: if is_removed { state.stack.clone() } else { String::new() },
         new_volume: args.new_volume.clone().unwrap_or_default(),
         force: args.force,
         with_group: !args.only,
+        request: Some(IdSource::system().draw()),
         ..VolumeOperation::new(kind, name)
     };
-    args.wait.run(client, &wanted, out).await
+    let plan = client.plan_volume_operation(&wanted).await?;
+    let volumes = Vec::from_iter(plan.volumes.iter().filter_map(|it| cluster.volume(it)));
+    let replaces_data = kind == OperationKind::Restore && volumes.iter().any(|it| has_copy(it));
+    let age = ago(state.from, Timestamp::now());
+    let source = format!("{} ({age}), from {state}", moment::with_zone(state.from));
+    if replaces_data {
+        print_plan(&wanted, &plan, &volumes, &source, out)?;
+    } else {
+        out.note(format_args!("restoring volume {name} to {source}"));
+    }
+    out.warn_once(&plan.warnings);
+    if replaces_data && !args.yes {
+        prompt::confirm_restore(format_args!("volume {name}"), out)?;
+    }
+    let mut started = client.start_volume_operation(&wanted).await?;
+    started.warnings.retain(|it| !plan.warnings.contains(it));
+    args.wait.finish(client, &wanted, &started, &cluster.volumes, out).await
+}
+
+/// `source` is the time and the snapshot to which the volumes return.
+fn print_plan(
+    wanted: &VolumeOperation,
+    plan: &PlannedOperation,
+    volumes: &[&ClusterVolume],
+    source: &str,
+    out: &mut Printer,
+) -> io::Result<()> {
+    let names = Vec::from_iter(volumes.iter().map(|it| it.volume.name())).join(", ");
+    let services = BTreeSet::from_iter(volumes.iter().flat_map(|it| it.services.clone()));
+    let services = Vec::from_iter(services).join(", ");
+    let mut rows = vec![("restores", format!("volume {names} to {source}"))];
+    if !services.is_empty() {
+        rows.push(("restarts", format!("service {services}, with its current spec")));
+    }
+    rows.push(("sets aside", "all later writes to the restored volumes".to_owned()));
+    rows.push(("to undo", undo_command(wanted, plan.id)));
+    out.line(format_args!("Plan for volume {}:", wanted.volume))?;
+    rows.iter().try_for_each(|(verb, object)| out.line(format_args!("  {verb:<12} {object}")))
 }
 
 impl Restore {

@@ -138,7 +138,7 @@ pub(crate) const STACK_ACTIONS: &[&str] = &[
     // Volumes. Their commands wait for the services without a limit.
     "interrupt=40000ms swarm volume move {volume}",
     "interrupt=40000ms swarm volume backup {volume}",
-    "interrupt=40000ms swarm volume backup {volume}; interrupt=40000ms swarm volume restore {volume}",
+    "interrupt=40000ms swarm volume backup {volume}; interrupt=40000ms swarm volume restore --yes {volume}",
     "swarm volume update --label-add swarm.volume.standby=10s {volume}; set {service} value={n}; {deploy}; await-standby {volume}; interrupt=40000ms swarm volume failover {volume}",
     "swarm volume update --label-add swarm.volume.standby=10s --label-add swarm.volume.auto-failover=90s {volume}",
     "swarm volume update --label-add swarm.volume.shared=true {volume}; swarm service scale --timeout 30s STACK_{service}=2",
@@ -174,7 +174,7 @@ pub(crate) const CLUSTER_ACTIONS: &[&str] = &[
     "swarm update --stack-quota {tasks=3|services=2|files=3}; WORK",
     "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill --drill",
     "save-state; WORK; restore-state; heal",
-    "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill; ALL: interrupt=60000ms swarm volume restore {volume}",
+    "WORK; ALL: interrupt=60000ms swarm volume backup {volume}; drill; ALL: interrupt=60000ms swarm volume restore --yes {volume}",
 ];
 
 /// The commands without subcommands, by `--help`.

@@ -94,7 +94,7 @@ fn damage(rig: &Rig, repository: &Repository, name: &str) -> String {
 fn fail_to_restore(rig: &Rig, name: &str) -> Ran {
     rig.run(&format!("service rm {name}"));
     rig.retry("w1", &format!("volume rm {name}"));
-    let failed = rig.on("m1", &format!("volume restore --node w2 {name}"));
+    let failed = rig.on("m1", &format!("volume restore --yes --node w2 {name}"));
     assert!(failed.refusal().contains("has only"), "{failed}");
     rig.mount(name);
     rig.until("m1", "doctor", |ran| ran.stdout.contains(&format!("volume {name} has no data")))
@@ -103,7 +103,7 @@ fn fail_to_restore(rig: &Rig, name: &str) -> Ran {
 fn damaged_snapshot(rig: &Rig) {
     let repository = Repository::set_up(&rig.0);
     let first = damage(rig, &repository, "chosen");
-    let failed = rig.on("m1", "volume restore chosen");
+    let failed = rig.on("m1", "volume restore --yes chosen");
     let values = [("ID", first.as_str()), ("VOLUME", "chosen")];
     let _ = rig.run_advised("m1", &failed, "--snapshot", &values).ok();
     has_row(rig, "w1", "chosen", "first");

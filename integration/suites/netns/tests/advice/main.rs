@@ -119,7 +119,9 @@ impl Rig {
     /// Runs the advised command that contains `part`. `values` replace its words.
     #[track_caller]
     fn run_advised(&self, node: &str, advising: &Ran, part: &str, values: &[(&str, &str)]) -> Ran {
-        self.on(node, &advised(advising, part, values))
+        let line = advised(advising, part, values);
+        // On a terminal, the user would confirm the plan.
+        self.on(node, &line.replace("volume restore ", "volume restore --yes "))
     }
 
     /// Runs the advised command that contains `part` on m1 until it succeeds. It may be a chain with `&&`.

@@ -101,7 +101,7 @@ fn s3_server_gets_writes_only_from_the_owner() {
     assert!(run(&first, "volume backup pg").refusal().contains("--take-over"));
     shows(&first, "doctor", "--take-over");
     let _ = run(&second, "volume backup pg").ok();
-    assert!(run(&first, "volume restore pg").refusal().contains("in doubt"));
+    assert!(run(&first, "volume restore --yes pg").refusal().contains("in doubt"));
 
     let _ = run(&first, "update --take-over").ok();
     assert!(!run(&first, "doctor").stdout.contains("--take-over"));

@@ -67,7 +67,7 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     for volume in ["pg", "wal"] {
         assert_eq!(rig.swarm(&format!("volume snapshots {volume}")).rows().len(), 1);
     }
-    rig.refuses("volume restore --snapshot 0123abcd pg", "0123abcd");
+    rig.refuses("volume restore --yes --snapshot 0123abcd pg", "0123abcd");
 
     // The conversion stops the task once, and the rounds never.
     rig.set_label("swarm.volume.standby=1s");
@@ -107,7 +107,7 @@ fn backup_and_standby_copy_replace_the_volume_of_a_lost_node() {
     rig.has_row(home, "copy", "saved");
     rig.has_row(other, "pg", "six");
     fs::write(rig.file(other, "wal", "row"), "later").unwrap();
-    rig.run("volume restore pg");
+    rig.run("volume restore --yes pg");
     rig.has_row(other, "pg", "saved");
     rig.has_row(other, "wal", "saved");
     rig.has_row(other, "pg.stale-1", "six");
@@ -128,7 +128,7 @@ fn only_the_folder_of_the_dump_is_saved(rig: &Rig, node: &str) {
     rig.set_label("swarm.backup.path=dumps");
     rig.run("volume backup pg");
 
-    rig.refuses("volume restore pg", "it has only the folder dumps");
+    rig.refuses("volume restore --yes pg", "it has only the folder dumps");
     rig.run("volume restore --as dump pg");
 
     let restored = fs::read_dir(rig.file(node, "dump", "")).unwrap();

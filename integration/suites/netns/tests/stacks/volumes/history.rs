@@ -86,7 +86,7 @@ fn history_reaches_the_standby_and_survives_a_failover_and_a_move() {
     rig.force_failover();
     rig.shows("exec db.1 cat /data/row", "two");
     rig.save_row(other, "pg", "six");
-    rig.run(&format!("volume restore --snapshot {first} pg"));
+    rig.run(&format!("volume restore --yes --snapshot {first} pg"));
     rig.shows("exec db.1 cat /data/row", "one");
     rig.save_row(other, "pg", "ten");
     rig.dev(&format!("start {home}"));

@@ -236,7 +236,7 @@ fn copies_have_the_rows(rig: &Rig, node: &str, group: &[&str]) {
         assert_eq!(String::from_utf8(tar.output().unwrap().stdout).unwrap(), row(volume));
         fs::write(rig.file(node, volume, "row"), "later").unwrap();
     }
-    rig.run("volume restore pg");
+    rig.run("volume restore --yes pg");
     for volume in group {
         rig.has_row(node, volume, &row(volume));
     }

@@ -112,6 +112,7 @@ fn dropped_table_returns_and_the_restore_is_undone(rig: &Rig) {
     let _ = rig.sql("DROP TABLE orders; CREATE TABLE orders AS SELECT 2 AS id").ok();
     rig.await_snapshot("shop_data");
     rig.refuses(&restore, "--yes");
+    rig.refuses("volume restore --at now shop_data", "--yes");
     rig.assert_shop(1, "2");
 
     let restored = rig.swarm(&format!("{restore} --yes"));
@@ -153,7 +154,7 @@ fn removed_volume_returns_until_it_is_purged(rig: &Rig) {
     rig.run("volume rm shop_data");
     let last = rig.snapshots("shop_data", "removed").pop().unwrap();
     let _ = removed.follow("--purge", |it| rig.folder.swarm(it)).ok();
-    rig.refuses(&format!("volume restore --snapshot {last} shop_data"), &last);
+    rig.refuses(&format!("volume restore --yes --snapshot {last} shop_data"), &last);
     until("the pool is empty", || match rig.pool("m1").subvolumes() {
         left if left.is_empty() => Ok(()),
         left => Err(format!("{left:?}")),

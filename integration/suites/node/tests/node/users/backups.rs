@@ -39,17 +39,17 @@ fn snapshots_and_copies_of_a_removed_volume_stay_with_its_stack() {
     let _ = node.inside("bank_db.1", "echo rows >/data/table").ok();
     admin("volume backup shop_data");
     // This leaves a stale copy.
-    admin("volume restore shop_data");
+    admin("volume restore --yes shop_data");
     admin("stack rm bank");
     until("the volume is removed", || succeeds(&node.swarm(&words("volume rm shop_data"))));
 
     until("the name is free", || succeeds(&dora.swarm("up -p shop")));
 
     let list = "volume snapshots --format {{.ID}} shop_data";
-    let restore = format!("volume restore --snapshot {} shop_data", admin(list));
+    let restore = format!("volume restore --yes --snapshot {} shop_data", admin(list));
     assert_eq!(dora.swarm(list).ok(), "");
     dora.is_refused(&restore, "no such snapshot");
-    dora.is_refused("volume restore shop_data", "another stack");
+    dora.is_refused("volume restore --yes shop_data", "another stack");
     let id = admin("node inspect --format {{.ID}} self");
     dora.is_refused(&format!("volume rm --node {id} shop_data.stale-1"), "removed volume");
     admin(&restore);

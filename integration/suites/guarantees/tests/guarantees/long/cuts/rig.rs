@@ -200,7 +200,7 @@ impl<'a> Rig<'a> {
             Operation::Backup => "volume backup --detach pg".to_owned(),
             Operation::Restore => {
                 format!(
-                    "volume restore --detach --only --snapshot {} {volume}",
+                    "volume restore --yes --detach --only --snapshot {} {volume}",
                     self.backups[subject].name
                 )
             }

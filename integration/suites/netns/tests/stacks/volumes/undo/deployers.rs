@@ -56,7 +56,7 @@ fn deployer_neither_destroys_history_nor_reads_that_of_another_stack() {
     cannot_read(&rig, &foreign);
     cannot_destroy(&rig, &own);
 
-    rig.run(&format!("volume restore --snapshot {foreign} bank_data"));
+    rig.run(&format!("volume restore --yes --snapshot {foreign} bank_data"));
     rig.has_row("m1", "bank_data", "bank_data");
 }
 
@@ -68,8 +68,8 @@ fn cannot_read(rig: &Rig, id: &str) {
     for line in [
         "stack restore --yes bank",
         "stack restore --yes own",
-        "volume restore bank_data",
-        "volume restore own_data",
+        "volume restore --yes bank_data",
+        "volume restore --yes own_data",
         "volume restore --as own_loot bank_data",
         "up -p spare --data-from bank",
     ] {
@@ -99,7 +99,7 @@ fn cannot_destroy(rig: &Rig, id: &str) {
     let _ = rig.as_deployer("volume rm own_data").ok();
     let _ = rig.as_deployer("volume rm --purge own_data").refusal();
 
-    let _ = rig.as_deployer(&format!("volume restore --snapshot {id} own_data")).ok();
+    let _ = rig.as_deployer(&format!("volume restore --yes --snapshot {id} own_data")).ok();
 
     rig.has_row("m1", "own_data", "own_data");
 }

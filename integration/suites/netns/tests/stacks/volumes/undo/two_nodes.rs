@@ -118,7 +118,7 @@ fn stack_backup_restores_one_instant_of_a_pooled_and_a_plain_volume() {
     rig.confirm(&restored, "--snapshot");
     assert_eq!(rig.read_both("/data/note"), ["later"; 2]);
 
-    let single = rig.swarm("volume restore forge_rows");
+    let single = rig.swarm("volume restore --yes forge_rows");
     assert!(single.code == Some(0) && single.stderr.contains("forge_files"), "{single}");
     assert_eq!(rig.read_both("/data/note"), ["saved", "later"]);
 }
