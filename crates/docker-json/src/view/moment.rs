@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 use swarm_types::Timestamp;
 use swarm_types::text::parse_duration;
@@ -65,10 +66,12 @@ fn date(text: &str, zone: &TimeZone, now: Timestamp) -> Option<jiff::Timestamp> 
     let text = match text.split_once(':') {
         Some((hour, rest)) if matches!(hour.len(), 1 | 2) => {
             let now = jiff::Timestamp::from_nanosecond(i128::from(now.0)).ok()?;
-            format!(
-                "{}T{hour:0>2}:{rest}",
-                now.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d")
-            )
+            let time = format!("{hour:0>2}:{rest}");
+            // "Today" is the date where the clock shows that time.
+            let any_day = format!("2000-01-01T{time}");
+            let offset = Pieces::parse(&any_day).ok()?.to_numeric_offset();
+            let today = now.to_zoned_datetime(offset.map_or_else(|| zone.clone(), TimeZone::fixed));
+            format!("{}T{time}", today.strftime("%Y-%m-%d"))
         }
         _ => text.to_owned(),
     };
@@ -167,6 +170,17 @@ mod tests {
             "14:05 CET",
         ] {
             assert!(parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn time_with_an_offset_is_on_the_date_of_that_offset() {
+        let zone = TimeZone::fixed(jiff::tz::offset(10));
+        let now = Timestamp(20 * 3600 * 1_000_000_000);
+        for (text, hours) in [("14:00Z", 14), ("14:00 UTC", 14), ("14:00-02:00", 16), ("5:00", 19)]
+        {
+            let parsed = parse_in(text, &zone, now).unwrap();
+            assert_eq!(parsed.at(now), Timestamp(hours * 3600 * 1_000_000_000), "{text}");
         }
     }
 
