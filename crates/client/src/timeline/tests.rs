@@ -306,6 +306,8 @@ fn stack_has_its_own_volumes_and_names_the_external_ones() {
         volume.annotations.fields.policy.history = (name == "db").then_some(Duration::MAX);
         volume.stack = stack.to_owned();
         ClusterVolume {
+            history: None,
+            history_fault: None,
             volume,
             state: VolumeState::Ready,
             node: Some(HOME),

@@ -43,7 +43,7 @@ fn save(rig: &mut Rig, kind: OperationKind) -> Result<Vec<String>, String> {
 
 /// A user gives the service `pg` a new image.
 fn release(rig: &mut Rig) -> ServiceId {
-    let service = rig.world.view().service_by_name("pg").cloned().unwrap();
+    let service = rig.world.view().service_by_name("pg").cloned().expect("it exists");
     let mut spec = service.spec.clone();
     container(&mut spec).image = "pg:2".to_owned();
     let origin = Origin { caller: "ann".to_owned(), ..Origin::default() };
