@@ -177,8 +177,8 @@ pub(super) fn review(
         && !is_readable(view, first);
     if !is_recovery && !stack.is_empty() && !others.is_empty() {
         warnings.push(format!(
-            "volume {} may no longer match the data in {}: `swarm stack restore {stack}` restores \
-             a stack's volumes together",
+            "volume {} may no longer match the data in {}: `swarm stack restore {stack} --at \
+             TIME` restores a stack's volumes together",
             request.volume,
             others.join(", ")
         ));
