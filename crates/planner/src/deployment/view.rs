@@ -15,6 +15,7 @@ use swarm_types::spec::service::ServiceSpec;
 use super::health::Health;
 use super::restore::offers_data_rollback;
 use super::service_of;
+use crate::one_shot::is_undone;
 use crate::slots::ServiceSlots;
 use crate::stack::{is_same_release, newest, services_of};
 
@@ -127,7 +128,8 @@ fn shortage(view: &Snapshot, deployment: &Deployment, entry: &DeployedService) -
     let service = service_of(view, deployment.stack(), &entry.name);
     let slots = ServiceSlots::of(
         view,
-        service.filter(|it| is_live && it.job.is_none() && !it.is_stopped())?,
+        service
+            .filter(|it| is_live && it.job.is_none() && !it.is_stopped() && !is_undone(view, it))?,
     );
     let (_, gap) = slots.worst_gap(view.at())?;
     gap.obstacle.fault().filter(|_| !gap.obstacle.is_expected())

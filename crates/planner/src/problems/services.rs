@@ -11,7 +11,7 @@ use swarm_types::convergence::ending;
 use swarm_types::fault::{Fault, Output, RolloutFault, RouteFault, TaskFault};
 use swarm_types::object::deployment::{DeploymentFailure, DeploymentState, RolloutState};
 use swarm_types::problem::{Problem, ProblemKind, Severity};
-use swarm_types::{Deployment, Service, Task, TaskState};
+use swarm_types::{Deployment, Service, ServiceKind, Task, TaskState};
 
 use super::failovers::ended_lease;
 use super::observations::Observations;
@@ -22,6 +22,7 @@ use super::{nodes, proxy, volumes};
 use crate::deployment::jobs::cancellation;
 use crate::deployment::restore::offers_data_rollback;
 use crate::node_names::node_name;
+use crate::one_shot::is_undone;
 use crate::orchestrate::dependencies::unmet_dependency;
 use crate::orchestrate::roll_forward::awaited_order;
 use crate::slots::eligibility::no_suitable_node;
@@ -56,7 +57,9 @@ pub(super) fn add_problems(
         }
         let update = proxy::failed_update(view, service, observed.now);
         all.extend(
-            update.or_else(|| paused_update(service)).or_else(|| stuck_catch_up(view, service)),
+            update
+                .or_else(|| paused_update(view, service))
+                .or_else(|| stuck_catch_up(view, service)),
         );
         all.extend(route_without_port(view, service));
         all.extend(closed_route(view, service));
@@ -280,8 +283,10 @@ fn explain(obstacle: Obstacle<'_>) -> Fault {
     Fault { cause: cause.map(Box::new), ..Fault::note(text) }
 }
 
-fn paused_update(service: &Service) -> Option<Problem> {
-    let update = service.update_status().filter(|_| service.is_paused())?;
+/// A job whose run a restore has undone has nothing to fix: the next deploy runs it again.
+fn paused_update(view: &Snapshot, service: &Service) -> Option<Problem> {
+    let update =
+        service.update_status().filter(|_| service.is_paused() && !is_undone(view, service))?;
     let name = &service.spec.annotations.name;
     let (why, fault) = paused_by(update);
     let text = format!("the update of service {name} is paused: {why}");
@@ -289,6 +294,8 @@ fn paused_update(service: &Service) -> Option<Problem> {
         Some(obstacle @ RolloutFault::DataChanged { .. }) => {
             format!("update the service again; or, {}", obstacle.to_fault().advice)
         }
+        // Its rollback would run the earlier job again, which a restore may have undone.
+        _ if service.kind == ServiceKind::OneShot => "fix the job, and deploy it again".to_owned(),
         _ => format!("go back with `swarm service rollback {name}`, or update the service again"),
     };
     Some(Problem { fault, ..update_warning(service, &text, advice) })

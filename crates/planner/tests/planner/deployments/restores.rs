@@ -208,6 +208,20 @@ fn failed_release_offers_the_rollback_and_its_state_can_return() {
 }
 
 #[test]
+fn undone_migration_is_not_a_problem_and_no_advice_repeats_it() {
+    let (mut rig, saved) = deployed(&first(MODE));
+    release(&mut rig, &files(MODE, ["m:crash", "app:2", "db:1"]));
+    let advice = format!("{:?}", rig.world.problems());
+    assert!(!advice.contains("service rollback migrate"), "{advice}");
+
+    restore(&mut rig, &saved);
+
+    let problems = rig.stack_problems();
+    assert!(problems.iter().all(|it| !it.contains("migrate")), "{problems:?}");
+    assert!(rig.newest().services.iter().all(|it| it.waits_for.is_none()));
+}
+
+#[test]
 fn failed_release_without_history_offers_no_rollback_of_data() {
     let mut rig = Rig::with_disk();
     rig.deploy(&with_migration(MODE, "m:ends", "app:1"));
