@@ -1,9 +1,31 @@
 //! Says where a choice may not be what the user expects.
 
+use std::time::Duration;
+
 use swarm_types::Timestamp;
+use swarm_types::text::human_duration;
 
 use super::StateKind::OldCopy;
 use super::{Choice, Subject, Timeline};
+
+/// Periodic snapshots of the same step are closer than this.
+const MAX_QUIET_GAP: Duration = Duration::from_secs(5);
+
+/// Warns if the volumes go back to different times.
+fn time_gap(choice: &Choice) -> Option<String> {
+    let newest = choice.newest()?;
+    let others = choice.states.iter().filter(|it| it.moment() != newest.moment());
+    let oldest = others.min_by_key(|it| it.from)?;
+    let gap = newest.from.since(oldest.from);
+    (gap > MAX_QUIET_GAP).then(|| {
+        format!(
+            "volume {} goes back {} further than volume {}, so their data may not match",
+            oldest.volume,
+            human_duration(gap).to_lowercase(),
+            newest.volume
+        )
+    })
+}
 
 impl Timeline {
     /// `time` is the one that the user wants to go back to.
@@ -56,6 +78,7 @@ impl Timeline {
                 ));
             }
         }
+        warnings.extend(time_gap(choice));
         warnings
     }
 }

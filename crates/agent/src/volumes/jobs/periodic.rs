@@ -1,6 +1,9 @@
 //! Takes the periodic snapshots of the volumes with history whose current copy is on this node.
 //!
 //! The node stores what the managers last said, so it continues without them, also after a restart.
+//!
+//! Snapshots follow fixed steps of the wall clock. A stack's groups thus get theirs at almost the same moment,
+//! also on different nodes, without being frozen together.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -155,15 +158,17 @@ async fn run(runtime: Runtime, latest: watch::Receiver<Group>) {
             runtime.set_history_fault(settings, timer.lasting.clone().map(|it| it.0));
         }
         // On a slow disk, the writers must still run for most of the time.
-        let elapsed = started.elapsed();
-        sleep(POLL_INTERVAL.saturating_sub(elapsed).max(elapsed)).await;
+        let wall = Timestamp::now().since(Timestamp(0));
+        let until_next_second = POLL_INTERVAL - Duration::from_nanos(wall.subsec_nanos().into());
+        sleep(until_next_second.max(started.elapsed())).await;
     }
 }
 
 /// The last attempts of a group.
 #[derive(Default)]
 struct Timer {
-    last_at: Option<Instant>,
+    /// The number of whole intervals between the epoch and the last attempt.
+    last_step: Option<u128>,
     /// The copies at the last attempt. Any other copy gets its first snapshot at once.
     copies: Vec<Volume>,
     failures: u32,
@@ -181,7 +186,7 @@ impl Timer {
             }
             Err(_) if self.failures < MAX_QUIET_FAILURES => {
                 self.failures += 1;
-                self.last_at = None;
+                self.last_step = None;
             }
             Err(error) => {
                 if self.lasting.is_none() {
@@ -199,7 +204,7 @@ impl Timer {
         group: &[HistorySettings],
         interval: Duration,
     ) -> Result<bool, CopyFailure> {
-        let now = Instant::now();
+        let step = Timestamp::now().since(Timestamp(0)).as_nanos().checked_div(interval.as_nanos());
         let mut present = Vec::new();
         let mut copies = Vec::new();
         for settings in group {
@@ -208,12 +213,10 @@ impl Timer {
                 copies.push(copy);
             }
         }
-        if copies == self.copies
-            && self.last_at.is_some_and(|at| now + POLL_INTERVAL / 2 < at + interval)
-        {
+        if copies == self.copies && self.last_step == step {
             return Ok(false);
         }
-        self.last_at = Some(now);
+        self.last_step = step;
         self.copies = copies;
         if !present.is_empty() {
             take(runtime, &present, &self.copies).await?;
