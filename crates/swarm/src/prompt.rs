@@ -19,6 +19,11 @@ pub(crate) fn ask(question: &str, out: &mut Printer) -> anyhow::Result<Sensitive
     Ok(line?)
 }
 
+/// Whether a plan can be confirmed, by `--yes` or at a terminal.
+pub(crate) fn can_confirm(has_yes: bool) -> bool {
+    has_yes || io::stdin().is_terminal()
+}
+
 /// Asks whether to carry out the printed plan for `subject`, such as `stack shop`.
 pub(crate) fn confirm_restore(subject: impl Display, out: &mut Printer) -> anyhow::Result<()> {
     ensure!(io::stdin().is_terminal(), "nothing was restored: check the plan, and add --yes");

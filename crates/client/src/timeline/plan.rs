@@ -20,6 +20,8 @@ pub struct RestoreOptions {
     pub node: Option<NodeId>,
     /// The id of an earlier plan's request, which gives the same undo command.
     pub request: Option<RequestId>,
+    /// The plan will only be shown. A later restore gets another id, so the undo command has a placeholder.
+    pub is_preview: bool,
 }
 
 /// A restore that the managers have checked, but not started.
@@ -35,6 +37,8 @@ pub struct RestorePlan {
     pub warnings: Vec<String>,
     /// When it was made.
     pub planned_at: Timestamp,
+    /// As [`RestoreOptions::is_preview`].
+    pub is_preview: bool,
 }
 
 impl RestorePlan {
@@ -43,7 +47,9 @@ impl RestorePlan {
     #[must_use]
     pub fn undo_id(&self) -> Option<String> {
         let replaces = self.choice.states.iter().any(|it| self.replaces(it));
-        replaces.then(|| short_id(self.request.operation_id().as_str()).to_owned())
+        let id = self.request.operation_id();
+        let id = if self.is_preview { "ID" } else { short_id(id.as_str()) };
+        replaces.then(|| id.to_owned())
     }
 
     /// The command that undoes the restore; `None` as for [`Self::undo_id`].
@@ -124,7 +130,14 @@ impl Client {
             let mut warnings = Vec::from_iter(choice.gaps.iter().map(ToString::to_string));
             warnings.extend_from_slice(&choice.warnings);
             warnings.extend_from_slice(&outcome.warnings);
-            Ok(RestorePlan { choice, request, outcome, warnings, planned_at: Timestamp::now() })
+            Ok(RestorePlan {
+                choice,
+                request,
+                outcome,
+                warnings,
+                planned_at: Timestamp::now(),
+                is_preview: options.is_preview,
+            })
         })
     }
 

@@ -86,8 +86,13 @@ impl RestoreFlags {
             Some(name) => Some(holder(name, client).await?),
             None => None,
         };
-        let options =
-            RestoreOptions { force: self.force, partial: self.partial, node, request: None };
+        let options = RestoreOptions {
+            force: self.force,
+            partial: self.partial,
+            node,
+            request: None,
+            is_preview: self.dry_run || !prompt::can_confirm(self.yes),
+        };
         Ok(client.plan_restore(stack, target, options).await?)
     }
 

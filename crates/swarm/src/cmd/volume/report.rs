@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use swarm_client::{ClusterVolume, EndedOperation, VolumeOperation};
-use swarm_types::OperationId;
 use swarm_types::object::volume_operation::{
     Operation, OperationKind, OperationPhase, OperationProgress,
 };
@@ -140,16 +139,18 @@ pub(super) fn success(
         )
     }));
     if is_restore && old_host.is_some() {
-        lines
-            .push(format!("to undo the restore, run `{}`", undo_command(wanted, ended.outcome.id)));
+        lines.push(format!(
+            "to undo the restore, run `{}`",
+            undo_command(wanted, ended.outcome.id.as_str())
+        ));
     }
     lines
 }
 
 /// The command that returns to the state that the restore with this id replaces.
-pub(super) fn undo_command(wanted: &VolumeOperation, id: OperationId) -> String {
+pub(super) fn undo_command(wanted: &VolumeOperation, id: &str) -> String {
     let only = if wanted.with_group { "" } else { " --only" };
-    format!("swarm volume restore{only} --snapshot {} {}", short_id(id.as_str()), wanted.volume)
+    format!("swarm volume restore{only} --snapshot {} {}", short_id(id), wanted.volume)
 }
 
 /// The host whose copy the operation replaces and keeps. `volumes` are those before its start.
@@ -167,9 +168,9 @@ pub(super) fn has_copy(volume: &ClusterVolume) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use swarm_types::ClusterTime;
     use swarm_types::fault::Fault;
     use swarm_types::object::volume_operation::OperationOutcome;
+    use swarm_types::{ClusterTime, OperationId};
 
     use super::*;
     use crate::view::volumes::tests::cluster;

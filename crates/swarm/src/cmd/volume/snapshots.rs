@@ -7,7 +7,7 @@ use std::io;
 
 use anyhow::{Context, ensure};
 use swarm_client::timeline::{Backups, RestoreError, SavedState, Subject, Target, Timeline};
-use swarm_client::{Client, ClusterVolume, PlannedOperation, VolumeOperation};
+use swarm_client::{Client, ClusterVolume, VolumeOperation};
 use swarm_types::object::volume_operation::OperationKind;
 use swarm_types::text::short_id;
 use swarm_types::{IdSource, NodeId, Timestamp};
@@ -131,7 +131,9 @@ pub(super) async fn restore(
     let age = ago(state.from, Timestamp::now());
     let source = format!("{} ({age}), from {state}", moment::with_zone(state.from));
     if replaces_data {
-        print_plan(&wanted, &plan, &volumes, &source, out)?;
+        // A later restore would get another id.
+        let id = if prompt::can_confirm(args.yes) { plan.id.as_str() } else { "ID" };
+        print_plan(&wanted, id, &volumes, &source, out)?;
     } else {
         out.note(format_args!("restoring volume {name} to {source}"));
     }
@@ -147,7 +149,7 @@ pub(super) async fn restore(
 /// `source` is the time and the snapshot to which the volumes return.
 fn print_plan(
     wanted: &VolumeOperation,
-    plan: &PlannedOperation,
+    id: &str,
     volumes: &[&ClusterVolume],
     source: &str,
     out: &mut Printer,
@@ -160,7 +162,7 @@ fn print_plan(
         rows.push(("restarts", format!("service {services}, with its current spec")));
     }
     rows.push(("sets aside", "all later writes to the restored volumes".to_owned()));
-    rows.push(("to undo", undo_command(wanted, plan.id)));
+    rows.push(("to undo", undo_command(wanted, id)));
     out.line(format_args!("Plan for volume {}:", wanted.volume))?;
     rows.iter().try_for_each(|(verb, object)| out.line(format_args!("  {verb:<12} {object}")))
 }
