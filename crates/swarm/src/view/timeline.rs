@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use swarm_client::timeline::{RestorePlan, SavedState, Timeline};
+use swarm_client::timeline::{RestorePlan, SavedState, Subject, Timeline};
 use swarm_types::Timestamp;
 use swarm_types::text::{decimal_size, short_id};
 
@@ -77,9 +77,13 @@ pub(crate) fn report_gaps(timeline: &Timeline, out: &mut Printer) -> anyhow::Res
     if timeline.states.is_empty() {
         anyhow::ensure!(gaps.is_empty(), gaps.join("\n"));
         let subject = &timeline.subject;
-        out.warn(format_args!(
-            "found no snapshots of {subject}: none was taken, or they were deleted"
-        ));
+        let why = match subject {
+            Subject::Stack(_) if timeline.volumes.is_empty() => {
+                "it has no volumes; `swarm volume snapshots VOLUME` lists a removed volume's backups"
+            }
+            _ => "none was taken, or they were deleted",
+        };
+        out.warn(format_args!("found no snapshots of {subject}: {why}"));
     }
     out.warn_once(&gaps);
     Ok(())

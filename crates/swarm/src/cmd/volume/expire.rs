@@ -3,9 +3,11 @@
 use anyhow::{Context, ensure};
 use swarm_client::timeline::{Backups, RestoreError, SavedState, Subject, Timeline};
 use swarm_client::{Client, Missing, VolumeOperation};
-use swarm_types::NodeId;
 use swarm_types::object::node::NodeState;
+use swarm_types::object::volume::{CurrentCopy, ReportedVolume};
 use swarm_types::object::volume_operation::OperationKind;
+use swarm_types::volume_names::original;
+use swarm_types::{Node, NodeId};
 
 use super::operation::Wait;
 use super::target::{self, IfDown};
@@ -96,19 +98,48 @@ async fn delete_on_nodes(
     crate::cmd::all_done(&Vec::from_iter(gaps))
 }
 
-/// Deletes the history of a removed volume on all nodes. Returns the number of snapshots.
-pub(super) async fn purge_history(
+/// The names of a volume's old copies and standby copies on a node. `cluster` is from before its removal.
+fn other_copies<'n>(cluster: &ClusterVolumes, node: &'n Node, name: &str) -> Vec<&'n str> {
+    let is_of_another = |copy: &ReportedVolume| {
+        let mut others = cluster.volumes.iter().map(|it| &it.volume).filter(|it| it.name() != name);
+        others.any(|it| {
+            it.name() == copy.name
+                || it.copy == CurrentCopy::Adopted(copy.name.clone())
+                || copy.mark.is_some_and(|mark| mark.volume == it.id)
+        })
+    };
+    let own = node.volumes.iter().filter(|copy| {
+        cluster.volume(name).is_some_and(|it| it.has_left(node.id, &copy.name, copy.mark))
+            || copy.mark.is_some() && original(&copy.name) == Some(name)
+    });
+    own.filter(|it| !is_of_another(it)).map(|it| it.name.as_str()).collect()
+}
+
+/// Deletes all that the nodes still have of a removed volume: its other copies, and its history. Returns
+/// their number.
+pub(super) async fn purge_remains(
     cluster: &ClusterVolumes,
     name: &str,
     client: &Client,
 ) -> anyhow::Result<u64> {
     let mut deleted = 0;
     let mut failures = Vec::new();
-    for node in cluster.nodes.iter().filter(|it| it.pool.is_some()) {
+    for node in &cluster.nodes {
+        let copies = other_copies(cluster, node, name);
+        if copies.is_empty() && node.pool.is_none() {
+            continue;
+        }
         let host = cluster.host(node.id);
         if node.status.state != NodeState::Ready {
             failures.push(format!("{host} is not ready"));
             continue;
+        }
+        for copy in copies {
+            match client.purge_volume_of(Some(node.id), copy, Missing::Ignore).await {
+                Ok(_) => deleted += 1,
+                Err(error) if error.is_denied() => return Err(error.into()),
+                Err(error) => failures.push(format!("{copy} on {host}: {}", error.reason())),
+            }
         }
         match client.purge_history(node.id, name, None).await {
             Ok(count) => deleted += count,
@@ -118,7 +149,7 @@ pub(super) async fn purge_history(
     }
     ensure!(
         failures.is_empty(),
-        "some history of volume {name} may remain: {}; repeat this command later",
+        "some data of volume {name} may remain: {}; repeat this command later",
         failures.join("; ")
     );
     Ok(deleted)

@@ -8,7 +8,7 @@ use swarm_types::object::node::NodeState;
 use swarm_types::object::volume::{CurrentCopy, VolumeScope};
 use swarm_types::{NodeId, VolumeId};
 
-use super::expire::purge_history;
+use super::expire::purge_remains;
 use super::target;
 use crate::output::Printer;
 use crate::view::volumes::ClusterVolumes;
@@ -29,7 +29,7 @@ pub(crate) struct Rm {
     /// Remove the copy on this node; `self` is this one
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Also delete the history on all nodes, even of a volume that is already removed; only for admins
+    /// Also delete its history and its other copies on all nodes, even of a volume that is already removed; only for admins
     #[arg(long, conflicts_with = "node")]
     purge: bool,
     #[arg(required = true, value_name = "VOLUME")]
@@ -77,7 +77,8 @@ pub(super) async fn run(args: &Rm, client: &Client, out: &mut Printer) -> anyhow
     crate::cmd::each_with_warnings(&args.volumes, out, remove).await
 }
 
-/// Removes a volume without a last snapshot, and then its history. A volume in use keeps both.
+/// Removes a volume without a last snapshot, and then its other copies and its history. A volume in use
+/// keeps them all.
 async fn purge(
     cluster: &ClusterVolumes,
     name: &str,
@@ -91,9 +92,9 @@ async fn purge(
         Removal::Forget(id) => client.forget_volume(id).await,
     };
     match removed {
-        Ok(warnings) => purge_history(cluster, name, client).await.map(|_| warnings),
+        Ok(warnings) => purge_remains(cluster, name, client).await.map(|_| warnings),
         Err(error) if error.is_missing() => {
-            let deleted = purge_history(cluster, name, client).await?;
+            let deleted = purge_remains(cluster, name, client).await?;
             if deleted > 0 || args.force { Ok(Vec::new()) } else { Err(error.into()) }
         }
         Err(error) => Err(error.into()),

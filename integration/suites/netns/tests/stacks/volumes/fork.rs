@@ -82,6 +82,7 @@ fn fork_has_the_data_and_reaches_no_other_stack() {
     let rig = Rig::new();
     let cluster = &rig.cluster;
     let _ = cluster.swarm("w2", &["leave"]).ok();
+    rig.run("node rm --force w2");
     let listen = |node| cluster.netns(node).run(|| TcpListener::bind("0.0.0.0:25")).unwrap();
     let _servers = ["m1", "w1", "w2"].map(listen);
     let dns = rig.capture_dns();

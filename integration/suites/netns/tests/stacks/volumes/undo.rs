@@ -106,6 +106,42 @@ fn dropped_table_bad_migration_and_removed_volume_are_undone() {
     removed_volume_returns_until_it_is_purged(&rig);
 }
 
+#[test]
+#[ignore = "needs root"]
+fn purge_deletes_the_old_copies_on_all_nodes_and_no_other_volume() {
+    let rig = Rig::new();
+    for name in ["pg", "other"] {
+        rig.run(&format!(
+            "service create -d --name {name} --network host --constraint node.role==worker \
+             --mount source={name},target=/data db:1"
+        ));
+        let target = if rig.started(name, 1) == "w1" { "w2" } else { "w1" };
+        rig.run(&format!("volume move {name} {target}"));
+    }
+    let copies = || {
+        ["w1", "w2"]
+            .map(|it| rig.swarm(&format!("volume ls --quiet --node {it}")).ok().to_owned())
+            .join(" ")
+    };
+    until("both have an old copy", || match copies() {
+        all if all.contains("pg.stale") && all.contains("other.stale") => Ok(()),
+        all => Err(all),
+    });
+    rig.run("service rm pg");
+    until("pg is removed", || match rig.swarm("volume rm pg") {
+        ran if ran.code == Some(0) => Ok(()),
+        ran => Err(ran.to_string()),
+    });
+    assert!(copies().contains("pg.stale"), "{}", copies());
+
+    rig.run("volume rm --purge pg");
+
+    until("only the other volume's copy is left", || match copies() {
+        left if left.contains("other.stale") && !left.contains("pg") => Ok(()),
+        left => Err(left),
+    });
+}
+
 fn dropped_table_returns_and_the_restore_is_undone(rig: &Rig) {
     rig.await_snapshot("shop_data");
     let restore = format!("stack restore shop --at {}", Timestamp::now());
