@@ -29,8 +29,8 @@ static CLOCKS: LazyLock<(Timestamp, Instant)> =
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Restore {
-    /// The id of the state that it replaces.
-    pub(crate) undo: String,
+    /// The id of the state that it replaces; `None` if its volumes were removed.
+    pub(crate) undo: Option<String>,
     pub(crate) volumes: Vec<Source>,
     #[serde(skip)]
     pub(crate) is_done: bool,
@@ -111,9 +111,7 @@ pub(crate) fn fill_in(
     let value = |word: &String| match word.as_str() {
         "MARK" => Some(mark?.time.to_string()),
         "MARK-ID" => mark?.snapshot.clone(),
-        "UNDO-ID" => {
-            Some(earlier.iter().rfind(|it| it.has_restored())?.restore.as_ref()?.undo.clone())
-        }
+        "UNDO-ID" => earlier.iter().rfind(|it| it.has_restored())?.restore.as_ref()?.undo.clone(),
         _ => Some(word.clone()),
     };
     let words = command.words.iter().map(value).collect::<Option<_>>()?;
@@ -171,7 +169,8 @@ fn check_rights(event: &Event) -> Verdict {
 /// Whether the command has waited for a state that must still exist, and no other work was in its way.
 fn has_way_back(event: &Event, earlier: &[Event], mark: Option<&Mark>) -> bool {
     let has_waited = |it: &Event| it.code.is_some() && !it.command.has("--detach");
-    let is_undone = |it: &&Event| it.restore.iter().any(|it| event.command.has(&it.undo));
+    let is_undone =
+        |it: &&Event| it.restore.iter().flat_map(|it| &it.undo).any(|id| event.command.has(id));
     let saved = match mark {
         Some(mark) => mark.snapshot.as_ref().map(|_| to_instant(mark.time)),
         None => {

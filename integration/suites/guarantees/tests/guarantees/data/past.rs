@@ -95,8 +95,9 @@ impl<'a> Past<'a> {
         let Some(last) = self.writers.iter().rfind(|it| it.started < source.from) else {
             return Ok(());
         };
-        let is_undone =
-            |it: &Event| it.restore.iter().any(|it| source.snapshot.starts_with(&it.undo));
+        let is_undone = |it: &Event| {
+            it.restore.iter().flat_map(|it| &it.undo).any(|id| source.snapshot.starts_with(id))
+        };
         let undone = self.events.iter().find(|it| is_undone(it) && !it.command.has("--force"));
         // Whatever time an undo reports, it returns all that the replaced copy has acknowledged.
         let from = if undone.is_some() { restore.start } else { source.from };

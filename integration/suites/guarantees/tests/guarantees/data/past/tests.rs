@@ -45,7 +45,7 @@ fn verdict(steps: &str) -> &'static str {
                     start: at(now),
                     end: at(now + 5),
                     code: is_done.then_some(0),
-                    restore: Some(Restore { undo, volumes, is_done }),
+                    restore: Some(Restore { undo: Some(undo), volumes, is_done }),
                     ..Event::begin(line.command().unwrap(), &Project::new("s"), Vec::new())
                 });
             }
