@@ -45,6 +45,7 @@ fn every_kind_of_change_is_noticed() {
     let page = unsafe { mmap(ptr::null_mut(), 4096, ProtFlags::WRITE, MapFlags::SHARED, &file, 0) }
         .unwrap();
     let check = |name: &str, change: &dyn Fn()| {
+        let name = &name.replace('/', "-");
         let taken = rig.path(name);
         snapshot(&volume, &taken).unwrap();
         // Neither a read nor work in another subvolume is a change.
@@ -77,7 +78,8 @@ fn every_kind_of_change_is_noticed() {
         "chown 1 .",
         "mv row old || mv old row",
         "rm row || rm spare",
-        "fallocate -p -l 4096 table",
+        // Punching an existing hole would change nothing.
+        "cmp -sn 4096 table /dev/zero && at=4096 || at=0; fallocate -p -o $at -l 4096 table",
     ] {
         check(script, &|| drop(sh(&volume, script)));
     }
