@@ -148,9 +148,11 @@ class Timeline(PageTest):
         stranger = self.open(create_user("sam", "--role", "deployer", "--stack", "shop"))
 
         expect(viewer.locator("#timeline")).to_contain_text("A viewer does not see")
-        for other in viewer, stranger:
-            self.assertEqual(post(other, action), 403)
-            self.assertEqual(other.evaluate("it => fetch(it).then(it => it.status)", action), 403)
+        # Another stack's deployer gets an empty list, so for him the snapshot doesn't exist.
+        for other, status in (viewer, 403), (stranger, 409):
+            self.assertEqual(post(other, action), status)
+            self.assertEqual(other.evaluate("it => fetch(it).then(it => it.status)", action), status)
+        self.assertEqual(state(), "new kept")
         later = f"at={wait_for_snapshot().timestamp():.0f}"
         self.assertEqual(post(page, re.sub(r"snapshot=\w+", later, action)), 409)
         release("newer")
