@@ -18,7 +18,7 @@ use super::observations::Observations;
 use super::wording::service_key;
 use super::{nodes, pools, survived, volumes};
 use crate::needs::{needed_by, needed_by_routes};
-use crate::slots::ServiceSlots;
+use crate::slots::{Obstacle, ServiceSlots};
 use crate::{VolumeState, VolumeStatus, constraint};
 
 /// How long services may take to work again after an outage. After that, a failure is their own.
@@ -50,6 +50,9 @@ pub(super) fn link(
             let node = causes.lost_node(service, problem)?;
             let key = nodes::key(node.id);
             if !causes.listed.contains_key(&key) {
+                if has_given_up(view, service, observed.now) {
+                    return None;
+                }
                 recovering.insert(node.id, nodes::recovering(node, observed));
             }
             Some(key)
@@ -59,6 +62,13 @@ pub(super) fn link(
     blame_releases(view, all);
     follow_chains(all);
     drop_needless_advice(statuses, all);
+}
+
+/// Whether the restart policy starts no other task in a slot, so that waiting would not help.
+fn has_given_up(view: &Snapshot, service: &Service, now: ClusterTime) -> bool {
+    let slots = ServiceSlots::of(view, service);
+    let worst = slots.worst_gap(now);
+    worst.is_some_and(|(_, gap)| matches!(gap.obstacle, Obstacle::GivenUp(_)))
 }
 
 /// Whether a problem of this kind can be the effect of another service's outage.

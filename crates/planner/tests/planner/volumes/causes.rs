@@ -243,6 +243,25 @@ fn returned_node_stays_the_cause_while_services_recover() {
 }
 
 #[test]
+fn returned_node_is_not_the_cause_of_a_service_that_has_given_up() {
+    let mut rig = database();
+    let web = web(&mut rig, |it| {
+        depend(it, "db");
+        it.task.restart.max_attempts = 1;
+    });
+    lose_first_node(&mut rig);
+    rig.up(0);
+    rig.wait(SECOND);
+
+    rig.crash(web);
+    rig.wait(SECOND);
+    rig.crash(web);
+    rig.wait(60 * SECOND);
+
+    assert_eq!(root(&rig, ShortOfTasks).kind, ShortOfTasks);
+}
+
+#[test]
 fn services_that_need_each_other_are_one_incident() {
     let mut rig = Rig::new(3);
     let api = rig.service("api", 1, &[], |_| {});
