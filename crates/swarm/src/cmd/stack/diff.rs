@@ -1,5 +1,3 @@
-//! `swarm stack diff -c FILE [-c FILE] [--prune] [--show-values] STACK`
-//!
 //! Dry run of a deploy: prints the planned changes with their reasons, each volume's node, and the
 //! summary that a deploy prints too.
 
@@ -10,7 +8,6 @@ use swarm_types::spec::service::{ServiceMode, ServiceSpec};
 use swarm_types::spec::stack::{DeployOptions, StackSpec};
 use swarm_types::{Service, Task};
 
-use super::input::{Files, Images, prepare};
 use super::plan::Plan;
 use super::volumes;
 use crate::flags::show_values::ShowValues;
@@ -22,23 +19,6 @@ use crate::view::task_table;
 const MAX_NAMES: usize = 20;
 /// Exit code of a dry run that found changes.
 const CHANGES: u8 = 2;
-
-#[derive(clap::Args, Debug)]
-#[command(after_help = "Example:\n  swarm stack diff -c compose.yaml shop")]
-pub(crate) struct Diff {
-    #[command(flatten)]
-    files: Files,
-    #[command(flatten)]
-    images: Images,
-    #[command(flatten)]
-    values: ShowValues,
-}
-
-pub(crate) async fn run(args: Diff, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    let stack = prepare(args.files.load(out)?, &args.images, client, out).await?;
-    let options = DeployOptions { prune: args.files.prune, ..DeployOptions::default() };
-    preview(&stack, &options, &[], args.values, client, out).await.map(drop)
-}
 
 /// The end of a command with `--dry-run`.
 pub(crate) fn dry_run_result(is_change: bool) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! What `stack deploy` and `stack diff` read: compose files, and credentials for their images.
+//! What `stack deploy` reads: compose files, and credentials for their images.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -46,8 +46,6 @@ pub(crate) enum Command {
     /// Create or update a stack from compose files
     #[command(visible_alias = "up")]
     Deploy(With<deploy::Deploy, DeployFlags>),
-    /// Show what a deploy would do with each task, and why
-    Diff(diff::Diff),
     /// Show or follow the newest deployment of a stack, or list its revisions
     Status(With<status::Status, ListFlags>),
     /// Return to an earlier revision, with --data also to its data. No job runs, and secrets rotated by hand stay
@@ -90,7 +88,6 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     match command {
         Command::Deploy(args) => deploy::run(args.apply(out), client, out).await,
-        Command::Diff(args) => diff::run(args, client, out).await,
         Command::Rollback(args) => rollback::run(args.apply(out), client, out).await,
         Command::Status(args) => status::run(args.apply(out), client, out).await,
         Command::Stop(args) => stop::run(args.apply(out), client, out).await,

@@ -137,10 +137,6 @@ fn a_config_with_new_content_rolls_out_and_back() {
     ] {
         assert!(planned.stdout.lines().any(|it| it == line), "{line}: {planned}");
     }
-    assert_eq!(
-        folder.swarm(&["stack", "diff", "-c", "a.yaml", "s"]).ok(),
-        planned.stdout.trim_end()
-    );
     assert_eq!((planned.code, read_motd().as_str()), (Some(2), "hello"));
     let _ = deploy("--detach=false").ok();
     assert_eq!((deploy("--dry-run").code, read_motd().as_str()), (Some(0), "bye"));
