@@ -36,7 +36,7 @@ pub struct SpecChange {
 }
 
 impl Client {
-    /// The changes of a stack that the managers remember, the newest first.
+    /// The changes of a stack that the managers remember since that time, the newest first.
     ///
     /// # Errors
     ///
@@ -44,10 +44,14 @@ impl Client {
     pub fn stack_history<'a>(
         &'a self,
         stack: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<StackChange>, ClientError>> {
-        Box::pin(
-            async move { Ok(grouped(self.history(stack, Consistency::Linearizable).await?.value)) },
-        )
+        since: Timestamp,
+        consistency: Consistency,
+    ) -> BoxFuture<'a, Result<Answer<Vec<StackChange>>, ClientError>> {
+        Box::pin(async move {
+            let Answer { mut value, applied_index, age } = self.history(stack, consistency).await?;
+            value.retain(|entry| entry.change.at >= since);
+            Ok(Answer { value: grouped(value), applied_index, age })
+        })
     }
 
     /// The changes that began a deployment. Empty if it changed no spec, or if the managers have

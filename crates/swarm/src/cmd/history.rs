@@ -1,4 +1,4 @@
-//! `swarm history [--since TIME] [--stale] [--show-values] [SERVICE|NODE]`
+//! `swarm history [--since TIME] [--stale] [--show-values] [--stack STACK | SERVICE|NODE]`
 //!
 //! Lists who changed what, the newest first, with the old and new values. Values of environment variables are
 //! shown only with `--show-values`.
@@ -18,7 +18,7 @@ use crate::view::{ReadArgs, ago, json, user};
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  swarm history web\n  swarm history --since 2d\n  swarm history \
+    after_help = "Examples:\n  swarm history web\n  swarm history --stack shop --since 2d\n  swarm history \
                         --format '{{.Time}} {{.Caller}} {{.Command}}'"
 )]
 pub(crate) struct History {
@@ -29,6 +29,9 @@ pub(crate) struct History {
     read: ReadArgs,
     #[command(flatten)]
     values: ShowValues,
+    /// Only changes of this stack, each with the revision that it began
+    #[arg(long, value_name = "STACK", value_parser = super::stack::name, conflicts_with = "name")]
+    stack: Option<String>,
     /// Service, node, network, secret or config by name or id [default: all]
     #[arg(value_name = "SERVICE|NODE")]
     name: Option<String>,
@@ -36,6 +39,15 @@ pub(crate) struct History {
 
 pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let since = args.since.map_or(Timestamp::default(), |since| since.at(Timestamp::now()));
+    if let Some(stack) = &args.stack {
+        let changes = client.stack_history(stack, since, args.read.consistency()).await?;
+        let changes = args.read.unwrap(changes, out);
+        if changes.is_empty() {
+            out.warn(format_args!("No change of stack {stack} is in the history"));
+        }
+        let deployments = client.deployments(stack, args.read.consistency()).await?.value;
+        return show(&changes, &deployments, args.values, out);
+    }
     let name = args.name.as_deref().map(super::folder::past_name);
     let changes = client.changes(name.as_deref(), since, args.read.consistency()).await?;
     let changes = args.read.unwrap(changes, out);
@@ -44,14 +56,14 @@ pub(crate) async fn run(args: History, client: &Client, out: &mut Printer) -> an
         if of_stack.value.is_empty() {
             out.warn(format_args!("No change of {name} is in the history"));
         } else {
-            out.warn(format_args!("{name} is a stack: use `swarm stack history {name}`"));
+            out.warn(format_args!("{name} is a stack: use `swarm history --stack {name}`"));
         }
     }
     show(&changes, &[], args.values, out)
 }
 
 /// Prints the changes, each with the revision among `deployments` that it began.
-pub(crate) fn show(
+fn show(
     changes: &[StackChange],
     deployments: &[DeploymentView],
     values: ShowValues,

@@ -8,7 +8,6 @@ pub(super) mod files;
 mod follow;
 mod forget;
 mod fork;
-mod history;
 mod input;
 mod logs;
 mod ls;
@@ -62,8 +61,6 @@ pub(crate) enum Command {
     Restore(With<restore::Restore, DeployFlags>),
     /// Give up the revisions of a stack, so that their secrets and images can be removed
     Forget(forget::Forget),
-    /// List who deployed what, with the old and new values
-    History(With<history::History, EntryFormat>),
     /// Show the logs of all services of a stack, merged by time
     Logs(With<logs::Logs, EntryFormat>),
     /// List the stacks
@@ -96,7 +93,6 @@ pub(crate) async fn run(
         Command::Snapshots(args) => snapshots::run(args.apply(out), client, out).await,
         Command::Restore(args) => restore::run(args.apply(out), client, out).await,
         Command::Forget(args) => forget::run(args, client, out).await,
-        Command::History(args) => history::run(args.apply(out), client, out).await,
         Command::Logs(args) => logs::run(args.apply(out), client, out).await,
         Command::Ls(args) => {
             let ls::Ls {} = args.apply(out);

@@ -366,7 +366,7 @@ impl Stack {
     fn execute(&self, hosts: &Hosts, command: &Command) -> Event {
         let name = &self.project.name;
         // The history lists each change of a spec. A client without an answer cannot know its effect.
-        let changes = || hosts.admin(&format!("stack history --format json {name}")).stdout;
+        let changes = || hosts.admin(&format!("history --format json --stack {name}")).stdout;
         let earlier_changes = hosts.faulty.is_empty().then(changes);
         let mut event = Event::begin(command, &self.project, hosts.serving(name));
         let ran = hosts.run(name, command);

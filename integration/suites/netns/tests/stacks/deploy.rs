@@ -104,9 +104,10 @@ fn what_happened_is_known(folder: &Folder) {
     assert_eq!(lines[1..3], ["  service s_api: updated", "    replicas: 1 -> 2"]);
     assert!(lines.contains(&"  service s_api: created"), "{history}");
     let of_stack = folder.swarm(&["history", "s"]);
-    assert!(of_stack.stderr.contains("use `swarm stack history s`"), "{of_stack}");
-    let deploys = of_stack.follow("stack history", |words| folder.swarm(words));
+    assert!(of_stack.stderr.contains("use `swarm history --stack s`"), "{of_stack}");
+    let deploys = of_stack.follow("history --stack", |words| folder.swarm(words));
     assert!(deploys.ok().contains("stack deploy"), "{deploys}");
+    assert_eq!(folder.swarm(&["history", "--stack", "s", "--since", "0s"]).ok(), "");
     let filter = ["--filter", "service=s_api", "--filter", "type=service"];
     let past = [&["events", "--since", "1d", "--until", "0s"], &filter[..]].concat();
     let events = folder.swarm(&past);
@@ -149,10 +150,10 @@ fn a_config_with_new_content_rolls_out_and_back() {
     folder.write("motd", "later");
     let rotated = folder.swarm(&["config", "rotate", "s_motd", "motd"]);
     assert_eq!((rotated.ok(), read_motd().as_str()), ("s_web", "later"));
-    let history = folder.swarm(&["stack", "history", "--format", "{{.Command}}", "s"]);
+    let history = folder.swarm(&["history", "--format", "{{.Command}}", "--stack", "s"]);
     let commands = ["config rotate", "stack rollback", "stack deploy", "stack deploy"];
     assert_eq!(history.ok().lines().collect::<Vec<_>>(), commands);
-    let history = folder.swarm(&["stack", "history", "s"]);
+    let history = folder.swarm(&["history", "--stack", "s"]);
     assert!(history.ok().contains("stack rollback by root on m1"), "{history}");
 
     old_versions_go(&folder);

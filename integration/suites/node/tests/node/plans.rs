@@ -103,7 +103,8 @@ fn plan_names_variables_and_up_changes_only_the_named_service() {
         "{partial}"
     );
     assert_eq!([key(&node, "s_web"), key(&node, "s_db")], ["new2", "old1"]);
-    for line in ["up --dry-run", "history", "stack history s", "stack history --format json s"] {
+    for line in ["up --dry-run", "history", "history --stack s", "history --format json --stack s"]
+    {
         let [plain, asked] =
             ["", " --show-values"].map(|flag| swarm(&node, &format!("{line}{flag}")).to_string());
         assert!(plain.contains("environment KEY: changed") && !plain.contains("new2"), "{plain}");

@@ -55,7 +55,7 @@ const OF_BOTH: &str = "info, node ls, node inspect self, node ps, service ls, se
     config inspect shop_file, config inspect --pretty shop_file, secret ls --format json, secret inspect shop_key, \
     network ls --format json, network inspect shop_back, volume ls --format json, \
     volume inspect shop_data remote, image ls, image inspect marked:1, stats --no-stream";
-const OF_SWARM: &str = "ps, history --show-values, history --format json, stack history shop, stack logs shop, \
+const OF_SWARM: &str = "ps, history --show-values, history --format json, history --stack shop, stack logs shop, \
     stack status shop, stack status --all --format json shop, explain shop_web.1, route ls, \
     events --since 1h --until 0s --format json";
 const OF_DOCKER: &str = "ps -a --no-trunc --format json, inspect plain broken, logs plain, system df -v, \
