@@ -1,7 +1,9 @@
-//! `swarm explain TASK` and `swarm explain --without NODE`
+//! `swarm explain TASK`, `swarm explain --without NODE` and `swarm explain --rebalance`
 //!
 //! Shows for each node whether it can run the task, and if not, why. For `SERVICE.SLOT` this is the
 //! newest task of the slot that has not ended.
+
+mod rebalance;
 
 use swarm_client::{Client, Consistency, NodeVerdict, Prefer, TaskFilter, Verdict};
 use swarm_types::Reason;
@@ -51,12 +53,18 @@ pub(crate) struct Explain {
     /// Show what the loss of this node would do; nothing is changed
     #[arg(long, value_name = "NODE", conflicts_with_all = ["task", "stale"])]
     without: Option<String>,
+    /// List the tasks that rebalancing would move; those with a volume, a bind mount or a host port stay
+    #[arg(long, conflicts_with_all = ["task", "stale", "without"])]
+    rebalance: bool,
     /// Task by id, start of an id, SERVICE.SLOT or SERVICE.NODE
-    #[arg(required_unless_present = "without")]
+    #[arg(required_unless_present_any = ["without", "rebalance"])]
     task: Option<String>,
 }
 
 pub(crate) async fn run(args: Explain, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
+    if args.rebalance {
+        return rebalance::run(client, out).await;
+    }
     if let Some(node) = &args.without {
         let node = client.node(node, Consistency::Linearizable).await?.value;
         return out.list(&effects(client.forecast_loss(node.id).await?));

@@ -40,7 +40,6 @@ mod payload;
 mod port_forward;
 mod prune;
 mod ps;
-mod rebalance;
 #[cfg(feature = "daemon")]
 mod restore;
 mod route;
@@ -181,15 +180,13 @@ pub(crate) enum Command {
     Audit(With<audit::Audit, ListFormat>),
     /// Open the web page of this manager in a browser
     Ui(With<ui::Ui, Quiet>),
-    /// Show why each node can or cannot run a task, or what the loss of a node would do
+    /// Show why each node can or cannot run a task, or what rebalancing or a node's loss would do
     Explain(With<explain::Explain, ListFlags>),
     /// List the problems of the swarm, check all nodes, and say how to fix each fault
     Doctor(With<doctor::Doctor, EntryFormat>),
     /// Manage the webhooks that get the problems of the swarm
     #[command(subcommand)]
     Alert(alert::Command),
-    /// Show which tasks would move to nodes with fewer tasks
-    Rebalance(With<rebalance::Rebalance, ListFlags>),
     /// Run a test cluster on this machine
     #[cfg(feature = "daemon")]
     #[command(add = Calls::Nothing)]
@@ -284,7 +281,6 @@ pub(crate) async fn run(
             let doctor::Doctor {} = command.apply(out);
             doctor::run(&client, out).await
         }
-        Command::Rebalance(command) => rebalance::run(command.apply(out), &client, out).await,
     }
 }
 

@@ -26,7 +26,6 @@ fn advice_about_services_ends_the_problem() {
             ("rotation during a pause", rotation_during_a_pause),
             ("repeated rotation", repeated_rotation),
             ("paused job", paused_job),
-            ("rebalance without a dry run", rebalance_without_a_dry_run),
         ],
     );
 }
@@ -228,9 +227,4 @@ fn paused_job(rig: &Rig) {
 
     rig.run("service run all");
     rig.until("m1", "doctor", |ran| !ran.stdout.contains("job all"));
-}
-
-fn rebalance_without_a_dry_run(rig: &Rig) {
-    rig.follow("m1", "rebalance", "--rebalance", &[]);
-    rig.run("rebalance --dry-run");
 }

@@ -107,7 +107,7 @@ fn rebalance_explains_and_moves_tasks_to_returning_node() {
     let _ = cluster.swarm("m1", &[&create[..], &pace, &["sleep", "1000000"]].concat()).ok();
     let _ = cluster.swarm("m1", &["node", "update", "--availability", "active", "w1"]).ok();
 
-    let planned = cluster.swarm("m1", &["rebalance", "--dry-run"]);
+    let planned = cluster.swarm("m1", &["explain", "--rebalance"]);
 
     let rows = planned.rows();
     assert!(rows.len() == 2 && rows[0].ends_with("m1 has 4 tasks of web, w1 has 0"), "{planned}");
@@ -115,7 +115,6 @@ fn rebalance_explains_and_moves_tasks_to_returning_node() {
         planned.stderr.contains("2 tasks would move. `swarm update --rebalance 1`"),
         "{planned}"
     );
-    assert!(cluster.swarm("m1", &["rebalance"]).refusal().contains("--dry-run"));
 
     let _ = planned.follow("--rebalance", |words| cluster.swarm("m1", words)).ok();
 

@@ -1,4 +1,4 @@
-//! `swarm rebalance --dry-run`
+//! `swarm explain --rebalance`
 //!
 //! Lists the tasks that `swarm update --rebalance` would move.
 
@@ -14,23 +14,7 @@ static KIND: ListKind = ListKind {
     config_key: "movesFormat",
 };
 
-#[derive(clap::Args, Debug)]
-#[command(
-    after_help = "Managers make all these moves only if `swarm update --rebalance N` allows it. Tasks with a volume, a \
-                  bind mount or a port of their host stay."
-)]
-pub(crate) struct Rebalance {
-    /// List the tasks that would move to nodes with fewer tasks, and change nothing
-    #[arg(long)]
-    dry_run: bool,
-}
-
-pub(crate) async fn run(args: Rebalance, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
-    anyhow::ensure!(
-        args.dry_run,
-        "pass --dry-run to see the moves; `swarm update --rebalance 1` lets the managers move one task at a \
-         time"
-    );
+pub(super) async fn run(client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     let found = client.moves(Consistency::Linearizable).await?;
     out.note(summary(&found));
     if found.moves.is_empty() {
