@@ -64,7 +64,7 @@ step_staging() {
     create_secrets shop-staging
     run 'swarm up --env-file staging.env'
     printed "https://$STAGING"
-    admin route root >"$dir/root.pem"
+    admin ca --https >"$dir/root.pem"
     serves $STAGING 1.0 "Test orders only"
     order $STAGING sample
 }

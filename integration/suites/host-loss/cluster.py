@@ -64,7 +64,7 @@ class Cluster:
         self.swarm("up", "--no-build", "--resolve-image=never",
                    "-f", EXAMPLES / "keepalived/compose.yaml", "-f", STACKS / "entry.yaml")
         self.up()
-        self.client = Client(self.swarm("route", "root"), self.hosts.slowdown)
+        self.client = Client(self.swarm("ca", "--https"), self.hosts.slowdown)
 
     def create_alerts(self):
         alerts = {"all": ["--type=text"], "faults": ["--type=text", "--faults-only"], "pulse": ["--type=heartbeat"]}

@@ -1,4 +1,4 @@
-//! `swarm ca [--rotate [--ca-cert FILE --ca-key FILE] [--cert-expiry DURATION]]`
+//! `swarm ca [--rotate [--ca-cert FILE --ca-key FILE] [--cert-expiry DURATION]]`, `swarm ca --https`
 //!
 //! Prints the root certificate that every node trusts, in PEM. With `--rotate` the managers replace
 //! it first, and the command waits until every node has a certificate of the new root.
@@ -25,6 +25,9 @@ const MAX_NAMES: usize = 10;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Ca {
+    /// Print the root that HTTPS clients need for names under .internal and .localhost, not that of the nodes
+    #[arg(long, conflicts_with = "rotate")]
+    https: bool,
     /// Replace the root certificate; a stolen key of the old root is worthless afterwards
     #[arg(long)]
     rotate: bool,
@@ -97,6 +100,14 @@ pub(crate) async fn run(args: Ca, client: &Client, out: &mut Printer) -> anyhow:
     out.set_quiet(args.quiet);
     args.check()?;
     args.timeout.check(args.detach || !args.rotate, "pass --rotate without --detach")?;
+    if args.https {
+        let root = client.internal_root().await?;
+        anyhow::ensure!(
+            !root.is_empty(),
+            "the leader has not created the root certificate yet: try again"
+        );
+        return Ok(out.line(root.trim_end())?);
+    }
     let mut cluster = client.cluster().await?;
     if args.rotate {
         let mut spec = cluster.spec.clone();

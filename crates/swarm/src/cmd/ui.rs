@@ -46,7 +46,7 @@ pub(crate) async fn run(args: Ui, client: &Client, out: &mut Printer) -> anyhow:
     );
     if host.parse::<HostName>().ok().is_none_or(|name| name.is_internal()) {
         out.note(
-            "Browsers warn until they trust `swarm route root`, or the page has a public name: \
+            "Browsers warn until they trust `swarm ca --https`, or the page has a public name: \
              `swarm update --ui-host NAME`.",
         );
     }

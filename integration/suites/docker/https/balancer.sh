@@ -105,7 +105,7 @@ case_silent_client() {
     # shellcheck disable=SC2034 # `client` fills it
     local clients=()
     local -x ROOTS=$dir/internal.pem
-    on m1 route root >"$ROOTS"
+    on m1 ca --https >"$ROOTS"
     mirror slow
     python_service socket serve
     replace_proxies update --proxy-read-timeout 3s

@@ -38,7 +38,7 @@ case_scheme() {
     local visitor
     local -x ROOTS=$dir/internal.pem
     blame_released vault serve
-    on m1 route root >"$ROOTS"
+    on m1 ca --https >"$ROOTS"
     served vault.internal m1
     # No release may cost a request: neither the two that fail, nor the one that changes the scheme.
     while [ ! -e "$dir/stop-visitor" ]; do
@@ -69,7 +69,7 @@ case_blame() {
     local visitors=() stranger labels=("$LIMIT: 5%" 'swarm.https.watch: 10s' 'swarm.https.access-log: "true"')
     local -x ROOTS=$dir/internal.pem
     blame_released gate serve "${labels[@]}"
-    on m1 route root >"$ROOTS"
+    on m1 ca --https >"$ROOTS"
 
     # 12 requests count, and no strange one.
     blame_client stranger gate.internal >&2

@@ -6,7 +6,7 @@ HERE=$PWD/integration/suites/docker/https
 
 # witness NAME OPTION...: serves NAME.internal by witness.py.
 witness() {
-    on m1 route root >"$dir/internal.pem"
+    on m1 ca --https >"$dir/internal.pem"
     touch "$dir/journal"
     TRAFFIC=$HERE/witness.py python_service "$1" 80 \
         --mount "type=bind,source=$dir/journal,target=/journal" --env JOURNAL=/journal \

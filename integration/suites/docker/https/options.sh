@@ -127,7 +127,7 @@ case_wildcard() {
     on m1 --quiet up -f "$(stack bank bank.wild.internal/api)" >/dev/null
     mirror wild --label 'swarm.https=*.wild.internal, *.wild.internal/api/longer' --label swarm.https.certificate=wild
     ROOTS=$dir/wild.pem served any.wild.internal
-    on m1 route root >"$dir/internal.pem"
+    on m1 ca --https >"$dir/internal.pem"
     for url in wild.internal a.b.wild.internal bank.wild.internal{,.,/api/longer}; do answers 404 "https://$url"; done
     answers 404 https://bank.wild.internal/api --no-insecure --cacert "$dir/internal.pem"
     on m1 --quiet stack rm bank >/dev/null

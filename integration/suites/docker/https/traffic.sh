@@ -31,7 +31,7 @@ stop_clients() {
 case_protocols() {
     local clients=() node answer began
     local -x ROOTS=$dir/internal.pem
-    on m1 route root >"$ROOTS"
+    on m1 ca --https >"$ROOTS"
     python_service echo serve --constraint node.hostname==m1
     python_service calls serve-grpc
     served echo.internal
@@ -62,7 +62,7 @@ case_protocols() {
 case_updates() {
     local clients=()
     local -x ROOTS=$dir/internal.pem
-    on m1 route root >"$ROOTS"
+    on m1 ca --https >"$ROOTS"
     python_service steady serve
     served steady.internal
     client load steady.internal m1
@@ -109,7 +109,7 @@ answers_as() {
 case_rename() {
     local clients=() up=(on m1 --quiet up --prune -f "$dir/renamed.yaml")
     local -x ROOTS=$dir/internal.pem
-    on m1 route root >"$ROOTS"
+    on m1 ca --https >"$ROOTS"
     renamed_stack site serve
     "${up[@]}" >/dev/null
     served renamed.internal

@@ -1,4 +1,4 @@
-//! `swarm route ls|logs|root`
+//! `swarm route ls|logs`
 
 mod logs;
 mod wait;
@@ -43,8 +43,6 @@ pub(crate) enum Command {
     Ls(With<ReadArgs, ListFlags>),
     /// Show the access log of a stack
     Logs(With<logs::Logs, ListFormat>),
-    /// Print the root certificate that clients need for names under .internal and .localhost
-    Root,
 }
 
 pub(crate) async fn run(
@@ -60,14 +58,6 @@ pub(crate) async fn run(
             out.list(&List::new(&KIND, routes.iter().map(|it| row(it, now)).collect()))
         }
         Command::Logs(args) => logs::run(args.apply(out), client, out).await,
-        Command::Root => {
-            let root = client.internal_root().await?;
-            anyhow::ensure!(
-                !root.is_empty(),
-                "the leader has not created the root certificate yet: try again"
-            );
-            Ok(out.line(root.trim_end())?)
-        }
     }
 }
 

@@ -144,7 +144,7 @@ pub(super) async fn await_routes(
         }
     }
     if routes.iter().any(|it| it.issuer == Some(CertificateSource::Internal)) {
-        out.note("Clients must trust the root certificate that `swarm route root` prints.");
+        out.note("Clients must trust the root certificate that `swarm ca --https` prints.");
     }
     Ok(())
 }

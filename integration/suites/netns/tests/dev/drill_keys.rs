@@ -116,7 +116,7 @@ fn drill_and_original_refuse_each_others_credentials() {
 
     let secret = hosts.eventually(DRILL, "exec db.1 cat /run/secrets/password");
     assert_eq!(secret, "the passphrase of this backup");
-    for line in ["ca", "route root", "info --format {{.Swarm.Cluster.ID}}"] {
+    for line in ["ca", "ca --https", "info --format {{.Swarm.Cluster.ID}}"] {
         assert_ne!(hosts.eventually(DRILL, line), hosts.run(ORIGINAL, line), "{line}");
     }
     users_stay_apart(&hosts, &unused_token);

@@ -98,7 +98,7 @@ fn browser_has_the_rights_of_its_user_until_the_session_ends() {
     let node = Node::ready();
     node.serve("web", &["--replicas", "0", "--env", "WORD=hidden"], &["sleep", "100000"]);
     let root = until("the internal root", || {
-        let root = node.swarm(&["route", "root"]);
+        let root = node.swarm(&["ca", "--https"]);
         if root.code == Some(0) { Ok(root.stdout) } else { Err(root.to_string()) }
     });
     std::fs::write(node.dir().join("root.pem"), root).unwrap();

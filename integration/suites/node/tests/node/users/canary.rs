@@ -137,7 +137,7 @@ fn viewer_finds_no_marker_that_an_admin_finds() {
     plant(&node);
     let task = node.running("shop_web", 1).remove(0).id;
     let root = until("the internal root", || {
-        wanted(node.swarm(&words("route root")).stdout, |it| !it.is_empty())
+        wanted(node.swarm(&words("ca --https")).stdout, |it| !it.is_empty())
     });
     std::fs::write(node.dir().join("root.pem"), root).unwrap();
     let admin = Laptop::of_user_at(&node, node.netns(), "ann --role admin", "127.0.0.1:2377");
