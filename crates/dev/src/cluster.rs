@@ -187,7 +187,7 @@ impl Cluster {
         .await
     }
 
-    /// Starts the stopped parts of nodes, and waits until they answer.
+    /// Starts the stopped or paused parts of nodes, and waits until they answer.
     ///
     /// # Errors
     ///
@@ -206,27 +206,10 @@ impl Cluster {
     ///
     /// [`DevError::NoNode`].
     pub async fn pause(&self, nodes: Vec<String>) -> Result<(), DevError> {
-        self.each_group(nodes, Cgroups::pause).await
-    }
-
-    /// Continues the processes that [`Cluster::pause`] stopped.
-    ///
-    /// # Errors
-    ///
-    /// [`DevError::NoNode`].
-    pub async fn resume(&self, nodes: Vec<String>) -> Result<(), DevError> {
-        self.each_group(nodes, Cgroups::resume).await
-    }
-
-    async fn each_group(
-        &self,
-        nodes: Vec<String>,
-        change: fn(&Cgroups, &str) -> Result<(), DevError>,
-    ) -> Result<(), DevError> {
-        self.with(nodes, move |cluster, _, nodes| {
+        self.with(nodes, |cluster, _, nodes| {
             let cgroups = Cgroups::find()?;
             let groups = nodes.iter().map(|node| cluster.paths.node(&node.name()).cgroup);
-            groups.into_iter().try_for_each(|group| change(&cgroups, &group))
+            groups.into_iter().try_for_each(|group| cgroups.pause(&group))
         })
         .await
     }

@@ -13,7 +13,7 @@ use crate::record::{Member, Record, Role};
 pub enum NodeState {
     /// Its daemon runs.
     Running,
-    /// Its processes are stopped by a signal. `resume` continues them.
+    /// Its processes are stopped by a signal. `start` continues them.
     Paused,
     /// Its daemon does not run.
     Down,

@@ -26,7 +26,7 @@ class Namespaces:
             return
         # The kernel outlives the node's processes. It would close their connections, and answer ARP.
         self.set_port(node, "nomaster")
-        run(*self.dev, *(["kill", "--all"] if kind == "power" else ["pause"]), node)
+        run(*self.dev, "kill", "--all" if kind == "power" else "--pause", node)
 
     def bring_back(self, node, kind):
         if kind == "partition":
@@ -35,7 +35,7 @@ class Namespaces:
             run(*self.dev, "start", node)
         else:
             self.set_port(node, "master", "br0")
-            run(*self.dev, "resume", node)
+            run(*self.dev, "start", node)
 
     def set_port(self, node, *setting):
         run("nsenter", f"--net={self.hub}", "ip", "link", "set", node, *setting)

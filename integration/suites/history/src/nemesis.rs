@@ -142,9 +142,9 @@ impl<'a> Nemesis<'a> {
                 self.start(node);
             }
             Fault::Pause(node) => {
-                self.dev(&["pause", node]);
+                self.dev(&["kill", "--pause", node]);
                 last();
-                self.dev(&["resume", node]);
+                self.dev(&["start", node]);
             }
             Fault::Cut(nodes, direction) => {
                 nodes.iter().for_each(|node| self.cut(node, *direction));

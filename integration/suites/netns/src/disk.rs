@@ -100,7 +100,7 @@ impl Disk {
     /// When the disk cannot be mounted again.
     pub fn cut_power(&self, cluster: &Cluster, node: &str) {
         // No process may see the errors of the stopped file system.
-        let _ = cluster.dev(&["pause", node]).ok();
+        let _ = cluster.dev(&["kill", "--pause", node]).ok();
         run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(&self.mount));
         let _ = cluster.dev(&["kill", "--all", node]).ok();
         run(Command::new("umount").args(["--lazy", "--no-canonicalize"]).arg(&self.mount));

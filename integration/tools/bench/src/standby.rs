@@ -185,7 +185,7 @@ fn failover(rig: &Rig, settings: &Settings) -> Outcome {
 
     let known = rig.receiver.subvolumes();
     WAIT.try_until("a round sends", || !rig.receiver.subvolumes().is_subset(&known))?;
-    let _ = rig.cluster.dev(&["pause", "w1"]).ok();
+    let _ = rig.cluster.dev(&["kill", "--pause", "w1"]).ok();
     let cut_at = now()?;
     let _ = rig.cluster.dev(&["kill", "--all", "w1"]).ok();
     rig.await_status("w1 is down", |it| it["State"] == "unavailable")?;

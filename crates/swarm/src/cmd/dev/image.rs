@@ -43,8 +43,8 @@ pub(crate) async fn run(
     for node in cluster.status()? {
         if node.state == NodeState::Paused {
             // The process of a paused node accepts the connection but never answers.
-            let resume = format!("`swarm dev resume --name {name} {}`", node.name);
-            failed.push(format!("{} is paused: {resume} first", node.name));
+            let start = format!("`swarm dev start --name {name} {}`", node.name);
+            failed.push(format!("{} is paused: {start} first", node.name));
         } else {
             loads.spawn(load(node, file.clone()));
         }

@@ -35,14 +35,10 @@ enum Command {
     Status(With<(), ListFlags>),
     /// Run a command in the network of a node; `swarm` and `ctr` then talk to that node
     Exec(exec::Exec),
-    /// Kill the daemons of nodes; their tasks keep running
+    /// Kill or pause the processes of nodes; by default only their daemons
     Kill(nodes::Kill),
-    /// Start the killed processes of nodes
+    /// Start the killed or paused processes of nodes
     Start(nodes::Nodes),
-    /// Freeze all processes of nodes, including their tasks
-    Pause(nodes::Nodes),
-    /// Let the processes of paused nodes continue
-    Resume(nodes::Nodes),
     /// Cut the network between nodes
     Partition(partition::Partition),
     /// Restore the network between all nodes
@@ -77,10 +73,9 @@ pub(crate) async fn run(args: Dev, out: &mut Printer) -> anyhow::Result<()> {
             status::run(&cluster, out)
         }
         Command::Exec(command) => exec::run(&command, &cluster),
+        Command::Kill(command) if command.pause => Ok(cluster.pause(command.nodes()).await?),
         Command::Kill(command) => Ok(cluster.kill(command.nodes(), command.victim()).await?),
         Command::Start(command) => Ok(cluster.start(command.nodes).await?),
-        Command::Pause(command) => Ok(cluster.pause(command.nodes).await?),
-        Command::Resume(command) => Ok(cluster.resume(command.nodes).await?),
         Command::Partition(command) => partition::run(command, &cluster).await,
         Command::Heal => Ok(cluster.heal().await?),
         Command::Logs(command) => logs::run(&command, &cluster, out),

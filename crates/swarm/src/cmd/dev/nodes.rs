@@ -1,4 +1,4 @@
-//! `swarm dev kill [--containerd | --all] NODE...`, `start`, `pause`, `resume NODE...`
+//! `swarm dev kill [--containerd | --all | --pause] NODE...`, `swarm dev start NODE...`
 
 use swarm_dev::Victim;
 
@@ -19,6 +19,9 @@ pub(crate) struct Kill {
     /// Kill all processes of the node, including its tasks, like a power failure
     #[arg(long, conflicts_with = "containerd")]
     all: bool,
+    /// Freeze all processes of the node with SIGSTOP instead, including its tasks
+    #[arg(long, conflicts_with_all = ["containerd", "all"])]
+    pub(super) pause: bool,
 }
 
 impl Kill {

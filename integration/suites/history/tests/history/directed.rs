@@ -118,7 +118,7 @@ fn a_leader_that_stood_still_answers_nothing_old() {
     let world = World::new();
     for round in 0..3 {
         let (leader, followers) = world.roles();
-        let _ = world.cluster.dev(&["pause", &leader]).ok();
+        let _ = world.cluster.dev(&["kill", "--pause", &leader]).ok();
         let id = world.create(&followers.iter().collect::<Vec<_>>(), &format!("new-{round}"));
 
         let ask = |socket| {
@@ -128,7 +128,7 @@ fn a_leader_that_stood_still_answers_nothing_old() {
             })
         };
         let asked: Vec<_> = (0..8).map(|_| ask(world.socket(&leader))).collect();
-        let _ = world.cluster.dev(&["resume", &leader]).ok();
+        let _ = world.cluster.dev(&["start", &leader]).ok();
 
         for answer in asked {
             let answer = answer.join().unwrap();

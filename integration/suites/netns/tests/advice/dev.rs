@@ -37,8 +37,8 @@ fn node_that_is_off(rig: &Rig) {
 }
 
 fn paused_node(rig: &Rig) {
-    let _ = rig.0.dev(&["pause", "w1"]).ok();
-    let _ = rig.run_advised(HOST, &rig.0.try_load_image(), "dev resume", &[]).ok();
+    let _ = rig.0.dev(&["kill", "--pause", "w1"]).ok();
+    let _ = rig.run_advised(HOST, &rig.0.try_load_image(), "dev start", &[]).ok();
     rig.0.load_image();
 }
 

@@ -34,7 +34,7 @@ mod long {
         let next = |status: &str| receive_request(&ops, status).1;
         assert!(receive_request(&pulse, "200 OK").0.starts_with("GET / "));
 
-        let _ = cluster.dev(&["pause", "w1"]).ok();
+        let _ = cluster.dev(&["kill", "--pause", "w1"]).ok();
         let refused = next("500 Internal Server Error");
         let down = next("200 OK");
         assert_eq!(refused, down);
@@ -56,7 +56,7 @@ mod long {
         let later = next("200 OK");
         assert!(later.starts_with("[ops] FAULT: service later runs 0 of 1"), "{later}");
 
-        let _ = cluster.dev(&["resume", "w1"]).ok();
+        let _ = cluster.dev(&["start", "w1"]).ok();
         let over = next("200 OK");
         assert!(over.starts_with("[ops] RESOLVED: node w1 is down"), "{over}");
         assert_eq!(over.lines().count(), 3, "{over}");

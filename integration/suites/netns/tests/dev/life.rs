@@ -81,15 +81,11 @@ fn pause_freezes_node_and_its_tasks() {
     let cluster = Cluster::up(0);
     let pids = cluster.sleeper();
 
-    let _ = cluster.dev(&["pause", "m1"]).ok();
+    let _ = cluster.dev(&["kill", "--pause", "m1"]).ok();
 
     assert_eq!(cluster.status("m1")["State"], "paused");
     assert!(pids.iter().all(|pid| state(*pid) == "T"), "{pids:?}");
-    let _ = cluster.dev(&["resume", "m1"]).ok();
-    assert_eq!(cluster.status("m1")["State"], "running");
-    assert_eq!(cluster.running_task("m1"), pids);
-
-    let _ = cluster.dev(&["pause", "m1"]).ok();
     let _ = cluster.dev(&["start", "m1"]).ok();
     assert_eq!(cluster.status("m1")["State"], "running");
+    assert_eq!(cluster.running_task("m1"), pids);
 }

@@ -172,7 +172,7 @@ fn every_manager_reaches_the_tasks_of_every_node() {
     let _ = used.until(&[&w1]);
     let followed = Stream::start(both(&cluster, "m1", &["service", "logs", "-f", "all"]));
     let _ = followed.until(&["from w1"]);
-    let _ = cluster.dev(&["pause", "w1"]).ok();
+    let _ = cluster.dev(&["kill", "--pause", "w1"]).ok();
     let silent = cluster.swarm("m1", &["service", "logs", "--raw", "all"]);
     assert!(silent.refusal().contains("node w1: "), "{silent}");
     assert_eq!(silent.stdout.lines().count(), NODES.len() - 1, "{silent}");
@@ -189,7 +189,7 @@ fn every_manager_reaches_the_tasks_of_every_node() {
     let output = inside(&cluster, "m2", "all.m3", "echo later >/proc/1/fd/1");
     assert_eq!(output.code, Some(0), "{output}");
     let _ = followed.until(&["@m3", "later"]);
-    let _ = cluster.dev(&["resume", "w1"]).ok();
+    let _ = cluster.dev(&["start", "w1"]).ok();
 }
 
 /// The manager that a worker has its session with: where its connection goes.

@@ -141,9 +141,9 @@ fn manager_unaware_of_demotion_leaves_cleanly() {
     let leader = leader(&cluster);
     let other = ["m1", "m2"].into_iter().find(|name| *name != leader).unwrap();
 
-    let _ = cluster.dev(&["pause", other]).ok();
+    let _ = cluster.dev(&["kill", "--pause", other]).ok();
     demoted_unheard(&cluster, &leader, other);
-    let _ = cluster.dev(&["resume", other]).ok();
+    let _ = cluster.dev(&["start", other]).ok();
 
     assert_eq!(cluster.swarm(other, &["leave", "--force"]).ok(), "Node left the swarm.");
 }

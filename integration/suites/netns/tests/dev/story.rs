@@ -78,7 +78,7 @@ fn a_command_runs_in_its_node_and_its_code_is_passed_on() {
     assert_eq!(cluster.dev(&["exec", "w1", "--", "/etc"]).code, Some(126));
     assert!(cluster.swarm("m1", &["node", "ls"]).ok().contains("m1"));
     // It would kill or stop itself, and hold the cluster's lock meanwhile.
-    for command in [["pause", "w1"].as_slice(), &["down"]] {
+    for command in [["kill", "--pause", "w1"].as_slice(), &["down"]] {
         let within = [&["dev", "--name", cluster.name()], command].concat();
         let ran = cluster.swarm("w1", &within);
         assert!(ran.refusal().contains("leave it first"), "{ran}");
@@ -101,7 +101,7 @@ fn up_is_idempotent_and_rejects_different_size() {
     assert_eq!(absent.refusal().matches("/nowhere/web.tar").count(), 1, "{absent}");
 
     // A paused node never answers; the others get their images.
-    let _ = cluster.dev(&["pause", "w1"]).ok();
+    let _ = cluster.dev(&["kill", "--pause", "w1"]).ok();
     let loaded = cluster.try_load_image();
     assert!(loaded.refusal().starts_with("w1 is paused"), "{loaded}");
     assert!(loaded.stdout.starts_with("Loaded image on m1: "), "{loaded}");

@@ -53,11 +53,11 @@ volumes: {data: }
         let _ = folder.swarm(&["update", "--dispatcher-heartbeat", "1m"]).ok();
         let tasks = || folder.swarm(&["service", "ps", "-q", "app"]).ok().to_owned();
         let before = tasks();
-        let _ = cluster.dev(&["pause", "w1"]).ok();
+        let _ = cluster.dev(&["kill", "--pause", "w1"]).ok();
 
         let ran = folder.swarm(&["up"]);
 
-        let _ = cluster.dev(&["resume", "w1"]).ok();
+        let _ = cluster.dev(&["start", "w1"]).ok();
         let _ = ran.ok();
         let warning = "cannot check whether bind-mounted files were replaced on node w1";
         assert_eq!(ran.stderr.matches(warning).count(), 1, "{ran}");

@@ -173,7 +173,7 @@ fn volume_fails_over_after_each_loss_of_its_host() {
     for round in 0..rounds {
         let home = rig.protected();
         let (fault, repair) =
-            [("kill --all", "start"), ("partition", "heal"), ("pause", "resume")][round % 3];
+            [("kill --all", "start"), ("partition", "heal"), ("kill --pause", "start")][round % 3];
         if round % 2 == 1 {
             let _ = rig.swarm("m1", "service update --detach --force db").ok();
         }
