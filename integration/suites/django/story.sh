@@ -143,7 +143,7 @@ step_bad_release() {
 step_rollback() {
     run 'swarm stack rollback shop'
     serves $PRODUCTION 1.1 Welcome
-    without_lost_requests run 'swarm stack rollback --to-revision 1 shop'
+    without_lost_requests run 'swarm stack rollback --revision 1 shop'
     serves $PRODUCTION 1.0 Welcome
     order $PRODUCTION tea coffee milk sugar
 }

@@ -81,7 +81,7 @@ impl Timeline {
         let completed = self.deployments.iter().filter(has_completed).map(|it| it.revision);
         let earlier = completed.filter(|it| *it < failed).max();
         let earlier = earlier.filter(|it| self.restore_point(Some(*it)).is_ok());
-        let advice = earlier.map(|it| format!("; to go back before it, use --to-revision {it}"));
+        let advice = earlier.map(|it| format!("; to go back before it, use --revision {it}"));
         Some(format!(
             "revision {failed} did not complete, and this restore point has what it wrote{}",
             advice.unwrap_or_default()

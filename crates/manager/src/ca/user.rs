@@ -146,7 +146,7 @@ impl Ca {
 fn unknown_token() -> Status {
     Status::permission_denied(
         "the token is unknown, used or expired: a token works once, for a day; an admin makes a \
-         new one with `swarm user update --new-token NAME`",
+         new one with `swarm user update --rotate NAME`",
     )
 }
 

@@ -1,6 +1,6 @@
 //! `swarm backup-key [--rotate] FILE|-`
 //!
-//! Writes the key that `swarm restore --repository` needs. Only `-` prints it.
+//! Writes the key that `swarm restore --backup-repository` needs. Only `-` prints it.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

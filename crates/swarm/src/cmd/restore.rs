@@ -1,4 +1,4 @@
-//! `swarm restore [...] FILE|-`, `swarm restore --repository ADDRESS --env-file FILE [...]`
+//! `swarm restore [...] FILE|-`, `swarm restore --backup-repository ADDRESS --env-file FILE [...]`
 //!
 //! The backup is decrypted here: the daemon gets only its records.
 //!
@@ -38,8 +38,8 @@ const IN_A_SWARM: &str = "this node is already part of a swarm: restore on anoth
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  swarm restore --take-over --repository /mnt/backups --env-file backup.env --key-file backup.key
-  swarm restore --drill --repository /mnt/backups --env-file backup.env --key-file backup.key
+  swarm restore --take-over --backup-repository /mnt/backups --env-file backup.env --key-file backup.key
+  swarm restore --drill --backup-repository /mnt/backups --env-file backup.env --key-file backup.key
   swarm restore swarm.backup")]
 pub(crate) struct Restore {
     #[command(flatten)]
@@ -75,7 +75,12 @@ pub(crate) struct Restore {
 #[derive(clap::Args, Debug)]
 struct RepositoryFlags {
     /// Restore the swarm and its volumes from this backup repository
-    #[arg(long, value_name = "ADDRESS", requires = "env_file", help_heading = "Repository")]
+    #[arg(
+        long = "backup-repository",
+        value_name = "ADDRESS",
+        requires = "env_file",
+        help_heading = "Repository"
+    )]
     repository: Option<String>,
     /// File with the content of the backup secret
     #[arg(long, value_name = "FILE", requires = "repository", help_heading = "Repository")]
@@ -100,7 +105,7 @@ struct RepositoryFlags {
 pub(crate) async fn run(args: Restore, client: &Client, out: &mut Printer) -> anyhow::Result<()> {
     ensure!(
         args.file.is_none() || args.from.repository.is_none(),
-        "conflicting options: name either a file or --repository"
+        "conflicting options: name either a file or --backup-repository"
     );
     let earlier = earlier_restore(&args, client).await?;
     match (&args.from.repository, &args.from.env_file) {
@@ -135,7 +140,8 @@ async fn from_file(
     client: &Client,
     out: &mut Printer,
 ) -> anyhow::Result<()> {
-    let file = args.file.as_deref().context("no backup given: name a file, or --repository")?;
+    let file =
+        args.file.as_deref().context("no backup given: name a file, or --backup-repository")?;
     let name = file.display().to_string();
     let from_stdin = file == Path::new(STREAM);
     ensure!(!from_stdin || args.key.key_file.is_some(), "pass --key-file to read from stdin");

@@ -56,7 +56,7 @@ pub(crate) struct Import {
     nodes: Vec<(String, String)>,
     /// Do not ask for confirmation
     #[arg(long, short)]
-    force: bool,
+    yes: bool,
     /// Directory for the files; existing files are kept
     #[arg(default_value = "docker-swarm")]
     dir: PathBuf,
@@ -229,12 +229,12 @@ fn keep_or_write(path: &Path, data: &[u8], out: &mut Printer) -> anyhow::Result<
 
 /// Asks for confirmation before changing the Docker swarm.
 fn agreed(args: &Import, what: &str, out: &mut Printer) -> anyhow::Result<()> {
-    if args.force {
+    if args.yes {
         out.note(what.trim_end());
         return Ok(());
     }
     let yes = prompt::agreed(format_args!("{what}Continue? [y/N] "), out).context(
-        "this changes the other swarm, and there is no terminal to confirm: pass --force",
+        "this changes the other swarm, and there is no terminal to confirm: pass --yes",
     )?;
     anyhow::ensure!(yes, "cancelled; the files are written");
     Ok(())

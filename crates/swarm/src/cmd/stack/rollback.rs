@@ -1,4 +1,4 @@
-//! `swarm stack rollback [--to-revision N] [--data] [--detach] [STACK]`
+//! `swarm stack rollback [--revision N] [--data] [--detach] [STACK]`
 //!
 //! Returns a stack to an earlier deployment, and prints a line for each object that changes. With
 //! `--data`, it is a [restore](super::restore) to the restore point of a release.
@@ -20,14 +20,14 @@ use crate::output::Printer;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  swarm stack rollback shop\n  swarm stack rollback --to-revision 3 shop\n  \
+    after_help = "Examples:\n  swarm stack rollback shop\n  swarm stack rollback --revision 3 shop\n  \
                   swarm stack rollback --data shop"
 )]
 #[command(mut_args = only_with_data)]
 pub(crate) struct Rollback {
     /// Return to this revision [default: the newest completed one with other specs; with --data, the one before the last release]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    to_revision: Option<u64>,
+    revision: Option<u64>,
     /// Also return the volumes with history to their state before the release; prints a plan, and asks
     #[arg(long, conflicts_with = "allow_port_conflict")]
     data: bool,
@@ -50,13 +50,12 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
     let stack = &folder::stack_or_default(args.stack)?;
     let deadline = args.deadline.progress_deadline;
     if args.data {
-        let target = Target::BeforeRelease(args.to_revision);
+        let target = Target::BeforeRelease(args.revision);
         let mut plan = args.restore.plan(stack, &target, client).await?;
         plan.request.progress_deadline = deadline;
         return args.restore.carry_out(&plan, args.wait, client, out).await;
     }
-    let outcome =
-        client.rollback_stack(stack, args.to_revision, deadline, WriteMode::Write).await?;
+    let outcome = client.rollback_stack(stack, args.revision, deadline, WriteMode::Write).await?;
     // If this call fails, the output only lacks the name of the target.
     let deployments = client.deployments(stack, Linearizable).await.map(|it| it.value);
     let target = revision_name(outcome.target_revision, &deployments.unwrap_or_default());
@@ -66,7 +65,7 @@ pub(crate) async fn run(args: Rollback, client: &Client, out: &mut Printer) -> a
     {
         out.warn(format_args!(
             "Stack {stack} already runs {target}; `swarm stack status --all {stack}` lists the \
-             revisions for --to-revision."
+             revisions for --revision."
         ));
     } else if outcome.deployment.is_some() {
         out.note(format_args!("Returning to {target}"));

@@ -1,4 +1,4 @@
-//! `swarm user update USER [--role ROLE] [--stack-add STACK] [--new-token] ...`
+//! `swarm user update USER [--role ROLE] [--stack-add STACK] [--rotate] ...`
 //!
 //! Prints the user's name, or the command with the new token.
 
@@ -17,7 +17,7 @@ use crate::output::Printer;
 #[command(after_help = "Examples:
   swarm user update ann --stack-add blog --port-add 8080
   swarm user update ann --hostname-add shop.example.com
-  swarm user update ann --new-token")]
+  swarm user update ann --rotate")]
 pub(crate) struct Update {
     /// Role: viewer, deployer or admin. Only a deployer keeps its grants
     #[arg(long, value_parser = role(), hide_possible_values = true)]
@@ -60,7 +60,7 @@ pub(crate) struct Update {
     expires: Option<Lifetime>,
     /// Revoke the user's key, and print a token for a new one
     #[arg(long)]
-    new_token: bool,
+    rotate: bool,
     /// User by name or id
     #[arg(value_name = "USER")]
     name: String,
@@ -70,7 +70,7 @@ pub(super) async fn run(args: Update, client: &Client, out: &mut Printer) -> any
     let mut user = client.user(&args.name).await?;
     user.rights = args.apply(user.rights)?;
     user.expires_at = args.expires.map_or(user.expires_at, Lifetime::end);
-    let secret = args.new_token.then(UserSecret::generate);
+    let secret = args.rotate.then(UserSecret::generate);
     let saved = client.update_user(&user, secret.as_ref()).await?;
     match secret {
         Some(secret) => print_token(&saved, &secret, out),

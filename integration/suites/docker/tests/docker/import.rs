@@ -62,7 +62,7 @@ fn import_migrates_stack_with_its_data() {
     };
     let before = version();
     let import = |flags: &[&str]| {
-        let line = ["import", "--from", "ssh://old", "--volumes", "--apply", "--force"];
+        let line = ["import", "--from", "ssh://old", "--volumes", "--apply", "--yes"];
         let mut command = new.command(&[&line[..], flags].concat());
         command.arg(path("files")).env("DOCKER_HOST", there.host());
         command.env("PATH", format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap()));
@@ -141,7 +141,7 @@ pub(crate) fn a_stack_comes_back(cluster: &Cluster, docker: &Docker, key: &str) 
     let folder_name = folder.to_str().unwrap();
     let import = ["import", "--from", &from, "--secrets", "--image", "busybox:test", "--volumes"];
 
-    let imported = other.swarm(&[&import[..], &["--force", "--node", &heir, folder_name]].concat());
+    let imported = other.swarm(&[&import[..], &["--yes", "--node", &heir, folder_name]].concat());
 
     let [file, standalone] = ["keys.yml", "standalone.yml"].map(|name| folder.join(name));
     let mut lines: Vec<&str> = imported.ok().lines().collect();

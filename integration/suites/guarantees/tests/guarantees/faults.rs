@@ -130,7 +130,7 @@ pub(crate) fn drill(hosts: &mut Hosts, saved: &[&str], is_isolated: bool) -> Ver
     }
     let dir = hosts.cluster.dir().display().to_string();
     let restore = format!(
-        "swarm restore --advertise-addr eth0 --wait-for-nodes 1s --repository {dir}/repository \
+        "swarm restore --advertise-addr eth0 --wait-for-nodes 1s --backup-repository {dir}/repository \
          --env-file {dir}/backup.env --key-file {key}"
     );
     let restore = if is_isolated { restore + " --drill" } else { restore };

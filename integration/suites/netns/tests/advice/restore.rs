@@ -97,7 +97,7 @@ fn set_up_backups(rig: &Rig) -> (Repository, String) {
     let repository = Repository::set_up(&rig.0);
     let [dir, env, key] = ["repository", "backup.env", "backup.key"].map(|it| rig.path(it));
     rig.run(&format!("backup-key {key}"));
-    (repository, format!("restore --repository {dir} --env-file {env} --key-file {key}"))
+    (repository, format!("restore --backup-repository {dir} --env-file {env} --key-file {key}"))
 }
 
 /// Loses w1, which has all volumes, and the state of m1. Each volume needs another way back.
@@ -156,6 +156,6 @@ fn lose_and_restore(rig: &Rig) -> Ran {
     let _ = rig.0.dev(&["kill", "--all", "w1"]).ok();
     rig.run("leave --force");
 
-    let from = format!("--repository {repository} --env-file {env} --key-file {key}");
+    let from = format!("--backup-repository {repository} --env-file {env} --key-file {key}");
     rig.on("m1", &format!("restore {from} --wait-for-nodes 0s"))
 }

@@ -57,8 +57,8 @@ fn unknown_revision(rig: &Rig) {
     start(rig, "short");
     for line in [
         "stack status --revision 9 short",
-        "stack rollback --to-revision 9 short",
-        "stack rollback --to-revision 1 short",
+        "stack rollback --revision 9 short",
+        "stack rollback --revision 1 short",
     ] {
         let listed = rig.run_advised("m1", &rig.on("m1", line), "stack status --all", &[]);
         assert!(listed.rows().iter().any(|it| it.starts_with("1 ")), "{listed}");

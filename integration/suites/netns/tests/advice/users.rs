@@ -83,7 +83,7 @@ fn damaged_context(rig: &Rig) {
 fn used_token_and_replaced_key(rig: &Rig) {
     let used = log_in(rig, "eve", "admin");
     let refused = rig.on(HOST, &format!("context {}", create(rig, "again", &used)));
-    let token = rig.run_advised("m1", &refused, "--new-token", &[("NAME", "-q eve")]);
+    let token = rig.run_advised("m1", &refused, "--rotate", &[("NAME", "-q eve")]);
     let create = create(rig, "eve", token.ok());
 
     let replaced = rig.on(HOST, "node ls");

@@ -129,7 +129,7 @@ fn users_stay_apart(hosts: &Hosts, unused_token: &str) {
     hosts.assert_token_fails_at(unused_token, DRILL);
     let _ = hosts.log_in("bob", unused_token, ORIGINAL).ok();
 
-    let token = hosts.run(DRILL, "user update -q --new-token ann");
+    let token = hosts.run(DRILL, "user update -q --rotate ann");
     hosts.assert_token_fails_at(&token, ORIGINAL);
     let _ = hosts.log_in("drill", &token, DRILL).ok();
     hosts.assert_context_fails_at("drill", DRILL, ORIGINAL);

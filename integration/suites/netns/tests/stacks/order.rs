@@ -43,7 +43,7 @@ mod long {
         assert!(failed.to_string().contains("failed and was rolled back"), "{failed}");
         assert_eq!(found(), "v2");
 
-        let _ = folder.swarm(&["stack", "rollback", "--to-revision", "1", "s"]).ok();
+        let _ = folder.swarm(&["stack", "rollback", "--revision", "1", "s"]).ok();
         assert_eq!(found(), "v1");
     }
 }

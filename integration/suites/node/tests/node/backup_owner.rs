@@ -75,7 +75,7 @@ fn s3_server_gets_writes_only_from_the_owner() {
         wire((first.netns(), "192.0.2.2/24"), (spare.netns(), "192.0.2.3/24"));
         let _ =
             run(&spare, &format!("image load -i {}", spare.archive(Format::DockerArchive))).ok();
-        let from = format!("--repository {address} --env-file {env} --key-file {key}");
+        let from = format!("--backup-repository {address} --env-file {env} --key-file {key}");
         let line = format!("restore {flag} {from} --advertise-addr 127.0.0.1 --wait-for-nodes 0s");
         let _ = run(&spare, &line).ok();
         shows(&spare, "exec db.1 cat /data/table", "rows");

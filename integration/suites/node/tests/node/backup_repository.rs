@@ -81,7 +81,8 @@ fn restore_from_repository_brings_back_services_secrets_and_volumes() {
     let node = Node::start();
     // The image has another digest in this format, as after a new build.
     let _ = node.swarm(&["image", "load", "-i", &node.archive(Format::Oci)]).ok();
-    let restore = format!("restore --repository {moved} --env-file {env} --wait-for-nodes 0s");
+    let restore =
+        format!("restore --backup-repository {moved} --env-file {env} --wait-for-nodes 0s");
     let _ = run(&node, &format!("{restore} --key-file {key}")).ok();
 
     assert_eq!(node.swarm(&["ca"]).ok(), root);

@@ -93,7 +93,7 @@ fn drill_has_the_image_of_the_last_snapshot_and_starts_unsaved_volumes_empty() {
     drop(node);
 
     let spare = Node::start();
-    let from = format!("--repository {dir} --env-file {dir}/env --key-file {dir}/key");
+    let from = format!("--backup-repository {dir} --env-file {dir}/env --key-file {dir}/key");
     let restored = run(&spare, &format!("restore --drill {from}"));
 
     let _ = restored.ok();
@@ -110,7 +110,7 @@ fn repeated_restore_brings_back_images_and_newer_volumes_and_keeps_later_writes(
     let snapshot = save_and_lose(dir);
     let node = Node::start();
     let restore = format!(
-        "restore --take-over --repository {dir} --env-file {dir}/env --key-file {dir}/key \
+        "restore --take-over --backup-repository {dir} --env-file {dir}/env --key-file {dir}/key \
          --snapshot {snapshot} --wait-for-nodes 0s"
     );
     let mut command = node.command(&Vec::from_iter(restore.split_whitespace()));

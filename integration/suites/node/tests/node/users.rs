@@ -250,7 +250,7 @@ fn old_keys_are_locked_out(manager: &Node, netns: &Netns) {
     let logs = old.stream("logs -f shop_echo");
     let _ = logs.until(&["started"]);
 
-    let token = manager.swarm(&words("user update -q --new-token bob")).ok().to_owned();
+    let token = manager.swarm(&words("user update -q --rotate bob")).ok().to_owned();
 
     assert!(!logs.ended().success());
     old.is_refused("node ls", "the key was replaced");

@@ -103,7 +103,7 @@ fn full_disk_takes_the_images_of_the_oldest_revisions() {
     let status = rig.run("swarm stack status shop");
     assert!(status.stderr.contains("Revisions 1, 2 cannot be restored"), "{status}");
     assert!(rig.ok("swarm history --stack shop").contains("Revision 2 cannot be restored"));
-    let refused = rig.run("swarm stack rollback --to-revision 2 shop");
+    let refused = rig.run("swarm stack rollback --revision 2 shop");
     assert_fails_with(&refused, "revision 2 of stack shop cannot be restored");
     assert_eq!(rig.ok("swarm stack status --quiet shop"), "6");
 

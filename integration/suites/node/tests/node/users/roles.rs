@@ -100,7 +100,7 @@ fn replaced_key_ends_docker_streams(manager: &Node, vic: &Laptop<'_>, web: &str)
     let logs = vic.netns.run(|| Stream::start(shell));
     let _ = logs.until(&["started"]);
 
-    let _ = manager.swarm(&words("user update --new-token vic")).ok();
+    let _ = manager.swarm(&words("user update --rotate vic")).ok();
 
     let _ = logs.ended();
 }
