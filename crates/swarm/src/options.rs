@@ -193,6 +193,14 @@ mod tests {
     }
 
     #[test]
+    fn only_lists_promise_ids_for_quiet() {
+        let promises_ids = |words: &[&str]| read(words).unwrap_err().contains("Print only ids");
+
+        assert!(promises_ids(&["ps", "--help"]));
+        assert!(!promises_ids(&["unlock-key", "--help"]));
+    }
+
+    #[test]
     fn groups_of_commands_do_not_list_output_options() {
         for words in [&["--help"][..], &["network", "--help"]] {
             let help = read(words).unwrap_err();

@@ -44,7 +44,7 @@ pub(crate) trait OutputFlags: Args {
 /// `--quiet`, for a command that reports progress or prints more than ids.
 #[derive(Args, Debug)]
 pub(crate) struct Quiet {
-    /// Print only ids, and no progress
+    /// Print only the result, without progress or explanations
     #[arg(long, short, global = true, display_order = 4)]
     quiet: bool,
 }
@@ -57,6 +57,7 @@ impl OutputFlags for Quiet {
 
 /// `--format` and `--quiet`, for a command that prints a list.
 #[derive(Args, Debug)]
+#[command(mut_arg("quiet", |quiet| quiet.help("Print only ids or names")))]
 pub(crate) struct ListFlags {
     #[command(flatten)]
     format: ListFormat,
