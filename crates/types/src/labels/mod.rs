@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use self::table::Fault;
-pub use self::table::{LABELS, Label};
+pub use self::table::{LABELS, Label, WRITTEN_BY_SWARM};
 use crate::defaults::{SHUTDOWN_DELAY_LABEL, STOP_AFTER_DISCONNECT_LABEL};
 use crate::object::volume::{VolumeScope, is_volume_option};
 use crate::readiness::{self, ReadinessCheck};

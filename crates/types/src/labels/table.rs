@@ -47,6 +47,20 @@ pub(super) enum Fault {
     Needs(&'static str),
 }
 
+/// The keys in [`LABELS`] that only Swarm writes. Users see them, but need not learn them.
+pub const WRITTEN_BY_SWARM: &[&str] = &[
+    spec::stack::IMAGE_LABEL,
+    provenance::COMMIT_LABEL,
+    fork::SOURCE_LABEL,
+    fork::OUTBOUND_LABEL,
+    spec::VERSION_OF_LABEL,
+    spec::PREDEFINED_LABEL,
+    WAIVER_LABEL,
+    spec::macvlan::PARENTS_LABEL,
+    archive::PLACEHOLDERS_LABEL,
+    RULES_LABEL,
+];
+
 /// All labels, in the order in which they are read: each after the one that it refines.
 pub const LABELS: &[Label] = &[
     Label {

@@ -147,17 +147,39 @@ fn a_delay_ends_with_its_label() {
     }
 }
 
+/// Raise the bound only for a setting that no existing label can express: see decision 127.
+#[test]
+fn users_have_at_most_50_labels() {
+    let count = LABELS.iter().filter(|it| !WRITTEN_BY_SWARM.contains(&it.key)).count();
+
+    assert!(count <= 50, "{count} labels");
+}
+
+fn rows(is_listed: impl Fn(&str) -> bool) -> String {
+    let mut rows = String::new();
+    for Label { key, kinds, value, field, effect, .. } in
+        LABELS.iter().filter(|it| is_listed(it.key))
+    {
+        let kinds = Vec::from_iter(kinds.iter().map(|it| it.as_str())).join(", ");
+        let value = value.replace('*', "\\*");
+        writeln!(rows, "| `{key}` | {kinds} | {value} | `{field}` | {effect} |").unwrap();
+    }
+    rows
+}
+
 #[test]
 fn documentation_lists_each_label() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/labels.md");
     let written = std::fs::read_to_string(&path).unwrap();
     let mut expected =
         written.split_inclusive("|---|---|---|---|---|\n").next().unwrap().to_owned();
-    for Label { key, kinds, value, field, effect, .. } in LABELS {
-        let kinds = Vec::from_iter(kinds.iter().map(|it| it.as_str())).join(", ");
-        let value = value.replace('*', "\\*");
-        writeln!(expected, "| `{key}` | {kinds} | {value} | `{field}` | {effect} |").unwrap();
-    }
+    expected.push_str(&rows(|key| !WRITTEN_BY_SWARM.contains(&key)));
+    expected.push_str(
+        "\n## Labels that Swarm writes\n\n\
+         You see these labels in `inspect`, and don't need to set them.\n\n\
+         | label | object | value | field | effect |\n|---|---|---|---|---|\n",
+    );
+    expected.push_str(&rows(|key| WRITTEN_BY_SWARM.contains(&key)));
     match std::env::var_os("SWARM_WRITE_DOCS") {
         Some(_) => std::fs::write(&path, &expected).unwrap(),
         None => assert_eq!(written, expected, "run this test with SWARM_WRITE_DOCS=1"),
