@@ -166,6 +166,19 @@ mod tests {
         Cli::whole().debug_assert();
     }
 
+    /// Raise the bound only for a task that no existing command covers: see decision 127.
+    #[test]
+    fn users_have_at_most_134_commands() {
+        fn leaves(command: &Words) -> usize {
+            let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+            visible.filter(|it| it.get_name() != "help").map(leaves).sum::<usize>().max(1)
+        }
+
+        let count = leaves(&Cli::whole());
+
+        assert!(count <= 134, "{count} commands");
+    }
+
     #[test]
     fn shared_options_are_listed_and_accepted_only_where_declared() {
         for (command, declared) in [
