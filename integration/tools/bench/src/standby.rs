@@ -151,23 +151,30 @@ fn idle_rounds(rig: &Rig, settings: &Settings) -> Outcome {
     Ok(())
 }
 
-/// The slowest transaction, without rounds and with them.
+/// The slowest transaction, in turns without rounds and with them. Rounds stay on afterwards.
 fn stalls(rig: &Rig, settings: &Settings) -> Outcome {
     let longest = |interval| -> Result<f64> {
         rig.stop_rounds()?;
         rig.checkpoint()?;
         rig.set_interval(interval)?;
-        let seconds = settings.seconds * settings.runs + settings.seconds / 2;
-        rig.pgbench(&format!("{STEADY} --time {seconds} --log --log-prefix /tmp/{interval}"))?;
+        let seconds = settings.seconds * 5 / 2;
+        rig.pgbench(&format!("{STEADY} --time {seconds} --log --log-prefix /tmp/stall"))?;
         let slowest =
-            rig.exec(&format!("cut -d ' ' -f 3 /tmp/{interval}.* | sort -n | tail -n 1"))?;
+            rig.exec("cut -d ' ' -f 3 /tmp/stall.* | sort -n | tail -n 1 && rm /tmp/stall.*")?;
         Ok(slowest.trim().parse::<f64>()? / 1e3)
     };
-    let without = longest(NEVER)?;
-    let with = longest(settings.seconds)?;
-    figure("standby_longest_stall_without_rounds", without, "ms");
-    figure("standby_longest_stall_with_rounds", with, "ms");
-    figure("standby_longest_stall_added", with - without, "ms");
+    let [mut without, mut with, mut added] = [const { Vec::new() }; 3];
+    for _ in 0..settings.runs {
+        let quiet = longest(NEVER)?;
+        let busy = longest(settings.seconds)?;
+        note(format_args!("standby: longest stall {busy:.0} ms, without rounds {quiet:.0} ms"));
+        without.push(quiet);
+        with.push(busy);
+        added.push(busy - quiet);
+    }
+    spread("standby_longest_stall_without_rounds", &mut without, "ms");
+    spread("standby_longest_stall_with_rounds", &mut with, "ms");
+    spread("standby_longest_stall_added", &mut added, "ms");
     Ok(())
 }
 
