@@ -175,3 +175,28 @@ END
         printf "https_requests_vs_by_hand_min %.2f x\nhttps_requests_vs_by_hand_max %.2f x\n", ratio[1], ratio[NR] }'
     on m1 service rm fast hand >/dev/null
 }
+
+# print_memory FIGURE [PROGRAM]: prints the PSS of all processes of m1, or of that program among them.
+print_memory() {
+    local process
+    for process in /proc/[0-9]*; do
+        if grep -qs "/swarm-dev-$CLUSTER/m1/" "$process/cgroup" && grep -qsx "${2:-.*}" "$process/comm"; then
+            grep -s '^Pss:' "$process/smaps_rollup" || :
+        fi
+    done | awk -v name="$1" '{ kib += $2 } END { if (!kib) exit 1; printf "%s %.1f MB\n", name, kib * 1024 / 1e6 }' ||
+        die "m1 has no process for $1"
+}
+
+# Each pause lets the programs free the memory of their start.
+case_memory() {
+    local -x ROOTS=$dir/internal.pem
+    [ "${#NODES[@]}" = 1 ] || die "run the case memory alone"
+    sleep 30
+    print_memory https_memory_idle
+    on m1 --quiet up -f "$(stack small small.internal)" >/dev/null
+    on m1 route root >"$ROOTS"
+    served small.internal
+    sleep 30
+    print_memory https_memory_with_route
+    print_memory https_memory_traefik traefik
+}
