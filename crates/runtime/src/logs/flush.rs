@@ -48,10 +48,14 @@ pub(super) fn ask(dir: &Path) -> Writer {
 pub(crate) async fn flush_writer(dir: &Path) -> Writer {
     let Some(fifo) = open(dir).filter(|_| ask(dir) == Writer::Runs) else { return Writer::Gone };
     for _ in 0..LOOKS {
-        match rustix::io::ioctl_fionread(&fifo) {
-            Ok(waiting) if waiting > 0 => tokio::time::sleep(PAUSE).await,
-            _ => return Writer::Runs,
+        if !rustix::io::ioctl_fionread(&fifo).is_ok_and(|waiting| waiting > 0) {
+            return Writer::Runs;
         }
+        // An exiting writer stores all output, but leaves the request in the FIFO.
+        if runs(dir) == Writer::Gone {
+            return Writer::Gone;
+        }
+        tokio::time::sleep(PAUSE).await;
     }
     Writer::Runs
 }
@@ -65,4 +69,23 @@ pub(crate) fn runs(dir: &Path) -> Writer {
 fn open(dir: &Path) -> Option<File> {
     let nonblock = OFlag::O_NONBLOCK.bits();
     File::options().write(true).custom_flags(nonblock).open(dir::flush_fifo(dir)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn flush_ends_when_the_writer_exits_without_answering() {
+        let log = tempfile::tempdir().unwrap();
+        make(log.path()).unwrap();
+        let fifo = dir::flush_fifo(log.path());
+        let writer = File::options().read(true).write(true).open(fifo).unwrap();
+        let mut flush = Box::pin(flush_writer(log.path()));
+        assert!(tokio::time::timeout(PAUSE, &mut flush).await.is_err());
+
+        drop(writer);
+
+        assert_eq!(flush.await, Writer::Gone);
+    }
 }
