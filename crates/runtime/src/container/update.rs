@@ -28,8 +28,9 @@ impl Runtime {
         cgroup: &'a CgroupSettings,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let _thawed = self.await_thaw(id).await?;
+            // The turn comes first: its wait has no deadline, so it must not delay freezes.
             let _turn = self.lives.lock(id).await;
+            let _thawed = self.await_thaw(id).await?;
             let record = self.container(id).await?;
             let mut spec = list::spec(&record)?;
             let bounds = spec::resources(wanted, cgroup, Vec::new(), &HostFeatures::read(false))?;

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use swarm_runtime::{ContainerConfig, Error, Privileges, Resources, Signal, Status};
+use swarm_runtime::{
+    CgroupSettings, ContainerConfig, Error, Privileges, Resources, Signal, Status,
+};
 use testbed::{Format, Layers, busybox_archive};
 use testkit::wanted;
 use tokio::time::timeout;
@@ -310,4 +312,25 @@ async fn command_runs_only_with_permission() {
     world.runtime.start("one").await.unwrap();
     assert_eq!(world.runtime.wait("one").await.unwrap().code, 0);
     assert_eq!(world.output_with("one", "ran").await, "ran\n");
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn update_that_waits_for_a_start_does_not_delay_a_freeze() {
+    let world = World::with_busybox().await;
+    world.shell("one", "true").await;
+    let moment = Duration::from_millis(100);
+    let cgroup = CgroupSettings::default();
+    let (permission, permitted) = tokio::sync::oneshot::channel();
+    let mut start = world.runtime.start_when("one", permitted);
+    assert!(timeout(moment, &mut start).await.is_err());
+    let mut update = world.runtime.update("one", Resources::default(), &cgroup);
+    assert!(timeout(moment, &mut update).await.is_err());
+
+    let freeze = world.runtime.freeze_turn(["one".to_owned()].into(), TIMEOUT);
+    assert!(timeout(TIMEOUT, freeze).await.is_ok(), "the update holds the thaw gate");
+
+    drop(permission);
+    assert!(start.await.is_err());
+    update.await.unwrap();
 }
